@@ -90,8 +90,8 @@ private enum BatchRequest {
         var results: [Result]
     }
 
-    /// The maximum number of tasks that a node accepts in one batch request. The size limit, `maxBytes`, is half of the
-    /// node's 16 MiB limit for a request body.
+    /// The maximum number of tasks that a node accepts in one batch request. `maxBytes` limits the total size of the
+    /// batch to half of the 16 MiB that a node accepts as a request body.
     private static let maxTasks = 10_000
     private static let maxBytes = 8 << 20
 
@@ -109,7 +109,7 @@ private enum BatchRequest {
         encodedTasks bodies: [Data], to cluster: any ClusterTransport, headers: [String: String]
     ) async throws -> [Response.Result] {
         let body = Data.jsonArray(of: bodies)
-        // Writing many tasks to disk takes longer than writing one.
+        // Allow extra time for the response, because the node needs longer to write a batch to disk than a single task.
         let response = try await cluster.sendWithRetry(
             "POST", "/api/tasks/batch", body, headers: headers, extraResponseTime: .seconds(20))
         let results = try JSONDecoder().decode(Response.self, from: response).results

@@ -14,7 +14,8 @@ public struct Approval<Output: Codable & Sendable>: TaskParameters {
     public init(_ question: String? = nil) { self.question = question }
 }
 
-/// Approvals, signals and files. Dates in results and signal values are encoded as RFC 3339 strings.
+/// Client methods that complete or fail `Approval` tasks, send signals, and upload or download files. These methods
+/// encode dates in results and signal values as RFC 3339 strings.
 extension Client {
     /// Completes an `Approval` with a result.
     ///

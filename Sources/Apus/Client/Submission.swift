@@ -32,15 +32,17 @@ extension TaskOptions {
         guard idempotencyKey == nil else { return self }
         var options = self
         options.idempotencyKey = UUID().uuidString
-        // A generated key is needed only while the request is retried, so it expires after 10 minutes. The default of
-        // one day could exhaust a node's capacity of a few million keys.
+        // A generated key is needed only while the client retries the request, so the key expires after 10 minutes.
+        // With the default of one day, generated keys could fill the node, which stores only a few million idempotency
+        // keys.
         options.idempotencyWindow = idempotencyWindow ?? 600
         return options
     }
 }
 
-/// Builds the `Apus-Declared` header, which marks task types as declared in code. The cluster then accepts their tasks
-/// before any worker has served them, but still rejects a type that was misspelled by hand.
+/// Builds the `Apus-Declared` request header, which lists the task types that the submitting program defines in code.
+/// The cluster accepts tasks of a listed type even if no worker has served that type yet. An unknown type that is not
+/// listed, such as a name mistyped by hand, is still rejected.
 enum DeclaredTypes {
     static func header<Parameters: TaskParameters>(declaring type: Parameters.Type) -> [String: String] {
         header(declaring: [type.taskType])

@@ -20,8 +20,8 @@ public struct TaskHandle<Parameters: TaskParameters>: Sendable {
             let state = try JSONDecoder().decode(TaskState.self, from: response)
             switch state.status {
             case "completed":
-                // The API reports a lost result as null, but null is also a valid result. Only the error distinguishes
-                // the two.
+                // The API returns null both for a result that the cluster has lost and for a result that really is
+                // null. Only the `result_lost` error distinguishes the two cases.
                 if let error = state.error, error.type == "result_lost" {
                     throw TaskFailed(id: id, status: state.status, failure: (error.type, error.message))
                 }

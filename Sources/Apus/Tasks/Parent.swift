@@ -3,16 +3,17 @@ import Foundation
 /// A dependency of the running task.
 public struct Parent: Sendable {
     public let id: String
-    /// `completed`, `failed`, `cancelled`, `expired` or `lost`, or `nil` if the dependency was still unfinished when
-    /// the running task was released to start.
+    /// The dependency's final status: `completed`, `failed`, `cancelled`, `expired` or `lost`. The value is `nil` if
+    /// the running task was allowed to start before this dependency had finished.
     public let status: String?
-    /// The dependency's step name in its workflow, or `nil` unless `TaskContext.results()` fetched the dependency in a
-    /// page.
+    /// The dependency's step name in its workflow. The name is set only for dependencies that `TaskContext.results()`
+    /// fetches from the cluster page by page, and is `nil` otherwise.
     public let ref: String?
     private let inlineResult: AnyJSON?
     private let cluster: any ClusterTransport
 
-    /// A dependency as it appears in a lease. A large result is omitted.
+    /// The JSON form of a dependency, as a worker receives it with a leased task. The node omits the dependency's
+    /// result if the result is large.
     struct Summary: Decodable {
         var id: String
         var status: String?
@@ -31,8 +32,8 @@ public struct Parent: Sendable {
             ref = try container.decodeIfPresent(String.self, forKey: .ref)
             signal = try container.decodeIfPresent(String.self, forKey: .signal)
             error = try container.decodeIfPresent(Failure.self, forKey: .error)
-            // A dependency with a step name comes from a paged list, in which `null` is the actual result, not an
-            // omitted one. Keeping the null avoids one extra request per step of a group.
+            // Only the paged list of dependencies sets `ref`. In that list, a `null` result is the real result and does
+            // not mean "omitted". Storing the null avoids an extra request to fetch each such result.
             if result == nil, ref != nil, container.contains(.result) { result = .null }
         }
     }

@@ -3,8 +3,8 @@ import Foundation
 extension TaskContext {
     /// Returns all dependencies of the task, fetching them page by page.
     ///
-    /// For a step that joins a group, these are the steps of the group. For a workflow callback, they are the
-    /// workflow's final steps. For any other task, they are the same as `parents`.
+    /// For a workflow step that waits for a group of parallel steps, the dependencies are the steps of that group. For
+    /// a workflow callback, they are the workflow's final steps. For any other task, they are the same as `parents`.
     ///
     ///     for try await page in context.results() { sum += try await page.result(Int.self) }
     public func results() -> ParentPages {

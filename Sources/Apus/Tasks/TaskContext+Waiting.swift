@@ -16,8 +16,8 @@ public struct Later: Error, Sendable {
     /// them.
     public let isAny: Bool
 
-    /// Creates a suspension. Over all of its attempts, one run of a task can wait for up to 100 distinct signals and
-    /// tasks.
+    /// Creates an error that suspends the task. A task can wait for at most 100 distinct signals and tasks in total,
+    /// counted across all attempts of one run.
     public init(_ delay: Duration? = nil, signals: [String] = [], tasks: [String] = [], isAny: Bool = false) {
         self.delay = delay
         self.signals = signals

@@ -5,8 +5,8 @@ extension TaskOptions {
     public struct Unique: Encodable, Hashable, Sendable {
         /// How long duplicates are merged into the existing task.
         public enum Until: Encodable, Hashable, Sendable {
-            /// Duplicates are merged until the task starts. A later submission creates a new task, which runs after
-            /// this one.
+            /// Duplicates are merged into the existing task until that task starts. A later submission creates a new
+            /// task, which runs after the existing one.
             case start
             /// Duplicates are merged until the task finishes.
             case end

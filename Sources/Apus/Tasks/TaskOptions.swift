@@ -143,8 +143,8 @@ public struct TaskOptions: Encodable, Hashable, Sendable {
         if isAtMostOnce { try container.encode("at_most_once", forKey: .delivery) }
     }
 
-    /// Returns these options, with unset values taken from `fallback`. An absolute time and its relative counterpart
-    /// are treated as one option, so only one of them is sent.
+    /// Returns these options, with unset values taken from `fallback`. `delay` and `runAt` count as one option, and so
+    /// do `expiresIn` and `expiresAt`. If either option of a pair is set, neither is taken from `fallback`.
     func merging(defaults fallback: TaskOptions) -> TaskOptions {
         let hasStart = delay != nil || runAt != nil
         let hasExpiry = expiresIn != nil || expiresAt != nil

@@ -17,8 +17,8 @@ package struct ProblemDetails: Decodable, Sendable {
         if let problem = try? JSONDecoder().decode(ProblemDetails.self, from: response) {
             return makeError(httpStatus: status, message: problem.text, isTransient: problem.isKeyPending)
         }
-        // Nodes always respond with JSON. Any other body may be the error page of a proxy whose node is restarting, so
-        // a retry may succeed.
+        // Nodes always respond with JSON, so this body did not come from a node. It may be an error page that a proxy
+        // returns while the node restarts, in which case a retry may succeed.
         return makeError(
             httpStatus: status, message: "unexpected response with HTTP status \(status)",
             isTransient: !response.isEmpty && status != 413)

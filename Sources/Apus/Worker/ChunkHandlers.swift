@@ -26,7 +26,7 @@ extension Handlers {
     ///   - maxWait: How long the first task waits for the chunk to fill. The wait counts toward the task's timeout.
     ///   - type: The task type to handle.
     ///   - run: The handler. It returns one result per task, in the same order as the tasks.
-    @_disfavoredOverload  // A closure that only throws matches every overload.
+    @_disfavoredOverload  // A closure that only throws would otherwise be ambiguous.
     public mutating func add<Parameters: TaskParameters>(
         chunksOf count: Int, within maxWait: Duration, _ type: Parameters.Type,
         _ run: @escaping @Sendable ([Parameters], ChunkContext) async throws -> [Parameters.Output]
@@ -61,8 +61,9 @@ extension Handlers {
     }
 }
 
-/// Collects tasks of one type until a chunk is full or its first task has waited for `maxWait`, and then runs the
-/// handler once for all of them. Each task sees an ordinary handler call with the usual outcomes.
+/// Groups tasks of one type into chunks, and calls the chunk handler once per chunk. A chunk runs when it is full, or
+/// when its first task has waited for `maxWait`. Each task still gets its own outcome, as if an ordinary handler had
+/// run it.
 private actor ChunkCollector<Parameters: TaskParameters> {
     typealias Run =
         @Sendable ([Parameters], ChunkContext) async throws -> [Result<Parameters.Output, any Error>]

@@ -13,8 +13,8 @@ enum HandlerOutcome: Sendable {
     private static let maxResultBytes = (16 << 20) - 1024
     /// The maximum length of an error's type name, in bytes.
     private static let maxErrorTypeBytes = 60
-    /// The maximum length of an error message, in bytes. It is below the 4096 bytes that nodes store, because older
-    /// nodes keep only the end of a longer message and so lose the cause at its start.
+    /// The maximum length of an error message, in bytes. The limit is below the 4096 bytes that a node stores. Older
+    /// nodes cut off the start of a longer message, which is the part that states the cause.
     private static let maxMessageBytes = 4000
     /// The longest retry delay that a node accepts.
     private static let maxRetryDelaySeconds = 86_400.0
@@ -112,7 +112,8 @@ enum HandlerOutcome: Sendable {
         let value: any Encodable & Sendable
 
         func encode(to encoder: any Encoder) throws {
-            // The encoder's date strategy applies only to values encoded through a container.
+            // Encode through a container, because calling the value's `encode(to:)` directly would bypass the encoder's
+            // date strategy.
             var container = encoder.singleValueContainer()
             try container.encode(value)
         }

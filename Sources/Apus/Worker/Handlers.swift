@@ -26,7 +26,7 @@ public struct Handlers: Sendable {
     /// Registers the handler for a task type.
     ///
     /// - Precondition: No handler is registered yet for the type's name or any of its former names.
-    @_disfavoredOverload  // A closure that only throws matches both overloads.
+    @_disfavoredOverload  // A closure that only throws would otherwise be ambiguous.
     public mutating func add<Parameters: TaskParameters>(
         _ type: Parameters.Type,
         _ run: @escaping @Sendable (Parameters, TaskContext) async throws -> Parameters.Output
@@ -125,8 +125,8 @@ public struct TaskContext: Sendable {
     let awaited: [Parent.Summary]
     let hasPagedParents: Bool
     let progressReporter: ProgressReporter
-    /// The task's index in a final batch of leased tasks, and the size of that batch. Nil if more tasks may follow, in
-    /// which case a chunk handler waits for its chunk to fill.
+    /// The task's index among the tasks that were leased together, and the number of those tasks. The value is set only
+    /// if no more tasks will follow, so that a chunk handler can run without waiting for a full chunk. Nil otherwise.
     let batchPosition: (place: Int, count: Int)?
     let stopFlag: AtomicFlag
 

@@ -58,7 +58,8 @@ struct LeasedTask: Decodable {
     let hasPagedParents: Bool
     /// The checkpoint as JSON. Empty if there is none.
     let checkpoint: Data
-    /// The handler bound to the decoded payload, or the error if there is no handler or the payload cannot be decoded.
+    /// A closure that calls the task's handler with the decoded payload. Holds an error instead if the task type has no
+    /// handler or the payload cannot be decoded.
     let invocation: Result<Invocation, any Error>
     /// The handler registration for the task's type. Nil if there is none.
     let registration: Handlers.Registration?

@@ -57,7 +57,8 @@ public struct Worker: Sendable {
     /// - Throws: `Refused` if the cluster rejects the worker, for example because of an invalid task type name.
     public func run() async throws {
         let sessions = workersByChunkSize.map { WorkerSession(of: $0) }
-        // An unstructured task is not cancelled with the caller, so running handlers can finish.
+        // Run the sessions in an unstructured Swift task, which does not inherit the caller's cancellation. Running
+        // handlers can then finish during the shutdown.
         let work = Task { try await Self.runSessions(sessions) }
         try await withTaskCancellationHandler {
             try await work.value
@@ -66,8 +67,9 @@ public struct Worker: Sendable {
         }
     }
 
-    /// The workers into which this worker is split: one for ordinary handlers, and one for each chunk size. A worker
-    /// for chunk handlers has as many slots as a chunk has tasks, so chunks never use the slots of ordinary tasks.
+    /// Copies of this worker that divide its handlers among them. One copy has the ordinary handlers. The handlers that
+    /// process several tasks per call get one copy per chunk size, with one slot for each task of a chunk. Chunks
+    /// therefore never use the slots of ordinary tasks.
     private var workersByChunkSize: [Worker] {
         var single = self
         single.handlers = handlers.keepingHandlers { $0.chunkSize == 1 }

@@ -6,7 +6,8 @@ actor WorkerSession {
     private struct RunningAttempt {
         let task: String
         let work: Task<Void, Never>
-        /// When the attempt timed out or was stopped, or will time out. The handler may keep running after this time.
+        /// The time at which the attempt times out or, if the attempt was stopped, the time of the stop. The handler
+        /// may keep running after this time.
         var deadline: ContinuousClock.Instant
         /// True if the lease was lost or timed out. The handler still occupies a slot.
         var isLost = false
@@ -60,8 +61,8 @@ actor WorkerSession {
                 outcomeRequest?.cancel()
             }
         }
-        // Cancelling may discard a response with new leases. The cluster reassigns those tasks immediately, because the
-        // next request does not list their leases as held.
+        // Cancelling the lease request may discard a response that grants new leases. This is harmless: the worker's
+        // next request does not list those leases, so the cluster reassigns their tasks immediately.
         leaseRequest?.cancel()
     }
 
@@ -102,7 +103,8 @@ actor WorkerSession {
 
     private func requestLeases(heldLeases: [String]) async throws -> LeaseResponseBody {
         let capacity = shutdownDeadline == nil ? worker.slots - (running.count - heldLeases.count) : 0
-        // A long poll is safe with all slots busy: the node notices a free slot when the outcome is reported to it.
+        // The worker can long-poll even while all its slots are busy. When a task finishes, the worker reports the
+        // outcome in a separate request, from which the node learns that a slot is free.
         let leaseRequest = try startLeaseRequest(
             heldLeases: heldLeases, capacity: capacity,
             longPollSeconds: shutdownDeadline != nil ? 1 : heldLeases.count >= capacity ? 5 : 20)
@@ -126,10 +128,11 @@ actor WorkerSession {
         }
     }
 
-    /// Sends a final, empty lease request. The cluster then removes the worker from its list immediately, and requeues
-    /// any tasks in transit to it.
+    /// Sends a final lease request that lists no leases and requests no tasks. The cluster then immediately removes the
+    /// worker from the worker list, and requeues any tasks that were sent to the worker but not received.
     private func deregisterWorker() async {
-        guard let last = try? startLeaseRequest(heldLeases: [], capacity: 0, longPollSeconds: 0) else { return }  // Dropped: encoding strings and numbers cannot fail.
+        // Dropped: encoding strings and numbers cannot fail.
+        guard let last = try? startLeaseRequest(heldLeases: [], capacity: 0, longPollSeconds: 0) else { return }
         let timer = Task {
             await Task.sleepUnlessCancelled(for: Self.finalReportTimeout / 2)
             last.cancel()

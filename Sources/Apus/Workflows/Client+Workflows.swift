@@ -62,11 +62,11 @@ extension WorkflowBuilder {
         var parts: [[Data]] = [[]]
         var bytes = headerBytes
         for step in steps {
-            // The size limit on the node also covers the fields that the node adds to a step, and the IDs of the step's
-            // dependencies.
+            // Add a margin to the step's JSON size. The node's size limit also counts the fields that the node adds to
+            // each step, and the IDs of the step's dependencies.
             let cost = step.json.count + 1024 + 32 * step.parents
-            // If the workflow is sent in several parts, the first part leaves space for one internal step, which waits
-            // for the last part.
+            // If the workflow needs several requests, the first request holds one step fewer. That leaves space for an
+            // internal step, which waits until the last request has arrived.
             let maxSteps =
                 parts.count == 1 && steps.count > Self.maxStepsPerPart ? Self.maxStepsPerPart - 1 : Self.maxStepsPerPart
             let count = parts[parts.count - 1].count
@@ -112,7 +112,8 @@ public struct WorkflowHandle: Sendable {
             let status = try await status()
             if ["completed", "failed", "cancelled", "paused"].contains(status) { return status }
             guard .now < deadline else { throw WaitTimedOut(id: id) }
-            // A long poll returns as soon as the workflow finishes, but not when it pauses, so keep each poll short.
+            // Keep each long poll short. The poll returns early when the workflow finishes but not when it pauses, so a
+            // long timeout would delay noticing a pause.
             _ = try await cluster.sendWithRetry(
                 "GET", "/api/tasks/\(id)?wait=\(pollTimeout.seconds)", extraResponseTime: pollTimeout)
             pollTimeout = min(.seconds(2), pollTimeout * 2)

@@ -132,7 +132,8 @@ public struct WorkflowBuilder: Sendable {
         return NestedWorkflow(body: try JSONDecoder().decode(AnyJSON.self, from: body), types: types)
     }
 
-    /// Encodes all fields except the steps. The output is deterministic, as a retry with an idempotency key requires.
+    /// Encodes all fields of the workflow except its steps. The bytes are the same on every call, because a request
+    /// that is retried with the same idempotency key must be identical to the original.
     func encodedHeader() throws -> Data {
         callbacks.sorted { $0.key.rawValue < $1.key.rawValue }.reduce(try JSON.encoder().encode(header)) {
             json, callback in
@@ -164,7 +165,7 @@ public struct WorkflowBuilder: Sendable {
     }
 }
 
-/// A task that starts a workflow and finishes with it. Create one with `WorkflowBuilder.nested()`.
+/// A task that starts a workflow, and finishes when that workflow finishes. Create one with `WorkflowBuilder.nested()`.
 public struct NestedWorkflow: TaskParameters {
     public static let taskType = "apus.workflow"
 

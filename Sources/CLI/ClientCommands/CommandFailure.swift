@@ -5,7 +5,8 @@ import ApusPrimitives
 package struct CommandFailure: Error, CustomStringConvertible {
     package var message: String
     package var code: Int32 = 1
-    /// True if a node was reachable but the TLS handshake failed, which is more informative than a missing response.
+    /// True if a node was reachable but the TLS handshake failed. Such a failure is more useful to report than a node
+    /// that did not respond.
     var isTLSFailure = false
     /// The JSON problem document that the node returned. Nil if the failure is not an error response from the API.
     var problem: [UInt8]?

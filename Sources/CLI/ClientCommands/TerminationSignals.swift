@@ -11,7 +11,8 @@ package func terminationSignals() -> AsyncStream<Int32> {
             // The default action would terminate the process before the dispatch source sees the signal.
             signal(number, SIG_IGN)
             let source = DispatchSource.makeSignalSource(signal: number, queue: queue)
-            // An unreferenced source is cancelled, so the handler retains the source for the lifetime of the process.
+            // The event handler retains its own dispatch source for the lifetime of the process, because a source is
+            // cancelled when its last reference is released.
             source.setEventHandler { withExtendedLifetime(source) { _ = continuation.yield(number) } }
             source.resume()
         }

@@ -1,22 +1,23 @@
 public import ApusPrimitives
 
-/// Records *foreign nodes*: nodes that send gossip to this node but belong to another cluster with the same name. An
-/// unrelated node may have the address of a dead member, and two clusters that merge lose the data of one. Every
-/// datagram therefore names the sender's cluster.
+/// Records *foreign nodes*: nodes that send gossip to this node but belong to another cluster with the same name. This
+/// can happen when an unrelated node reuses the address of a dead member. The two clusters must stay apart, because a
+/// merge would lose the data of one of them. Every datagram therefore carries the sender's cluster ID, and the receiver
+/// handles it as follows:
 ///
 /// | Sender | Receiver has a cluster | Receiver has no cluster |
 /// | --- | --- | --- |
 /// | same cluster, or neither has one | accepted | accepted |
 /// | another cluster | foreign | accepted if the receiver contacted or knows the sender; the receiver joins that cluster |
-/// | no cluster | not foreign, but may only join, unless it is known | accepted |
+/// | no cluster | not foreign; only a join is accepted, unless the sender is known | accepted |
 ///
-/// A node therefore joins only a cluster that it contacted itself: through its seeds or the nodes listed in Redis, and
-/// only the cluster that Redis names. If Redis names no cluster, the node waits 2 s before it bootstraps one, so that
-/// existing members can register again after a flush.
+/// A node therefore joins only a cluster that it contacted itself, through its seeds or the nodes listed in Redis. If
+/// Redis names a cluster, the node joins only that cluster. If Redis names none, the node waits 2 s before it creates a
+/// cluster, so that existing members can register again after Redis was flushed.
 ///
-/// A joining node becomes a member only by responding to the node that plans the view, so an unrelated node at a dead
-/// member's address is never admitted by mistake. Because anyone can forge a datagram, indirect pings go only to known
-/// members at their known addresses.
+/// A joining node becomes a member only by responding to the node that plans the next view (the cluster configuration).
+/// An unrelated node at a dead member's address is therefore never admitted by mistake. Because anyone can forge a
+/// datagram, a node relays pings only to known members at their known addresses.
 public struct ForeignNodes: Hashable, Sendable {
     public struct Entry: Hashable, Sendable {
         public var address: Address
@@ -38,8 +39,8 @@ public struct ForeignNodes: Hashable, Sendable {
 }
 
 extension GossipProtocol {
-    /// Returns whether to accept a message, based on the sender's cluster. If this node has no cluster yet, it may
-    /// adopt the sender's cluster.
+    /// Returns whether to accept a gossip message, based on the sender's cluster ID. If this node has no cluster yet
+    /// and the sender is a seed or a known member, this node takes the sender's cluster ID as its own.
     mutating func acceptIfClusterMatches(_ message: GossipMessage, from address: Address) -> Bool {
         if message.cluster == cluster { return true }
         let isKnown = table[message.sender]?.state.isLiving ?? false

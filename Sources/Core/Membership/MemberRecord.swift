@@ -37,9 +37,9 @@ public struct MemberRecord: Hashable, Sendable {
     public var viewNumber: UInt64
     /// The time at which `load` and `viewNumber` were reported. Nil if the member has not reported yet.
     public var reportedAt: Instant?
-    /// Whether the process's exit was observed by two members, or by the only remaining member. A new owner can then
-    /// start the member's tasks without waiting for the fencing delay (rule R3). Set only for dead or departed members,
-    /// and never cleared.
+    /// Whether the exit of the member's process was observed by two members, or by the only remaining member. If true,
+    /// a new owner can start the member's tasks without the usual safety wait after a failover (rule R3). The flag is
+    /// set only for members that are dead or have left, and is never cleared.
     public var isExitProven: Bool
     /// Whether the member ran on this node's machine and the local kernel confirmed its exit, which no peer or firewall
     /// can fake. This flag is not gossiped.

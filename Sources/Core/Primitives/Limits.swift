@@ -16,8 +16,8 @@ public enum Limits {
     public static let inlineResultBytes = 64 << 10
     /// The maximum number of tasks that one task can depend on.
     public static let dependencies = 100
-    /// The maximum number of a workflow's steps that belong to no step group. Also the maximum number of steps in one
-    /// request.
+    /// The maximum number of steps in one workflow, not counting the steps in step groups. The same limit applies to
+    /// the number of steps in one request.
     public static let workflowTasks = 1000
     /// The maximum number of steps in all groups of one workflow.
     public static let groupedSteps = 100_000
@@ -79,8 +79,8 @@ public enum Limits {
     public static let requestTimeout = Duration.seconds(120)
     /// The maximum number of inbound connections from other nodes.
     public static let inboundLinks = 1024
-    /// The maximum number of inbound connections from nodes that this node has not connected to itself, such as nodes
-    /// of other clusters and nodes that have just started to join.
+    /// The maximum number of inbound connections from unknown peers. A peer is unknown if this node has opened no
+    /// connection to it, as with nodes of other clusters and nodes that have just started to join.
     public static let unknownPeerLinks = 64
     /// The maximum size of a frame from an unknown peer.
     public static let unknownPeerFrameBytes = 64 << 10
@@ -97,10 +97,12 @@ public enum Limits {
     public static let replicas = 8
     /// The maximum number of ledgers in a view.
     public static let ledgers = 1024
-    /// The minimum amount by which a forced view raises the view number above that of any other partition. Ordinary
-    /// view changes do not produce a gap this large between two failures, so the gap identifies a forced view.
+    /// The minimum gap in view numbers that identifies a forced view, which is a cluster view chosen by an operator or
+    /// by a minority of the voters. A forced view's number exceeds the view number of any other network partition by at
+    /// least this gap. Ordinary view changes do not produce so large a gap between two failures.
     public static let minimumForcedLead: UInt64 = 500_000
-    /// The number of lost ledgers that a view records.
+    /// The maximum number of recently lost ledgers that a cluster view lists. A ledger is lost when none of its
+    /// replicas survives.
     public static let lostLedgers = 16
     /// The number of key shards in a cluster.
     public static let keyShards = 256

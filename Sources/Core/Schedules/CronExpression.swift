@@ -7,8 +7,8 @@ public struct ScheduleError: Error, Hashable, Sendable, CustomStringConvertible 
     public init(_ description: String) { self.description = description }
 }
 
-/// A cron expression in crontab(5) syntax: minute, hour, day of month, month and day of week. If there are six fields,
-/// the first is the second.
+/// A cron expression in crontab(5) syntax: minute, hour, day of month, month and day of week. An optional sixth field
+/// at the front gives the seconds.
 ///
 /// A field is a comma-separated list of `*`, numbers and ranges `a-b`, each with an optional step `/n`. The form `a/n`
 /// continues to the field's maximum. Months and weekdays can be given by their first three letters, Sunday is 0 or 7,

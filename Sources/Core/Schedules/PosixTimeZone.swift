@@ -44,8 +44,8 @@ struct PosixTimeZone {
         try skipZoneName()
         let standard = -(try parseTimeAsSeconds())
         guard position < text.count else {
-            // The zone has no daylight saving time. The file's last explicit change, if any, has already set this
-            // offset.
+            // The TZ string ends here, so the zone has no daylight saving time. The last change listed in the TZif
+            // file, if any, has already set the standard offset.
             return last.map { [TimeZoneRules.Change(at: $0 + 1, offset: standard)] } ?? []
         }
         try skipZoneName()

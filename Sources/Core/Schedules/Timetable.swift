@@ -1,24 +1,24 @@
 public import ApusPrimitives
 
-/// Tracks the schedules whose home is this node: up to which time each schedule's firings are decided, and when to
-/// evaluate the schedule next.
+/// Tracks the schedules that this node is responsible for: up to which time each schedule's firings are decided (fired
+/// or skipped), and when to evaluate the schedule next.
 ///
 /// - A schedule that was created, changed or just moved to this node is evaluated immediately. Evaluation starts at the
-///   last firing known to be decided, or at `since`, but no earlier than the catch-up window allows (`catchUpStart`). A
-///   decided time in the future came from a wrong clock, so no firing is then considered missed.
+///   last firing known to be decided, or at `since`, but no earlier than the catch-up window allows (`catchUpStart`).
+///   If the last decided time is in the future, it came from a wrong clock, and no firing is considered missed.
 /// - A schedule's firings are decided in order. A firing that cannot be decided blocks the later ones, and is retried
 ///   after `Limits.firingRetryDelay`. The retry recomputes the due times, so the catch-up policy applies to firings
 ///   that have become late.
 /// - A firing that is too late for the catch-up policy is recorded as missed, and reported once (`takeMissedFirings`).
-/// - A schedule is not evaluated if it is paused, or if this node cannot compute its times. Resuming creates a new
-///   version that starts at that moment, so firings during the pause do not count as missed.
+/// - A schedule is not evaluated if it is paused, or if this node cannot compute its times. Resuming a schedule creates
+///   a new version that starts at that moment, so firings during the pause do not count as missed.
 public struct Timetable: Sendable {
     /// The definition of a schedule in the current cluster view.
     public struct Plan: Hashable, Sendable {
         public var name: String
         public var version: UInt64
-        /// The term of the ledger that is responsible for the schedule. When the term changes, this node discards its
-        /// state for the schedule.
+        /// The current term of the ledger that is responsible for the schedule. A new term means that the ledger has a
+        /// new primary process, so this node then discards its state for the schedule.
         public var term: UInt64
         /// The time before which the schedule never fires.
         public var since: Timestamp
@@ -59,8 +59,8 @@ public struct Timetable: Sendable {
         public var name: String
         /// The most recent missed times in ascending order, at most `Limits.recentFirings`.
         public var times: [Timestamp]
-        /// The error of the last attempt to fire the schedule. Nil if no attempt failed on this node, for example
-        /// because no node was available.
+        /// The error of the last attempt to fire the schedule. Nil if no attempt failed on this node, as when the
+        /// firings were missed because no node was available.
         public var reason: String?
     }
 
@@ -79,9 +79,9 @@ public struct Timetable: Sendable {
         var horizon: Timestamp
         var recent: [FiringRecord] = []
         var problem: String?
-        /// The ranges of firing times that were already fired or skipped, newest last. They prevent duplicates if the
-        /// clock was ahead and reaches these times a second time. The tasks' idempotency keys cannot do that, because
-        /// they may have expired by then.
+        /// The ranges of firing times that were already fired or skipped, newest last. If the clock is set back, these
+        /// times occur again, and the ranges prevent a second firing. The tasks' idempotency keys are not enough for
+        /// that, because the keys may have expired.
         var decided: [DecidedRange] = []
         /// The reason why the last firing in `recent` was missed, or nil if the reason is unknown.
         var missReason: String?
@@ -147,8 +147,8 @@ public struct Timetable: Sendable {
         return nil
     }
 
-    /// Rewinds a schedule that was evaluated while the clock was ahead, so that those times are evaluated again when
-    /// they arrive. Times that already fired do not create a second task.
+    /// Moves a schedule's evaluation position back after the clock was set back, so that the repeated times are
+    /// evaluated again. A time that has already fired does not create a second task.
     private mutating func rewindIfClockWentBack(forRowAt index: Int, now: Timestamp) {
         let latest = max(rows[index].plan.since, now)
         guard rows[index].evaluateAt != nil,
@@ -172,7 +172,8 @@ public struct Timetable: Sendable {
                 forRowAt: index,
                 times: timing.recentFirings(after: start, upTo: DueFirings.missedFiringCutoff(at: now)).filter(
                     isUndecided))
-        // The last missed firing runs in place of all missed firings.
+        // With the catch-up policy `one`, the last missed firing runs in place of all missed firings, so none is
+        // recorded as missed.
         case .one: break
         case .all:
             recordMissedFirings(
@@ -186,7 +187,8 @@ public struct Timetable: Sendable {
 
     private mutating func recordMissedFirings(forRowAt index: Int, times: [Timestamp]) {
         guard let last = times.last else { return }
-        // Missed times are never evaluated again, even if the next firing fails.
+        // Advance `evaluatedUpTo` past the missed times now, so that they are not evaluated again if the next firing
+        // fails.
         rows[index].evaluatedUpTo = max(rows[index].evaluatedUpTo, last)
         for time in times { rows[index].appendRecentFiring(FiringRecord(time: time, outcome: .missed)) }
         rows[index].missReason = rows[index].problem
@@ -268,7 +270,7 @@ public struct Timetable: Sendable {
 extension Limits {
     /// The delay in milliseconds before a failed attempt to fire a schedule is retried.
     public static let firingRetryDelay: Int64 = 250
-    /// The number of ranges of handled firing times that are remembered per schedule. A new range starts whenever the
-    /// clock jumps, or the node is busy for longer than `scheduleGrace`.
+    /// The maximum size of a schedule's `decided` list, which holds the time ranges whose firings were already fired or
+    /// skipped. A new range starts whenever the clock jumps, or the node is busy for longer than `scheduleGrace`.
     fileprivate static let decidedRanges = 8
 }

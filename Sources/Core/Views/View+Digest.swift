@@ -132,7 +132,8 @@ private struct StableHash {
             hash.mix(type.defaults)
         }
         mix(app.queues) { hash, queue in
-            // Hashes the declaration as a queue that has only the declared settings.
+            // Hash the app's declared queue settings by applying them to a default `QueueSettings` value and hashing
+            // that value.
             var settings = QueueSettings(name: queue.name)
             for field in queue.fields { settings.set(field) }
             hash.mix(settings)

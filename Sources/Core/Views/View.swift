@@ -4,8 +4,8 @@ public import ApusPrimitives
 public struct Member: Hashable, Sendable {
     public var id: NodeID
     public var profile: MemberProfile
-    /// Whether the member is handing over its work in order to leave. Draining is permanent for a process, so the view
-    /// records it for later proposers that have not yet learned of it through gossip.
+    /// Whether the member is handing over its work in order to leave. A process never stops draining, so the view
+    /// records the flag. Nodes that plan later views then know it even if gossip has not reached them yet.
     public var isDraining: Bool
 
     public init(id: NodeID, profile: MemberProfile, isDraining: Bool = false) {
@@ -28,7 +28,7 @@ public struct LedgerAssignment: Hashable, Sendable {
     public var primary: StoreHolder
     /// The replicas other than the primary, sorted by name.
     public var backups: [StoreHolder]
-    /// The member for which the ledger was created. Once that member's store has left the view, the ledger only
+    /// The member for which the ledger was created. Once that member leaves the view or loses its data, the ledger only
     /// finishes its remaining tasks.
     public var founder: StoreHolder
 
@@ -96,14 +96,15 @@ public struct View: Hashable, Sendable {
     /// restart without the usual wait for their permits to expire (rule R3). A change of this list alone never causes a
     /// new view.
     public var exits: [NodeID]
-    /// The random registry key whose presence proves that the registry has lost no tiebreak claims, in a two-voter
-    /// cluster (`TieBreaker`). If nil, a voter can continue alone only if the other voter has provably exited.
+    /// A random registry key that a two-voter cluster uses to detect data loss in the registry. While the key exists,
+    /// the registry can be trusted to break a tie between the voters (`TieBreaker`). If nil, a voter can continue alone
+    /// only if the other voter has provably exited.
     public var tieMarker: UInt64?
     /// The task counts of deleted ledgers, kept so that the cluster's totals never decrease.
     public var retired = Retired()
 
-    /// Task counts that are not subject to consensus. All values compare as equal, because earlier releases omit the
-    /// counts and their views must still match.
+    /// The task counts of deleted ledgers, on which nodes need not agree. Any two values compare as equal, because
+    /// earlier releases omit the counts, and their copy of a view must still equal this release's copy.
     public struct Retired: Hashable, Sendable {
         public var counts = TaskCounts()
 
@@ -143,8 +144,8 @@ public struct View: Hashable, Sendable {
     }
     public func ledger(_ id: LedgerID) -> LedgerAssignment? { ledgers.first { $0.id == id } }
 
-    /// Returns whether the ledger's primary is a member and still has its listed store. If not, requests for the
-    /// ledger's tasks get a 503 response.
+    /// Returns whether the ledger's primary is a member, and still has the data store that holds the ledger. If not,
+    /// requests for the ledger's tasks get a 503 response.
     public func isAvailable(_ ledger: LedgerAssignment) -> Bool {
         member(ledger.primary.name)?.replica == ledger.primary
     }

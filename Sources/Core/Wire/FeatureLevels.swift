@@ -1,11 +1,12 @@
 public import ApusPrimitives
 
-/// Feature levels, which state what a node can read in addition to the base format. A node rejects a view whose level
-/// is higher than its own.
+/// Feature levels: version numbers that state which newer messages and ledger entries a node can read. A node rejects a
+/// view whose level is higher than its own.
 ///
 /// Apus 1.1 advertises no level, and ignores requests that it cannot read. Nodes therefore check a peer's level before
-/// they send a newer request, and list older peers in `missing`. Apus 1.1 also drops the counts of purged tasks, which
-/// ledgers and views keep without consensus, so the totals in `status` may reset during an upgrade from 1.1.
+/// they send a newer request, and report peers that are too old in the response's `missing` list. Apus 1.1 also drops
+/// the counts of purged tasks, which ledgers and views keep without consensus, so the totals in `status` may reset
+/// during an upgrade from 1.1.
 extension Limits {
     /// The highest feature level that this release supports.
     public static let featureLevel = alertsFeatureLevel
@@ -16,10 +17,10 @@ extension Limits {
     /// The feature level that adds unique keys, waiting tasks, suspended attempts, step groups, workflow retries, and
     /// the requests for backup files.
     public static let waitsFeatureLevel: UInt64 = 4
-    /// The feature level at which an owner retries a step together with its workflow. Nodes advertise this level, but
-    /// no view requires it.
+    /// The feature level from which a request to retry a workflow step makes the owner retry the step's workflow too.
+    /// Nodes advertise this level to peers, but a view never requires it.
     public static let retryRulesFeatureLevel: UInt64 = 5
-    /// The feature level that adds the request for stalled ordering keys, and filters by finish time. Nodes advertise
-    /// this level, but no view requires it.
+    /// The feature level that adds two things: the request that lists stalled ordering keys, and task filters by finish
+    /// time. Nodes advertise this level to peers, but a view never requires it.
     public static let alertsFeatureLevel: UInt64 = 6
 }

@@ -15,7 +15,7 @@ public enum GossipDecodingError: Error, Equatable, Sendable {
 }
 
 /// Encodes and decodes gossip datagrams. A datagram consists of the magic number `AG`, the format version, the hash of
-/// the cluster name, the sender, its load, its view number, the body and the rumors.
+/// the cluster name, the sender, its load, its view number, the body and the piggybacked membership updates (rumors).
 ///
 /// The name hash separates clusters that accidentally share a network, and the cluster ID (a trailing field) separates
 /// clusters that also share a name. Neither provides security. A cluster with a key encrypts each datagram, and
@@ -59,7 +59,8 @@ public struct GossipCodec: Sendable {
         } catch {
             throw .malformed(error)
         }
-        // Checks the cluster first, because the version of another cluster is irrelevant.
+        // Check the cluster name's hash before the format version, so that a datagram from another cluster is not
+        // reported as a version mismatch.
         guard header.cluster == clusterHash else { throw .otherCluster }
         guard header.version == Self.version else { throw .version(header.version) }
         do throws(WireError) {

@@ -8,16 +8,17 @@ public enum MessageTag: UInt16, Sendable, CaseIterable {
     case append = 1
     /// Primary to replica: one part of a full copy of the ledger.
     case copy = 2
-    /// From a stale replica to the primary: entries to adopt, which the other replicas may lack.
+    /// From a stale replica to the primary: entries that the other replicas may lack, for the primary to merge into its
+    /// ledger.
     case offer = 3
     /// From a task owner to a node that is stealing work: tasks to run.
     case grant = 4
-    /// From a task owner to an executor: checks which granted tasks the executor has received. The executor rejects the
-    /// others if they arrive later.
+    /// From a task owner to an executor: checks which of the tasks granted to the executor have arrived. The executor
+    /// rejects any checked task that arrives later.
     case holds = 5
     /// Any node to the owner: reads a task, or waits for its outcome.
     case lookup = 6
-    /// Any node to all: reads a page of tasks.
+    /// Any node to all nodes: reads one page of a task listing.
     case list = 7
     /// Any node to the owner: cancels a task.
     case cancel = 8
@@ -25,7 +26,8 @@ public enum MessageTag: UInt16, Sendable, CaseIterable {
     case status = 9
     /// From any node to a node with spare capacity: forwards submitted tasks for that node to accept.
     case forward = 10
-    /// Voter to replicas: finds the longest replica before a failover.
+    /// From a voter to a ledger's replicas: reads their log positions, so that a failover can choose the most complete
+    /// replica.
     case positions = 11
     /// Member to member: exchanges the full gossip state.
     case pushPull = 12
@@ -37,13 +39,13 @@ public enum MessageTag: UInt16, Sendable, CaseIterable {
     case changeTask = 15
     /// Any node to all: retries or purges the dead letters that match a filter.
     case changeDeadLetters = 16
-    /// From any node to the node that holds the keys: tasks with idempotency or ordering keys to accept.
+    /// From any node to the node responsible for a key: submits tasks that have idempotency or ordering keys.
     case keyed = 17
     /// From a key shard's old ledger to its new ledger: the idempotency keys of the shards that are moving.
     case ship = 18
     /// From any node to each primary: exports the next part of a backup file, starting at a cursor.
     case export = 81
-    /// Any node to each primary: checks which tasks of a backup file the ledger knows.
+    /// From any node to each primary: checks which tasks of a backup file the primary's ledger already knows.
     case recognize = 82
     /// Any node to a primary: restores entries of a backup file.
     case restore = 83
@@ -59,11 +61,13 @@ public enum MessageTag: UInt16, Sendable, CaseIterable {
     case workflow = 25
     /// Any node to the owner: adds tasks to a workflow.
     case extend = 26
-    /// Any node to the owner: reads the step counts and blocking tasks of up to 100 workflows.
+    /// Any node to the owner: reads the progress of up to 100 workflows, as step counts and the tasks that block each
+    /// workflow.
     case workflowProgress = 77
-    /// Any node to the owner: checks which steps a workflow's groups already contain.
+    /// From any node to a workflow's owner: checks which of the given step names already exist in the workflow's step
+    /// groups.
     case groupedSteps = 85
-    /// Any node to the owner: reads a page of the outcomes of a group.
+    /// From any node to a workflow's owner: reads one page of the outcomes of the steps in a step group.
     case pagedParents = 86
     /// From a task owner to the node that enforces a queue's rate or concurrency limit: requests credits to start
     /// tasks.
@@ -72,7 +76,7 @@ public enum MessageTag: UInt16, Sendable, CaseIterable {
     case schedules = 31
     /// Executor or owner to any node: stores one part of a large result.
     case keep = 48
-    /// Any node to a node that stores a large result: reads one part.
+    /// From any node to a node that stores a large task result as a file: reads one part of that file.
     case read = 49
     /// From a node that stores large results to the tasks' owner: checks which of those results may be deleted.
     case needed = 50
@@ -81,15 +85,17 @@ public enum MessageTag: UInt16, Sendable, CaseIterable {
     /// From any node to all nodes: waits until each node has installed a given view, and so has applied its settings
     /// changes.
     case installed = 53
-    /// A worker's node to an owner: renews the worker's leases, acquires new ones, and previews the next tasks.
+    /// From a worker's node to a task owner: renews the worker's task leases, acquires new leases, and previews the
+    /// next ready tasks.
     case acquireLeases = 54
     /// A worker's node to an owner: reports the outcomes of the worker's attempts.
     case finish = 55
-    /// Executor to owner: reports progress and a checkpoint. The response may stop the attempt.
+    /// From an executor to a task owner: reports a running attempt's progress and checkpoint. The response may instruct
+    /// the executor to stop the attempt.
     case note = 59
     /// Any node to all: reads live statistics, several times a second while a client is watching.
     case liveStats = 62
-    /// Any node to all: reads the per-second samples of the last seconds.
+    /// Any node to all nodes: reads a node's most recent statistics samples, one per second.
     case statsSamples = 63
     /// Any node to a third node: relays a message to a peer that the sender cannot connect to.
     case relay = 65
@@ -99,20 +105,21 @@ public enum MessageTag: UInt16, Sendable, CaseIterable {
     case keys = 71
     /// Restarted node to all others: counts the large results that have too few replicas.
     case underReplicatedResults = 72
-    /// Any node to all: lists a node's history files and annotations.
+    /// Any node to all nodes: lists a node's metrics history files and annotations.
     case historyInventory = 73
-    /// Any node to all: aggregates rows of the named history files.
+    /// Any node to all nodes: aggregates the rows of the named metrics history files.
     case historyAggregate = 74
     /// Any node to all: reads a page of the task archive.
     case searchArchive = 75
-    /// From any node to all nodes: exchanges the list of archived tasks that searches must hide because they were
-    /// purged or retried.
+    /// From any node to all nodes: exchanges the list of purged or retried tasks, which searches of the task archive
+    /// must hide.
     case hidden = 76
-    /// From a node that holds part of a metrics history file to any node: reads the missing bytes of that file.
+    /// From any node to another node: reads the bytes that are missing from the sender's partial copy of a metrics
+    /// history file.
     case historyChunk = 69
     /// Any node to all: reads errors, grouped by cause.
     case errors = 79
-    /// Any node to all: counts the tasks of a bulk retry by status.
+    /// Any node to all nodes: counts, by current status, the tasks that one bulk retry has restarted.
     case retried = 80
     /// Any node to an owner: lists the ordering keys whose first task has blocked the others for a long time.
     case stalledKeys = 87
@@ -136,15 +143,17 @@ public enum MessageTag: UInt16, Sendable, CaseIterable {
     case stop = 38
     /// Owner to executor: these outcomes have arrived but are not committed, so the executor must keep them.
     case noted = 39
-    /// Node to node: the task types and queues that the sender runs in its own slots.
+    /// Node to node: announces the task types and queues that the sender runs itself, not through workers.
     case serves = 40
-    /// From a task owner to a node that sent a `parents` request: these parent tasks have finished.
+    /// From a task owner to a node that sent a `parents` request: reports that the listed tasks, on which the
+    /// receiver's tasks depend, have finished.
     case parentsEnded = 44
     /// Any node to the owner: a replica of a large result is damaged or missing.
     case doubt = 52
-    /// From any node to task owners: workers on the sending node are waiting for these kinds of tasks.
+    /// From any node to task owners: announces which kinds of tasks the sender's workers are waiting for.
     case expect = 56
-    /// Owner to a node with workers: tasks are ready, or a lease has ended.
+    /// From a task owner to a node with workers: reports that tasks are ready for those workers, or that a worker's
+    /// lease has ended.
     case ready = 57
     /// Node to node: the task types that workers have served in the last 30 days.
     case types = 58

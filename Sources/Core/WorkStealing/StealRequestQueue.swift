@@ -1,13 +1,14 @@
 public import ApusPrimitives
 import DequeModule
 
-/// The victim's side of work stealing: queues the requests of waiting thieves, and computes each thief's share.
+/// Queues the steal requests that this node (the victim) has received from other nodes (thieves), and computes how many
+/// tasks each thief gets.
 ///
 /// Requests are served in arrival order. With r ready tasks and t waiting thieves, a thief gets at most r / (t + 1)
 /// tasks and at least one, so that the victim and all thieves end up with about the same number. A thief's new request
 /// replaces its earlier one, and a request expires after `Limits.stealRequestTimeout`.
 ///
-/// Within that share, the owner grants every second task of its sorted backlog.
+/// To fill a thief's share, this node grants every second task of its sorted backlog.
 public struct StealRequestQueue: Sendable {
     public struct Request: Hashable, Sendable {
         public var thief: NodeID

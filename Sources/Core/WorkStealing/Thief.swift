@@ -28,7 +28,7 @@ public struct Thief: Sendable {
         /// The estimated total run time of the stolen tasks that wait for a slot.
         public var heldWork: Duration
         public var ready: Int
-        /// The priority of the node's best ready task, or 0 if it has none.
+        /// The priority of this node's highest-priority ready task, or 0 if no task is ready.
         public var headPriority: UInt8
         /// Whether the node accepts no work, because it is draining or may not start tasks.
         public var isPaused: Bool
@@ -72,7 +72,8 @@ public struct Thief: Sendable {
 
     public init(seed: UInt64) { generator = SeededGenerator(seed: seed) }
 
-    /// Sets the possible victims: the connected members, sorted by name. Keeps the state of victims that remain.
+    /// Sets the nodes that this node may steal from. `ids` are the connected cluster members, sorted by name. Nodes
+    /// that were already in the list keep their recorded state.
     public mutating func setVictims(_ ids: [NodeID]) {
         victims = ids.map { id in
             victims.first { $0.id == id } ?? Victim(id: id, ready: 0, headPriority: 0, isDraining: false)
@@ -87,8 +88,9 @@ public struct Thief: Sendable {
         victims[index].isDraining = load.isDraining
     }
 
-    /// Records that a peer granted `count` tasks, and updates that peer's load. If the peer still has ready tasks, it
-    /// has discarded the rest of the request, so nothing remains outstanding.
+    /// Records that a peer granted `count` tasks to this node, and updates that peer's load. A peer that still has
+    /// ready tasks discards the unfilled part of a steal request, so in that case no more tasks are expected from the
+    /// peer.
     public mutating func recordGrant(taskCount count: Int, from id: NodeID, load: LoadDigest) {
         updateLoad(load, of: id)
         guard let index = victims.firstIndex(where: { $0.id == id }) else { return }
@@ -103,9 +105,10 @@ public struct Thief: Sendable {
 
     /// Returns the number of tasks that the node can accept now.
     func taskCountToSteal(given localLoad: LocalLoad) -> Int {
-        // Measure the waiting stolen tasks by estimated run time instead of by count, because their types may differ
-        // from the tasks that ran last. Count only slots that are free or will be free soon, so that no stolen task
-        // waits behind a task of unknown duration.
+        // Compute how much more work, measured in run time, this node can take on. Stolen tasks that are already
+        // waiting count by their estimated run time, because their types may differ from those of recent tasks. Only
+        // slots that are free or will be free soon count, so that no stolen task waits behind a task of unknown
+        // duration.
         let spareTime = Limits.batchTime * (localLoad.freeSlots + localLoad.soonFreeSlots) - localLoad.heldWork
         guard spareTime > .zero else { return max(0, localLoad.freeSlots - localLoad.held) }
         let batch = (spareTime.secondsValue / meanDuration.secondsValue).rounded(.up)
@@ -128,8 +131,8 @@ public struct Thief: Sendable {
             addRequest(toVictimAt: index, taskCount: wanted, minimumPriority: 1, at: now, into: &requests)
         }
         guard localLoad.freeSlots > 0 else { return requests }
-        // Leave requests waiting at peers only for the free slots, so that a burst of submissions does not pile up on
-        // this node.
+        // A steal request waits at an idle peer until that peer gets new tasks. Request only as many tasks as this node
+        // has free slots, so that a burst of submissions does not pile up on this node.
         for index in victims.indices.prefix(Limits.victims) where victims[index].outstanding == 0 {
             addRequest(toVictimAt: index, taskCount: localLoad.freeSlots, minimumPriority: 1, at: now, into: &requests)
         }
@@ -151,8 +154,8 @@ public struct Thief: Sendable {
         return requests
     }
 
-    /// Samples two random peers that have ready tasks, and returns the index of the peer with more tasks. Returns nil
-    /// if no peer has ready tasks and is without an outstanding request.
+    /// Picks two random peers among those that have ready tasks and no outstanding steal request from this node.
+    /// Returns the index of the peer with more ready tasks, or nil if no peer qualifies.
     private mutating func indexOfBusierOfTwoRandomVictims() -> Int? {
         let candidates = victims.indices.filter { victims[$0].ready > 0 && victims[$0].outstanding == 0 }
         guard let first = candidates.randomElement(using: &generator),
@@ -178,7 +181,8 @@ extension Limits {
     public static let victims = 16
     /// The maximum number of stolen tasks that wait for a slot.
     public static let stolenTasks = 1024
-    /// The number of priority levels by which a peer's best task must exceed the local best task to be stolen first.
+    /// The minimum priority difference for stealing while this node has ready tasks of its own. A peer's
+    /// highest-priority task must be at least this many levels above this node's highest-priority task.
     public static let priorityGap: UInt8 = 2
     /// The maximum size of the stolen tasks that are sent in one message, in bytes.
     public static let grantBytes = 64 << 10

@@ -51,8 +51,8 @@ public final class Journal: @unchecked Sendable {
 
     /// The delay between attempts when the disk is full.
     static let retryDelay = Duration.seconds(1)
-    /// The idle time after which an empty group is written to record that the last group was synced (see
-    /// `JournalCheck`).
+    /// How long the journal must be idle before it writes an empty record group. That group's header records that all
+    /// earlier data was synced to disk (see `JournalCheck`).
     static let watermarkDelay = Duration.seconds(1)
 
     let volume: any Volume
@@ -65,8 +65,8 @@ public final class Journal: @unchecked Sendable {
     private var clockCorrections: ClockCorrections
     /// The position at which this process started appending.
     private let startPosition: JournalPosition
-    /// The record groups that wait to be written. If `isFirstFinalized` is true, the first group is already being
-    /// written.
+    /// The record groups that have not been completely written yet. If `isFirstFinalized` is true, the write of the
+    /// first group has started.
     var queue: [PendingGroup] = []
     var isFirstFinalized = false
     var bufferedBytes = 0
@@ -153,8 +153,8 @@ public final class Journal: @unchecked Sendable {
         queue.count > (isFirstFinalized ? 1 : 0) && queue[queue.count - 1].kind == .records ? queue.last : nil
     }
 
-    /// The reference time for the next record, which stores its instants as ages relative to this time. Recovery
-    /// reports this time as `writtenAt` in `JournalItem.record`.
+    /// The reference time for the next appended record. A record stores each of its instants as an age relative to this
+    /// time. Recovery reports this time as `writtenAt` in `JournalItem.record`.
     public var epoch: Instant { openGroup?.begunAt ?? scheduler.now }
 
     /// Returns whether `append` would currently accept `records` records with a total size of `bytes`. Call this before
@@ -191,7 +191,7 @@ public final class Journal: @unchecked Sendable {
 
     // MARK: - Clock, status and closing
 
-    /// Returns the timestamp for a group that was started `age` ago, in microseconds since 1970.
+    /// Returns the timestamp, in microseconds since 1970, for a record group that was created `age` ago.
     func timestampOfGroup(withAge age: Duration) -> UInt64 {
         clock.microsecondsSince1970(at: scheduler.boottime) &- UInt64(max(0, age.nanoseconds) / 1000)
     }
@@ -203,7 +203,7 @@ public final class Journal: @unchecked Sendable {
                 wallClockMicroseconds: scheduler.microsecondsSince1970, at: scheduler.boottime)
         else { return }
         clockCorrections.addCorrection(microseconds: difference, from: startPosition)
-        // A failed write is not fatal, because it only leaves the timestamps uncorrected.
+        // Failing to save the clock corrections is not fatal. The journal's timestamps just stay uncorrected.
         volume.replace(ClockCorrections.file, with: clockCorrections.bytes) { [observe] result in
             if case .failure(let error) = result { observe(.clockCorrectionFailed(error)) }
         }
@@ -224,7 +224,8 @@ public final class Journal: @unchecked Sendable {
             isSnapshotOpen: isSnapshotOpen, failure: failure)
     }
 
-    /// The number of bytes that are guaranteed to fit, because their disk space is reserved.
+    /// The number of additional bytes that the journal is guaranteed to be able to write, because disk space is already
+    /// reserved for them.
     public var reservedBytesLeft: Int {
         let inActiveSegment =
             disk.isReserved ? settings.segmentBytes - (disk.activeSegment?.bytes ?? settings.segmentBytes) : 0

@@ -3,13 +3,13 @@ public import ApusPrimitives
 
 /// Determines when a journal record counts as durable.
 public enum SyncPolicy: Hashable, Sendable {
-    /// A record is durable once its group is synced (fdatasync), so it survives a power loss.
+    /// A record is durable once it has been synced to disk (fdatasync), so it survives a power loss.
     case always
-    /// A record is durable once its group is written, so it survives a process crash. The group is synced within the
-    /// given positive interval, which bounds the data lost in a power failure.
+    /// A record counts as durable once it has been written to the file, so it survives a process crash. The file is
+    /// synced within the given positive interval, which bounds the data lost in a power failure.
     case interval(Duration)
-    /// A record is durable once its group is written. The journal syncs only at the end of a segment or snapshot, and
-    /// when it closes.
+    /// A record counts as durable once it has been written to the file. The journal syncs only at the end of a segment
+    /// or snapshot, and when it closes.
     case never
 }
 
@@ -48,7 +48,8 @@ public enum JournalEvent: Sendable {
     /// be, although recovery may still find them. The process must exit, because the disk's content is unknown after a
     /// failed sync and a retry would only hide the problem.
     case failed(SystemError)
-    /// The next segment could not be reserved, or a group did not fit on the disk. `isFull` is now true.
+    /// Disk space for the next segment could not be reserved, or a group of records did not fit on the disk. `isFull`
+    /// is now true.
     case full(SystemError)
     /// Disk space is available again. `isFull` is now false.
     case spaceAvailable
@@ -62,17 +63,19 @@ public enum JournalEvent: Sendable {
 public struct JournalStatus: Hashable, Sendable {
     /// The position before which all data is durable.
     public var durable: JournalPosition
-    /// The position at which the next group will be written.
+    /// The position at which the next group of records will be written.
     public var written: JournalPosition
     /// The total size of all segments, including data from earlier processes. Excludes reserved but unused space.
     public var bytesOnDisk: Int
     public var segments: Int
     /// The number of bytes that are queued or being written.
     public var bufferedBytes: Int
-    /// The number of bytes that are guaranteed to fit, because their disk space is reserved.
+    /// The number of additional bytes that the journal is guaranteed to be able to write, because disk space is already
+    /// reserved for them.
     public var reservedBytesLeft: Int
     public var bytesWritten: UInt64 = 0
-    /// The number of record groups written, excluding markers.
+    /// The number of record groups (batches of records) written. Groups that only mark a snapshot or a synced position
+    /// are not counted.
     public var groups: UInt64 = 0
     public var records: UInt64 = 0
     public var syncs: UInt64 = 0

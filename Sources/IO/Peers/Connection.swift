@@ -41,7 +41,8 @@ final class Connection: ByteStreamDelegate, @unchecked Sendable {
     private(set) var stream: (any ByteStream)?
     private var parser = FrameParser()
     private var timer: (any ScheduledAction)?
-    /// The bytes of incomplete frames that this connection has added to the node-wide total in `PeerLinks`.
+    /// The number of bytes that this connection has buffered for an incomplete frame, as last reported to `PeerLinks`,
+    /// which keeps the total for the node.
     private var countedBytes = 0
 
     /// The peer's handshake message, or nil until it has arrived.
@@ -194,8 +195,8 @@ final class Connection: ByteStreamDelegate, @unchecked Sendable {
     /// Whether this inbound connection has buffered part of a frame.
     var hasIncompleteFrame: Bool { countedBytes > 0 }
 
-    /// Sets the maximum frame size, which is smaller for unknown nodes. Called on each read, because an unknown node
-    /// may have become a peer since the handshake.
+    /// Updates the maximum size of inbound frames. A node that is not a known peer gets a smaller limit. Called on each
+    /// read, because the remote node may have become a peer since the handshake.
     private func refreshMaxFrameSize() {
         guard state == .open, parser.limit < Limits.frameBytes, let peer else { return }
         parser.limit = !isAccepted || links.isPeer(peer.node.name) ? Limits.frameBytes : Limits.unknownPeerFrameBytes

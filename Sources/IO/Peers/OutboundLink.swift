@@ -32,7 +32,7 @@ final class OutboundLink: ConnectionOwner, @unchecked Sendable {
         self.peer = peer
         self.links = links
         redial = RedialBackoff(seed: seed)
-        // The first dial happens immediately, and counts as the first step of the backoff.
+        // Discard the first backoff delay, which is zero, because the first connection attempt starts right here.
         _ = redial.nextDelay()
         dial()
     }

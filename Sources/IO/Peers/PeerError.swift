@@ -86,8 +86,8 @@ public enum Violation: Error, Hashable, Sendable {
     case tooManyRequests
     /// The peer sends requests faster than it reads the responses.
     case responsesNotRead
-    /// Incomplete inbound frames exceeded the node's memory limit. Among the connections with an incomplete frame, this
-    /// one had been idle the longest.
+    /// The bytes buffered for incomplete inbound frames exceeded the node's limit. This connection was closed because
+    /// it had been idle the longest among the connections with an incomplete frame.
     case unfinishedFrame
 }
 

@@ -41,8 +41,8 @@ public final class PeerLinks: PeerTransport, ConnectionOwner, @unchecked Sendabl
     private let network: any StreamNetwork
     private let address: Address
     private var random: SeededGenerator
-    /// The template for this node's handshake messages. Its `expected` field is nil, and `makeHello` sets it per
-    /// connection.
+    /// The template for this node's handshake messages. Its `expected` field (the intended receiver) is nil here, and
+    /// `makeHello` fills that field in for each connection.
     private var identity: Hello
 
     private var phase = Phase.notStarted
@@ -51,7 +51,8 @@ public final class PeerLinks: PeerTransport, ConnectionOwner, @unchecked Sendabl
     private var desiredNames: Set<NodeName> = []  // Bound: one entry per member.
     private var outbound: [NodeID: OutboundLink] = [:]  // Bound: one entry per member.
     /// Inbound connections and temporary single-request connections, by connection number.
-    private var otherConnections: [UInt64: Connection] = [:]  // Bound: at most `LinkTuning.inboundLinks` plus `temporaryLinks`.
+    /// Bound: at most `LinkTuning.inboundLinks` plus `temporaryLinks`.
+    private var otherConnections: [UInt64: Connection] = [:]
     private var acceptedCount = 0
     /// Bytes buffered for incomplete frames on inbound connections.
     private var incompleteFrameBytes = 0
@@ -152,7 +153,8 @@ public final class PeerLinks: PeerTransport, ConnectionOwner, @unchecked Sendabl
         identity.node = node
         identity.cluster = cluster
         dialDesiredPeers()
-        // Links stay open if the node has only learned its cluster ID, because its identity is unchanged.
+        // If the node ID has changed, reconnect every link. If the node has only learned its cluster ID, close only the
+        // links to peers that are now incompatible.
         for id in outbound.keys.sorted() {
             isRenamed ? outbound[id]?.reconnect() : outbound[id]?.closeIfPeerIsIncompatible()
         }
@@ -237,8 +239,8 @@ public final class PeerLinks: PeerTransport, ConnectionOwner, @unchecked Sendabl
     /// The number of outbound links plus all other connections.
     public var count: Int { outbound.count + otherConnections.count }
 
-    /// Closes up to `count` matching connections. Each peer gets a goodbye frame, so that it does not assume that this
-    /// node crashed. Outbound links reconnect.
+    /// Closes up to `count` connections for which `isUnwanted` returns true. Each peer gets a goodbye frame, so that
+    /// the peer does not assume that this node crashed. Outbound links reconnect.
     public func closeConnections(atMost count: Int = .max, where isUnwanted: (any ByteStream) -> Bool) {
         let all = outbound.values.compactMap(\.connection) + otherConnections.values
         let unwanted = all.filter { !$0.isEnded && $0.stream.map(isUnwanted) == true }

@@ -1,9 +1,9 @@
 public import ApusPrimitives
 
-/// An error response, which explains why a node cannot return the requested value.
+/// An error response from a peer, which explains why the peer cannot return the requested value.
 ///
-/// Apus 1.1 does not know this type, and treats it as a malformed response to any request: none of its decoders accepts
-/// a body that starts with so many 0xFF bytes.
+/// Apus 1.1 does not know this type. The encoded body starts with a run of 0xFF bytes that no Apus 1.1 decoder accepts,
+/// so that release treats the error as a malformed response to any request.
 public struct RemoteError: Hashable, Sendable {
     /// The error causes that callers need to distinguish.
     public enum Code: Sendable {
@@ -14,7 +14,8 @@ public struct RemoteError: Hashable, Sendable {
     }
 
     public var reason: String
-    /// Whether the request was executed, and only its response could not be sent.
+    /// Whether the peer executed the request despite this error. If true, the peer only failed to send the regular
+    /// response.
     public var wasExecuted: Bool
 
     public init(_ reason: String, wasExecuted: Bool) {

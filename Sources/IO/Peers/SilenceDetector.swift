@@ -1,9 +1,9 @@
 import ApusPrimitives
 
-/// Distinguishes a peer that is slow with one response from a link that receives nothing at all.
+/// Detects a silent link (one that receives no data at all), as opposed to a peer that is slow with one response.
 ///
-/// If a request times out and nothing has been received since it was sent, silence starts at its send time. Any
-/// received bytes end the silence.
+/// The link counts as silent if a request times out and no bytes have arrived since that request was sent. The silence
+/// is measured from the request's send time, and ends when any bytes arrive.
 struct SilenceDetector {
     /// The start of the silence, or nil if the link is not silent.
     private(set) var since: Instant?

@@ -102,7 +102,7 @@ final class MemberReader: @unchecked Sendable {
             guard let member = MemberEntry.decode(bytes, expectedName: name) else { return listing.malformed += 1 }
             if let cluster, let theirs = member.cluster, theirs != cluster { return listing.foreign += 1 }
             listing.members.append(member)
-        // The entry has expired, or the key holds another data type, which MGET also returns as nil.
+        // MGET returns nil if the member's entry has expired, and also if the key holds another data type.
         case .null: expiredNames.append(name)
         case .integer, .error, .array: listing.malformed += 1
         }

@@ -196,8 +196,8 @@ final class RedisClient: @unchecked Sendable {
     }
 
     private func connect(to server: Address) {
-        // If a shard is addressed by IP, verify its certificate against the configured host name, because shards
-        // usually share the certificate of the whole Redis Cluster.
+        // Choose the name to verify the TLS certificate against. If a shard is addressed by IP, use the configured host
+        // name, because the shards of a Redis Cluster usually share one certificate.
         let name = Self.isIPAddress(server.host) && !Self.isIPAddress(url.host) ? url.host : server.host
         loop.resolveHost(server.host) { [weak self, attempt] result in
             guard let self, attempt == self.attempt else { return }
@@ -356,7 +356,8 @@ final class RedisClient: @unchecked Sendable {
                     let shard = RedisSharding.redirectAddress(inError: text, from: link.address)
                 {
                     hasFollowedRedirect = true
-                    // Ignore any further callbacks from the link to the first shard.
+                    // Redis redirected this client to another shard. Start a new attempt, so that callbacks from the
+                    // old link are ignored.
                     attempt += 1
                     link.close(reason: .stopped)
                     state = .resolving

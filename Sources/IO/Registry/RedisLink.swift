@@ -19,7 +19,8 @@ import Glibc
 final class RedisLink: ByteStreamDelegate, @unchecked Sendable {
     typealias ReplyHandler = @Sendable (Result<RedisValue, RegistryError>) -> Void
 
-    /// The delay before a timeout is confirmed, which lets the event loop read replies that have already arrived.
+    /// How long to wait before checking a suspected timeout again. The delay lets the event loop read replies that have
+    /// already arrived.
     private static let recheckDelay = Duration.milliseconds(10)
 
     private struct Call {
@@ -199,7 +200,7 @@ final class RedisLink: ByteStreamDelegate, @unchecked Sendable {
             soleErrorReply = if case .error(let text) = value, !hasReceivedReply { text } else { nil }
             hasReceivedReply = true
             call.completion(.success(value))
-            // Redis closes the connection after this error.
+            // Close the link, because Redis closes the connection after it reports that its client limit is reached.
             if case .error(let text) = value, text.contains("max number of clients") {
                 return close(reason: .refused("Redis at \(address) has reached its client limit: \(text)"))
             }
@@ -246,7 +247,8 @@ private enum ReplyBounds {
         task.map { 1 + nestingDepth(of: $0.pointee.parent) } ?? 0
     }
 
-    /// The default object functions of hiredis, which are accessible only through a reader.
+    /// The default hiredis functions for creating and freeing reply objects. hiredis exposes them only through a
+    /// reader, so a temporary reader is created to copy them.
     private static let standard: redisReplyObjectFunctions? = {
         guard let reader = redisReaderCreate() else { return nil }
         defer { redisReaderFree(reader) }
@@ -258,7 +260,8 @@ private enum ReplyBounds {
     private nonisolated(unsafe) static let functions: UnsafeMutablePointer<redisReplyObjectFunctions>? = {
         guard var bounded = standard else { return nil }
         bounded.createArray = { task, count in
-            // `count` is an `int` in hiredis 0.14 and a `size_t` in 1.x, where a huge value is negative in Swift.
+            // Check the lower bound too. `count` is an `int` in hiredis 0.14 and a `size_t` in 1.x, and Swift sees a
+            // huge `size_t` as a negative number.
             guard (0...Limits.registryReplyElements).contains(Int(count)) else { return nil }
             guard ReplyBounds.nestingDepth(of: task) <= Limits.registryReplyDepth else { return nil }
             return ReplyBounds.standard?.createArray(task, count)

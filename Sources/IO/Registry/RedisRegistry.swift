@@ -49,8 +49,8 @@ public final class RedisRegistry: Registry, @unchecked Sendable {
     let loop: EventLoop
     let client: RedisClient
     var prefix: String { client.prefix }
-    /// The confirmed cluster ID, or nil until it is confirmed. Once it is set, member entries of other clusters are
-    /// ignored.
+    /// The permanent ID of this node's cluster, or nil until it has been confirmed with Redis. Once the ID is set,
+    /// member listings ignore the entries of other clusters.
     var cluster: ClusterID?
     private var registered: (id: NodeID, entry: [UInt8])?
 
@@ -119,8 +119,9 @@ public final class RedisRegistry: Registry, @unchecked Sendable {
         let claim: [RedisPart] = [
             "SET", founder, .text(candidate.description), "NX", "PX", Self.clampedMillisecondsArgument(ttl),
         ]
-        // Read the permanent cluster ID last. This proposal may have succeeded only because an earlier node's proposal
-        // expired. If that node went on to create the cluster, its ID is stored by the time of this read.
+        // Read the permanent cluster ID (the `uuid` key) after proposing a new ID. The proposal may succeed only
+        // because an earlier node's proposal has expired. If that earlier node did create the cluster, the last `GET`
+        // returns its ID.
         client.send([claim, ["GET", founder], ["GET", .text(prefix + "uuid")]]) { result in
             completion(
                 result.flatMap { replies in

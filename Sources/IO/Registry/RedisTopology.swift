@@ -20,9 +20,10 @@ struct RedisTopology {
     /// connection attempts.
     func completedPassesOverServers(afterFailures failureCount: Int) -> Int { failureCount / candidates.count }
 
-    /// Records whether the connected server is sharded, and returns whether the client may use that server. Returns
-    /// false for a discovered Redis Cluster address whose server is not sharded, because the address may now belong to
-    /// an unrelated Redis.
+    /// Records whether the connected server is sharded, and returns whether the client may use that server.
+    ///
+    /// Returns false if the address was discovered as part of a Redis Cluster but the server is not sharded. Such an
+    /// address may now belong to an unrelated Redis.
     mutating func tryAcceptServer(isSharded: Bool, afterFailures failureCount: Int) -> Bool {
         self.isSharded = isSharded
         guard !isSharded else { return true }

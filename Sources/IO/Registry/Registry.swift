@@ -1,14 +1,15 @@
 public import ApusPrimitives
 
-/// An optional shared store for node discovery, bootstrap claims, tiebreaks and task results.
+/// An optional shared store. Nodes use it to discover each other, to decide which node creates a new cluster, to break
+/// ties between two voters, and to store task results.
 ///
 /// A cluster can run without a registry. While the registry is unreachable, calls fail immediately and are never
 /// queued. The owner of a registration or a result therefore writes it on the `connected` event, and again whenever the
 /// store has lost its data.
 ///
 /// All functions are called on the event loop. A completion runs exactly once on the event loop, and never before its
-/// call has returned. A call that fails with `timedOut` or `disconnected` may have taken effect, so every call is safe
-/// to repeat.
+/// call has returned. A call that fails with `timedOut` or `disconnected` may have taken effect, so every call is
+/// designed to be safe to repeat.
 public protocol Registry: AnyObject, Sendable {
     /// Whether the registry stores results. If false, results stay in the ledger.
     var storesResults: Bool { get }
@@ -99,7 +100,7 @@ public struct MemberListing: Hashable, Sendable {
     public var foreign: Int
     /// The number of entries that could not be decoded.
     public var malformed: Int
-    /// The error that prevented removing expired names from the index, or nil if there was none.
+    /// The error from removing the names of expired members from the registry's member index. Nil if no error occurred.
     public var cleanupError: RegistryError?
 
     public init(members: [RegisteredMember], foreign: Int = 0, malformed: Int = 0) {

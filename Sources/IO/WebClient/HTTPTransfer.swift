@@ -51,8 +51,8 @@ final class HTTPTransfer {
         apus_curl_set_text(easy, CURLOPT_URL, request.url)
         apus_curl_set_text(easy, CURLOPT_PROXY, "")
         apus_curl_set_long(easy, CURLOPT_NOSIGNAL, 1)
-        // Without this option, ending a request waits for its DNS resolver thread and blocks all other requests, for
-        // ten seconds if a name server does not respond. The thread exits on its own.
+        // Do not wait for libcurl's DNS resolver thread when a request ends. The wait would block all other requests,
+        // for ten seconds if a name server does not respond. The thread exits on its own.
         apus_curl_set_long(easy, CURLOPT_QUICK_EXIT, 1)
         apus_curl_set_long(easy, CURLOPT_TIMEOUT_MS, Int(max(1, request.timeout.milliseconds)))
         apus_curl_set_long(
@@ -160,7 +160,7 @@ final class HTTPTransfer {
             return true
         }
         headerLines += 1
-        // `HTTPFields` traps at about 65,000 fields.
+        // Limit the number of header lines, because `HTTPFields` traps at about 65,000 fields.
         guard headerLines <= Limits.responseHeaderLines else {
             abortError = .broken("the response has more than \(Limits.responseHeaderLines) header lines")
             return false

@@ -40,7 +40,8 @@ final class MailTransfer: @unchecked Sendable {
         var recipients: UnsafeMutablePointer<curl_slist>?
         for recipient in mail.recipients { recipients = curl_slist_append(recipients, "<\(recipient)>") }
         defer { curl_slist_free_all(recipients) }
-        // The handle is created last so that it is cleaned up first, because cleanup still sends `QUIT`.
+        // Create the libcurl handle last, so that its `defer` runs first. Cleaning up the handle still sends `QUIT`, so
+        // the buffers above must outlive the handle.
         guard let curlHandle = curl_easy_init() else {
             return completion(.failure(.unreachable("libcurl is out of memory")))
         }
@@ -155,7 +156,8 @@ final class MailTransfer: @unchecked Sendable {
         defer { replyLines = [] }
         // The reply to `QUIT` does not affect the message.
         guard command != Self.quitCommand, let code = Int(line.prefix(3)) else { return }
-        // Not every rejection is final. For example, libcurl falls back to HELO if EHLO is rejected.
+        // Clear the previous rejection, because the transfer can continue after one. For example, libcurl falls back to
+        // HELO if EHLO is rejected.
         rejection = nil
         guard code >= 400 else { return }
         var text = "\(code) " + replyLines.map { $0.dropFirst(4) }.joined(separator: " ")

@@ -20,7 +20,8 @@ final class AdmissionControl {
     private let settings: ServerSettings
     /// The connections that count toward the connection limit. Connections that only wait for the client to close
     /// (lingering) are excluded, because they time out and must not block new clients.
-    private var admitted: [ObjectIdentifier: ServerConnection] = [:]  // Bound: at most `ServerSettings.connections` entries.
+    /// Bound: at most `ServerSettings.connections` entries.
+    private var admitted: [ObjectIdentifier: ServerConnection] = [:]
     private var usageByHost: [String?: HostUsage] = [:]  // Bound: one entry per admitted connection.
     /// The bytes received so far for each large request body.
     private var bodies: [ObjectIdentifier: Int] = [:]  // Bound: one entry per admitted connection.

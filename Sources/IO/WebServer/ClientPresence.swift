@@ -1,7 +1,8 @@
 import Synchronization
 
-/// A route's handle to the client of a request. It reports whether the client is still waiting for a long poll, keeps
-/// proxies from timing out meanwhile, and reserves memory for the response.
+/// The object through which a route handler interacts with a client that is waiting for its response. The handler can
+/// check whether the client is still connected during a long poll, keep proxies from timing out, and reserve memory for
+/// the response.
 public final class ClientPresence: Sendable {
     private struct State {
         var hasLeft = false
@@ -58,14 +59,15 @@ public final class ClientPresence: Sendable {
         if hasAlreadyLeft { action?() }
     }
 
-    /// Allows the server to start the response before it is ready, so that proxies do not time out. The server sends
-    /// the status and headers of `response`, followed by spaces, which JSON allows before a value. Until then, a later
-    /// call replaces an earlier one.
+    /// Allows the server to start sending the response before it is ready, so that proxies do not time out. The server
+    /// sends the status and headers of `response`, followed by spaces, which JSON allows before a value. Until the
+    /// headers are sent, calling this method again replaces `response`.
     ///
     /// A status that has been sent cannot be changed. If the route fails afterwards, the client gets the body of
     /// `response`.
     ///
-    /// - Parameter intervals: The number of `ServerSettings.keepAliveInterval` periods that must pass first.
+    /// - Parameter intervals: The number of `ServerSettings.keepAliveInterval` periods to wait before sending the
+    ///   headers.
     public func allowEarlyResponse(with response: Response, afterKeepAliveIntervals intervals: Int = 1) {
         state.withLock { $0.earlyResponse = EarlyResponse(response: response, afterKeepAliveIntervals: intervals) }
     }

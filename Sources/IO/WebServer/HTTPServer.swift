@@ -18,7 +18,8 @@ public final class HTTPServer: @unchecked Sendable {
     private let handler: Handler
     private var listener: (any StreamListener)?
     /// All open connections, including those that only wait for the client to close.
-    private var connections: [ObjectIdentifier: ServerConnection] = [:]  // Bound: `ServerSettings.connections`, plus closing connections.
+    /// Bound: `ServerSettings.connections`, plus closing connections.
+    private var connections: [ObjectIdentifier: ServerConnection] = [:]
     let admission: AdmissionControl
     private var responseBudget: ResponseBudget
     private var budgetTimer: (any ScheduledAction)?
@@ -134,7 +135,7 @@ public final class HTTPServer: @unchecked Sendable {
         responseBudget.requestReservation(for: bytes, until: scheduler.now + settings.responseBudgetTimeout) {
             [self] isGranted in
             guard isGranted else { return grant(false) }
-            // The client disconnected while it waited, so release the reservation.
+            // If the client disconnected while waiting for memory, release the reservation again.
             guard !connection.isClosed else {
                 responseBudget.adjustUsedBytes(by: -bytes)
                 return grant(false)
@@ -160,7 +161,8 @@ public final class HTTPServer: @unchecked Sendable {
     }
 
     private func grantWaitingReservations() {
-        // During shutdown, all waiters time out immediately.
+        // During shutdown, use a time in the distant future, so that all waiting memory reservations time out
+        // immediately.
         for (grant, isGranted) in responseBudget.takeGrantedOrExpiredWaiters(
             at: isShuttingDown ? .distantFuture : scheduler.now)
         {

@@ -20,7 +20,8 @@ struct HeadParser {
                 throw .malformed("lines must end with CRLF")
             }
             searchedBytes = max(0, bytes.count - 3)
-            // The last three bytes may belong to the terminating empty line, which does not count toward the limit.
+            // Check the size of the incomplete head without its last three bytes. Those bytes may be the start of the
+            // final CRLF CRLF, which does not count toward the limit.
             try enforceSizeLimits(on: text.dropLast(3))
             return nil
         }
@@ -98,8 +99,8 @@ struct HeadParser {
             throw .malformed("the Host header must be a host name or IP address, with an optional port")
         }
         head.isHTTP10 = !isHTTP11
-        // HTTP/1.0 has no chunked encoding, so a proxy may have framed such a request differently. Do not reuse the
-        // connection.
+        // Do not reuse the connection after an HTTP/1.0 request with `Transfer-Encoding`. HTTP/1.0 has no chunked
+        // encoding, so a proxy may disagree about where that request ends.
         head.isKeepAlive =
             isKeepAlive(headers, isHTTP11: isHTTP11) && (isHTTP11 || !headers.contains(.transferEncoding))
         return head

@@ -137,7 +137,7 @@ final class ServerConnection: ByteStreamDelegate, @unchecked Sendable {
     func remoteDidFinish() {
         hasClientFinished = true
         switch state {
-        // An incomplete request is discarded.
+        // The client has stopped sending, so close the connection and discard any incomplete request.
         case .head, .body, .streaming, .lingering: close()
         case .handling(_, let client): client.markDisconnected()
         case .writing, .closed: break
@@ -312,7 +312,8 @@ final class ServerConnection: ByteStreamDelegate, @unchecked Sendable {
         hasSentEarlyResponse = false
         let body = response.status.kind == .successful ? response.body : fallback?.body ?? []
         guard !body.isEmpty, reservedResponseBytes > 0 || server.canBufferResponse(body.count) else {
-            // The status has already been sent, so an incomplete response is the only way to signal the failure.
+            // Close the connection without completing the response. The HTTP status has already been sent, so this is
+            // the only way to signal the failure.
             setReservedResponseBytes(0)
             return close()
         }
@@ -390,7 +391,8 @@ final class ServerConnection: ByteStreamDelegate, @unchecked Sendable {
         clock.enter(input.isEmpty ? .idle : .head, at: now)
         stream.setReading(true)
         guard !input.isEmpty else {
-            // An empty slice would still retain the buffer of the last request.
+            // Replace the empty slice with a new one, because the old slice still retains the buffer of the last
+            // request.
             input = []
             return scheduleTimeoutCheck()
         }
@@ -442,7 +444,8 @@ final class ServerConnection: ByteStreamDelegate, @unchecked Sendable {
         }
         server.admission.remove(self)
         stream.close()
-        // A route that is still running may be using its reserved memory, so the reservation lasts until it responds.
+        // Release the reserved response memory, unless the route is still running. A running route may be using that
+        // memory, so its reservation lasts until the route responds.
         if case .handling = last {} else { setReservedResponseBytes(0) }
         server.removeClosedConnection(self)
     }

@@ -58,7 +58,8 @@ public struct ServerLimits: Sendable {
     public var smallBodyBytes = 64 << 10
     /// The total size of unread responses at which further large responses have to wait.
     public var responseBudgetBytes = 64 << 20
-    /// The total size of unread responses beyond which large responses without a reservation are replaced by an error.
+    /// The maximum total size of the responses that clients have not read yet. Beyond this size, a large response is
+    /// replaced by an error unless its route reserved memory for it.
     public var maxBufferedResponseBytes = 256 << 20
     /// The maximum number of pipelined bytes to buffer while a request is being handled.
     public var readAheadBytes = 64 << 10

@@ -24,7 +24,7 @@ extension TaskSpec.Delivery {
 }
 
 extension [WaitReason: UInt64] {
-    /// The counts keyed by reason name. Every reason has an entry, even if its count is zero.
+    /// The counts keyed by the API name of each `WaitReason`. Every reason has an entry, even if its count is zero.
     package var keyedByName: [String: UInt64] {
         .init(uniqueKeysWithValues: WaitReason.allCases.map { ($0.name, self[$0] ?? 0) })
     }

@@ -27,8 +27,8 @@ public struct TaskDocument: Hashable, Sendable, Decodable {
         public var codeLocation: String?
         public var version: String?
         public var trace: String?
-        /// The ID of the group of similar errors in `GET /api/errors`. Nil unless this is the task's own error, as
-        /// opposed to a dependency's error.
+        /// The ID of the group of similar errors in `GET /api/errors`. Nil if this error is a dependency's error
+        /// instead of the task's own.
         public var group: String?
 
         enum CodingKeys: String, CodingKey {
@@ -117,7 +117,7 @@ public struct TaskDocument: Hashable, Sendable, Decodable {
     public var schedule: String?
     public var scheduledFor: Timestamp?
     public var workflow: TaskID?
-    /// Why the task is waiting, as a `WaitReason` name. Nil if the task is not waiting, and outside task lists.
+    /// Why the task is waiting, as a `WaitReason` name. Set only in task lists, and nil if the task is not waiting.
     public var waiting: String?
     public var createdAt: Timestamp
     /// The time at which a scheduled task is due.
@@ -127,7 +127,8 @@ public struct TaskDocument: Hashable, Sendable, Decodable {
     public var finishedAt: Timestamp?
     /// The node or worker that is running or ran the latest attempt. Nil if no attempt has started.
     public var worker: String?
-    /// The node or worker that ran the latest attempt, if it is not the task's owner. Nil otherwise.
+    /// The node or worker that ran the latest attempt in place of the task's owner. Nil if the owner ran the attempt,
+    /// or no attempt has started.
     public var stolenBy: String?
     public var isCancelRequested: Bool
     public var duplicatesDiscarded: UInt32
@@ -148,9 +149,11 @@ public struct TaskDocument: Hashable, Sendable, Decodable {
     public var payload: RawJSON?
     /// The state that an attempt saved for the next attempt. Nil if none was saved, and in task lists.
     public var checkpoint: RawJSON?
-    /// The result of a completed task. A nil value with a non-nil `resultBytes` means that a large result could not be
-    /// fetched: the nodes in `resultHolders` are unreachable or, if that list is empty, the result was lost with their
-    /// disks.
+    /// The result of a completed task.
+    ///
+    /// If this value is nil but `resultBytes` is set, the task has a large result that could not be fetched. Either the
+    /// nodes in `resultHolders` are unreachable, or that list is empty because the result was lost with the disks that
+    /// stored it.
     public var result: RawJSON?
     public var resultBytes: UInt32?
     /// The nodes that store a large result. Empty if the result is stored with the task or was lost. Nil in task lists.
@@ -217,7 +220,8 @@ public struct TaskDocument: Hashable, Sendable, Decodable {
         submittedBy = spec.submittedBy
         createdAt = task.createdAt
         runAt = task.dueAt
-        // The expiry of an `apus.wait` task only starts counting when its dependencies have finished.
+        // Report no expiry for an `apus.wait` task that still has unfinished dependencies, because its expiry period
+        // starts only when they have all finished.
         let expiry = spec.isExternalWait && task.parents.contains(nil) ? nil : spec.expiry
         expiresAt = expiry.map { Timestamp(milliseconds: task.createdAt.milliseconds &+ Int64(clamping: $0)) }
         startedAt = task.startedAt

@@ -7,8 +7,8 @@ public struct TaskListDocument: Hashable, Sendable, Decodable, JSONWritable {
     public var tasks: [TaskDocument]
     /// The `cursor` for the next page. Nil on the last page.
     public var nextCursor: TaskID?
-    /// The `cursor` to continue from, if the search reached its scan limit before the page was full. Nil otherwise, and
-    /// always nil from older versions, which have no scan limit.
+    /// The `cursor` from which to continue a search that reached its scan limit before the page was full. Nil if the
+    /// limit was not reached. Nodes that run an older version have no scan limit and never set this value.
     public var searchedUntil: TaskID?
     /// Nodes that did not respond. Their tasks are missing from `tasks`.
     public var missing: [String]

@@ -2,11 +2,13 @@ public import ApusPrimitives
 public import ApusService
 import ApusTaskLedger
 
-/// The response body of `GET /api/workflows/{id}/graph`: a workflow condensed into few enough boxes to draw.
+/// The response body of `GET /api/workflows/{id}/graph`: a workflow's dependency graph, condensed so that it is small
+/// enough to draw. Each node of the graph is called a box, and stands for one or more tasks.
 ///
-/// Tasks are visited layer by layer, dependencies first. `Limits.minimumTasksPerBox` or more tasks of one type, whose
-/// dependencies are in the same boxes, are combined into one box. If more than `Limits.graphBoxes` boxes remain,
-/// adjacent boxes in this order are merged. Edges therefore always point to later boxes.
+/// Tasks are visited layer by layer, dependencies first. Tasks are similar if they have the same type and their
+/// dependencies are in the same boxes. `Limits.minimumTasksPerBox` or more similar tasks are combined into one box. If
+/// more than `Limits.graphBoxes` boxes remain, boxes that are adjacent in the visiting order are merged. Edges
+/// therefore always point to later boxes.
 public struct WorkflowGraphDocument: ResponseDocument {
     public struct Box: ResponseDocument {
         public struct Task: ResponseDocument {
@@ -65,7 +67,7 @@ public struct WorkflowGraphDocument: ResponseDocument {
 
 /// The task that blocks a workflow, or caused the workflow to fail.
 public struct WorkflowBlockerDocument: ResponseDocument {
-    /// The OpenAPI description of the `held_by` members.
+    /// The OpenAPI description of the JSON field `held_by`, which names the task that blocks a workflow.
     static let summary =
         "The task that blocks the workflow or caused it to fail. If "
         + "several reasons apply, the one listed first among the allowed values is reported."
@@ -241,8 +243,9 @@ private struct GraphCondenser {
         return layers + [tasks.indices.filter { unvisitedParents[$0] > 0 }]
     }
 
-    /// Returns the common prefix of the step names, such as `pages` for `pages-0` and `pages-1`, or the task type if
-    /// the names share no whole word. If `taskType` is nil, returns the first and last name.
+    /// Returns one display name for several steps: the common prefix of their names, such as `pages` for `pages-0` and
+    /// `pages-1`. Returns `taskType` if the names share no whole word. If `taskType` is nil, returns the first and last
+    /// name as `first ... last`.
     private static func commonDisplayName(forStepNames stepNames: [String], taskType: String?) -> String {
         guard let first = stepNames.first, let last = stepNames.last, stepNames.count > 1 else {
             return stepNames.first ?? ""

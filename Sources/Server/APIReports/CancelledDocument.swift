@@ -27,7 +27,8 @@ public struct CancelledDocument: ResponseDocument {
         missing = outcome.missing.map(\.rawValue)
     }
 
-    /// Returns `nextPage`, the response to a follow-up request, with this response's counts and missing nodes added.
+    /// Combines this response with `nextPage`, the response to the follow-up request. Returns a copy of `nextPage` in
+    /// which the task counts of both responses are summed and their missing nodes are merged.
     public func adding(_ nextPage: CancelledDocument) -> CancelledDocument {
         var sum = nextPage
         sum.cancelled += cancelled

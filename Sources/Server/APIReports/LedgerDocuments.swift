@@ -40,7 +40,7 @@ public struct FailoverDocument: ResponseDocument {
     /// The number of unfinished tasks that the new primary found in its replica.
     @Field("recovered") public var recovered: UInt64
     /// When the new primary last received a message from the old primary. Nil if the node does not report failover
-    /// progress, as are `decidedAt`, `wasRunning`, `firstStart` and `left`.
+    /// progress. In that case, `decidedAt`, `wasRunning`, `firstStart` and `left` are also nil.
     @Field("last_heard", "When the new owner of the tasks last heard from the old owner.")
     public var lastHeard: Timestamp?
     @Field("decided_at", "When the new owner detected the failure. Null if it learned of it from a membership change.")

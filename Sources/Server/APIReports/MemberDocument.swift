@@ -57,8 +57,8 @@ public struct MemberDocument: ResponseDocument {
         @Field("last_sync_age_seconds") public var lastSyncAgeSeconds: Double?
         /// The duration of the slowest fsync since the process started, in seconds.
         @Field("worst_sync_seconds") public var worstSyncSeconds: Double
-        /// The disk space used by large task results, in bytes. Nil if the member runs an older version, as is
-        /// `resultLimitBytes`.
+        /// The disk space used by large task results, in bytes. This value and `resultLimitBytes` are nil if the member
+        /// runs an older version.
         @Field("result_bytes", "Bytes of large results stored on this node.") public var resultBytes: UInt64?
         @Field("result_limit_bytes", "The current disk space limit for large results.")
         public var resultLimitBytes: UInt64?
@@ -95,7 +95,8 @@ public struct MemberDocument: ResponseDocument {
     @Field("peer") public var peer: String
     @Field("gossip") public var gossip: String
     @Field("slots") public var slots: Int
-    /// The number of slots that are running a task. Nil if the member did not respond, as are the member's task counts.
+    /// The number of slots that are running a task. Nil if the member did not respond. In that case, task counts such
+    /// as `completed` and `failed` are also nil.
     @Field("busy") public var busy: Int?
     @Field("load") public var load: Load
     /// The number of completed tasks that the member has recorded since its process started. Nil if the member did not
@@ -112,7 +113,8 @@ public struct MemberDocument: ResponseDocument {
     /// The age of the information about this member, in seconds.
     @Field("data_age_seconds") public var dataAgeSeconds: Double
     @Field("registry") public var registry: Registry
-    /// The member's disk state. Nil if the member did not respond, as are `turns`, `mayStart` and `reachesMajority`.
+    /// The member's disk state. Nil if the member did not respond. In that case, `turns`, `mayStart` and
+    /// `reachesMajority` are also nil.
     @Field("disk") public var disk: Disk?
     @Field(
         "turns",

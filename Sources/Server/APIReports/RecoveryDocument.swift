@@ -2,8 +2,8 @@ public import ApusAPIModel
 import ApusPrimitives
 public import ApusService
 
-/// The response body of `GET /api/cluster/recovery` and `POST /api/cluster/recover`: the voters and ledgers that the
-/// cluster is missing.
+/// The response body of `GET /api/cluster/recovery` and `POST /api/cluster/recover`. It lists the voting members and
+/// the ledgers (replicated partitions of the tasks) that the cluster is missing.
 public struct RecoveryDocument: ResponseDocument {
     public struct Ledger: ResponseDocument {
         @Field("id") public var id: UInt32

@@ -2,7 +2,8 @@ public import ApusAPIModel
 import ApusPrimitives
 public import ApusService
 
-/// The response body of `GET /api/scaling`: the slots and nodes that the last minute's load requires.
+/// The response body of `GET /api/scaling`: how many execution slots and nodes are needed to handle the load of the
+/// last minute.
 public struct ScalingDocument: ResponseDocument {
     public struct Queue: ResponseDocument {
         @Field("name") public var name: String

@@ -73,8 +73,8 @@ public struct NodeConfiguration: Sendable {
     public var verifiesEncoding = Self.isDebugBuild
     /// The approximate size limit for one ledger's idempotency keys. Nil derives the limit from `maxQueuedBytes`.
     public var maxKeyBytes: Int?
-    /// How many ledgers of departed nodes the cluster tolerates. Above this number, a new node takes over the oldest
-    /// such ledger instead of creating its own.
+    /// The number of ledgers from departed nodes that the cluster keeps before it reuses them. If there are more, a
+    /// joining node takes over the oldest such ledger instead of creating a new one.
     public var spareLedgers = Limits.spareLedgers
     /// The limits on the finished tasks that a ledger retains.
     public var retention = Retention()

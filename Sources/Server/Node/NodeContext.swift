@@ -21,8 +21,8 @@ final class NodeContext: Sendable {
     let capabilities: ClusterCapabilities
     let workerPresence = WorkerPresence()
     let tokenless = UnauthenticatedHosts()
-    /// The period during which a majority of the voters has confirmed this node. Unlike `PermitManager.gate`, this
-    /// window stays open while the node drains.
+    /// The period for which this node holds a permit: a recent confirmation by a majority of the voters that the node's
+    /// view is current. Unlike `PermitManager.gate`, this window stays open while the node drains.
     let permit = PermitWindow()
     let unauthenticatedPeers = UnauthenticatedPeerLog()
     let startupReadiness = StartupReadiness()

@@ -70,8 +70,8 @@ package final class NodeCore: Sendable {
     /// `HealthService.notReadyReason`.
     package func start() async throws {
         await context.components.ledgerWriter.open(on: context.loop)
-        // Restore the view before the transport starts, so that the replicas reject outdated primaries from the first
-        // message on.
+        // Give the replicas the stored view (cluster configuration) before the transport starts. The replicas need the
+        // view to reject messages from outdated primaries, which may arrive at once.
         await runOnEventLoop { [context] in
             context.authenticator.onRejection = { [weak context] reason in
                 context?.ignore(reason, at: .clusterKey, effect: "the connection was closed", raisesWarning: false)
@@ -122,12 +122,13 @@ package final class NodeCore: Sendable {
             actors.queue.onLoop { $0.drain() }
             actors.slots.onLoop { $0.drain() }
         }
-        // Require two idle checks in a row, because a voter that has not learned of the drain may be assigning this
-        // node a new ledger.
+        // Leave only after two consecutive checks find no remaining work. A single check is not enough, because a voter
+        // that does not know of the drain yet may be about to assign this node a new ledger.
         var idleChecks = 0
         while idleChecks < 2, context.now < deadline {
             let isDone = await runOnEventLoop { [context] in
-                // Without a live peer, outcomes cannot be committed, so wait only for running handlers.
+                // If no peer is alive, task outcomes cannot be committed. In that case, wait only until the running
+                // handlers have returned.
                 let isSettled = actors.slots.onLoop {
                     $0.isIdle || !$0.isBusy && !context.views.hasLivePeer
                 }
@@ -138,7 +139,8 @@ package final class NodeCore: Sendable {
             // Polling every 50 ms is fast enough for a shutdown.
             await sleep(for: .milliseconds(50))
         }
-        // A failed node sends no announcement. Its peers detect the failure as if it had been killed.
+        // After a fatal failure, do not announce that this node is leaving. Its peers then detect the failure as if the
+        // process had been killed.
         guard fatalFailure == nil else { return }
         await beforeLeaving()
         await actors.membership.leave()

@@ -12,12 +12,14 @@ public protocol TaskHandler: Sendable {
     /// handler must cooperate with cancellation: its Swift task is cancelled when the task is cancelled or times out.
     func run(_ attempt: TaskAttempt) async throws -> [UInt8]
 
-    /// Returns whether the task takes at most a few microseconds and should run directly on the node's event loop,
-    /// because a thread switch would cost more than the work. Slower work on the event loop stalls the whole node. An
-    /// inline task runs before its lease is written, so it must not be able to crash the process.
+    /// Returns whether to run the task inline, that is, directly on the node's event loop. Return true only for a task
+    /// that takes at most a few microseconds, where a thread switch would cost more than the work. Slower work on the
+    /// event loop stalls the whole node. An inline task runs before its lease is written to the ledger, so it must not
+    /// be able to crash the process.
     ///
-    /// `noop` and `echo` tasks with a small payload run inline. When such a task runs on its owner, its `accepted`,
-    /// `leased` and outcome entries share one commit. The 202 response still reports the status `pending`.
+    /// `noop` and `echo` tasks with a small payload run inline. When such a task runs on the node that owns it, its
+    /// `accepted`, `leased` and outcome ledger entries share one commit. The HTTP 202 response still reports the status
+    /// `pending`.
     func runsInline(_ spec: TaskSpec) -> Bool
 
     /// A handler that runs the same tasks in subprocesses, where a crash cannot kill the node. That handler throws

@@ -4,7 +4,7 @@ import ApusPrimitives
 enum HandlerLimits {
     /// The maximum duration of a `sleep` task (one day).
     static let sleepSeconds: Double = 86_400
-    /// The maximum value of `times` in a `fail` task.
+    /// The maximum value of the `times` field in the payload of the built-in `fail` task type.
     static let failures = 1000
     /// The maximum size of the file in which test tasks record their runs (`RunRecord`). A run that would exceed the
     /// size fails.
@@ -66,7 +66,8 @@ enum HandlerLimits {
     /// The maximum size of a file in the secrets directory, including the `allow` file.
     static let secretBytes = 64 << 10
     static let secretNameBytes = 100
-    /// The maximum size of a request header that contains a secret. Signed tokens are long.
+    /// The maximum size of one request header that contains a secret. The limit is high, because signed tokens are
+    /// long.
     static let secretHeaderBytes = 8 << 10
     /// The minimum length that a secret needs to be masked in output. Shorter secrets would match unrelated text.
     static let minMaskedSecretBytes = 8
@@ -75,8 +76,8 @@ enum HandlerLimits {
     static let programVariables = 16
     /// The maximum number of arguments of a program run by `exec`.
     static let programArguments = 100
-    /// The maximum length of one progress line that an `exec` program writes. The limit leaves space for a checkpoint
-    /// and the surrounding JSON.
+    /// The maximum length of one progress line that an `exec` program writes. The limit is large enough for a line of
+    /// JSON that includes a checkpoint.
     static let programLineBytes = 16 << 10
     static let programLines = 100
     /// How often an `exec` task that is waiting to start its program checks whether it was cancelled.
@@ -84,7 +85,7 @@ enum HandlerLimits {
     /// How long an `exec` program has to exit after SIGTERM before it gets SIGKILL. This is shorter than the node's
     /// grace period for a cancelled handler.
     static let programGracePeriod = Duration.seconds(3)
-    /// How long a task waits for a program whose file is still being written.
+    /// How long an `exec` task keeps trying to start a program whose executable is still open for writing (ETXTBSY).
     static let programBusyTimeout = Duration.seconds(5)
 
     /// The maximum number of rows that a `data` task holds in memory. CSV input is streamed, and can have any size.
@@ -103,7 +104,7 @@ enum HandlerLimits {
     static let dialectBytes = 64 << 10
     static let skippedLines = 1000
     static let dataGroups = 50_000
-    /// The maximum number of distinct cells of a column that are quoted in a message.
+    /// The maximum number of distinct values from one column that a `data` task quotes as examples in a message.
     static let exampleCells = 5
     /// The maximum length of each list in a query: filters, aggregates, sort keys, and columns to select or group by.
     static let dataClauses = 100

@@ -54,8 +54,8 @@ struct TaskSpans {
         } else if let begin = steps.first(where: { $0.kind == .retried }) {
             since = begin.at
         } else if let first = steps.first {
-            // The task's history no longer has the retry that began this run, so start from the run's oldest remaining
-            // event.
+            // The retry event that began this run has been dropped from the task's history. Use the time of the run's
+            // oldest remaining event as the start of the run.
             since = first.leasedAt ?? first.at
         }
         for step in steps where step.token != nil && step.token != record.finalToken {
@@ -84,8 +84,8 @@ struct TaskSpans {
             problem = TaskFailure(
                 type: record.status.name, message: "the task was cancelled or expired", isRetryable: false)
         }
-        // If an attempt completed after its lease was revoked, only the task's history still has the attempt's start
-        // time.
+        // Find the attempt in the task's history, as a fallback for its start time. The task record lacks that time if
+        // the attempt completed after its lease was revoked.
         let former = steps.first { $0.token == token }
         addAttemptSpan(
             token: token, node: record.worker, from: start ?? former?.startedAt ?? former?.leasedAt,
@@ -117,7 +117,7 @@ struct TaskSpans {
 
     /// Adds a span for a period in which the task waited to run.
     ///
-    /// - Parameter errorType: The task's final status if the wait ended without an attempt, and otherwise nil.
+    /// - Parameter errorType: The task's final status if the task finished while it was waiting, and otherwise nil.
     private mutating func addWaitSpan(from start: Timestamp, until end: Timestamp, id: UInt64, errorType: String? = nil)
     {
         guard end > start || errorType != nil else { return }

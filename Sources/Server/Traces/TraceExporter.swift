@@ -112,7 +112,7 @@ public final class TraceExporter: Sendable {
             while !Task.isCancelled, let tasks = takeNextBatch() {
                 logLostTraces()
                 if tasks.isEmpty {
-                    // Cancelling the exporter interrupts this sleep, and the loop condition then fails.
+                    // If the exporter is cancelled, this sleep returns early and the loop ends.
                     await Task.sleepUntilElapsedOrCancelled(for: Self.pollInterval)
                 } else {
                     await sendTraces(of: tasks)

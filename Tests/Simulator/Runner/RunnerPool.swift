@@ -151,7 +151,7 @@ final class RunnerProcess: Sendable {
         var report = SimulationReport(seed: request.seed)
         report.failure = SimulationReport.Failure(
             property: property.rawValue, meaning: property.meaning, detail: detail, seconds: 0)
-        if let settings = try? PlanSettings(request.settings) {  // Dropped: a parse error only omits the plan.
+        if let settings = try? PlanSettings(request.settings) {  // Dropped: a parse error; the report then has no plan.
             report.plan =
                 SimulationPlan(seed: request.seed, forced: settings.forced, filter: settings.filter).description
         }

@@ -31,7 +31,8 @@ extension ClusterClient {
     }
 
     private static let pollSeconds = 20
-    /// The number of consecutive failed polls to tolerate. At 500 ms apart, they give a failover 10 seconds to finish.
+    /// The number of consecutive failed polls to tolerate. Polls are 500 ms apart, so the command keeps trying for 10
+    /// seconds, which gives a failover time to finish.
     private static let maxPollRetries = 20
     /// The exit code when the requested task does not exist.
     private static let notFoundExitCode: Int32 = 3

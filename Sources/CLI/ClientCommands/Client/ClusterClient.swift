@@ -158,7 +158,8 @@ struct ClusterClient: Sendable {
         throw CommandFailure("no node is reachable; tried \(nodes.joined(separator: ", "))", code: 2)
     }
 
-    /// Returns the URL of a ready node. Falls back to a draining or fenced node if no node is ready.
+    /// Returns the URL of a ready node. If no node is ready, returns a node that responded as not ready, such as a
+    /// draining or fenced node.
     func findReachableNodeURL() async throws -> String {
         try await fetchFirstAcceptableResponse("/readyz") { $0.status == 200 }.url
     }

@@ -1,8 +1,8 @@
 import ApusPrimitives
 package import ArgumentParser
 
-/// The subcommand that the first words of a command line select. This type explains common mistakes that the argument
-/// parser would report only as "unexpected arguments".
+/// Determines which subcommand a command line refers to, in order to give helpful errors for common mistakes. The
+/// argument parser would report those mistakes only as "unexpected arguments".
 package struct CommandPath {
     private var command: any ParsableCommand.Type
     private var words: [String] = []

@@ -13,8 +13,8 @@ struct Credentials: Sendable {
 
     private static let installed = Mutex<Credentials?>(nil)
 
-    /// The credentials of this process. Commands without `ClientOptions` contact only local nodes, and read the
-    /// credentials from the environment.
+    /// The credentials that this process sends with its requests: those set by `install()`, or else those from the
+    /// environment. The fallback serves commands without `ClientOptions`, which contact only local nodes.
     static var current: Credentials {
         get throws { try installed.withLock { $0 } ?? Credentials(ProcessInfo.processInfo.environment) }
     }

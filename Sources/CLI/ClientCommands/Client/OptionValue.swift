@@ -37,8 +37,8 @@ enum OptionValue {
         return time
     }
 
-    /// Parses a priority number or name. The node validates both, so that the range and the names are defined in one
-    /// place.
+    /// Parses a priority, given as a number or a name, without validating it. The node validates the value, so that the
+    /// valid range and names are defined in one place.
     static func parsePriority(_ text: String) -> JSONValue {
         Int64(text).map { .integer($0) } ?? .string(text.lowercased())
     }

@@ -21,8 +21,8 @@ extension ProblemDocument {
             }.joined()
     }
 
-    /// Returns the options that may have set a field or query parameter. Most are named after the field:
-    /// `/unique/at_most` is `--unique-at-most`.
+    /// Returns the names of the command-line options that may have set a request field or query parameter. Most options
+    /// are named after their field: `--unique-at-most` sets `/unique/at_most`.
     private static func candidateOptionNames(forJSONPointer pointer: String) -> [String] {
         let field = String(pointer.dropFirst(pointer.hasPrefix("/task/") ? "/task/".count : 1))
         let renamed = [

@@ -86,8 +86,8 @@ extension ClusterClient {
         }
     }
 
-    /// Searches every page of a list for IDs that end in the short ID. The server's text search also matches metadata
-    /// and errors, so real matches may be spread over many pages.
+    /// Searches every page of a list for IDs that end in the short ID. One page is not enough: the server's text search
+    /// also returns items whose metadata or error contains the text, so the ID matches can be on any page.
     private func searchAllPages<Page: ListPage>(
         _ path: String, for shortID: ShortID, as type: Page.Type, _ makeCandidate: (Page.Item) -> ShortID.Candidate
     ) async throws -> ShortID.Matches {

@@ -65,7 +65,8 @@ package enum TextFile {
 
     /// Validates a JSON document, and returns it without a byte order mark or surrounding whitespace.
     static func validatedJSON(in bytes: [UInt8]) throws(JSONError) -> [UInt8] {
-        // Allow deeper nesting than the node does, so that the node reports the violation with the name of the field.
+        // Allow deeper nesting than a node accepts. A document that is too deep then reaches the node, whose error
+        // message names the offending field.
         var parser = JSONPullParser(bytes, maximumDepth: 4 * Limits.jsonDepth)
         let range = try parser.skipValue()
         try parser.requireEndOfInput()

@@ -187,8 +187,9 @@ extension QueuesCommand {
 
         @OptionGroup var options: CommonOptions
 
-        /// Pauses the queue. A name that looks like a typo is an error only on a terminal. A script gets a warning
-        /// instead, because it may deliberately pause a queue that has no tasks yet.
+        /// Pauses the queue. If the queue is unknown and its name resembles an existing queue, the command fails when
+        /// run on a terminal. A script only gets a warning, because it may deliberately pause a queue that has no tasks
+        /// yet.
         func run() async throws {
             try await QueuesCommand.updateSettings(
                 ofQueue: queue, fields: ["paused": .bool(true)], options: options, confirmationWord: "paused",

@@ -15,12 +15,13 @@ struct TokensCommand: AsyncParsableCommand {
         ],
         defaultSubcommand: ListTokensCommand.self, aliases: ["token"])
 
-    /// The timeout is long because a token change waits for unresponsive nodes.
+    /// The timeout of a request that changes API tokens. It is long because the server delays its response while it
+    /// waits for unresponsive nodes.
     private static let requestTimeout = Duration.seconds(20)
 
     private static func urlPath(ofToken name: String) throws -> String {
-        // Reject a token that was given in place of its name, because the secret would end up in proxy logs as part of
-        // the URL.
+        // Reject an argument that is the secret token instead of the token's name. The argument becomes part of the
+        // URL, so the secret would end up in proxy logs.
         guard !name.hasPrefix("apus_") else {
             throw ValidationError(
                 "expected the token's name, not the token itself; the name of apus_mailer_... is mailer")
@@ -139,7 +140,8 @@ extension TokensCommand {
         @OptionGroup var options: CommonOptions
 
         func run() async throws {
-            // Rejects a secret that was given in place of a name, before an error message can repeat it.
+            // Call `urlPath` only for its validation: it throws if `name` is a secret token. The "not found" error
+            // below would otherwise print the secret.
             _ = try TokensCommand.urlPath(ofToken: name)
             let tokens = try await options.cluster.makeClient().request(.get, "/api/tokens", as: TokensDocument.self)
                 .document
@@ -251,12 +253,13 @@ extension TokensCommand {
 
         func run() async throws {
             let name = "link-\(String(UInt32.random(in: 1 << 28 ... .max), radix: 16))"
-            // The dashboard shows nothing without the statistics that the `watch` scope grants.
+            // Always add the `watch` scope. It grants access to the statistics, without which the dashboard shows
+            // nothing.
             let (document, response) = try await TokensCommand.createToken(
                 named: name, fields: ["scopes": TokensCommand.jsonArray(fromCommaSeparated: scopes + ",watch")],
                 expiresInSeconds: expires ?? 43_200,
                 using: options.cluster)
-            // Browsers do not send the URL fragment to the server.
+            // Put the token in the URL fragment, because browsers do not send the fragment to the server.
             let url = "\(response.url)/#token=\(document.token)"
             guard options.json else { return printOutput(url) }
             var link = JSONFields("url", url)

@@ -27,7 +27,8 @@ struct FailoverSummary: Equatable {
         let related = failovers.filter {
             $0.from == last.from && last.at.milliseconds - $0.at.milliseconds < groupingWindowMilliseconds
         }
-        // Both times of a failover come from the new owner's clock, so clocks of different nodes are never compared.
+        // The node that took over the tasks records both `lastHeard` and `firstStart`, so clock differences between
+        // nodes do not affect the downtime.
         let downtimes = related.compactMap { failover -> Double? in
             guard let lastSeen = failover.lastHeard, let start = failover.firstStart else { return nil }
             return Double(max(0, start.milliseconds - lastSeen.milliseconds)) / 1000

@@ -14,7 +14,8 @@ struct LiveRegion {
     mutating func renderUpdate(_ lines: [String], permanentLinesAbove: [String] = [], columns: Int, rows: Int) -> String
     {
         var text = height == 0 ? "" : "\r\u{1B}[\(min(height, max(1, rows - 1)))A"
-        // Terminals differ in how they reflow lines after a resize, so the position of the old lines is unknown.
+        // Clear the whole screen if the width has changed. Terminals differ in how they reflow lines after a resize, so
+        // the position of the old lines is unknown.
         if height > 0, columns != self.columns { text = "\u{1B}[H\u{1B}[2J" }
         self.columns = columns
         // The bottom row is reserved for the cursor. The rightmost column stays empty, because on a full line the

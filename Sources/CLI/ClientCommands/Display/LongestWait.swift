@@ -5,7 +5,8 @@ import ApusAPIReports
 struct LongestWait: Equatable {
     var queue: String
     var seconds: Double
-    /// True if the task's queue is paused. Paused queues are considered only if no active queue has a ready task.
+    /// True if the task's queue is paused. A task in a paused queue is chosen only if no unpaused queue has a ready
+    /// task.
     var isPaused: Bool
 
     /// Finds the longest wait among the queues. Returns nil if no task is ready.

@@ -4,9 +4,10 @@ import Foundation
 // Everything that the command line prints passes through this file, and `OutputTests` fails for code that bypasses it.
 // Any submitter controls task data, so its control characters are escaped before they reach a terminal.
 
-/// The placeholder for `ESC [` in the program's own color sequences. `renderForTerminal` replaces it on output.
+/// A placeholder that starts each color sequence that this program generates. `renderForTerminal` replaces the
+/// placeholder with the real prefix, `ESC [`.
 ///
-/// The random number distinguishes these sequences from escape sequences in task data.
+/// The placeholder contains a random number, so that escape sequences in task data cannot imitate it.
 let colorPrefix = "\u{1B}[\(UInt64.random(in: 1 << 62 ... .max));"
 
 /// Escapes all control characters except the program's own color sequences. Escaping twice changes nothing.
@@ -26,7 +27,8 @@ func renderForTerminal(_ line: String, newlineReplacement: String = "\\n") -> St
     return line.utf8.contains(0x1B) ? text.replacingBytes(colorPrefix, with: "\u{1B}[") : text
 }
 
-/// Returns equivalent JSON without raw control characters. In valid JSON, LF, CR and tab can only be whitespace.
+/// Escapes the control characters in JSON text without changing its value. Line feeds and tabs are kept, and carriage
+/// returns become spaces, because in valid JSON these three characters can only be whitespace.
 func escapeControlCharacters(json: String) -> String {
     ControlCharacters.replacingControlCharacters(in: json) {
         $0 == "\n" || $0 == "\t" ? String($0) : $0 == "\r" ? " " : String(format: "\\u%04x", $0.value)
@@ -40,7 +42,8 @@ package func printOutput(_ lines: [String]) {
     writeUnescapedOutput(lines.map { renderForTerminal($0) + "\n" }.joined())
 }
 
-/// Prints text whose line breaks are the program's own. Use `printOutput` for anything that contains task data.
+/// Prints multi-line text without escaping its line breaks. Use it only for text that this program wrote. Use
+/// `printOutput` for anything that contains task data.
 package func printParagraph(_ paragraph: String) { printOutput(paragraph.components(separatedBy: "\n")) }
 
 func printJSON(_ json: [UInt8]) {
@@ -74,7 +77,8 @@ func writeUnescapedOutput(_ renderedText: String) { writeAll(Array(renderedText.
 var rawOutput: FileHandle { .standardOutput }
 
 extension String {
-    /// Replaces a byte sequence. `replacing` compares whole characters, and so misses a match next to a combining mark.
+    /// Replaces `old` with `new`, comparing UTF-8 bytes. The standard `replacing` method compares whole characters, so
+    /// it would miss a match that is next to a combining mark.
     fileprivate func replacingBytes(_ old: String, with new: String) -> String {
         String(decoding: Array(utf8).replacing(Array(old.utf8), with: Array(new.utf8)), as: UTF8.self)
     }

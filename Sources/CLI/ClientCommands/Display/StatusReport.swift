@@ -14,10 +14,11 @@ struct StatusReport {
     var local: LocalClusterState?
     var now: Date = .now
 
-    /// The exit code: 0 if healthy, 1 if degraded, 2 if unreachable.
+    /// The exit code: 0 if the cluster is healthy, 1 if it is degraded, 2 if it is unreachable.
     ///
-    /// The server decides on health, so that the dashboard agrees. A local node that has just been killed or paused
-    /// also counts as degraded, so that `kill 2; status` fails before the cluster has noticed.
+    /// The health comes from the server, so that this command and the dashboard agree. In addition, the cluster counts
+    /// as degraded if a local node was just killed or paused. `apus status` therefore fails right after `apus kill 2`,
+    /// even before the cluster has detected the failure.
     var exitCode: Int32 {
         guard let cluster else { return 2 }
         let stopped = Set(local?.nodes.filter { $0.processStatus != .running }.map(\.name) ?? [])
@@ -108,7 +109,8 @@ struct StatusReport {
 
     private func taskSummary(for cluster: ClusterDocument) -> String {
         if let totals = cluster.tasks { return TaskCountText.totalsSummary(totals) }
-        // Nodes of earlier releases report no task totals, only counters that reset when the node restarts.
+        // Nodes of earlier releases report no cluster-wide task totals. Add up their per-node counters instead, which
+        // reset when a node restarts.
         let present = runningMembers(of: cluster)
         let unfinished = present.reduce(0) { $0 + Int($1.load.open) }
         let ready = present.reduce(0) { $0 + Int($1.load.ready) }
@@ -192,7 +194,8 @@ struct StatusReport {
         Dictionary(grouping: cluster.losses, by: \.primary).sorted { $0.key < $1.key }.map { owner, losses in
             let counts = losses.compactMap(\.tasks)
             let tasks = counts.count == losses.count ? pluralize(counts.reduce(0, &+), "task") : "tasks"
-            // Include the ledger and view numbers, because the nodes' logs identify a loss by them.
+            // Include the numbers of the ledger (the replicated task log) and the view (the cluster configuration), so
+            // that the user can find the loss in the nodes' logs.
             let ledgers = losses.map { "ledger \($0.ledger) in view \($0.view)" }.joined(separator: ", ")
             return "\(tasks) owned by \(owner); no replica survived (logged as \(ledgers))"
         }

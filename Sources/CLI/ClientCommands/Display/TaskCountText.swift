@@ -20,7 +20,8 @@ enum TaskCountText {
         return parts.isEmpty ? nil : parts.joined(separator: ", ")
     }
 
-    /// Returns the wording of a reason as it follows a count.
+    /// Returns the words that describe a wait reason after a task count, such as `without a worker` in `5 without a
+    /// worker`.
     private static func phrase(for reason: WaitReason) -> String {
         switch reason {
         case .unserved: "without a worker"

@@ -48,8 +48,8 @@ struct TaskReport {
         if let result = task.result {
             fields.append(("result", result.text))
         } else if task.resultBytes == 4 {
-            // A 4-byte result is the JSON `null`, which decodes as nil. It cannot be a lost result, because only much
-            // larger results can be lost.
+            // The result is the JSON text `null`, which has 4 bytes and decodes as nil. The nil does not indicate a
+            // lost result here, because only much larger results can be lost.
             fields.append(("result", "null"))
         } else if let bytes = task.resultBytes {
             let holders = (task.resultHolders ?? []).joined(separator: ", ")

@@ -12,8 +12,9 @@ struct DrillRecord: Sendable {
         var isKill: Bool
         /// Tasks submitted to the node just before the kill, so that it has work to fail over.
         var burst: [TaskID] = []
-        /// Highest-priority tasks submitted right before the kill. They measure the failover time alone, because they
-        /// skip the backlog on the node that takes over.
+        /// Highest-priority tasks submitted right before the kill, to measure the failover time. Their priority lets
+        /// them skip the backlog on the node that takes over, so the measurement excludes time spent waiting in the
+        /// queue.
         var probes: [TaskID] = []
         /// When another node took over the killed node's tasks. Nil if no failover was needed or observed.
         var failoverAt: Timestamp?

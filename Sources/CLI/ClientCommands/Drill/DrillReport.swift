@@ -33,7 +33,7 @@ struct DrillReport: Sendable {
     /// Tasks for which nodes reported two different outcomes.
     let conflictingResults: [TaskID]
     let rerunCounts: [RerunCause: Int]
-    /// The number of duplicate results that owners discarded.
+    /// The number of results that the cluster discarded because the task already had an outcome.
     let discarded: Int
     let rejected: Int
     let indeterminate: Int
@@ -44,8 +44,8 @@ struct DrillReport: Sendable {
     let unexpectedExits: [String]
     /// For each kill, the time until the first task owned by the killed node started elsewhere, in ascending order.
     let failoverTimes: [Duration]
-    /// For each kill, the time until the killed node's first normal-priority task started elsewhere, in ascending
-    /// order. This includes the wait behind the other nodes' backlog.
+    /// For each node kill, the time until another node started the first of the killed node's normal-priority tasks.
+    /// The times are in ascending order, and include the time that the task waited behind other queued tasks.
     let backlogTimes: [Duration]
 
     init(_ record: DrillRecord) {
@@ -130,8 +130,8 @@ struct DrillReport: Sendable {
             "\(exitCode == 0 ? "PASSED" : "FAILED"): \(counts), \(conflictingResults.count) with conflicting results\(exits)"
     }
 
-    /// The report lines for the failover time, first without and then with the time that tasks waited in the queue. The
-    /// two are separate, because queue wait depends on the load and not on failover speed.
+    /// The report lines for the failover time. The time is shown twice: without and with the time that tasks waited in
+    /// the queue. The queue wait is kept separate because it depends on the load, not on the speed of the failover.
     private var failoverTimeLines: [String] {
         func percentileSummary(_ times: [Duration]) -> String? {
             times.last.map {

@@ -13,7 +13,8 @@ actor DrillRunner {
         var taskDuration = Duration.milliseconds(50)
         /// The fraction of the cluster's slots that the steady load keeps busy.
         var targetUtilization = 0.3
-        /// The size of the burst that a node receives before it is killed, in seconds of work for the whole cluster.
+        /// The amount of extra work that is submitted to a node just before the node is killed. The value is the number
+        /// of seconds that the whole cluster would need to run those tasks.
         var burstSeconds = 1.5
     }
 
@@ -145,8 +146,9 @@ actor DrillRunner {
         return SubmissionDocument(taskType: "sleep", payload: RawJSON(Array(payload.utf8)))
     }
 
-    /// High-priority tasks that measure the failover time, submitted just before a kill. Their delays are staggered so
-    /// that some become due right after the kill, whose exact time is not known in advance.
+    /// Highest-priority tasks that are submitted just before a node is killed, to measure the failover time. The exact
+    /// time of the kill is not known in advance, so the tasks have different delays. Some of them then become due right
+    /// after the kill.
     private var probeTasks: [SubmissionDocument] {
         [0.025, 0.05, 0.1, 0.2, 0.4, 0.8].map { delay in
             var task = ordinaryTask
@@ -284,7 +286,7 @@ actor DrillRunner {
                 record.faults[faultIndex].failoverAt = try await fetchFailoverTime(
                     ofKilledNode: node.name, since: at, using: survivingNodes)
             }
-            // Wait even if the drill is over, because a node that restarts too early causes no failover.
+            // Keep the node down even if the drill is over. If the node restarted too early, no failover would happen.
             try await Task.sleep(for: .milliseconds(50))
         }
         _ = try await faults.startNode(number: node.index)

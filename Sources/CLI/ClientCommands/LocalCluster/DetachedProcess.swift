@@ -25,8 +25,9 @@ func launchDetached(
     try throwIfNonzero(
         errorCode: posix_spawn_file_actions_addopen(&actions, 1, logPath, O_WRONLY | O_CREAT | O_APPEND, 0o644))
     try throwIfNonzero(errorCode: posix_spawn_file_actions_adddup2(&actions, 1, 2))
-    // Close descriptors explicitly, because those inherited from a shell lack the close-on-exec flag. A descriptor that
-    // another thread opens during this loop has the flag, so missing it is harmless.
+    // Close every other descriptor in the child explicitly, because descriptors inherited from a shell lack the
+    // close-on-exec flag. The loop may miss a descriptor that another thread opens meanwhile. That is harmless, because
+    // such a descriptor has the flag.
     for descriptor in try openDescriptors() where descriptor > 2 {
         try throwIfNonzero(errorCode: posix_spawn_file_actions_addclose(&actions, descriptor))
     }

@@ -53,8 +53,8 @@ struct LocalNodeLauncher {
         try home.createDirectory(home.workDirectory)
         var environment = ProcessInfo.processInfo.environment
         if let redis = state.redis, let password = try home.redisPassword(of: state) {
-            // The Redis setting has two environment variable names. Clear the newer one, because an inherited value
-            // would conflict with the value set here.
+            // Pass the Redis URL in the original environment variable, which every release accepts. Clear the newer
+            // variable for the same setting, because an inherited value would conflict with this URL.
             environment[LocalNodeSetting.redis.environmentName] = nil
             environment[LocalNodeSetting.redis.releasedEnvironmentName] =
                 "redis://:\(password)@127.0.0.1:\(redis.port)/0"
@@ -81,7 +81,8 @@ struct LocalNodeLauncher {
         } else if let redis = state.redis {
             arguments += [LocalNodeSetting.redis.releasedFlag, "redis://127.0.0.1:\(redis.port)/0"]
         }
-        // Without Redis the first seed bootstraps the cluster, so every node gets the same list, which includes itself.
+        // Without Redis, the first node in the seed list creates the cluster. All nodes must agree on which node is
+        // first, so each gets the same list, including its own address.
         let seeds = state.nodes.filter { state.redis == nil || $0.index != node.index }.map {
             "127.0.0.1:\($0.peerPort)"
         }

@@ -26,7 +26,8 @@ enum Ports {
         return withUnsafePointer(to: &address) { pointer in
             pointer.withMemoryRebound(to: sockaddr.self, capacity: 1) { address in
                 guard bind(descriptor, address, socklen_t(MemoryLayout<sockaddr_in>.size)) == 0 else { return false }
-                // With SO_REUSEADDR, two sockets can bind the same port, but only one can listen.
+                // For TCP, a successful `bind` does not prove that the port is free. With SO_REUSEADDR, two sockets can
+                // bind the same port, but only one can listen.
                 return kind != SOCK_STREAM || listen(descriptor, 1) == 0
             }
         }

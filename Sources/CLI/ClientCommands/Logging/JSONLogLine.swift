@@ -20,7 +20,8 @@ struct JSONLogLine {
     ) {
         var values: [String: String] = [:]
         for (key, value) in metadata { values[key] = "\(value)" }
-        // The `node` key names the logging node, so any other node in the metadata is logged as `peer`.
+        // The `node` key is reserved for the node that writes the log. If the metadata has its own `node` value, that
+        // value is logged under `peer` instead.
         if values["peer"] == nil { values["peer"] = values.removeValue(forKey: "node") }
         for key in Self.requiredKeys {
             if let value = values.removeValue(forKey: key) { values[key + "_"] = value }

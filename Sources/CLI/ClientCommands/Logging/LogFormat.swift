@@ -28,7 +28,8 @@ package enum LogFormat: String, Sendable {
                 return
             }
             let isPipe = status.st_mode & S_IFMT == S_IFIFO || status.st_mode & S_IFMT == S_IFSOCK
-            // Child processes inherit `JOURNAL_STREAM` from a systemd service, so check that it names this descriptor.
+            // `JOURNAL_STREAM` being set does not prove that the log goes to the systemd journal, because child
+            // processes inherit the variable. Check that its device and inode numbers match this descriptor.
             let isJournal = journalStream == "\(status.st_dev):\(status.st_ino)"
             self = isPipe && !isJournal ? .json : .text
         }

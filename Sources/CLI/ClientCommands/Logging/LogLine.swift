@@ -9,7 +9,7 @@ struct LogLine {
     private let level: String
     private let message: String
     private let node: String
-    /// The metadata fields, with the common keys first.
+    /// The event's metadata fields in display order, starting with frequently used keys such as `task` and `queue`.
     private let extraFields: [(key: String, value: String)]
 
     init(at time: Timestamp, _ level: Logger.Level, _ message: String, node: NodeName, _ metadata: Logger.Metadata) {

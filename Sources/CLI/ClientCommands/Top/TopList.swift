@@ -1,5 +1,5 @@
-/// The row order, selection, marks and scroll position of a table in `top`. The selection follows its row when the
-/// order changes.
+/// The display state of a table in `top`: the row order, the selected row, the rows marked for an action, and the
+/// scroll position. The same row stays selected when the order changes.
 struct TopList: Equatable {
     /// The row names in display order.
     private(set) var order: [String] = []

@@ -71,10 +71,11 @@ struct TopHistory: Sendable {
         completed.map { $0 &+ (failed ?? 0) }
     }
 
-    /// The average number of slots that each task type has kept busy.
+    /// The average number of busy slots for each task type.
     ///
-    /// Short attempts finish between samples, so they are estimated from the attempts that finished in the last minute.
-    /// Long attempts have not finished yet, so they are counted from the running attempts in the samples.
+    /// The value is the larger of two estimates. The first is the average number of running attempts in the samples,
+    /// which suits long attempts. The second is the rate of attempts that finished in the last minute times their mean
+    /// run time, which covers short attempts that fall between samples.
     var busySlotsByType: [String: Double] {
         guard let last else { return [:] }
         var seen: [String: Int] = [:]

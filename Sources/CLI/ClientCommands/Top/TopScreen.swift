@@ -27,7 +27,7 @@ struct TopScreen {
 
     /// Data older than this is shown in gray.
     private static let staleAfterSeconds = 5.0
-    /// The width of the mark and the selection pointer before each row.
+    /// The width of the left margin, which shows whether a row is marked for an action and whether it is selected.
     private static let gutterWidth = 2
 
     mutating func renderLines(updating state: inout TopState) -> [String] {

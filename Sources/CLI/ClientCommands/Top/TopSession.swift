@@ -64,7 +64,8 @@ struct TopSession {
             switch next {
             case .keys(let keys):
                 for (keyIndex, key) in keys.enumerated() {
-                    // Keys act on the rendered screen, so redraw between keys that arrive together.
+                    // Redraw between key presses that arrive in the same read. Drawing updates the state that the next
+                    // key press acts on, such as the row order.
                     if keyIndex > 0 { drawScreen(&data) }
                     let page = state.layer.page
                     let effect = state.handleKey(key)

@@ -20,7 +20,8 @@ struct TopState {
         var isReversed = false
     }
 
-    /// One page in the navigation stack. Going back restores the previous layer unchanged.
+    /// One page in the navigation stack, with its selection, sort order and filter. When the user goes back, the
+    /// previous page reappears as the user left it.
     struct Layer {
         var page: Page
         var list = TopList()
@@ -125,8 +126,9 @@ struct TopState {
         return .load
     }
 
-    /// Undoes one level of state. Escape first clears the filter, then the marks, then the top-level selection.
-    /// Otherwise the key closes the page or quits.
+    /// Handles a key that goes back. Escape does the first of these that applies: it clears the filter, unmarks the
+    /// marked rows, or deselects the row on the top-level page. In all other cases, the key closes the current page, or
+    /// quits if that page is the top-level one.
     private mutating func goBackOrQuit(for key: KeyPress) -> Effect? {
         if key == .escape {
             if !layer.filter.isEmpty {

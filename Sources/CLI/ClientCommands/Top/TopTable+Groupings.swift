@@ -68,7 +68,8 @@ extension TopTable {
             .numberColumn("P95 RUN", width: 8, jsonKey: "p95_run_seconds"),
         ]
         defaultSortColumn = 1
-        // Count busy slots, because a queue's own count includes tasks that a node has leased but not started.
+        // Count each queue's running tasks from the busy slots. The running count that a queue reports is too high,
+        // because it includes tasks that a node has leased but not started.
         let busy = Dictionary(
             (sample?.workers.nodes ?? []).flatMap(\.slots).compactMap { $0.queue.map { ($0, 1) } }, uniquingKeysWith: +)
         rows = (sample?.queues ?? []).map { queue in

@@ -9,8 +9,8 @@ enum TopTaskDetails {
         async let diagnosis = client.fetchDocument(at: "/api/tasks/\(id)/why", as: TaskExplanationDocument.self)
         async let events = client.fetchDocument(at: "/api/tasks/\(id)/events", as: TaskEventsDocument.self)
         let task = try await client.fetchDocument(at: "/api/tasks/\(id)", as: TaskDocument.self)
-        // Dropped: errors from fetching the diagnosis and events, because the page is still useful without them.
         return renderLines(
+            // Dropped: errors from fetching the diagnosis and events, because the page is still useful without them.
             task: task, diagnosis: try? await diagnosis, events: try? await events,
             terminal: Terminal(descriptor: STDOUT_FILENO))
     }

@@ -20,7 +20,8 @@ enum TopTaskScope: Hashable, Sendable {
         }
     }
 
-    /// The query strings that find the tasks. Empty for a node, whose tasks are read from its slots.
+    /// The query strings of the API requests that list the tasks in this scope. Empty for the `.node` scope, whose
+    /// tasks are read from the node's slots instead.
     private var queries: [String] {
         func queriesForRunningAndRecentTasks(filterName filter: String, filterValue name: String) -> [String] {
             let value = name.urlEscaped
@@ -112,8 +113,8 @@ extension TaskID {
 }
 
 extension [TopTask] {
-    /// Returns the same rows, updated from `fresh` where possible, so that new tasks do not push out the rows that the
-    /// user is reading.
+    /// Returns the same tasks in the same order, each replaced by its newer state from `fresh` if there is one. Tasks
+    /// that appear only in `fresh` are not added, so that they do not push out the rows that the user is reading.
     ///
     /// - Parameter fresh: The newly fetched tasks of the same page.
     func updatedInPlace(with fresh: [TopTask]) -> [TopTask] {
@@ -131,8 +132,8 @@ extension [TopTask] {
 extension TopTable {
     init(_ tasks: [TopTask], of scope: TopTaskScope, now: Double) {
         let isFailed = scope == .failed
-        // A node's task list is built from its slots, which report no creation time. Show each task's owner instead of
-        // its age, because a slot may run another node's task.
+        // When the table lists one node's tasks, it has an owner column instead of an age column. The rows come from
+        // the node's slots, which report no creation time, and a slot may run a task that another node owns.
         let isSlots = if case .node = scope { true } else { false }
         columns = [
             .textColumn("TYPE", width: 10...30),

@@ -15,7 +15,8 @@ struct ClusterChangeTracker {
 
     private var last: ClusterDocument?
     private var isUnreachable = false
-    /// The failover phases that have been reported, keyed by ledger, term and phase.
+    /// The failover phases for which an event was already produced, so that none is reported twice. Each entry names
+    /// the phase, and identifies the failover by its ledger and term numbers.
     private var reportedPhases: Set<String> = []
     private struct Warning {
         var since: Timestamp
@@ -43,7 +44,8 @@ struct ClusterChangeTracker {
         let before = last
         last = cluster
         guard let before else {
-            // The status report already shows earlier failovers and warnings, so mark them as reported.
+            // This is the first document. Mark its failovers and warnings as reported without producing events, because
+            // the status report already shows them.
             for failover in cluster.failovers { _ = takeUnreportedEvents(of: failover, at: now) }
             for warning in cluster.warnings { warnings[warning] = Warning(since: now, isReported: true) }
             return events

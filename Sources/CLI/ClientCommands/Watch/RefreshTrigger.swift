@@ -63,7 +63,8 @@ final class RefreshTrigger: Sendable {
         await withTaskGroup(of: Void.self) { group in
             group.addTask { await self.readEventStream(ofNodeURL: node, into: progress) }
             group.addTask {
-                // A hung node keeps its connections open but sends nothing.
+                // Give up on a stream that stays silent, because a hung node keeps its connections open but sends
+                // nothing.
                 while await Task.sleepUntilElapsedOrCancelled(for: Self.interval) {
                     if ContinuousClock.now - progress.lastReceivedAt > Self.idleTimeout { return }
                 }
@@ -80,7 +81,8 @@ final class RefreshTrigger: Sendable {
             timeout: .seconds(86_400),
             maxResponseBytes: 0)
         request.connectTimeout = .seconds(2)
-        try? Credentials.current.addAuthorization(to: &request.headers, forNodeURL: node)  // Dropped: a credentials error, already reported.
+        // Dropped: a credentials error, already reported.
+        try? Credentials.current.addAuthorization(to: &request.headers, forNodeURL: node)
         request.onBody = { [self] bytes in if progress.consumeAndDetectEvent(bytes) { requestRefresh() } }
         _ = try? await ClusterClient.httpClient.get().send(request)  // Dropped: a stream error; the caller reconnects.
     }

@@ -58,7 +58,8 @@ actor WatchClient {
     /// Returns the URL of a responsive node, or nil if there is none.
     func responsiveNodeURL() async -> String? {
         if let node { return node }
-        node = try? await client.findReachableNodeURL()  // Dropped: `fetchDocument` reports the same failure.
+        // Dropped: the connection error; `fetchDocument` reports it too.
+        node = try? await client.findReachableNodeURL()
         return node
     }
 

@@ -82,8 +82,8 @@ struct ApusCommand: AsyncParsableCommand {
     private static func commandFailure(for error: any Error) -> CommandFailure? {
         switch error {
         case let failure as CommandFailure: failure
-        // A `ValidationError` that reaches this point was thrown by a running command. The parser would add the usage
-        // of the root command to it, which does not help.
+        // A `ValidationError` that reaches this point was thrown while a command ran, not during parsing. Convert it,
+        // because the argument parser would print it with the root command's usage, which is irrelevant.
         case let error as ValidationError: CommandFailure(error.message, code: 64)
         // 78 is EX_CONFIG in sysexits.h.
         case let error as SettingsError: CommandFailure("invalid configuration: \(error)", code: 78)

@@ -87,8 +87,9 @@ struct JournalCommand: ParsableCommand {
             -> String
         {
             let now = Timestamp(milliseconds: Int64(Date.now.timeIntervalSince1970 * 1000))
-            // The identity file, `node`, stays in place unless it is in `otherFiles`. That is safe, because a former
-            // cluster member that finds no journal generates a new store ID by itself.
+            // The file named `node`, which holds the node's identity, stays in place unless it is in `otherFiles`.
+            // Keeping it is safe: a former cluster member that starts without a journal generates a new store ID, so
+            // peers do not mistake its empty storage for the old one.
             let moved = try dataDirectory.volume.quarantineJournal(additionalFiles: otherFiles, at: now)
             let path = "\(dataDirectory.path)/\(moved.directory)"
             printMessage("Moved \(pluralize(moved.files.count, "file")) to \(path).")
@@ -110,7 +111,8 @@ struct JournalCommand: ParsableCommand {
                     repair: \(name) will fetch that replica automatically. Otherwise, run this command again with --yes.
                     """)
             }
-            // Skipping a record can reveal another unreadable record of the same ledger.
+            // Repeat until no unreadable record remains, because skipping one record can reveal another unreadable
+            // record of the same ledger.
             var rest = records
             while !rest.isEmpty {
                 try StoredNode.markRecordsSkipped(
@@ -167,7 +169,8 @@ struct LockedDataDirectory {
         self.path = path
         volume = DiskVolume(path)
         do {
-            // Check before locking, because the lock creates a file and a mistyped directory must stay unchanged.
+            // Check that this is a data directory before locking it. Locking creates a file, which must not happen in
+            // an unrelated directory whose path was typed by mistake.
             guard let owner = try StoredNode.journalOwner(of: volume) else {
                 throw CommandFailure("\(path) is not the data directory of a node: it has no file named `node`")
             }

@@ -67,8 +67,8 @@ struct NodeCommand: AsyncParsableCommand {
                 throw CommandFailure("--config: cannot read \(path): \(error)", code: error.isTooLarge ? 78 : 1)
             }
         }
-        // An attempt subprocess does not contact other nodes, so it skips the cluster key. Otherwise it could fail
-        // while the key file is being rewritten.
+        // Clear the cluster key setting in a subprocess that runs one task attempt. The subprocess never contacts other
+        // nodes, and loading the key could fail while the key file is being rewritten.
         let options = attempt ? options.merging([NodeSetting.clusterKey.key: ""]) { $1 } : options
         let sources = SettingSources(options: options, environment: ProcessInfo.processInfo.environment, file: file)
         var settings: NodeSettings

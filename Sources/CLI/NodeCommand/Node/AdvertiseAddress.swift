@@ -34,8 +34,9 @@ enum AdvertiseAddress {
             {
                 return source
             }
-            // A node without a registry or seeds runs alone or waits to be contacted. The log shows which address was
-            // chosen.
+            // Fall back to the first local address, or to loopback, if there is no address to route to or none to
+            // choose from. A node without a registry or seeds runs alone or waits to be contacted. The log shows the
+            // chosen address.
             if sharedEndpoints.isEmpty || candidates.isEmpty { return candidates.first ?? "127.0.0.1" }
             // Retry, because a container's name resolves only once that container is running.
             guard .now < deadline else {

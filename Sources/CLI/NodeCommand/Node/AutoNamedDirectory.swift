@@ -7,11 +7,13 @@ import Foundation
 /// The name and data directory of a node started with `--name auto`. The directory stores the name, so the name
 /// survives a restart.
 ///
-/// Several nodes may share `--data`, as the containers of one service share a volume. Each node uses a subdirectory
-/// named after itself, and locks it while running. A starting node reuses the unlocked subdirectory with the newest
-/// cluster configuration (view). Older subdirectories belong to removed nodes and cannot bootstrap a cluster. If all
-/// are locked, the node creates a new subdirectory. Its name is random, because the node cannot know yet which names
-/// are in use.
+/// Several nodes may share one `--data` directory, for example containers that share a volume. Each node uses a
+/// subdirectory named after itself, and locks it while running.
+///
+/// A starting node reuses an unlocked subdirectory, and prefers the one with the newest cluster configuration (view).
+/// Subdirectories with an older configuration belong to removed nodes and cannot bootstrap a cluster. If all
+/// subdirectories are locked, the node creates a new one with a random name. The name is random because the node cannot
+/// know yet which names are in use.
 struct AutoNamedDirectory {
     /// The value of `--name` that requests a generated name.
     static let automatic = "auto"
@@ -62,8 +64,8 @@ struct AutoNamedDirectory {
         access("\(directory)/\(StoredNode.identityFile)", F_OK) == 0
     }
 
-    /// Generates `node-` followed by 8 letters and digits. About one in 100 million clusters of 256 nodes gets a
-    /// duplicate.
+    /// Generates a name that consists of `node-` and 8 random letters and digits. In a cluster of 256 nodes, the chance
+    /// that two nodes get the same name is about one in 100 million.
     private static func randomName() -> NodeName {
         let letters = "0123456789abcdefghijklmnopqrstuvwxyz"
         let text = "node-" + String((0..<8).compactMap { _ in letters.randomElement() })
@@ -77,8 +79,8 @@ extension NodeConfiguration {
     /// with an explicit name.
     mutating func resolveNameAndDirectory(warnings: inout [String]) throws -> DirectoryLock? {
         guard name.rawValue == AutoNamedDirectory.automatic else {
-            // A node that once had `--name auto` may now be started with its generated name. It keeps using the
-            // subdirectory that has its data.
+            // If the data directory has a subdirectory with this node's name and data, use that subdirectory. This
+            // happens when a node first ran with `--name auto` and is now started with the generated name.
             let subdirectory = "\(dataDirectory)/\(name)"
             if !AutoNamedDirectory.containsNodeData(dataDirectory), AutoNamedDirectory.containsNodeData(subdirectory) {
                 setDataDirectory(to: subdirectory)

@@ -31,23 +31,25 @@ struct NodeLifecycle {
         defer { listener.cancel() }
         let endpointTask = Task { await endpoints.run() }
         _ = await node.waitForStopReason()
-        // HTTP stays available during the handover, and reports that the node is draining.
+        // Cancelling the endpoint worker does not close the HTTP port. The port stays open while the node hands over
+        // its tasks, and reports that the node is draining.
         endpointTask.cancel()
         if node.fatalFailure == nil {
             let servedRequestCount = servers.first?.servedRequests
             await node.leave(within: Self.shutdownTimeout) {
                 await waitForTrafficToStop(servedRequestCount: servedRequestCount)
-                // Close the HTTP port before leaving the cluster, because peers accept forwarded submissions only from
-                // members.
+                // Close the HTTP port while this node is still a cluster member. The node forwards the submissions that
+                // it receives to its peers, and they reject submissions from non-members.
                 for server in servers { await server.shutdown() }
             }
             await endpointTask.value
         }
         if let reason = node.fatalFailure {
-            // Skip the graceful shutdown. A hung disk or a waiting client must not keep alive a process that other
-            // nodes expect to be gone.
+            // Exit without a graceful shutdown, which could block on a hung disk or a waiting client. The other nodes
+            // expect this process to be gone.
             logger.critical("node is exiting after a fatal error", metadata: ["reason": "\(reason)"])
-            // Both branches wait at most one second for the log to flush.
+            // `printError` and `flush` both wait at most one second for the log to be written, so neither can block the
+            // exit.
             if format == .text { printError("\(node.name) stopped: \(reason)") } else { StandardError.shared.flush() }
             _exit(1)
         }

@@ -47,7 +47,8 @@ struct NodeRunner {
             for warning in warnings { printWarning(warning) }
             return try await assembleAndRunNode()
         }
-        // With JSON logs, all output must be JSON, even if the node fails to start.
+        // Send warnings and startup errors through the logger, because with JSON logs every line of output must be
+        // JSON.
         for warning in warnings { logger.warning("\(warning)") }
         do {
             try await assembleAndRunNode()
@@ -96,7 +97,7 @@ struct NodeRunner {
         // directory. If this fails, the `email` handler reports the error later.
         if settings.mailServer.value == nil { mkdir(configuration.workDirectory + "/outbox", 0o700) }
         var limits = ServerSettings()
-        // The normal and the read-only listener share the connection limit.
+        // If the node also has a read-only HTTP listener, split the connection limit evenly between the two listeners.
         let addresses = configuration.readOnlyHTTP == nil ? 1 : 2
         limits.connections = min(limits.connections, max(16, files.maxClientConnections / addresses))
         let authenticator = TokenAuthenticator(

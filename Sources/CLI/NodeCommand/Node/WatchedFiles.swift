@@ -16,8 +16,8 @@ struct WatchedFiles: Sendable {
 
     static let maxFileBytes = SettingFile.maxBytes
 
-    /// Makes the process ignore SIGHUP, on first access only. Dispatch installs its own handler when the first signal
-    /// source is created, and calling `signal` again would remove that handler for all sources.
+    /// Accessing this property makes the process ignore SIGHUP. It is a static constant so that `signal` is called only
+    /// once. A later call would remove the SIGHUP handler that Dispatch installs for its signal sources.
     static let ignoreHangUp: Void = { signal(SIGHUP, SIG_IGN) }()
 
     let paths: [String]
@@ -66,7 +66,7 @@ struct WatchedFiles: Sendable {
             let queue = DispatchQueue(label: "apus.files")
             let period = DispatchTimeInterval.milliseconds(Int(interval / .milliseconds(1)))
             let timer = DispatchSource.makeTimerSource(queue: queue)
-            // Read immediately, because a SIGHUP may have arrived since startup.
+            // Do the first read immediately, because a SIGHUP that arrived during startup was ignored.
             timer.schedule(deadline: .now(), repeating: period)
             // `nonisolated(unsafe)` is safe here, because sources may be cancelled from any thread.
             nonisolated(unsafe) let sources: [any DispatchSourceProtocol] = [

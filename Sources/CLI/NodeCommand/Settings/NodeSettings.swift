@@ -12,7 +12,8 @@ struct NodeSettings: Sendable {
     /// The node's configuration as the operator gave it. The seeds and any `auto` values, for the name or the
     /// advertised host, are resolved later during startup.
     var configuration: NodeConfiguration
-    /// The certificate file for HTTPS on both client listeners. Nil if clients use plain HTTP.
+    /// The HTTPS certificate file, used by both the normal and the read-only HTTP listener. Nil if clients use plain
+    /// HTTP.
     var httpCertificate: String?
     /// The file with the certificate's private key. Nil if clients use plain HTTP.
     var httpCertificateKey: String?
@@ -52,7 +53,8 @@ extension NodeSettings {
         return name
     }
 
-    /// The value that `SettingReader` starts from. Every setting overwrites its field, with its default if necessary.
+    /// Settings with dummy values, which `SettingReader` uses as its initial state. Parsing overwrites every field with
+    /// the given value or the setting's default.
     static var placeholder: NodeSettings {
         let address = Address(host: "", port: 0)
         return NodeSettings(

@@ -129,7 +129,8 @@ extension SettingFormat<ValueOrFile<RedisURL>> {
         Self(
             pathKind: .existing,
             parse: { input, reader in
-                // A value that is not an existing file is parsed as a URL, whose error describes the expected format.
+                // Treat the value as a path only if that file exists. Any other value is parsed as a URL, so that an
+                // invalid value gets the URL parser's error, which describes the expected format.
                 let file = !input.text.contains("://") && access(input.text, F_OK) == 0 ? input.text : nil
                 do {
                     let contents = try file.map { try WatchedFiles(paths: [$0]).read()[0] }

@@ -20,7 +20,8 @@ struct SettingFormat<Value: Sendable>: Sendable {
 enum SettingPathKind {
     /// A file or directory that must exist. Some settings accept the file's contents instead.
     case existing
-    /// A directory that the node creates. Its syntax is checked more strictly, because nothing else would reveal a typo.
+    /// A directory that the node creates. The path's syntax is checked more strictly, because the node would create a
+    /// mistyped directory without any error.
     case createdDirectory
 }
 

@@ -32,7 +32,8 @@ struct SettingsError: Error, Equatable, CustomStringConvertible {
             problems.count == 1
             ? problems[0]
             : "\(problems.count) problems:\n" + problems.map { "  " + $0 }.joined(separator: "\n")
-        // Problems quote the given values, and a cluster key may have been passed to the wrong setting.
+        // Mask cluster keys. The messages quote invalid values, and the user may have passed a cluster key to the wrong
+        // setting.
         return text.replacing(/apuskey_[A-Za-z0-9_-]+/, with: "apuskey_***")
     }
 }

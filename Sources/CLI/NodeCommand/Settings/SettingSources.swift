@@ -98,8 +98,9 @@ struct SettingSources: Sendable {
         return path
     }
 
-    /// Checks for a directory that Apus 1.2 created by treating comments, quotes or `~` as part of the path. A node
-    /// must not silently abandon the data stored there.
+    /// Reports a directory that Apus 1.2 created from the same setting under a different path. That release treated
+    /// comments, quotes and `~` as part of the path. Without this check, the node would use the new path and silently
+    /// abandon the old data.
     private mutating func reportLegacyDirectory(
         atLiteralPath literal: String, resolvedPath path: String, setting: NodeSetting, origin: SettingOrigin
     ) {
@@ -132,8 +133,8 @@ struct SettingSources: Sendable {
                 continue
             }
             let value = environment[name] ?? ""
-            // Quotes reach the node unchanged from `docker run --env-file`, and would become part of the directory
-            // name.
+            // Reject a path that starts with a quote. `docker run --env-file` does not strip quotes, so they would
+            // become part of the directory name.
             if setting.isCreatedDirectory, value.hasPrefix("\"") || value.hasPrefix("'") {
                 problems.append(
                     "\(name): the quotes in `\(value)` would become part of the path; remove them, or use an absolute path"

@@ -7,8 +7,9 @@ import ApusTaskLedger
 import Foundation
 import Logging
 
-/// Runs a program's `Handlers` inside a node. It converts an attempt to the lease that a worker would receive, and
-/// converts the worker's outcome back.
+/// Runs a program's `Handlers` inside an embedded node, using the same code as a worker. It converts the node's task
+/// attempt into the lease response that a worker would receive. It then converts the outcome that a worker would report
+/// into a result or error for the node.
 struct HandlerAdapter: TaskHandler {
     let taskType: String
     let handlers: Handlers
@@ -33,7 +34,8 @@ struct HandlerAdapter: TaskHandler {
     }
 
     func run(_ attempt: TaskAttempt) async throws -> [UInt8] {
-        // The node tracks the real lease, so a placeholder is enough here.
+        // The worker code needs a lease, so build one with dummy ledger and generation numbers. The node tracks the
+        // real lease itself.
         let lease = WorkerLease(
             attempt: AttemptID(ledger: LedgerID(0), id: attempt.id, token: attempt.token),
             holder: NodeID(name: attempt.node, generation: Generation(0)))
@@ -54,7 +56,8 @@ struct HandlerAdapter: TaskHandler {
         }
         if end.release == true { throw CancellationError() }
         if let wait = end.wait { throw AttemptSuspended(try Suspension(wait)) }
-        // Slice out the result, so that it stays byte for byte as the handler encoded it.
+        // Cut the result out of the outcome's JSON instead of decoding it, so that the result keeps the exact bytes
+        // that the handler encoded.
         let start = #"{"lease":"\#(lease)","result":"#.utf8.count
         return Array(text.dropFirst(start).dropLast())
     }
@@ -81,7 +84,7 @@ private struct AttemptTransport: ClusterTransport {
             attempt.reportProgress(fraction, try JSONDecoder().decode(ProgressUpdate.self, from: body).note)
             return Data()
         }
-        // A request to a lease path that has no progress value is a request to save a checkpoint.
+        // The request has no `progress` field, so it is a request to save a checkpoint.
         let start = #"{"checkpoint":"#.utf8.count
         let checkpoint = body.dropFirst(start).dropLast()
         try await attempt.saveCheckpoint(checkpoint.elementsEqual("null".utf8) ? [] : Array(checkpoint))

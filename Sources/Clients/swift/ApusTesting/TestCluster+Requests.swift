@@ -32,7 +32,8 @@ extension TestCluster: ClusterTransport {
         case ("GET", "tasks", 2):
             let index = try index(ofTask: segments[1])
             if tasks[index].isUnfinished { await run() }
-            // Virtual time does not advance while a caller waits, so the task cannot finish.
+            // Time out immediately instead of waiting. All due tasks have run, and only the test advances the virtual
+            // clock, so waiting cannot make this task finish.
             if tasks[index].isUnfinished { throw WaitTimedOut(id: segments[1]) }
             return try JSONEncoder().encode(tasks[index].document)
         case ("DELETE", "tasks", 2):

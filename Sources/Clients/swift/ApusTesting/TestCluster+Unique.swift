@@ -51,7 +51,8 @@ extension TestCluster {
         let uniqueKey = [task.submission.queue, task.submission.taskType, try unique.resolvedKey(for: payload)]
         task.uniqueKey = uniqueKey
         if let limit = unique.atMost { task.due = min(task.due, time + .seconds(limit)) }
-        // Windows are aligned to virtual time, so that tests are deterministic.
+        // Delay the task until the next multiple of `align` seconds. The multiples count from the start of virtual time
+        // instead of the real clock, so that tests are deterministic.
         if let align = unique.align { task.due = .seconds(((time.seconds / align).rounded(.down) + 1) * align) }
         if unique.onRepeat == "append" { task.submission.payload = .array([payload]) }
         guard let index = tasks.lastIndex(where: { $0.uniqueKey == uniqueKey }) else { return nil }

@@ -1,7 +1,7 @@
 import Apus
 import Foundation
 
-/// External completion, signals, files and suspended tasks.
+/// Implements `Approval` tasks, signals, uploaded files and suspended tasks in the test cluster.
 extension TestCluster {
     private static let defaultSignalTTL = Duration.seconds(7 * 86_400)
     private static let maxFileBytes = 12_000_000
@@ -15,7 +15,8 @@ extension TestCluster {
         return try findOrCreateTask(forSignal: name)
     }
 
-    /// Returns the ID of the task that represents a signal. The first waiter or sender creates that task.
+    /// Returns the ID of the internal task that represents a signal. Creates that task if the signal has expired, or if
+    /// nothing has waited for it or sent it yet.
     private func findOrCreateTask(forSignal name: String) throws -> String {
         guard (1...200).contains(name.utf8.count) else {
             throw Refused(status: 422, detail: "a signal name must be 1 to 200 bytes long")

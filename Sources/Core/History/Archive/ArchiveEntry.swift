@@ -38,7 +38,7 @@ public struct ArchiveEntry: Hashable, Sendable {
     public var key: Key
     /// The raw value of the task's final status.
     public var status: UInt8
-    /// The run number, which a manual retry increases.
+    /// The number of the task's run. It starts at 1, and increases each time a user retries the finished task.
     public var run: UInt32 = 1
     public var startedAt: Timestamp?
     public var workflow: TaskID?
@@ -60,8 +60,8 @@ public struct ArchiveEntry: Hashable, Sendable {
         self.queue = queue
     }
 
-    /// The number of string fields in an encoded entry between `queue` and the metadata. `ArchiveFilter` uses the count
-    /// to scan those fields.
+    /// The number of string fields that the binary encoding stores after `queue` and before `metadata`. `ArchiveFilter`
+    /// needs the count to search those fields without decoding the entry.
     static let trailingTextFields = 6
 }
 
@@ -136,8 +136,8 @@ extension ByteReader {
 public struct HiddenRuns: Hashable, Sendable {
     public struct Entry: Hashable, Sendable {
         public var id: TaskID
-        /// The highest run number of the task whose archive entry is hidden. Entries of earlier runs are hidden as
-        /// well. The value is `.max` for a purged task.
+        /// The last run of the task that the tombstone hides. The archive entries of this run and all earlier runs are
+        /// hidden. The value is `.max` for a purged task.
         public var run: UInt32
 
         public init(_ id: TaskID, upTo run: UInt32 = .max) {

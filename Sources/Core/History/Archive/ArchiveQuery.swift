@@ -5,7 +5,7 @@ public struct ArchiveQuery: Hashable, Sendable {
     /// The text to search for, or nil to match every entry. It matches a case-insensitive substring of any text field,
     /// and the start or the last 8 digits of the task's or workflow's ID.
     public var text: String?
-    /// The statuses to match, with one bit per raw value. 0 matches all statuses.
+    /// The task statuses to match, as a bit mask: bit N selects the status with raw value N. 0 matches all statuses.
     public var statuses: UInt64 = 0
     public var taskType: String?
     public var queue: String?
@@ -41,8 +41,8 @@ extension ArchiveQuery: Packable {
         queue = try reader.readOptionalPackedText()
         labels = try reader.readLabels()
         before = try reader.readOptionalPacked(ArchiveEntry.Key.self)
-        // Rejects unknown trailing filters from a later release. Ignoring a filter would return entries that do not
-        // match.
+        // Reject trailing bytes, which would be filters that a later release added. Ignoring such a filter would return
+        // entries that do not match the query.
         guard reader.remaining == 0 else { throw .trailingBytes(reader.remaining) }
     }
 }
@@ -59,8 +59,9 @@ public struct ArchivePage: Hashable, Sendable {
 
     public init() {}
 
-    /// Merges the pages of several nodes, and removes duplicates. Entries below the highest `next` cursor are left for
-    /// the following page, because some node has not searched that far yet.
+    /// Merges the pages of several nodes, and removes duplicates. Each node has searched back only as far as its `next`
+    /// cursor. Entries older than the newest of those cursors are left for the following page, because some node has
+    /// not searched that far back yet.
     public init(merging pages: [ArchivePage], limit: Int) {
         let horizon = pages.compactMap(\.next).max()
         next = horizon

@@ -30,8 +30,8 @@ public struct ArchiveSearch: Sendable {
             if let end = segment.span?.upperBound {
                 if let next = page.next, end < next.finishedAt { break }
                 let horizon = ArchiveEntry.Key(finishedAt: end + .milliseconds(1))
-                // End the page when the read budget is used up, but only if the new cursor is earlier than the query's
-                // cursor. Otherwise the next request would return the same page.
+                // End the page once the search has read `budget` bytes, but only if the cursor for the next page is
+                // older than this query's cursor. Without that progress, the next request would return the same page.
                 if read >= budget, horizon.finishedAt < before {
                     page.next = horizon
                     page.tasks.removeAll { $0.key < horizon }
@@ -64,7 +64,8 @@ public struct ArchiveSearch: Sendable {
         return page
     }
 
-    /// Returns the task runs among `runs` for which this node's archive has a tombstone.
+    /// Returns the entries of `runs` that this node's archive also marks as hidden. A task's run is hidden (has a
+    /// tombstone) after the task was retried or purged.
     public func hiddenRuns(among runs: HiddenRuns) throws -> HiddenRuns {
         let hidden = try highestHiddenRunByTask(in: try ArchiveSegment.listSegments(in: directory))
         return HiddenRuns(runs.entries.filter { entry in hidden[entry.id].map { entry.run <= $0 } ?? false })

@@ -1,10 +1,13 @@
 import ApusPrimitives
 
-/// One segment of the task archive: a file such as `7.ended` with the entries, and `7.hidden` with the tombstones that
-/// were written in the same period.
+/// One segment of the task archive, stored as two files. A file such as `7.ended` holds the entries of finished tasks.
+/// `7.hidden` holds the tombstones written in the same period, which hide the entries of retried or purged tasks.
 ///
-/// A full segment is renamed to `7.FIRST.LAST.ended`, with the range of its finish times, so that a search can skip it.
-/// A tombstone is in the same segment as its entry or in a later segment, and so is kept at least as long as the entry.
+/// When the segment is full, its entries file is renamed to `7.FIRST.LAST.ended`. FIRST and LAST are the earliest and
+/// latest finish times, which let a search skip the segment.
+///
+/// A tombstone is never in an earlier segment than the entry that it hides, so it is kept at least as long as that
+/// entry.
 struct ArchiveSegment {
     var number: Int
     /// The range of the entries' finish times. Nil if the file name has no range, because the segment is still open.

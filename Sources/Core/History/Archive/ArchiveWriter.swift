@@ -127,7 +127,7 @@ extension Limits {
     /// `segmentBytes`.
     static let segmentFileBytes = 64 << 20
     static let smallSegments = 1000
-    /// The maximum size of all tombstones, which a search loads into memory. Above this size, the oldest segments are
-    /// removed.
+    /// The maximum total size of the archive's tombstones (records that hide obsolete entries), in bytes. A search
+    /// loads all tombstones into memory. Above this size, the oldest segments are removed.
     public static let hiddenBytes = 8 << 20
 }

@@ -32,8 +32,8 @@ extension ByteWriter {
         text.withUTF8 { writeByteString($0) }
     }
 
-    /// Writes an array in which each element is a section, so that a reader can skip fields that a later release
-    /// appends to an element.
+    /// Writes an array, and wraps each element in a length-prefixed section. The length lets a reader skip fields that
+    /// a later release appends to an element.
     mutating func writeArrayOfSections<Element>(
         _ values: [Element], writeElement write: (inout ByteWriter, Element) -> Void
     ) {
@@ -63,8 +63,8 @@ extension ByteReader {
         try readArray(upTo: .max, "list", Element.init(from:))
     }
 
-    /// Reads an array in which each element is a section. Any bytes of a section that `read` does not consume are
-    /// skipped, because a later release may add fields there.
+    /// Reads an array whose elements are each wrapped in a length-prefixed section. Any bytes of a section that `read`
+    /// does not consume are skipped, because a later release may add fields there.
     mutating func readArrayOfSections<Element>(
         upTo limit: Int, fieldName field: String, readElement read: (inout ByteReader) throws(WireError) -> Element
     ) throws(WireError) -> [Element] {
@@ -76,6 +76,7 @@ extension ByteReader {
 }
 
 extension Limits {
-    /// The maximum length of a string in history and archive data. No name, key or value of a task is longer.
+    /// The maximum length of a string in history and archive data, in bytes. A task's names, keys and values all fit
+    /// within this limit.
     public static let packedTextBytes = 1024
 }

@@ -9,8 +9,8 @@ public struct HistoryAggregate: Hashable, Sendable {
 
     public struct Total: Hashable, Sendable {
         public var stats = HistoryStats()
-        /// The start of the time step with the slowest tasks, measured by the highest p95 run time on any single node.
-        /// Nil if no task ran.
+        /// The start of the time interval in which tasks ran slowest. Intervals are compared by the highest
+        /// 95th-percentile run time on any single node. Nil if no task ran.
         public fileprivate(set) var worstAt: Timestamp?
         fileprivate var worstRun = Duration.zero
 
@@ -35,7 +35,8 @@ public struct HistoryAggregate: Hashable, Sendable {
         }
     }
 
-    /// Returns the mean number of waiting tasks of a total, or nil if waiting tasks were never sampled.
+    /// Returns the mean number of waiting tasks for the task type or queue that `total` describes. Returns nil if the
+    /// number of waiting tasks was never sampled.
     public func meanWaitingTaskCount(of total: Total) -> Double? {
         Self.meanWaitingTaskCount(
             total.stats, sampledMinutes: steps.values.reduce(0) { $0 + $1.sampled.nonzeroBitCount })

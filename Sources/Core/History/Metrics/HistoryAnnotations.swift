@@ -16,8 +16,9 @@ public struct HistoryAnnotation: Hashable, Sendable {
     public var key: String
     public var text: String
     public var at: Timestamp
-    /// The start of the last hour in which the annotation still applied. Eviction uses this time, so that an app
-    /// version that runs for months is not evicted and then reported as a new deployment.
+    /// The start of the last hour in which the annotation still applied, for example because the app version was still
+    /// running. Old annotations are evicted by this time. Otherwise, a version that runs for months would be evicted
+    /// and then reported again as a new deployment.
     public var seenAt: Timestamp
     /// The affected task types in sorted order, at most `Limits.annotatedTypes`.
     public private(set) var taskTypes: [String] = []

@@ -1,6 +1,6 @@
 public import ApusPrimitives
 
-/// The number of failed attempts for one error group in one queue.
+/// The number of failed attempts in one queue whose errors belong to the same group of similar errors.
 public struct HistoryErrorCount: Hashable, Sendable {
     public var group: UInt32
     public var subject: HistoryRow.Subject
@@ -33,7 +33,8 @@ public struct HistoryErrorCounts: Hashable, Sendable {
     public mutating func add(_ error: HistoryErrorCount) {
         let key = Key(group: error.group, queue: error.subject.queue)
         guard var known = errors[key] else {
-            // Evicts the less frequent half, so that errors that first appear later are still counted.
+            // If the table is full, evict the less frequent half of its entries, so that new kinds of errors can still
+            // be counted.
             if errors.count >= Limits.countedErrors {
                 for rare in all.dropFirst(Limits.countedErrors / 2) {
                     errors[Key(group: rare.group, queue: rare.subject.queue)] = nil

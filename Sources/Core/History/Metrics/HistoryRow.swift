@@ -38,9 +38,11 @@ public struct HistoryRow: Hashable, Sendable {
     }
 
     public var at: Timestamp
-    /// The minutes in which waiting tasks were counted, with one bit per minute of the hour.
+    /// A bit mask of the minutes in which the number of waiting tasks was sampled. Bit N stands for minute N of the
+    /// hour.
     public var sampled: UInt64 = 0
-    public private(set) var stats: [Subject: HistoryStats] = [:]  // Bound: at most `Limits.historySubjects` + 1 entries.
+    /// Bound: at most `Limits.historySubjects` + 1 entries.
+    public private(set) var stats: [Subject: HistoryStats] = [:]
     public var errors = HistoryErrorCounts()
 
     public init(at: Timestamp) { self.at = at }

@@ -83,9 +83,9 @@ public struct HistoryInventory: Hashable, Sendable {
     /// The time of the node's oldest row. Nil if the node has no rows.
     public var knownSince: Timestamp?
 
-    /// Chooses the node that aggregates each history segment: the one with the most detailed and complete replica.
-    /// Segments written by a responding node's current process are omitted, because that process always aggregates them
-    /// itself.
+    /// Assigns each history segment to exactly one node, which then aggregates it for a query. The chosen node is the
+    /// one with the most detailed and complete replica. A segment is not assigned if the process that wrote it is in
+    /// `inventories`, because a running process always aggregates its own segments.
     public static func assignSegments(from inventories: [NodeName: HistoryInventory]) -> [NodeName:
         [HistorySegmentFile]]
     {

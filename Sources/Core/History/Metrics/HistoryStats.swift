@@ -29,7 +29,8 @@ public struct HistoryStats: Hashable, Sendable {
 
     public init() {}
 
-    /// Merges in other statistics. The sums wrap on overflow, because the values may come from a peer.
+    /// Adds `other` to these statistics. The sums wrap on overflow instead of trapping, so that invalid values from a
+    /// peer cannot crash this node.
     public mutating func add(_ other: HistoryStats) {
         accepted &+= other.accepted
         started &+= other.started

@@ -16,8 +16,8 @@ public struct HistoryStore: Sendable {
     private let node: NodeName
     private let process: UInt64
     private let capacity: (bytes: Int, files: Int)
-    /// The latest hour whose segments were removed by retention, or -1 if none were. Segments up to this hour are not
-    /// fetched from other nodes again.
+    /// The latest hour for which this node has removed old segments, or -1 if it has removed none. Segments of this
+    /// hour or earlier are not fetched from other nodes again.
     private var removedHour = -1
     private static let annotationsFile = "marks"
 
@@ -95,8 +95,9 @@ public struct HistoryStore: Sendable {
 
     // MARK: Replication
 
-    /// Returns the files among another node's `offered` files that this node lacks or has only partly. The `size` of
-    /// each result is the number of bytes already stored locally, which is where fetching continues.
+    /// Compares another node's files (`offered`) with the local ones, and returns the files that are missing or
+    /// incomplete here. The `size` of each returned file is the number of bytes already stored locally, which is the
+    /// offset at which to continue fetching.
     public func filesToFetch(from offered: [HistorySegmentFile]) throws -> [HistorySegmentFile] {
         let local = Dictionary(try listFiles().map { ($0.segment, $0) }) { first, _ in first }
         return offered.compactMap { file in

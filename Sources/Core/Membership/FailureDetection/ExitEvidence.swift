@@ -1,39 +1,43 @@
 import ApusPrimitives
 
-/// The evidence that a member's process has exited. A proven exit lets a new primary skip the fencing delay (rule R3).
+/// The evidence that a cluster member's process has exited. That member is called the *accused*. If its exit is proven,
+/// a new primary can take over without first waiting out the fencing delay (rule R3).
 ///
-/// A **proof** is one member's own observation, of one of two kinds:
-/// - The member's connection to the accused was reset or closed without a goodbye, and reconnecting was refused
+/// A **proof** is one member's own observation of the exit. There are two kinds:
+/// - The observer's connection to the accused was reset or closed without a goodbye, and reconnecting was refused
 ///   (`exitProof`).
-/// - The member learned of another member's proof, pinged the accused immediately, and found the port closed
+/// - The observer learned of another member's proof, pinged the accused immediately, and found the port closed
 ///   (`portUnreachable`). A closed port alone proves nothing, because the accused may not have opened it yet.
 ///
-/// A rejection from another machine may come from a firewall. Such a proof can speed up a majority's decision, but
-/// never lets a node decide alone. Deciding alone needs proof from this node's own machine about a process on that
-/// machine (`MemberRecord.hasLocalExitProof`).
+/// If the accused runs on another machine, the rejection may come from a firewall. Such a proof can speed up a
+/// majority's decision, but never lets a node decide alone. A node may decide alone only if it observed the exit of a
+/// process on its own machine (`MemberRecord.hasLocalExitProof`).
 ///
-/// One observer is not enough, because a device between the observer and the accused could forge both observations. A
-/// node considers an exit **proven** if it has its own proof and knows of another living member's proof. Its own proof
-/// suffices if no other witness is possible, because every other member is dead, has left, or was seen to exit by this
-/// node. A suspect without proof is a possible witness until its suspicion expires. The node then spreads a `dead`
-/// rumor with proof, which receivers adopt.
+/// One observer is not enough, because a network device between the observer and the accused could forge both
+/// observations. A node therefore considers an exit **proven** if it has its own proof and knows of another living
+/// member's proof. Its own proof suffices only if no other witness is possible: every other member is dead, has left,
+/// or was seen to exit by this node. A member that is suspected without proof counts as a possible witness until the
+/// suspicion expires. Once the exit is proven, the node gossips that the accused is `dead` with proof, and receivers
+/// accept that conclusion.
 ///
-/// A refutation invalidates all proofs, because it shows that the accused is alive. However, the refutation of an
-/// earlier suspicion may still be circulating after its author has exited. The node therefore reasserts its own proof
-/// once, under the higher incarnation, and accepts the second refutation.
+/// The accused can refute the proofs by announcing that it is alive with a higher incarnation number, which invalidates
+/// all of them. However, the announcement may be an old one that is still circulating after the accused has exited. The
+/// node therefore repeats its own proof once, under the higher incarnation number. If the accused refutes it again, the
+/// node accepts the refutation.
 struct ExitEvidence: Hashable, Sendable {
     let subject: NodeID
     /// Whether this node observed the exit itself.
     var isOwn = false
     /// The other members that observed the exit, at most `GossipLimits.witnesses`.
     private(set) var witnesses: [NodeName] = []
-    /// Whether this node has already repeated its own exit proof once after the member refuted it. A second refutation
-    /// is accepted.
+    /// Whether the member has already announced once that it is alive, after which this node repeated its own report of
+    /// the exit. If true, this node accepts the member's next such announcement.
     var hasSurvivedRefutation = false
 
     init(of subject: NodeID) { self.subject = subject }
 
-    /// Records a member's proof. Returns true if the proof is new and should be gossiped.
+    /// Records that the member `name` has observed the exit. Returns true if this observation is new and should be
+    /// gossiped.
     mutating func addProofIfNew(from name: NodeName, isFromThisNode: Bool) -> Bool {
         if isFromThisNode {
             defer { self.isOwn = true }
@@ -72,12 +76,14 @@ extension GossipProtocol {
             queue.enqueue(.suspect(known.id, known.incarnation, by: witness, hasProof: true))
         }
         if isNew { timers.requestUrgentGossip() }
-        // Ping the member each time another node reports its exit, because an earlier ping or its error response may
-        // have been lost.
+        // If only other nodes have observed the exit, ping the member to confirm it. The ping is repeated for every
+        // report, because an earlier ping or its error response may have been lost.
         if mayConfirm { pingToConfirmExit(of: known, at: now, into: &effects) }
     }
 
-    /// Returns whether a further exit proof could change the member's record.
+    /// Returns whether another observation of the member's exit would be useful. That is the case if the member is
+    /// still considered living, or is dead without a proven exit. A dead member on this machine also needs this node's
+    /// own observation.
     private func needsExitProof(_ record: MemberRecord) -> Bool {
         record.state.isLiving
             || record.state == .dead && (!record.isExitProven || !record.hasLocalExitProof && isOnLocalHost(record))
@@ -88,7 +94,8 @@ extension GossipProtocol {
         return settings.ownHosts.map { $0.contains(record.profile.gossip.host) } ?? true
     }
 
-    /// Returns the index of the evidence for `id`, creating the entry if needed. Evicts the oldest entry at the limit.
+    /// Returns the index in `evidence` of the entry for `id`, creating the entry if needed. If `evidence` is full, the
+    /// oldest entry is evicted first.
     private mutating func findOrCreateEvidenceIndex(for id: NodeID) -> Int {
         if let index = evidence.firstIndex(where: { $0.subject == id }) { return index }
         if evidence.count >= GossipLimits.evidence { evidence.removeFirst() }
@@ -138,11 +145,13 @@ extension GossipProtocol {
         recordExitProof(id, incarnation: record.incarnation, by: own.id.name, at: now, into: &effects)
     }
 
-    /// Declares members dead whose exit is now proven, and adds the proof to members that were already declared dead.
+    /// Acts on each process exit that enough members have now observed. A living member is declared dead. For a member
+    /// that was already declared dead, the record is marked as a proven exit.
     mutating func applyProvenExits(at now: Instant, into effects: inout [Effect]) {
         guard phase == .active else { return }
-        // A potential witness is a living member that this node has not seen exit. The value stays valid throughout the
-        // loop, because the loop declares dead only members that this node has seen exit.
+        // Check whether any other member could still confirm an exit: a living member that this node has not seen exit.
+        // The result stays valid throughout the loop below, because the loop declares dead only members that this node
+        // has seen exit.
         let hasPotentialWitness = table.rows.contains {
             $0.state.isLiving && !hasExitProof(of: $0.id, reportedBy: own.id.name)
         }

@@ -1,8 +1,9 @@
-/// An estimate of this node's own health (Lifeguard's local health multiplier).
+/// An estimate of how likely it is that missed responses are this node's own fault (the local health multiplier of the
+/// Lifeguard paper).
 ///
-/// The score increases when the fault may be local: a probe fails, nacks are missing, a peer suspects this node, or the
-/// process was paused. The score decreases with every acknowledged probe. Periods and timeouts are multiplied by `score
-/// + 1`.
+/// A higher score is worse. The score increases when a probe fails, when members that should have relayed a ping do not
+/// respond, when a peer suspects this node, or when the process was paused. The score decreases with every acknowledged
+/// probe. Probe periods and timeouts are multiplied by `score + 1`.
 struct LocalHealth: Hashable, Sendable {
     /// The health score, from 0 (healthy) to `levels - 1` (worst).
     private(set) var score = 0

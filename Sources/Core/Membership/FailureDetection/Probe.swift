@@ -1,7 +1,7 @@
 import ApusPrimitives
 
-/// A liveness check of one member in progress. The target is pinged directly, and then through helpers, until the probe
-/// times out.
+/// A liveness check of one member that is in progress. This node first pings the target directly. If no ack arrives, it
+/// requests other members (the *helpers*) to ping the target, and waits until the probe times out.
 struct Probe: Hashable, Sendable {
     let target: NodeID
     let sequence: UInt32

@@ -1,15 +1,16 @@
 import ApusPrimitives
 
-/// The timer for a suspected member (Lifeguard, section IV-B). The timeout starts long, and shrinks with each
-/// independent accuser.
+/// The timer that decides when a suspected member is declared dead (Lifeguard, section IV-B). The timeout starts long,
+/// and shrinks each time another member confirms that it also suspects the member.
 ///
 /// With c of the K required confirmations, the timeout is max - (max - min) * log(c + 1) / log(K + 1), counted from the
 /// start of the suspicion.
 ///
-/// This timer deviates from the paper in two ways. An exit proof counts as one additional confirmation. And a late
-/// confirmation never ends a suspicion immediately, but leaves the suspect the duration of one probe. Otherwise, two
-/// members that were slow at the same time, and so suspected everyone, would confirm each other's suspicions and
-/// declare healthy members dead before those could refute.
+/// This timer deviates from the paper in two ways:
+/// - An observation that the suspect's process has exited counts as one additional confirmation.
+/// - A late confirmation never ends the timer immediately. The suspect still gets the duration of one probe to announce
+///   that it is alive. This matters when two members are slow at the same time, and so suspect everyone. They would
+///   otherwise confirm each other's suspicions, and declare healthy members dead before those members could respond.
 struct Suspicion: Hashable, Sendable {
     let subject: NodeID
     private(set) var startedAt: Instant
@@ -70,8 +71,8 @@ struct Suspicion: Hashable, Sendable {
         return max(shortest, longest - (longest - shortest) * fraction)
     }
 
-    /// Delays the timer after this process was paused, because the suspect's refutation may be waiting unread in the
-    /// socket.
+    /// Extends the timer after this process was paused. During the pause, the suspect may have announced that it is
+    /// alive, and that message may still be unread in the socket.
     mutating func postpone(by delay: Duration) {
         startedAt += delay
         deadline += delay

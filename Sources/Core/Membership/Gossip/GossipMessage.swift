@@ -15,13 +15,13 @@ public struct GossipMessage: Hashable, Sendable {
         /// Responds to a ping request: the sender is alive, but the ping's target has not responded yet (Lifeguard,
         /// section IV-A).
         case nack(sequence: UInt32)
-        /// Introduces the sender and requests a `welcome`. The first rumor in the message announces that the sender is
-        /// alive.
+        /// Requests to join the cluster. The receiver responds with `welcome`. The first membership update in the
+        /// message announces that the sender is alive.
         case join
         /// Responds to a join with as many members as fit in the datagram. The joining node gets the remaining members
         /// by exchanging full member lists over TCP.
         case welcome
-        /// Carries only rumors.
+        /// A message with no request or response of its own, sent only to spread membership updates (rumors).
         case gossip
     }
 
@@ -54,13 +54,14 @@ extension GossipMessage {
     public static let encryptionOverheadBytes = 40
     /// The maximum encoded size of a message before encryption.
     public static let maximumBytes = Limits.datagramBytes - encryptionOverheadBytes
-    /// The maximum number of rumors per message. A datagram has no space for more, even if every rumor has the minimum
-    /// size. The limit also lets the rumor count be encoded in one byte.
+    /// The maximum number of membership updates (rumors) per message. A datagram has no space for more, even if every
+    /// rumor has the minimum size. The limit also lets the rumor count be encoded in one byte.
     public static let maximumRumors = 112
 
     /// The size of the header: the magic number, the version and the hash of the cluster name.
     static let headerBytes = 7
-    /// The size of the trailing numbered field that holds `cluster`.
+    /// The encoded size in bytes of the sender's cluster ID (`cluster`), which is a tagged field at the end of the
+    /// message.
     static let clusterBytes = 10
 
     public var encodedBytes: Int {

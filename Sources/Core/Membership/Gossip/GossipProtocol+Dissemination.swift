@@ -1,6 +1,6 @@
 import ApusPrimitives
 
-/// Sends gossip messages and piggybacks rumors on them.
+/// Sends gossip messages, and attaches pending membership updates (rumors) to them.
 extension GossipProtocol {
     /// Sends a message with as many rumors as fit.
     ///
@@ -30,8 +30,9 @@ extension GossipProtocol {
         effects.append(.send(message, to: address))
     }
 
-    /// Sends the pending rumors and this node's load to up to `memberCount` random living members. Skips members whose
-    /// process has probably exited, because each rumor is sent only a limited number of times.
+    /// Sends the pending membership updates (rumors) and this node's load to up to `memberCount` random living members.
+    /// Skips members whose process has probably exited. Each rumor is sent only a limited number of times, and sending
+    /// it to such a member would waste one of those times.
     ///
     /// - Parameter excluded: The table index of a member to skip, or nil to skip none.
     mutating func sendGossip(
@@ -44,8 +45,8 @@ extension GossipProtocol {
         }
         var candidates = table.livingIndices.count { !isExcludedRecipient(memberAt: $0) }
         var remaining = min(memberCount, candidates)
-        // Samples the recipients uniformly (Knuth's algorithm S). The scan starts at a random position, because the
-        // later recipients may get fewer rumors.
+        // Choose the recipients uniformly at random in one pass (Knuth's algorithm S). Recipients late in the pass may
+        // get fewer rumors, so start at a random position to avoid always favoring the same members.
         var position = Int.random(in: 0..<count, using: &random)
         while remaining > 0 {
             let index = table.livingIndices[position]
@@ -85,8 +86,9 @@ extension GossipProtocol {
         return remaining[..<taken]
     }
 
-    /// Counts one unsolicited reply against this period's budget, and returns false if the budget is exhausted. The
-    /// budget prevents the node from amplifying a flood of invalid messages.
+    /// Counts one reply toward the per-period limit `GossipLimits.unsolicitedReplies`. Returns false if the limit is
+    /// reached, in which case the caller must not send the reply. The limit prevents the node from amplifying a flood
+    /// of invalid messages.
     mutating func tryConsumeReplyBudget() -> Bool {
         guard unsolicitedReplies < GossipLimits.unsolicitedReplies else { return false }
         unsolicitedReplies += 1

@@ -23,7 +23,7 @@ extension GossipProtocol {
         /// unreachable host or network does not count.
         case portUnreachable(Address)
         case loadChanged(LoadDigest)
-        /// This node has installed a view.
+        /// This node has switched to a new view (the agreed cluster configuration) with this number.
         case viewChanged(number: UInt64, of: ClusterID)
         case profileChanged(MemberProfile)
         /// A peer's full member list has arrived over TCP, to be merged into this node's list.
@@ -33,20 +33,20 @@ extension GossipProtocol {
     /// An output of the state machine, for the caller to perform or handle.
     public enum Effect: Hashable, Sendable {
         case send(GossipMessage, to: Address)
-        /// A member is new (`was` is nil) or has changed state. If `was` equals the current state, either the member's
-        /// profile changed or the exit of its process was just confirmed.
+        /// A member is new (`was` is nil) or has changed state. If `was` equals the current state, then either the
+        /// member's profile (such as its addresses) changed, or the exit of its process was just confirmed.
         indirect case memberChanged(MemberRecord, was: MemberState?)
         case loadChanged(NodeID, LoadDigest, viewNumber: UInt64)
         /// Requests an exchange of full member lists with the peer over TCP. Both nodes then receive a `.merge` event.
         case pushPull(NodeID)
         /// The target of a ping acknowledged it directly, after this round-trip time.
         case probeAcknowledged(NodeID, after: Duration)
-        /// The node `by` considers this process dead or departed, which cannot be refuted. The caller must restart the
-        /// protocol under a new generation. Emitted once per generation.
+        /// The node `by` considers this process dead or departed. That verdict is final for this generation (one start
+        /// of the node), so the caller must restart the protocol under a new generation. Emitted once per generation.
         case declaredDead(by: NodeID)
-        /// The cluster knows an ended process that had this node's name and a higher generation. The caller must
-        /// restart the protocol under a generation above that of the given ID. Emitted once per generation of this
-        /// node.
+        /// Peers remember a dead or departed process that had this node's name and a higher generation number. The
+        /// caller must restart the protocol under a generation above that of the given ID. Emitted once per generation
+        /// of this node.
         case laterGenerationEnded(NodeID)
         /// Another running process uses this node's name with a later generation. Emitted once per conflicting
         /// generation.

@@ -29,8 +29,8 @@ extension GossipProtocol {
         return found
     }
 
-    /// Sends a join message to each address. If this node considers a member at that address dead, the message includes
-    /// that fact, so that one of the two nodes immediately rejoins under a new generation.
+    /// Sends a join message to each address. If this node considers the member at an address dead, the message states
+    /// that too. If that member is in fact alive, one of the two nodes then immediately rejoins under a new generation.
     private mutating func sendJoins(to addresses: [Address], into effects: inout [Effect]) {
         for address in addresses.prefix(GossipLimits.seeds) {
             joins.awaitsWelcome = true
@@ -74,8 +74,9 @@ extension GossipProtocol {
         }
     }
 
-    /// Merges the parts of a peer's member record that rumors do not carry: the record of a dead or departed process
-    /// that this node never knew (a tombstone), or a more recent load report.
+    /// Merges information from a peer's member list that regular gossip does not spread. If `record` describes a dead
+    /// or departed process that this node never knew, the record is stored as a tombstone. If it describes a living
+    /// member, its load is stored if it is newer than the known load.
     private mutating func mergeTombstoneOrLoad(_ record: MemberRecord, at now: Instant, into effects: inout [Effect]) {
         let index = table.index(of: record.id.name)
         if !record.state.isLiving {
@@ -119,8 +120,8 @@ extension GossipProtocol {
         timers.requestUrgentGossip()
     }
 
-    /// Finishes leaving once the announcement has been sent often enough, no peers remain, or the round limit is
-    /// reached.
+    /// Stops the protocol of a leaving node once no further leave announcement is needed. That is the case when the
+    /// announcement has been sent often enough, no peers remain, or the maximum number of gossip rounds has passed.
     mutating func finishLeavingIfAnnounced(into effects: inout [Effect]) {
         guard case .leaving(_, let rounds) = phase else { return }
         guard table.livingCount == 0 || rounds > 8 || !queue.contains(ownRumor) else { return }
@@ -128,9 +129,9 @@ extension GossipProtocol {
         effects.append(.left)
     }
 
-    /// Restarts the protocol under a new generation. Keeps the living members, and restarts the suspicion timers.
-    /// Removes the members that this node considers dead and contacts their addresses, because they may be alive and
-    /// this node may have been partitioned.
+    /// Restarts the protocol under a new generation. Keeps the living members, and restarts the timers of suspected
+    /// members. Members that this node considers dead are removed and contacted again. They may be alive, because this
+    /// node may have been the one that was cut off by a partition.
     mutating func restart(as id: NodeID, at now: Instant, into effects: inout [Effect]) {
         precondition(
             id.name == own.id.name && id.generation > own.id.generation,

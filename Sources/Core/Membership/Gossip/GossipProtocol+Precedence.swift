@@ -1,6 +1,7 @@
 import ApusPrimitives
 
-/// Applies rumors to the member table according to the precedence rules, and handles the resulting state changes.
+/// Applies received membership updates (rumors) to the member table, and handles the resulting state changes. The
+/// precedence rules in `GossipProtocol` decide whether a rumor overrides the known state.
 extension GossipProtocol {
     /// The peer from which a rumor was received.
     struct RumorSource {
@@ -23,7 +24,8 @@ extension GossipProtocol {
         if id.generation < member.id.generation {
             if rumor.state.isLiving { corrections.append(Rumor(member, reportedBy: own.id.name)) }
         } else if id.generation > member.id.generation {
-            // Any rumor about a newer generation shows that the older generation has ended.
+            // The rumor is about a newer process (generation) of this member, so the known older process must have
+            // ended.
             if member.state.isLiving {
                 markDeadOrLeft(
                     member, accordingTo: .dead(member.id, member.incarnation, by: own.id.name, isProven: false),
@@ -36,8 +38,8 @@ extension GossipProtocol {
         }
     }
 
-    /// Adds a member whose generation this node did not know. Does nothing unless the rumor is `alive`, because only
-    /// that kind of rumor carries the member's profile.
+    /// Adds the process that a rumor describes to the member table, as a new member. Does nothing unless the rumor is
+    /// `alive`, because only that kind of rumor carries the member's profile, including its addresses.
     private mutating func addMemberIfAlive(announcedBy rumor: Rumor, at now: Instant, into effects: inout [Effect]) {
         guard case .alive(let id, let incarnation, let profile) = rumor else { return }
         guard livingCount < settings.members else {
@@ -65,7 +67,8 @@ extension GossipProtocol {
         case (.suspect(_, let incarnation, let accuser, let hasProof), .alive),
             (.suspect(_, let incarnation, let accuser, let hasProof), .suspect):
             guard incarnation >= member.incarnation, accuser != member.id.name else { return }
-            // A higher incarnation means that the suspect has refuted this node's earlier suspicion.
+            // A member raises its incarnation number to show that it is alive. A higher number than the known one
+            // therefore means that the member has refuted any earlier suspicion.
             let isRefuted = incarnation > member.incarnation
             let hasValidProof = hasProof && isValidExitWitness(accuser, against: member.id)
             if !hasValidProof || isRefuted {

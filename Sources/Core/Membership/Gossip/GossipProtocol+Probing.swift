@@ -1,7 +1,7 @@
 import ApusPrimitives
 
-/// Runs the protocol period: sends direct and indirect pings, and updates the target's state and this node's local
-/// health from the results.
+/// Runs the periodic liveness probes. Pings a member directly and, if needed, through other members. The results update
+/// that member's state and this node's own health score.
 extension GossipProtocol {
     mutating func beginProtocolPeriod(at now: Instant, into effects: inout [Effect]) {
         timers.nextPeriod = now + pacing.health.scaledByHealthScore(settings.period)
@@ -104,7 +104,8 @@ extension GossipProtocol {
         sequence: UInt32, of member: NodeID, from sender: NodeID, at now: Instant, into effects: inout [Effect]
     ) {
         if let relay = probes.takeAcknowledgedRelay(sequence: sequence, of: member, from: sender) {
-            // Forwards the target's current incarnation, which includes any refutation that arrived with the ack.
+            // Attach the target's current `alive` record to the relayed ack. If the target has just refuted a
+            // suspicion, the requesting member learns of the refutation from that record.
             let record = table[member].flatMap { $0.state == .alive ? [Rumor($0, reportedBy: own.id.name)] : nil }
             send(
                 .ack(sequence: relay.originSequence, of: member), to: relay.origin, leadingRumors: record ?? [],
@@ -117,9 +118,10 @@ extension GossipProtocol {
         }
     }
 
-    /// Handles a closed gossip port at a member's address. If another member has reported that process's exit, the
-    /// closed port confirms the report. Otherwise, this node starts a probe. If a probe is already running, it requests
-    /// indirect pings immediately.
+    /// Handles a datagram that was rejected because a member's gossip port is closed. If another member has already
+    /// reported that this member's process exited, the closed port confirms the report. Otherwise, this node starts a
+    /// probe of the member. If a probe is already running, this node immediately requests other members to ping the
+    /// member.
     mutating func handlePortUnreachable(_ address: Address, at now: Instant, into effects: inout [Effect]) {
         guard phase == .active else { return }
         for index in table.rows.indices where table.rows[index].profile.gossip == address {

@@ -8,7 +8,8 @@ extension GossipProtocol {
         guard phase != .gone else { return }
         let sender = message.sender
         guard acceptIfClusterMatches(message, from: address) else {
-            // A sender that has no cluster yet does not belong to another cluster with the same name.
+            // Record the sender as foreign (a member of another cluster with the same name) only if both nodes have a
+            // cluster ID. An ID of 0 means that the node has no cluster yet.
             let isForeign = message.cluster != 0 && cluster != 0
             if isForeign { foreignNodes.recordDatagram(senderName: sender.name, from: address, at: now) }
             return
@@ -57,16 +58,17 @@ extension GossipProtocol {
         return id.generation < known || id.generation == known && !table.rows[index].state.isLiving
     }
 
-    /// Returns whether to trust a rumor. Accusations against other members are ignored if the sender is unknown or
-    /// joining, because the sender has been out of contact.
+    /// Returns whether to trust a membership update (rumor). A rumor that another member is suspected, dead or departed
+    /// is ignored if the sender is unknown or still joining. Such a sender has been out of contact, so its information
+    /// may be outdated.
     private func shouldApplyRumor(_ rumor: Rumor, carriedBy message: GossipMessage) -> Bool {
         if rumor.state == .alive || rumor.subject.name == own.id.name { return true }
         return message.body != .join
             && table.index(of: message.sender.name).map { table.rows[$0].id == message.sender } ?? false
     }
 
-    /// Responds to an unknown node that claims that this node is dead, by declaring the unknown node dead. The unknown
-    /// node is the one that was out of contact, so it has to rejoin.
+    /// Handles an unknown node's claim that this node is dead, by replying that the unknown node is dead instead. The
+    /// unknown node is the one that was out of contact, so it has to rejoin.
     private mutating func rejectUnknownAccuser(_ accuser: NodeID, at address: Address, into effects: inout [Effect]) {
         guard tryConsumeReplyBudget() else { return }
         let deathRumor = Rumor.dead(accuser, Incarnation(0), by: own.id.name, isProven: false)
@@ -78,9 +80,9 @@ extension GossipProtocol {
         into effects: inout [Effect]
     ) {
         let source = RumorSource(id: message.sender, viewNumber: message.viewNumber)
-        // If a later generation has taken this node's name, members ignore this node's pings, and this node ends up
-        // considering them all dead. Messages from those supposedly dead members are then the only way to learn of the
-        // later generation.
+        // Look for a rumor about a newer process that uses this node's name, even though this node considers the sender
+        // dead. If such a process exists, members ignore this node's pings, so this node eventually considers all of
+        // them dead. Their messages are then the only way to learn of the newer process.
         if let later = message.rumors.first(where: { $0.subject.name == own.id.name && $0.subject > own.id }) {
             return handleRumorOfLaterOwnGeneration(later, at: now, into: &effects)
         }
@@ -110,7 +112,8 @@ extension GossipProtocol {
     ) {
         switch message.body {
         case .ping(_, let target):
-            // The ping is addressed to another generation of this node's name, so the sender needs the current one.
+            // If the ping is addressed to another process (generation) with this node's name, send this node's current
+            // ID so that the sender can update its member table.
             if target.name == own.id.name, target != own.id, tryConsumeReplyBudget() {
                 send(.gossip, to: address, leadingRumors: [ownRumor], into: &effects)
             }
@@ -131,7 +134,7 @@ extension GossipProtocol {
             return
         case .gossip: break
         }
-        // This node does not know the sender, so it sends a join, which makes the two nodes introduce themselves.
+        // Send a join to an unknown sender, so that the two nodes exchange their member information.
         if !isSenderKnown, phase == .active, tryConsumeReplyBudget() {
             send(.join, to: address, leadingRumors: [ownRumor], into: &effects)
         }

@@ -1,12 +1,14 @@
 import ApusPrimitives
 
-/// Handles rumors about this node. The node refutes a suspicion, but must accept being declared dead, with one
-/// exception.
+/// Handles membership updates (rumors) about this node. If this node is suspected, it announces that it is alive. If it
+/// is declared dead, it must accept that and rejoin under a new generation, with one exception.
 ///
-/// After a partition, two members may each consider the other dead. Both could rejoin under new generations, but then
-/// the majority would be disrupted by a minority's mistake. Instead, the member that outranks the other (by view
-/// number, then by name) ignores the declaration and sends its own. The same rule applies to a declaration from an
-/// unknown generation, such as a node that could receive but not send, and has since rejoined.
+/// After a partition, two members may each consider the other dead. If both rejoined, a minority's mistake would
+/// disrupt the majority. The two members are therefore ranked by view number, then by name. The higher-ranked member
+/// ignores the claim that it is dead, and replies that the other member is dead.
+///
+/// The same rule applies if the claim comes from a process that this node does not know. An example is a node that
+/// could receive but not send, and has since rejoined.
 extension GossipProtocol {
     var ownRumor: Rumor { Rumor(own, reportedBy: own.id.name) }
 
@@ -25,8 +27,8 @@ extension GossipProtocol {
         guard phase == .active else { return }
         switch rumor {
         case .alive(_, let incarnation, _):
-            // Only this node should raise its own incarnation number. If a higher number is circulating anyway, this
-            // node must exceed it, or peers would ignore its announcements.
+            // Normally only this node raises its own incarnation number (the version of its `alive` announcements). If
+            // a higher number is circulating anyway, this node must exceed it, or peers would ignore its announcements.
             if incarnation > own.incarnation { announceAlive(withIncarnationAbove: incarnation) }
         case .suspect(_, let incarnation, _, _):
             if incarnation >= own.incarnation {
@@ -39,7 +41,9 @@ extension GossipProtocol {
         }
     }
 
-    /// Handles a rumor about a later generation of this node's name.
+    /// Handles a rumor about a process that has this node's name and a higher generation number. If that process has
+    /// ended, requests a restart above its generation. Otherwise, or if its generation is invalid, records a name
+    /// conflict.
     mutating func handleRumorOfLaterOwnGeneration(_ rumor: Rumor, at now: Instant, into effects: inout [Effect]) {
         if rumor.state.isLiving || !tryRequestRestart(aboveGenerationOf: rumor.subject, into: &effects) {
             recordNameConflict(with: rumor.subject, isConfirmed: false, at: now, into: &effects)
@@ -61,12 +65,12 @@ extension GossipProtocol {
 
     func isRumorOfOwnDeath(_ rumor: Rumor) -> Bool { rumor.subject == own.id && !rumor.state.isLiving }
 
-    /// Returns whether this node may keep running when this node and `source` each consider the other dead. Both nodes
-    /// compute the same winner.
+    /// Decides which of two nodes must rejoin when this node and `source` each consider the other dead. Returns true if
+    /// this node wins and may keep running. Both nodes compute the same winner.
     ///
-    /// The higher view number wins, and the lower name breaks a tie. A gap of at least `Limits.minimumForcedLead` shows
-    /// that the higher view was forced. The lower view number then wins, because the side that kept running without a
-    /// forced view is the majority.
+    /// The node with the higher view number wins, and the lower name breaks a tie. The exception is a difference of at
+    /// least `Limits.minimumForcedLead`, which shows that the higher view was forced instead of agreed by a majority.
+    /// The lower view number then wins, because the side that kept running without forcing a view is the majority.
     func winsMutualDeathClaim(against source: RumorSource) -> Bool {
         guard source.viewNumber != own.viewNumber else { return own.id.name < source.id.name }
         let isAhead = own.viewNumber > source.viewNumber
@@ -91,17 +95,20 @@ extension GossipProtocol {
         guard let known = nameConflict, known.generation == sender.generation, !known.isReported,
             tryConsumeReplyBudget()
         else { return }
-        // Reuses the sequence number, because the other process may send more messages before its ack arrives.
+        // Use the same sequence number for every ping to the process with this node's name. That process may trigger
+        // several pings before its first ack arrives, and the ack must still match.
         let sequence = known.sequence ?? probes.allocateSequenceNumber()
         nameConflict?.sequence = sequence
         send(.ping(sequence: sequence, target: sender), to: address, into: &effects)
     }
 
-    /// Records that a later generation of this node's name exists, and reports a name conflict once it is certain.
+    /// Records that another process has this node's name and a higher generation number. Emits `nameTaken` once it is
+    /// certain that the process is still running.
     ///
-    /// Rumors alone may describe a process that has exited, if this node has a new disk and its clock was set back.
-    /// Peers soon detect that exit, and this node then supersedes the generation. The conflict is real if the
-    /// generation responds itself, or is still considered alive after `nameConflictTimeout`.
+    /// A rumor alone is not certain. It may describe this node's own previous process, if this node has a new disk and
+    /// its clock was set back. In that case, peers soon detect that the process has exited, and this node restarts with
+    /// a higher generation. The conflict is certain if the other process responds directly, or if peers still consider
+    /// it alive after `nameConflictTimeout`.
     mutating func recordNameConflict(with id: NodeID, isConfirmed: Bool, at now: Instant, into effects: inout [Effect])
     {
         guard id.generation > own.id.generation, id.generation >= nameConflict?.generation ?? own.id.generation else {

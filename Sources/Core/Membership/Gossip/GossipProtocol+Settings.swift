@@ -29,7 +29,8 @@ extension GossipProtocol {
         /// - A suspect is neither notified directly nor probed more often, and must learn of the suspicion by gossip
         ///   (section IV-C, Buddy System).
         public var hasLifeguard = true
-        /// How many times a rumor is sent, per decimal digit of the member count (lambda in the SWIM paper).
+        /// The factor that determines how often each membership update (rumor) is sent. It is multiplied by the number
+        /// of decimal digits in the member count (lambda in the SWIM paper).
         public var retransmitMultiplier = 4
         /// The number of random members to which this node gossips in each protocol period. Urgent rumors go to the
         /// same number of members immediately.
@@ -40,12 +41,13 @@ extension GossipProtocol {
         public var rejoinInterval: Duration = .seconds(10)
         /// The maximum number of living members, including this node. Further nodes are rejected.
         public var members = Limits.members
-        /// How long peers may keep reporting a later generation of this node's name as alive before this node concludes
-        /// that another running process has the name. The default exceeds the time needed to detect a dead process on a
-        /// local network.
+        /// How long peers may keep reporting that a newer process with this node's name is alive. After this time, this
+        /// node concludes that the process really is running and that the name is taken. The default exceeds the time
+        /// needed to detect a dead process on a local network.
         public var nameConflictTimeout: Duration = .seconds(30)
-        /// The host addresses of this machine. A rejected connection reliably proves a process's exit only on these
-        /// hosts, because a firewall may reject connections to other machines. Nil treats every host as reliable.
+        /// The IP addresses of this machine. A rejected connection reliably proves that a process has exited only if
+        /// the process ran at one of these addresses. On other machines, a firewall may be rejecting the connection. If
+        /// nil, a rejection from any address counts as reliable.
         public var ownHosts: Set<String>?  // Bound: one entry per address of this machine.
         /// How long dead and left members are remembered and displayed.
         public var tombstoneLifetime: Duration = .seconds(86_400)
@@ -58,8 +60,8 @@ extension GossipProtocol {
         /// How late a timer tick must be for the protocol to conclude that this process was paused.
         public var pauseThreshold: Duration { period / 2 }
 
-        /// The interval between transmissions of a leave announcement, and the delay before urgent rumors are sent
-        /// again.
+        /// The interval at which a leaving node repeats its leave announcement. It is also the delay before an urgent
+        /// membership update, such as a death, is sent a second time.
         public var urgentInterval: Duration { period / 4 }
 
         /// Returns the delay before the next join attempt. The delay starts at one protocol period, and doubles with
@@ -119,16 +121,17 @@ struct ProbeTiming: Hashable, Sendable {
 enum GossipLimits {
     /// The maximum number of dead and left members remembered. The oldest is evicted first.
     static let tombstones = 256
-    /// The maximum number of queued rumors. When the queue is full, the rumor that has been sent most often is dropped.
+    /// The maximum number of membership updates (rumors) that are queued for gossip. When the queue is full, the rumor
+    /// that has been sent most often is dropped.
     static let rumors = 512
     /// The maximum number of seed addresses. The oldest is dropped first.
     static let seeds = 64
     /// The maximum number of members whose process exit has been reported but not confirmed yet. The oldest report is
-    /// dropped first. Half of the members is enough, because no majority remains to act on the reports if more have
-    /// exited.
+    /// dropped first. The limit is half of the maximum member count: if more members have exited, no majority remains
+    /// to act on the reports.
     static let evidence = Limits.members / 2
-    /// The maximum number of members that are recorded as having observed one process's exit. One such report is
-    /// enough, but two spread faster.
+    /// The maximum number of other members that are recorded as having observed one process's exit. One report is
+    /// enough to confirm the exit, but gossiping two reports reaches all nodes faster.
     static let witnesses = 2
     /// The maximum number of nodes from other clusters that are remembered for reporting.
     static let foreignNodes = 8
@@ -137,8 +140,10 @@ enum GossipLimits {
     static let probes = 32
     /// The maximum number of concurrent relayed pings. Further ping requests get a nack.
     static let relays = 256
-    /// The maximum number of unsolicited replies per period: welcomes, introductions and corrections.
+    /// The maximum number of replies per protocol period that are not part of a probe. These are welcomes to joining
+    /// nodes, joins sent to unknown senders, and corrections of outdated information.
     static let unsolicitedReplies = 64
-    /// The number of seeds and dead members contacted per rejoin attempt while this node has living peers.
+    /// The total number of seed and dead-member addresses that one periodic join attempt contacts while this node has
+    /// living peers.
     static let rejoinTargets = 3
 }

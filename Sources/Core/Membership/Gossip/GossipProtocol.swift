@@ -75,17 +75,19 @@ public struct GossipProtocol: Sendable {
     var pacing: ProbePacing
     var joins = JoinSchedule()
     var timers = GossipTimers()
-    /// The number of unsolicited replies sent in the current period.
+    /// The number of replies sent in the current protocol period that count toward `GossipLimits.unsolicitedReplies`,
+    /// such as welcomes and corrections of outdated information.
     var unsolicitedReplies = 0
     /// Whether the protocol has notified its caller that this node must restart under a new generation.
     var isDeclaredDead = false
-    /// The highest generation that another process is known to use with this node's name. Nil if no generation above
-    /// this node's own is known.
+    /// The newest known process that has this node's name and a higher generation number than this node. Nil if no such
+    /// process is known.
     var nameConflict: NameConflict?
 
     struct NameConflict: Sendable {
         let generation: Generation
-        /// The sequence number of the ping that checks whether the other process exists. Nil if no ping has been sent.
+        /// The sequence number of the ping that checks whether the process with the conflicting name is running. Nil if
+        /// no ping has been sent.
         var sequence: UInt32?
         let since: Instant
         /// Whether the `nameTaken` effect has been emitted.

@@ -5,9 +5,11 @@ struct GossipTimers: Sendable {
     /// The start of the next protocol period. Nil before the first event.
     var nextPeriod: Instant?
     var nextPushPull = Instant.distantFuture
-    /// The time at which urgent rumors are sent again, in case the first messages were lost.
+    /// The time at which urgent membership updates (rumors) are sent a second time, in case the first messages were
+    /// lost.
     private var nextRepeat = Instant.distantFuture
-    /// Whether the current event produced urgent rumors, which are sent when the event has been handled.
+    /// Whether the event that is being handled has produced membership updates (rumors) that must be gossiped
+    /// immediately. The updates are sent after the event has been handled.
     private var hasUrgentRumors = false
 
     /// The time at which the next protocol period, member list exchange or repeat of urgent rumors is due. Nil before
@@ -16,8 +18,8 @@ struct GossipTimers: Sendable {
 
     mutating func requestUrgentGossip() { hasUrgentRumors = true }
 
-    /// Returns whether urgent rumors are waiting to be sent. If so, clears the request and schedules one repeat after
-    /// `interval`.
+    /// Returns whether urgent membership updates (rumors) are waiting to be sent. If so, clears `hasUrgentRumors` and
+    /// schedules a second transmission after `interval`.
     mutating func consumeUrgentGossipRequest(at now: Instant, repeatingAfter interval: Duration) -> Bool {
         guard hasUrgentRumors else { return false }
         hasUrgentRumors = false
@@ -25,7 +27,8 @@ struct GossipTimers: Sendable {
         return true
     }
 
-    /// Returns whether urgent rumors must be repeated now. They are repeated only once.
+    /// Returns whether urgent membership updates (rumors) must now be sent a second time. There is no third
+    /// transmission.
     mutating func consumeDueGossipRepeat(at now: Instant) -> Bool {
         guard nextRepeat <= now else { return false }
         nextRepeat = .distantFuture

@@ -8,7 +8,7 @@ struct JoinSchedule: Sendable {
     /// The seed addresses, oldest first. At most `GossipLimits.seeds`.
     private(set) var seeds: [Address] = []
     private(set) var nextAttempt = Instant.distantFuture
-    /// Whether a join was sent and no welcome has arrived yet.
+    /// Whether this node has sent a join request and is still waiting for the response (the welcome message).
     var awaitsWelcome = false
     /// The number of join attempts since this node last had a living peer.
     private var attempts = 0

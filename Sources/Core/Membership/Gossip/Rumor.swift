@@ -1,7 +1,7 @@
 public import ApusPrimitives
 
-/// An update about one generation of a node. Every gossip message piggybacks pending rumors until they reach their
-/// retransmit limit.
+/// A membership update about one process (generation) of a node. Pending rumors are attached to every outgoing gossip
+/// message until they reach their retransmit limit.
 public enum Rumor: Hashable, Sendable {
     /// The member is alive. This rumor originates from the member, which alone may raise its incarnation.
     case alive(NodeID, Incarnation, MemberProfile)
@@ -48,7 +48,8 @@ public enum Rumor: Hashable, Sendable {
         }
     }
 
-    /// Creates a rumor that reports the state in `record`, with `reporter` as the accuser.
+    /// Creates a rumor that reports the member state in `record`. If the member is suspect or dead, the rumor names
+    /// `reporter` as the node that reports the failure.
     init(_ record: MemberRecord, reportedBy reporter: NodeName) {
         switch record.state {
         case .alive: self = .alive(record.id, record.incarnation, record.profile)

@@ -1,10 +1,12 @@
 import ApusPrimitives
 
-/// The rumors waiting to be gossiped, ordered by fewest transmissions and then newest first.
+/// The membership updates (rumors) that wait to be gossiped, ordered by fewest transmissions and then newest first. A
+/// rumor is dropped when it reaches the retransmit limit.
 ///
-/// A rumor replaces older rumors about the same name, with two exceptions. Suspicions of one generation and incarnation
-/// from different accusers coexist, because they confirm each other. A suspicion that carries a proof also coexists
-/// with the death that it proves. A rumor is dropped when it reaches the retransmit limit.
+/// A new rumor replaces older rumors about the same node name, with two exceptions:
+/// - Suspicions that different nodes report about the same generation and incarnation are all kept, because they
+///   confirm each other.
+/// - A suspicion with proof that the process exited is kept together with the rumor that declares the process dead.
 struct RumorQueue: Hashable, Sendable {
     private struct Entry: Hashable, Sendable {
         let rumor: Rumor

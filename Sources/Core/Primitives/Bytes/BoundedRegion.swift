@@ -1,5 +1,5 @@
-/// A size-limited part of a `ByteReader`'s input, such as a string or a list. Tests use the recorded regions to find
-/// every size limit of a format and fill the input up to that limit.
+/// A part of a `ByteReader`'s input that has a size limit, such as a string or a list. The reader records these regions
+/// so that tests can find every size limit of a format, and then build input that reaches each limit.
 @usableFromInline package struct BoundedRegion: Sendable {
     @usableFromInline package enum Kind: Sendable {
         case text

@@ -69,7 +69,7 @@ public struct ByteReader: Sendable {
     @inlinable mutating func readFixedWidth<Value: FixedWidthInteger & BitwiseCopyable>(_: Value.Type) throws(WireError)
         -> Value
     {
-        let start = try skip(byteCount: MemoryLayout<Value>.size).lowerBound - bytes.startIndex  // Holds: the result is a valid index of `bytes`.
+        let start = try skip(byteCount: MemoryLayout<Value>.size).lowerBound - bytes.startIndex  // Holds: in bounds.
         return Value(bigEndian: bytes.withUnsafeBytes { $0.loadUnaligned(fromByteOffset: start, as: Value.self) })
     }
 

@@ -76,7 +76,8 @@ extension ByteReader {
             recordBoundedRegion(
                 .length, fieldName: "field", limit: Limits.fieldBytes, headOffset: head, bodyRange: position..<end)
             if try readKnownField(&self, last) {
-                // A later release may have appended nested fields to the field's value.
+                // The decoder must not have read past the end of the field. It may have read less, because a later
+                // release may have appended nested fields to the value.
                 guard position <= end else { throw .invalid("length of a field") }
                 if position < end { try skipFields(upToOffset: end) }
                 continue

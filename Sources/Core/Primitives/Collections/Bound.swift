@@ -77,7 +77,8 @@ extension Limits {
     /// The longest name (ref) of a workflow step that decoders accept, in bytes. It exceeds `nameBytes`, because
     /// earlier releases appended `-999` or `-then` to the name of a `for_each` step.
     public static let readableRefBytes = nameBytes + 5
-    /// The most tasks that decoders accept in one workflow submission. Besides the steps, this allows for the
-    /// workflow's own task and for one result-gathering step that earlier releases did not count.
+    /// The maximum number of tasks that decoders accept in one workflow submission. The limit is `workflowTasks` plus
+    /// two: one task represents the workflow itself, and the other is a step that gathers results, which earlier
+    /// releases did not count.
     public static let readableWorkflowTasks = workflowTasks + 2
 }

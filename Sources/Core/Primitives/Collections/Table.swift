@@ -82,7 +82,8 @@ public struct Table<Key: Hashable & Sendable, Value: Sendable>: Sendable {
     /// Modifies an entry's value without changing its expiry time or eviction order.
     @inlinable public mutating func modifyValue(of key: Key, _ change: (inout Value) -> Void) {
         guard let index = indices[key], var entry = entries[index] else { return }
-        // Releases the stored reference first, to avoid a copy-on-write of the value.
+        // Clear the array element first, so that `entry` holds the only reference and changing the value does not copy
+        // it.
         entries[index] = nil
         change(&entry.value)
         entries[index] = entry

@@ -1,7 +1,7 @@
-/// One of the 256 partitions of the key space (`Limits.keyShards`). The view assigns each shard to a ledger. That
-/// ledger's primary is the **home** of the shard's keys, the only node that makes decisions about them.
+/// One of the 256 partitions of the key space (`Limits.keyShards`). The cluster view assigns each shard to a ledger.
+/// Only that ledger's primary makes decisions about the shard's keys, and is called their **home**.
 ///
-/// The hash function is part of the protocol, because nodes of all releases must find the same home.
+/// The hash function is part of the protocol, because nodes of all releases must map a key to the same shard.
 public struct KeyShard: RawRepresentable, Hashable, Comparable, Sendable {
     /// The kind of a key. Keys with the same text but different namespaces are unrelated.
     public enum Namespace: UInt8, Sendable {

@@ -22,8 +22,8 @@ public struct NodeName: Hashable, Comparable, Sendable, CustomStringConvertible 
     public var description: String { rawValue }
 }
 
-/// Identifies one start of a node's process. A new generation is the last persisted generation plus 1, or the current
-/// time in milliseconds since 1970 if that is greater.
+/// A number that identifies one start of a node's process. At startup, the node uses its last persisted generation plus
+/// 1, or the current time in milliseconds since 1970 if that is greater.
 public struct Generation: Hashable, Comparable, Sendable, CustomStringConvertible {
     public let rawValue: UInt64
 
@@ -76,9 +76,11 @@ public struct StoreID: Hashable, Comparable, Sendable, CustomStringConvertible {
     public var description: String { paddedHexString(rawValue, digits: 16) }
 }
 
-/// Identifies a voter or a replica by its node name and the ID of the store that the node had when the view listed it.
-/// A node with the same name but another store ID has lost its disk. That node neither votes nor counts as a replica
-/// until a view lists its new store.
+/// Identifies a voter or a replica by node name and store ID. The store ID is the one that the node had when it was
+/// listed in the cluster view.
+///
+/// If the node later has a different store ID, it has lost its disk. The node then neither votes nor counts as a
+/// replica until a view lists its new store.
 public struct StoreHolder: Hashable, Comparable, Sendable, CustomStringConvertible {
     public var name: NodeName
     public var store: StoreID

@@ -1,5 +1,5 @@
-/// Counts the iterations of loops that may visit up to a million elements. The simulator charges virtual time for each
-/// iteration, and detects steps that do too much work at once.
+/// Counts the iterations of loops that may visit up to a million elements. The simulator uses the count to advance
+/// virtual time, and to detect code that does too much work without yielding.
 public enum IterationCounter {
     public typealias Listener = @convention(c) (Int) -> Void
 

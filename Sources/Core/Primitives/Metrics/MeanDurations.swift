@@ -22,8 +22,8 @@ extension Limits {
     public static let measuredTypes = 1000
     /// The run time assumed for a task type that has no samples yet.
     public static let assumedDuration = Duration.milliseconds(50)
-    /// The lower limit of a run time sample. Without this limit, a batch that is sized by run time could be arbitrarily
-    /// large.
+    /// The shortest run time that is recorded for a task. Batches of stolen tasks are sized by estimated run time, so
+    /// an estimate near zero could make a batch arbitrarily large.
     public static let shortestDuration = Duration.microseconds(50)
     /// The approximate time for which one batch of stolen tasks should keep all slots of the stealing node busy.
     public static let batchTime = Duration.milliseconds(25)

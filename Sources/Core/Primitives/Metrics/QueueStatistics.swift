@@ -2,7 +2,8 @@
 public struct QueueStatistics: Hashable, Sendable {
     /// The number of tasks accepted.
     public var arrivals: UInt64 = 0
-    /// The number of tasks that finished as the result of an attempt.
+    /// The number of tasks that ran and reached a final status, whether successful or not. Excludes tasks that finished
+    /// without an attempt's outcome.
     public var completions: UInt64 = 0
     /// The distribution of queue wait times, from a task becoming due until its first attempt was granted or started.
     /// Excludes tasks with dependencies.

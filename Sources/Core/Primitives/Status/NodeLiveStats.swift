@@ -40,9 +40,9 @@ public struct NodeLiveStats: Hashable, Sendable {
     public var node: NodeID
     public var slots: UInt32
     public var load = LoadDigest()
-    /// The number of tasks running in this node's slots, by owner.
+    /// The number of tasks running in this node's slots, grouped by the node that owns the tasks.
     public var running: [OwnerCount] = []
-    /// The number of other nodes' tasks that this node has run, by owner.
+    /// The number of other nodes' tasks that this node has run, grouped by the node that owns the tasks.
     public var stolen: [OwnerCount] = []
     public var accepted: UInt64 = 0
     public var completed: UInt64 = 0

@@ -27,8 +27,8 @@ public enum WaitReason: UInt8, Sendable, CaseIterable, Comparable {
         self = reason
     }
 
-    /// Whether a task with this reason might in fact be waiting because no executor serves it (`unserved`). The task's
-    /// owner cannot distinguish these cases, because it does not know which task types are served.
+    /// Whether the real reason may be `unserved`, meaning that no node or worker can run the task. The task's owner
+    /// cannot detect that case, because the owner does not know which task types the executors support.
     public var mayBeUnserved: Bool { self == .free || self == .limit }
 
     public static func < (a: Self, b: Self) -> Bool { a.rawValue < b.rawValue }

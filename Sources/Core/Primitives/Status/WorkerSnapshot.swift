@@ -9,7 +9,7 @@ public struct WorkerSnapshot: Hashable, Sendable {
     public var limit: UInt32
     /// Whether the worker is finishing its current tasks and accepts no new ones.
     public var isStopping: Bool
-    /// How long the worker's current lease request has been waiting. Nil if no request is waiting.
+    /// How long the worker's current long poll for tasks has been waiting. Nil if the worker has no open poll.
     public var pollingFor: Duration?
     /// The time since the worker last made contact.
     public var sinceLastContact: Duration

@@ -31,8 +31,8 @@ public enum BackupEntry: Hashable, Sendable {
         }
     }
 
-    /// The key shard that determines which ledger restores the entry. Nil for a workflow's steps and trailer, which go
-    /// to the same ledger as the workflow's header.
+    /// The key shard that determines which ledger restores the entry. All entries of a workflow go to the same ledger
+    /// as its first entry (the header), so the shard is nil for the workflow's other entries.
     public var shard: KeyShard? {
         switch self {
         case .key(let binding): binding.name.shard
@@ -48,10 +48,11 @@ public enum BackupEntry: Hashable, Sendable {
     }
 }
 
-/// The position of an export across all ledgers: first keys, ordered by shard, then tasks, ordered by ID.
+/// A cursor in the export of a backup, shared by all ledgers. The export visits first the idempotency keys, ordered by
+/// shard, and then the tasks, ordered by ID.
 ///
-/// Keys come first, so the task of each key follows later unless it was evicted. IDs increase with time, so a task
-/// follows its dependencies. The steps of a workflow sort at the workflow's ID.
+/// A key is therefore exported before its task, unless that task was evicted. Task IDs increase with time, so a task is
+/// exported after the tasks that it depends on. A workflow's steps are sorted by the workflow's ID.
 public enum BackupPosition: Hashable, Sendable {
     /// The position of an idempotency key within its shard. A nil name is the position before the shard's first key.
     case key(KeyShard, KeyName?)
@@ -68,8 +69,8 @@ public enum BackupPosition: Hashable, Sendable {
     /// The workflow whose export has started but not finished at this position, or nil if there is none.
     public var incompleteWorkflow: TaskID? { id.flatMap { self == .afterTask($0) ? nil : $0 } }
 
-    /// Returns whether this position comes before `other`. Keys of the same shard are not compared, because one ledger
-    /// exports them all in its own order.
+    /// Returns whether this position comes before `other`. Two key positions in the same shard count as unordered,
+    /// because a single ledger exports all keys of a shard in its own order.
     public func precedes(_ other: BackupPosition) -> Bool {
         switch (self, other) {
         case (.key(let shard, _), .key(let later, _)): shard < later

@@ -45,7 +45,8 @@ extension OwnedLedger {
                 ofTask: task.id, isSuccess: task.status == .completed, endedAt: end,
                 to: backupOutcomes(ofSchedule: schedule, createdAt: scheduleCreatedAt))
         else { return false }
-        // The new binding must expire later than the previous one, or the ledger would keep the previous binding.
+        // The outcomes are stored as a key binding. Make the new binding expire after the previous one, because the
+        // ledger keeps whichever binding expires later.
         let previous = primary.state.keys[name]?.expiresAt ?? now
         let until = max(now + Limits.backupOutcomeRetention, previous + .milliseconds(10))
         let body = BodyDigest(high: UInt64(bitPattern: outcomes.lastSuccess?.milliseconds ?? 0), low: outcomes.failures)

@@ -14,7 +14,8 @@ extension OwnedLedger {
         root.flatMap { primary.state.tasks.withRecord($0) { $0.awaitsSteps } } ?? false
     }
 
-    /// Returns the failure for an unfinished restored task that must not run, or nil if the task may run.
+    /// Checks whether an unfinished task from a backup can safely run. Returns nil if so, or else the error with which
+    /// the task must fail.
     func failureForRestoredTask(_ task: TaskRecord, at now: Instant, timestamp: Timestamp)
         -> TaskFailure?
     {
@@ -24,15 +25,17 @@ extension OwnedLedger {
                 message: "the task was restored from a backup, but its idempotency key now belongs to task \(other)",
                 isRetryable: false)
         }
-        // A task whose start time is still ahead cannot have started since the backup.
+        // An at-most-once task must fail, because it may have run since the backup was made. The exception is a task
+        // whose start time is still in the future.
         guard task.spec.delivery == .atMostOnce, task.due.map({ $0 <= now }) ?? true else { return nil }
         return TaskFailure(
             type: "interrupted",
             message: "this at-most-once task was restored from a backup and may already have run", isRetryable: false)
     }
 
-    /// Returns the other task to which this task's idempotency key is bound, or nil if there is no conflict. Two tasks
-    /// conflict only if their idempotency windows overlap, because a key may be reused after its window.
+    /// Returns the ID of a different task that holds the idempotency key of `task`, or nil if there is no conflict. Two
+    /// tasks conflict only if the periods for which they reserve the key overlap, because a key may be reused after it
+    /// expires.
     func otherTaskHoldingIdempotencyKey(of task: TaskRecord, at now: Instant, timestamp: Timestamp) -> TaskID? {
         guard let name = task.spec.keyName, let window = task.spec.idempotency?.window,
             let bound = primary.state.keys[name], bound.task != task.id
@@ -41,8 +44,8 @@ extension OwnedLedger {
         return bound.task.createdAt < end && task.id.createdAt < timestamp + (bound.expiresAt - now) ? bound.task : nil
     }
 
-    /// Records that a restore is in progress, so that tasks whose parents are still missing keep waiting for them. The
-    /// marker is stored like an idempotency key, so it survives a failover.
+    /// Records that a restore is in progress, so that restored tasks keep waiting for dependencies (parent tasks) that
+    /// are not restored yet. The record is stored like an idempotency key, so it survives a failover.
     mutating func recordThatParentsMayBeRestored(at now: Instant) {
         let mark = KeyBinding(
             name: OrphanedCopy.restoreInProgressMarkerKey(of: primary.id), body: BodyDigest(high: 0, low: 0),

@@ -3,11 +3,12 @@ public import ApusPrimitives
 /// A request for the entries of one ledger that follow a backup position.
 public struct ExportRequest: Hashable, Sendable {
     public var ledger: LedgerID
-    /// The number of the view in which all ledgers must serve this page. Using one view ensures that each key shard is
-    /// exported by exactly one ledger.
+    /// The number of the cluster view that every ledger must be in when it exports this page of the backup. Using a
+    /// single view ensures that each key shard is exported by exactly one ledger.
     public var view: UInt64
     public var after: BackupPosition
-    /// The last position to export. The page cannot extend beyond the position at which another ledger has stopped.
+    /// The last position to export. If another ledger has already stopped early for this page of the backup, the page
+    /// must not extend beyond that ledger's position.
     public var upTo: BackupPosition
     /// The highest task ID that the backup includes. Without this limit, an export might never finish while new tasks
     /// arrive.
@@ -59,8 +60,8 @@ extension TaskOwner {
         _ request: ExportRequest, requestID: UInt64, at now: Instant, timestamp: Timestamp
     ) -> ExportPart? {
         guard let index = ledgerIndex(of: request.ledger), !ledgers[index].recovery.isScanning else { return nil }
-        // The newest task may have been evicted while its key is still bound, so the upper bound on task IDs must also
-        // cover the current time.
+        // Compute the highest task ID that is possible at the current time. The newest stored task is not a sufficient
+        // upper bound, because a newer task may have been evicted while its idempotency key still exists.
         let clock = TaskID(high: UInt64(clamping: timestamp.milliseconds) << 16 | 0xFFFF, low: .max)
         var builder = ExportPartBuilder(
             request: request, budget: Bound.backupPart.limited(toCount: settings.tasksPerStep).budget,
@@ -98,8 +99,9 @@ private struct ExportPartBuilder {
         return true
     }
 
-    /// Returns whether a key must not be exported. Ledger markers and schedule firing keys contain ledger and view
-    /// numbers, which mean something different in another cluster.
+    /// Returns whether a key is meaningful only in this cluster, and so must not be exported. This applies to a
+    /// ledger's internal bookkeeping keys and to the keys of schedule firings, because they contain ledger and view
+    /// numbers.
     private static func isClusterSpecific(_ name: KeyName) -> Bool {
         OrphanedCopy.isMarkerKey(name)
             || name.orderingKey?.hasPrefix(TaskSpec.scheduleOrderingKey(forSchedule: "")) == true
@@ -126,8 +128,10 @@ private struct ExportPartBuilder {
         }
     }
 
-    /// Adds a workflow's steps and its trailer, and returns false if they do not all fit in this page. Includes steps
-    /// that were created after the export started, because an exported step that has completed may have added them.
+    /// Adds a workflow's steps and its closing entry (the trailer) to the page. Returns false if they do not all fit.
+    ///
+    /// Steps that were created after the export started are included too, because a step that is exported as completed
+    /// may have created them.
     private mutating func addStepsWhileTheyFit(ofWorkflow root: TaskRecord, after step: TaskID?, in ledger: OwnedLedger)
         -> Bool
     {
@@ -144,8 +148,11 @@ private struct ExportPartBuilder {
         return addEntryIfItFits(.workflowTrailer(root.id, exportedRecord(root)))
     }
 
-    /// Returns the record without references to tasks that were created after the export started, and are therefore not
-    /// in the backup. After a restore, the task creates its webhook delivery again, or starts its wait again.
+    /// Returns the task record as it is written to the backup. Removes references to tasks that were created after the
+    /// export started, because the backup does not contain those tasks.
+    ///
+    /// A removed reference is to a webhook delivery task or to an awaited task. After a restore, the delivery is
+    /// created again, or the wait starts again.
     private func exportedRecord(_ record: TaskRecord) -> TaskRecord {
         var record = record
         let newest = request.newest

@@ -29,27 +29,27 @@ public enum RestoreDecision: Hashable, Sendable {
     case full
 }
 
-/// Restores the tasks and keys of a backup, and skips every task that a ledger already has.
+/// Restores the tasks and idempotency keys of a backup, and skips every task that a ledger already has.
 ///
-/// A restore first queries all ledgers of one view for the tasks that they know. It sends the unknown tasks to the
-/// homes of their shards, which accept them only in that view. If two restores of one task run concurrently, either
-/// both reach the same home or the later one finds the task. In the cluster that made the backup, a restore also skips
-/// a task whose ledger has drained or may have purged it.
+/// A restore first queries all ledgers of one view for the tasks that they know. It sends each unknown task to the
+/// primary that is responsible for the task's key shard. That primary accepts the task only in the same view. If two
+/// restores of one task run concurrently, either both reach the same primary or the later one finds the task. In the
+/// cluster that made the backup, a restore also skips a task whose ledger has drained or may have purged it.
 ///
 /// One `restored` entry holds a task's whole record, so a failover never finds a task without its outcome or its
-/// checkpoints. That entry is never adopted from a former primary: the client got no response and sends the task again,
-/// possibly to another ledger.
+/// checkpoints. A new primary never takes over an uncommitted `restored` entry from a former primary. The client got no
+/// response for that entry and sends the task again, possibly to another ledger.
 ///
 /// | Content of the backup | Result |
 /// | --- | --- |
 /// | a running task | ready, without using a retry; cancelled, if cancellation was requested |
 /// | an unfinished at-most-once task that is due | failed as `interrupted`, because it may have started since |
 /// | an unfinished task whose key belongs to another task | failed as `replaced`; a workflow is cancelled |
-/// | an unfinished task with an ordering key | the last task of its lane |
-/// | the header of a workflow | a workflow that makes no decision until its trailer arrives or it is cancelled |
+/// | an unfinished task with an ordering key | queued behind the other tasks with that key |
+/// | a workflow's first entry (header) | the workflow waits until its last entry (trailer) arrives or it is cancelled |
 /// | a key that belongs to another task | ignored |
 ///
-/// For an hour after restoring a task with unfinished dependencies, a ledger declares no dependency lost, because the
+/// After restoring a task with unfinished dependencies, a ledger declares no dependency lost for an hour, because the
 /// dependencies may still be restored.
 extension TaskOwner {
     /// Returns for each task whether the ledger has it or has evicted it.
@@ -174,8 +174,8 @@ extension TaskRecord {
     fileprivate mutating func prepareForRestore(failingWith failure: TaskFailure?, at now: Timestamp) {
         progress = nil
         guard !status.isFinal else {
-            // Drop the finished task's open wait. Otherwise, its outcome would cancel its nested workflow again while
-            // that workflow is being restored.
+            // This finished task may still be recorded as waiting for the nested workflow that it started. Remove that
+            // wait, or the task's outcome would cancel the nested workflow again while the workflow is being restored.
             if spec.type == TaskSpec.nestedType { awaited = awaited.filter { !$0.isOpen } }
             return
         }

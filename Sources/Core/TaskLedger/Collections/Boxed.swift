@@ -18,7 +18,8 @@ struct Boxed<Value: Boxable>: Hashable, Sendable {
 
     /// Mutates the value, and frees the storage if the value becomes the default.
     ///
-    /// - Parameter isSettingDefault: Whether `change` sets a field to its default value.
+    /// - Parameter isSettingDefault: Whether `change` sets a field to its default value. If true and the box is empty,
+    ///   `change` is skipped to avoid an allocation.
     mutating func updateValue(isSettingDefault: Bool, _ change: (inout Value) -> Void) {
         if storage.isEmpty {
             guard !isSettingDefault else { return }

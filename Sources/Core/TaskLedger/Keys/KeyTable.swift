@@ -84,8 +84,8 @@ enum PackedKeyName: Hashable, Comparable, Sendable {
         case (.uuid(let high, let low), .uuid(let otherHigh, let otherLow)),
             (.uppercaseUUID(let high, let low), .uppercaseUUID(let otherHigh, let otherLow)):
             (high, low) < (otherHigh, otherLow)
-        // Use the fast `String` comparison. Compare bytes only if `String` treats the keys as equal, because
-        // Unicode-equivalent strings may have different bytes.
+        // Compare as `String` first, which is fast. If the strings are equal, compare their bytes, because `String`
+        // treats Unicode-equivalent keys as equal even if their bytes differ.
         case (.key(let key), .key(let other)):
             key == other ? key.utf8.lexicographicallyPrecedes(other.utf8) : key < other
         case (.ordered(let name), .ordered(let other)): name < other

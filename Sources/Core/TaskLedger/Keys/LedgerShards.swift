@@ -45,8 +45,8 @@ struct LedgerShards: Sendable {
         }
     }
 
-    /// Starts sending the keys of the shards that were frozen in view `viewNumber`. Does nothing if a later view has
-    /// cancelled that handover.
+    /// Starts sending idempotency keys to the ledgers that take over their shards. `viewNumber` is the view in which
+    /// this handover started. Does nothing if a later view has cancelled the handover.
     mutating func startSendingKeys(_ keys: KeyBindings, viewNumber: UInt64) {
         if handover?.view == viewNumber { handover?.startSendingKeys(keys) }
     }

@@ -21,14 +21,15 @@ struct OrderingLanes: Sendable {
 
     /// The unfinished tasks of each ordering key, in order, partitioned by key shard. There may be as many keys as
     /// tasks, and one large dictionary would be slow to resize.
-    private var shards: [[ExactText: Deque<Entry>]] = Array(repeating: [:], count: Limits.keyShards)  // Bound: one entry per task.
+    /// Bound: one entry per task.
+    private var shards: [[ExactText: Deque<Entry>]] = Array(repeating: [:], count: Limits.keyShards)
     private var nextOrdinal: UInt64 = 1
 
-    /// Advances the counter that numbers tasks within an ordering key to the range reserved for a ledger entry. Call
-    /// this before applying the entry.
+    /// Moves `nextOrdinal` to the start of the range that is reserved for the ledger entry `sequence`. An ordinal is a
+    /// number that sorts the tasks of one ordering key. Call this before applying the entry.
     ///
-    /// Earlier releases numbered tasks with a plain counter. Those numbers (ordinals) are lower than the numbers of any
-    /// later entry.
+    /// Earlier releases assigned ordinals from a plain counter. Those ordinals are lower than the ordinals of any later
+    /// entry.
     mutating func advanceOrdinals(toEntrySequence sequence: UInt64) {
         nextOrdinal = max(nextOrdinal, min(sequence, Limits.maxOrdinalSequence) * Limits.ordinalsPerEntry)
     }

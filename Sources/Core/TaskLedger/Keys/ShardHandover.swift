@@ -48,11 +48,12 @@ struct ShardHandover: Sendable {
     let view: UInt64
     let moves: [ShardMove]
     private(set) var stage = Stage.freezing
-    /// The shards that remain to be shipped, grouped by destination ledger. The first shard continues after
-    /// `lastShippedKey`.
+    /// The shards whose keys have not all been sent yet, grouped by destination ledger. In the first shard, sending
+    /// resumes after `lastShippedKey`.
     private var remainingMoves: ArraySlice<ShardMove> = []
     private var lastShippedKey: KeyName?
-    /// The shards and key from which sending continues once the batch in flight is confirmed.
+    /// The values that `remainingMoves` and `lastShippedKey` get once the destination confirms the batch of keys that
+    /// is in flight.
     private var nextCursor: (moves: ArraySlice<ShardMove>, key: KeyName?) = ([], nil)
 
     init(view: UInt64, moves: [ShardMove]) {
@@ -104,7 +105,7 @@ struct ShardHandover: Sendable {
         return wasStored
     }
 
-    /// Skips leading shards that have no keys to ship.
+    /// Removes shards from the front of `remainingMoves` while they have no keys to send.
     private mutating func skipEmptyShards(in keys: KeyBindings) {
         while let move = remainingMoves.first, lastShippedKey == nil, keys.isShardEmpty(move.shard) {
             remainingMoves.removeFirst()

@@ -29,8 +29,8 @@ public struct LeaseHolder: Sendable {
         public var startedAt: Timestamp
         /// Whether the owner has requested that the attempt stop.
         public var isStopped = false
-        /// Whether an outcome was already reported because the handler did not return in time. The attempt still
-        /// occupies its slot.
+        /// Whether this node gave up waiting for the handler to return, and has already reported an outcome for the
+        /// attempt. The handler still occupies its slot.
         public var isAbandoned = false
     }
 
@@ -101,8 +101,8 @@ public struct LeaseHolder: Sendable {
             || finished[attempt] != nil
     }
 
-    /// Splits the attempts into those that this node holds and those that it lacks. Rejects the tokens of the missing
-    /// attempts from now on, so that a delayed grant cannot start them.
+    /// Splits the attempts into those that this node has and those that it lacks. From now on, this node rejects the
+    /// fencing tokens of the missing attempts, so that an assignment that arrives late cannot start them.
     public mutating func confirmHeldAndRejectMissing(_ attempts: [AttemptID]) -> (
         held: [AttemptID], missing: [AttemptID]
     ) {
@@ -160,10 +160,11 @@ public struct LeaseHolder: Sendable {
         recordOutcome(of: attempt, outcome: outcome, into: &effects)
     }
 
-    /// Stops an attempt at the owner's request: drops a held assignment, or signals a running handler.
+    /// Stops an attempt at the request of the task's owner. Drops the attempt if it is waiting for a slot, or signals
+    /// its handler if it is running.
     ///
-    /// If the attempt has not arrived yet, rejects its token and reports it as stopped, because the owner waits for a
-    /// report.
+    /// If the attempt has not arrived yet, rejects its fencing token. The attempt is still reported as stopped, because
+    /// the owner waits for a report.
     public mutating func stopAttempt(_ attempt: AttemptID, timestamp: Timestamp, into effects: inout [LeaseEffect]) {
         if let index = held.firstIndex(where: { $0.attempt == attempt }) {
             held.remove(at: index)

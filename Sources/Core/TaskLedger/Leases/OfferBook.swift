@@ -32,16 +32,16 @@ public struct Offers: Hashable, Sendable {
     }
 }
 
-/// Merges the offers of all owners for workers that serve the same types and queues. The offers are ordered by
-/// `ReadyQueue`, as if one node owned all tasks.
+/// Merges the ready tasks that all owners advertise (their offers), for workers that serve the same types and queues.
+/// `ReadyQueue` orders the merged offers as if one node owned all tasks.
 ///
-/// | Owner | Treatment |
+/// | If an owner | Then this node |
 /// | --- | --- |
-/// | has sent offers | gets a lease request for the tasks that are selected here |
-/// | has more tasks, and all its offers were selected | is polled again before any other task is selected |
-/// | has announced new tasks, and no other owner has any | gets a lease request immediately |
-/// | does not respond in time | is not waited for, and its earlier offers are discarded |
-/// | has responded without an offer list | runs a release without offers, and gets lease requests last |
+/// | has sent offers | sends it a lease request for the selected tasks |
+/// | has more tasks, and all its offers were selected | polls it again before selecting any other task |
+/// | has announced new tasks, and no other owner has any | sends it a lease request immediately |
+/// | does not respond in time | stops waiting for it, and discards its earlier offers |
+/// | responds without an offer list, because it runs an older release | sends it lease requests last |
 public struct OfferBook: Sendable {
     /// The tasks that a node will request from one owner on behalf of a worker.
     public struct Selection: Hashable, Sendable {
@@ -67,12 +67,13 @@ public struct OfferBook: Sendable {
     }
 
     private struct Owner: Sendable {
-        /// A synthetic ledger ID that represents the owner in the ready queue.
+        /// A synthetic ledger ID that identifies this owner's tasks in the merged `ReadyQueue`, whose items require a
+        /// ledger ID.
         let number: LedgerID
         var items: [TaskID: ReadyQueue.Item] = [:]  // Bound: at most `Limits.offers.upperBound` entries.
         var isTruncated = false
-        /// The owner's tasks for which a lease request is in flight. They are ignored if a concurrent poll response
-        /// still lists them.
+        /// The tasks that this node is currently requesting to lease from the owner. If the owner advertises these
+        /// tasks again before the request ends, they are not added to the ready queue again.
         var requestedTasks: Set<TaskID> = []  // Bound: one entry per worker lease.
         var updatedAt: Instant?
         var polledAt: Instant?
@@ -116,7 +117,8 @@ public struct OfferBook: Sendable {
             owners[name] = Owner(number: LedgerID(lastOwnerNumber))
             names[LedgerID(lastOwnerNumber)] = name
         }
-        // Each node ranks itself first and the others in rotated order, so that nodes prefer different owners.
+        // Rank the owners in name order, starting at this node and wrapping around, so that different nodes prefer
+        // different owners.
         let all = ownerNames.sorted()
         let start = all.firstIndex { $0 >= me } ?? 0
         for (rank, name) in (all[start...] + all[..<start]).enumerated() { ranks[name] = Int64(rank) }
@@ -141,13 +143,16 @@ public struct OfferBook: Sendable {
             ? notifyingOwners.first?.key : nil
     }
 
-    /// Marks the owners whose advertised tasks (offers) need a refresh as being polled.
+    /// Chooses the owners whose lists of advertised tasks (offers) need a refresh, and marks those owners as being
+    /// polled.
     ///
     /// - Parameters:
-    ///   - expectsNewTaskNotices: Whether workers were already waiting here, so that idle owners announce new tasks.
+    ///   - expectsNewTaskNotices: Whether workers were already waiting on this node. If so, idle owners announce new
+    ///     tasks without being polled.
     ///   - responseTimeout: Returns how long to wait for an owner's response.
-    /// - Returns: The owners to poll now, the number of offers to request from each, and the owners whose response the
-    ///   caller should wait for, including owners polled earlier.
+    /// - Returns: The owners to poll now (`polled`), the number of offers to request from each (`offers`), and the
+    ///   owners whose response the caller should wait for (`awaited`). `awaited` includes owners that were polled
+    ///   earlier.
     public mutating func startPollingOwners(
         wantedTaskCount wanted: Int, at now: Instant, expectsNewTaskNotices: Bool,
         responseTimeout: (NodeName) -> Duration
@@ -246,8 +251,8 @@ public struct OfferBook: Sendable {
     /// Converts a task that an owner has advertised to a ready queue item. Rounds the submission time down to a
     /// multiple of `Limits.offerAge`, because the advertised lists may be that old.
     ///
-    /// Among tasks with the same rounded time, this node's tasks come first, followed by each other owner's in turn. A
-    /// worker that leases several tasks therefore needs requests to few owners.
+    /// Tasks with the same rounded time are grouped by owner, with this node first. Consecutive tasks then tend to have
+    /// the same owner, so leasing several tasks takes few requests.
     private func makeReadyQueueItem(for offer: Offer, owner name: NodeName, syntheticLedgerID number: LedgerID)
         -> ReadyQueue.Item
     {
@@ -317,7 +322,8 @@ public struct OfferBook: Sendable {
             guard let name = names[item.ledger] else { continue }
             ahead.counts[name, default: 0] += 1
             left[name, default: 0] -= 1
-            // This owner has more tasks than it advertised, so the order after its last advertised task is unknown.
+            // Stop counting after the last advertised task of an owner whose list is truncated. That owner has more
+            // tasks, so the order from here on is unknown.
             if left[name] == 0, owners[name]?.isTruncated == true { break }
         }
         if owners[owner]?.items[id] == nil, owners[owner]?.isTruncated != true { ahead.isMore = false }
@@ -365,7 +371,8 @@ extension Limits {
     /// The minimum average time between two polls for advertised tasks, across all owners. With many owners, the lists
     /// may therefore be older than `offerAge`.
     static let offerPollSpacing = Duration.milliseconds(5)
-    /// The interval at which an owner without ready tasks is polled. The poll is only a fallback: the owner is notified
-    /// every second that workers are waiting, and then announces new tasks itself.
+    /// The interval at which a node polls an owner that has no ready tasks. The poll is only a fallback. The node
+    /// notifies the owner every second that workers are waiting, and the owner then announces new tasks without being
+    /// polled.
     static let emptyOfferAge = Duration.seconds(10)
 }

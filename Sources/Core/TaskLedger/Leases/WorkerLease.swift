@@ -50,16 +50,16 @@ public struct WorkerLeaseRequest: Hashable, Sendable {
     /// The queues that the worker serves. Empty means all queues.
     public var queues: [String]
     public var held: [WorkerLease]
-    /// Whether `held` lists every lease that the worker holds. If true, any other lease granted to this worker either
-    /// never reached it or was abandoned.
+    /// Whether `held` lists every lease that the worker holds. If true, a lease of this worker that is missing from
+    /// `held` either never reached the worker or was abandoned by it.
     public var listsAllLeases: Bool
     /// Whether the node that forwards the worker's requests has lost its connection to the worker. The worker may have
     /// exited.
     public var isDisconnected: Bool
     /// Tasks to lease first. If one is no longer available, the owner substitutes its next task.
     public var preferredTasks: [TaskID]
-    /// The `ReadyQueue` sort key of the best task at other owners. Substitutes must not sort after this key. Nil means
-    /// no limit.
+    /// The `ReadyQueue` sort key of the best ready task at any other owner, or nil for no limit. If a task in
+    /// `preferredTasks` is unavailable, the owner must not lease a replacement that sorts after this key.
     public var sortKeyLimit: Instant?
     /// The number of further ready tasks that the owner should advertise in its response. See `OfferBook`.
     public var offerLimit: Int
@@ -112,8 +112,8 @@ public struct WorkerGrant: Hashable, Sendable {
     public var holder: NodeID
     public var assignments: [Assignment]
     public var stopped: [StoppedLease]
-    /// The ready tasks that the owner would lease next. Nil if the request did not call for them, or if the owner runs
-    /// a release that cannot list them.
+    /// The ready tasks that the owner would lease next. Nil if the worker's request did not require this list, or if
+    /// the owner runs an older release that cannot provide it.
     public var offers: Offers?
 
     public init(holder: NodeID, assignments: [Assignment], stopped: [StoppedLease], offers: Offers? = nil) {

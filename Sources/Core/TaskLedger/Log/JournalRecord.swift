@@ -41,8 +41,8 @@ public enum JournalRecord: Hashable, Sendable {
     case copyEnds(LedgerID, Purpose, committed: UInt64, evictedUpTo: TaskID?, counts: TaskCounts = TaskCounts())
     /// The node has deleted its replica of the ledger.
     case dropped(LedgerID)
-    /// The first record of a new store, written before any peer learns of the store. If a known store has an empty
-    /// journal, its data was therefore lost.
+    /// The first record in the journal of a new store, written before any peer learns the store's ID. An empty journal
+    /// in a store that peers already know therefore means that the store has lost its data.
     case opened
 
     public var ledger: LedgerID? {
@@ -191,8 +191,9 @@ public struct StoredLedgers: Sendable {
             copy.recordEvictions(upTo: evictedUpTo, counts: counts)
             copy.commit(upTo: committed)
             stored.held = copy
-            // The incoming copy can serve as the snapshot: a snapshot never starts while a copy is incoming, so all of
-            // this copy's records follow the snapshot's start.
+            // If a snapshot is in progress, use the copy just received from the primary as this ledger's snapshot. A
+            // snapshot never starts while a copy is being received, so all of the copy's records come after the
+            // snapshot's start.
             if isInSnapshot { stored.snapshot = copy }
             stored.incoming = nil
         case .copyEnds(_, .snapshot, let committed, let evictedUpTo, let counts):

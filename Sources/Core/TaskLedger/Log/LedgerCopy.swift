@@ -3,13 +3,13 @@ public import DequeModule
 
 /// One replica of a ledger: the state that results from its entries, and the most recent entries.
 ///
-/// Entries are applied when they arrive, whether or not they are committed. A replica whose newest entries diverge from
-/// the primary's therefore cannot roll them back. It offers its tail to the primary, and is then replaced by a full
-/// copy.
+/// Entries are applied when they arrive, whether or not they are committed, and cannot be rolled back. If a replica's
+/// newest entries differ from the primary's, the replica sends those entries to the primary. The replica is then
+/// replaced by a full copy of the ledger.
 ///
 /// `recentEntries` holds at least all entries that may be uncommitted, which the primary limits to
-/// `Limits.uncommittedEntries`. A replica can therefore resend its tail when it becomes the primary, and offer its tail
-/// when it has diverged.
+/// `Limits.uncommittedEntries`. A replica can therefore always resend these entries, both when it becomes the primary
+/// and when its log has diverged.
 public struct LedgerCopy: Sendable {
     public let id: LedgerID
     public private(set) var last: LogPosition
@@ -131,11 +131,11 @@ public struct LedgerCopy: Sendable {
     /// Returns the next batch of entries that this process wrote as the primary but could not commit. No client has
     /// received a confirmation for these entries.
     ///
-    /// Once a later primary has written to this replica, no entry qualifies, because that primary has the entries and
-    /// may have confirmed them.
+    /// Returns nil if a later primary has written to this replica, because that primary has the entries and may have
+    /// confirmed them.
     ///
     /// - Parameter sequence: The last sequence number examined. Each call examines up to `limit` entries and advances
-    ///   it.
+    ///   `sequence`.
     /// - Returns: Nil if there are no more entries.
     func unconfirmedEntries(afterSequence sequence: inout UInt64, limit: Int) -> [LedgerEntry]? {
         guard let lastPrimaryTerm, lastPrimaryTerm == last.term, let first = recentEntries.first else { return nil }
@@ -152,7 +152,8 @@ public struct LedgerCopy: Sendable {
         if position.sequence > last.sequence { return false }
         guard let first = recentEntries.first else { return position.sequence == last.sequence ? false : nil }
         if position.sequence + 1 < first.position.sequence { return nil }
-        // The term of the entry just before the first recent entry is no longer known.
+        // The entry at `position` is the one just before `recentEntries`. Its term is no longer known, so the positions
+        // cannot be compared.
         if position.sequence + 1 == first.position.sequence { return nil }
         return recentEntries[Int(position.sequence - first.position.sequence)].position == position
     }

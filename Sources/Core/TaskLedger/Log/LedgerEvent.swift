@@ -52,9 +52,10 @@ public enum LedgerEvent: Hashable, Sendable {
     case failed(TaskID, FencingToken, TaskFailure, by: NodeName?, at: Timestamp)
     /// An attempt failed, and another one is due later.
     case rescheduled(TaskID, FencingToken, TaskFailure, due: Instant, at: Timestamp)
-    /// The lease was revoked, because the executor was lost or never received the lease. `isBlamed` means that the
-    /// interruption counts toward the task's crash limit: the attempt had started, or an earlier lease also ended
-    /// without a reported start.
+    /// The lease was revoked, because the executor was lost or never received the lease.
+    ///
+    /// `isBlamed` is true if the interruption counts as a crash caused by the task. That is the case if the attempt had
+    /// started, or if an earlier lease also ended without a reported start.
     case interrupted(TaskID, FencingToken, isBlamed: Bool, at: Timestamp)
     /// A client requested cancellation while an executor holds the task.
     case cancelRequested(TaskID, at: Timestamp)
@@ -67,7 +68,8 @@ public enum LedgerEvent: Hashable, Sendable {
     case evicted(TaskID)
     /// A client changed the priority or start time of a waiting task. A nil `due` means that the task may start now.
     case changed(TaskID, Priority, due: Instant?, at: Timestamp)
-    /// Keys were bound without accepting a task, for example keys of a shard that is moving to this ledger.
+    /// Idempotency keys were added to the ledger without a new task, for example because their shard is moving to this
+    /// ledger.
     case keysBound([KeyBinding])
     /// A client retried a finished task. `enqueuedAt` determines the new run's position in the queue.
     indirect case retried(TaskID, run: UInt32, enqueuedAt: Instant, at: Timestamp, timing: RunTiming = RunTiming())
@@ -79,8 +81,8 @@ public enum LedgerEvent: Hashable, Sendable {
     case acceptedTogether([Acceptance])
     /// A step has failed permanently, so the workflow starts no further steps.
     case workflowFailing(TaskID, by: TaskID, at: Timestamp)
-    /// A workflow has finished. For a failed workflow, `steps` is its number of steps, which lets a retry verify that
-    /// none has been evicted.
+    /// A workflow has finished. For a failed workflow, `steps` is the number of its steps. A retry uses that number to
+    /// verify that no step has been evicted.
     case workflowEnded(TaskID, TaskStatus, TaskFailure?, at: Timestamp, steps: UInt32 = 0)
     /// The file that holds the attempt's result is now stored on the given nodes.
     case resultMoved(TaskID, FencingToken, to: [StoreHolder])
@@ -91,7 +93,8 @@ public enum LedgerEvent: Hashable, Sendable {
     /// The attempt suspended the task until `due` at the latest. See `TaskOwner+Suspension.swift`.
     indirect case suspended(TaskID, FencingToken, Suspension, due: Instant, at: Timestamp)
     /// The owner unblocked a task, because the task's wait timed out or the step group that it waited for has finished.
-    /// For a workflow that is being retried, the event means that all its steps have been restarted.
+    /// If the ID is that of a workflow that is being retried, the event instead means that all of the workflow's steps
+    /// have been restarted.
     case released(TaskID, at: Timestamp)
 
     /// The task to which the event applies, or nil if it applies to none.

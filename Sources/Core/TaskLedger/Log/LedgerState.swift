@@ -25,8 +25,8 @@ public struct LedgerState: Sendable {
     private var lanes = OrderingLanes()
     /// The number of tasks in each shard that have an ordering key and have not completed.
     private var orderedTasksByShard: [KeyShard: Int] = [:]  // Bound: one entry per key shard.
-    /// The task that the last applied event unblocked by making it the first of its ordering key. Nil if that event
-    /// unblocked no task.
+    /// The task that the last applied event unblocked, by moving it to the front of the tasks that share its ordering
+    /// key. Nil if that event unblocked no task.
     private(set) var lastUnblockedTask: TaskID?
 
     private var processing: Set<TaskID> = []  // Bound: one entry per task.
@@ -83,8 +83,8 @@ public struct LedgerState: Sendable {
             for binding in bindings { keys.bind(binding, at: nil) }
         case .callbackCreated(let id, let acceptance):
             applyToTask(id, event: event)
-            // Accept the webhook delivery task even if the finished task is missing, which can happen during a full
-            // copy.
+            // Add the webhook delivery task even if this replica lacks the finished task that the webhook reports. That
+            // task can be missing while the replica is still receiving a full copy of the ledger.
             if !contains(acceptance.id) { addAcceptedTask(acceptance) }
         case .amended(let id, let amendment):
             applyToTask(id, event: event)
@@ -109,8 +109,8 @@ public struct LedgerState: Sendable {
         if let binding = acceptance.binding { keys.bind(binding, at: acceptance.enqueuedAt) }
     }
 
-    /// Adds a task record from a backup. An existing task is left unchanged, except that a workflow's final record (its
-    /// trailer) replaces the preliminary record from its header.
+    /// Adds a task record from a backup. An existing task is left unchanged, with one exception. A backup has a
+    /// preliminary and a final record for each workflow, and the final record replaces the preliminary one.
     private mutating func restore(_ exported: TaskRecord) {
         guard tasks.withRecord(exported.id, { $0.awaitsSteps }) != false else { return }
         if let header = tasks.remove(exported.id) { removeFromTotals(header) }
@@ -173,7 +173,8 @@ public struct LedgerState: Sendable {
 
     func lastTask(withOrderingKey key: String) -> TaskID? { lanes.lastTask(forOrderingKey: key) }
 
-    /// Returns whether the shard has no task with an ordering key that is unfinished or could be retried.
+    /// Returns whether every task in the shard that has an ordering key has completed. Returns false if such a task is
+    /// unfinished or could be retried.
     func hasNoOrderedTasks(in shard: KeyShard) -> Bool { orderedTasksByShard[shard] == nil }
 
     /// Unblocks the task if it is the first unfinished task with its ordering key, and blocks it otherwise. The blocked

@@ -24,7 +24,8 @@ public enum OwnerEffect: Sendable {
     case deposed(LedgerCopy)
     /// Send idempotency keys to the ledger that will own their shards, then pass the result to `finishKeyShipment`.
     case ship(KeyShipment)
-    /// All keys of these shards are bound in their new ledgers, so a view may move the shards.
+    /// The destination ledgers have stored all idempotency keys of these shards, so the next view may assign the shards
+    /// to those ledgers.
     case shardsShipped(LedgerID, Term, [ShardMove], view: UInt64)
     /// The ledger is empty and the node for which it was created is gone, so a view may delete the ledger.
     case drained(LedgerID, Term, view: UInt64)
@@ -37,8 +38,8 @@ enum CommitAction: Sendable {
     case grant([Assignment], NodeID)
     case settle(AttemptID, NodeID)
     case ended(TaskID)
-    /// All entries written before the ledger stopped accepting keys for its moving shards are committed, so the keys
-    /// can be sent.
+    /// Start sending the keys of the shards that move to other ledgers. The ledger has stopped accepting keys for those
+    /// shards, and all entries from before that point are committed.
     case shardsFrozen(view: UInt64)
     /// An entry that changes which nodes must store the task's result is committed.
     case resultSettled(TaskID)

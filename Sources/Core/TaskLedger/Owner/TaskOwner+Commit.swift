@@ -1,6 +1,7 @@
 public import ApusPrimitives
 
-/// The length of a ledger's log when its entries were passed to the journal.
+/// Identifies how far a ledger's log had been passed to the journal at some moment. Entries up to this point are
+/// durable once the journal has synced.
 public struct DurabilityMark: Hashable, Sendable {
     public var ledger: LedgerID
     public var term: Term
@@ -64,7 +65,8 @@ extension TaskOwner {
                 case .settle(let attempt, let executor): effects.append(.settled([attempt], for: executor))
                 case .ended(let id):
                     uncommittedOutcomes.remove(id)
-                    // A client may have retried the task by now.
+                    // Skip the task if it is no longer finished: a client may have retried it while its outcome was
+                    // being committed.
                     guard let record = ledgers[index].primary.state[id], record.status.isFinal else { continue }
                     effects.append(.ended(record))
                     parents.pollImmediatelyIfAwaited(id)
@@ -85,7 +87,8 @@ extension TaskOwner {
         !recordsOfLostLedgers.isEmpty || ledgers.indices.contains { ledgers[$0].primary.hasPendingWork }
     }
 
-    /// Whether another `flushToReplicas` would send more chunks of a full copy.
+    /// Whether a replica is receiving a full copy of a ledger, and another call to `flushToReplicas` would send more
+    /// chunks of that copy.
     public var hasMoreToCopy: Bool { ledgers.contains(where: \.primary.hasMoreToCopy) }
 
     /// Sends new entries to the replicas. Call this once at the end of each turn of the event loop.

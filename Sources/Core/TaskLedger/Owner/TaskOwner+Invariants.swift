@@ -76,7 +76,8 @@ extension TaskOwner {
     private func timerViolation(in owned: OwnedLedger) -> String? {
         let timers = Set(owned.timers.map { "\($0.id) \($0.at)" })
         if timers.count != owned.timers.count { return "a timer is set twice" }
-        // Include the timers of revoked leases, which remain even if their tasks have been evicted.
+        // Collect the deadlines that justify a timer, starting with those of revoked leases. The timer of a revoked
+        // lease remains even after its task has been evicted.
         var reasons = Set(leases.revoked.map { "\($0.key) \($0.value)" })
         for record in owned.primary.state.tasks where !owned.recovery.awaitsScan(record) {
             var times = [leases.workers[record.id]?.timer]

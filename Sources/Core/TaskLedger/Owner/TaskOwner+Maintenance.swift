@@ -36,8 +36,8 @@ extension TaskOwner {
         effects.append(contentsOf: replication.map(OwnerEffect.replicate))
     }
 
-    /// Returns whether the owner needs no maintenance: it has no unfinished task, no unverified lease, no replication
-    /// in progress and no ledger to drain.
+    /// Returns whether periodic maintenance has nothing to do. This requires that no task is unfinished, no lease
+    /// awaits confirmation from its holder, no replication is in progress, and no ledger has to be drained.
     public func isIdle(isLinked: (NodeName) -> Bool) -> Bool {
         leases.unverified.isEmpty && recordsOfLostLedgers.isEmpty && !isRecovering
             && !scheduler.limits.hasPendingReports
@@ -47,8 +47,8 @@ extension TaskOwner {
 
     // MARK: Shard handover
 
-    /// Handles the result of sending a batch of keys to another ledger. If `wasStored` is false, the result is unknown
-    /// and the keys are sent again.
+    /// Handles the result of sending a batch of idempotency keys to the ledger that takes over their shards. If
+    /// `wasStored` is false, the batch may not have been stored, and is sent again.
     public mutating func finishKeyShipment(_ shipment: KeyShipment, wasStored: Bool, into effects: inout [OwnerEffect])
     {
         guard let index = ledgerIndex(of: shipment.from) else { return }

@@ -56,7 +56,8 @@ extension TaskOwner {
 
     public var unfinishedCount: Int { ledgers.reduce(0) { $0 + $1.primary.state.usage.unfinishedCount } }
 
-    /// Returns whether this attempt has finished its task, but the outcome is not visible yet.
+    /// Returns whether `attempt` produced its task's final outcome and that outcome is not committed yet, so that
+    /// clients cannot see it.
     public func isOutcomeUncommitted(_ attempt: AttemptID) -> Bool {
         uncommittedOutcomes.contains(attempt.id) && task(attempt.id)?.finalToken == attempt.token
     }
@@ -85,7 +86,7 @@ public struct ServedLedger: Sendable {
     public var term: Term
     /// The sequence number up to which entries are committed.
     public var committed: UInt64
-    /// The number of evictable outcomes, excluding dead letters.
+    /// The number of finished tasks that the ledger may evict to free memory. Dead letters are not counted.
     public var evictableCount = 0
 
     public init(copy: LedgerCopy, term: Term, committed: UInt64) {

@@ -5,7 +5,8 @@ public import ApusPrimitives
 /// A timer is removed as soon as its reason is gone. Otherwise a finished task would use memory until the timer fires,
 /// which may be a year later. Timers belong to their ledger and are dropped with it.
 extension TaskOwner {
-    /// Removes a task's timer, unless another deadline of the task falls at the same time.
+    /// Removes the task's timer for `time`. Deadlines of one task at the same time share a timer, so the timer is kept
+    /// if another deadline still needs it.
     mutating func removeTimer(at time: Instant, for id: TaskID, inLedgerAt index: Int) {
         guard !leases.needsTimer(at: time, for: id) else { return }
         if let record = ledgers[index].primary.state[id], !record.status.isFinal,
@@ -16,15 +17,15 @@ extension TaskOwner {
         ledgers[index].removeTimer(at: time, for: id)
     }
 
-    /// The time at which `fireDueTimers` must next be called: the earliest task timer, end of a wait after a failover,
-    /// or end of a circuit breaker's cooldown. Nil if there is none.
+    /// The time at which `fireDueTimers` must next be called, or nil if nothing is scheduled. This is the earliest time
+    /// at which a task timer fires, a post-failover wait ends, or a circuit breaker's cooldown ends.
     public var nextTimerDeadline: Instant? {
         let nextTimer = ledgers.lazy.compactMap(\.timers.first?.at).min()
         return [nextTimer, nextFencingDelayEnd, scheduler.gates.nextCooldownEnd].compactMap { $0 }.min()
     }
 
-    /// Handles the timers that are due: makes delayed and fenced tasks ready, and expires tasks that did not start in
-    /// time.
+    /// Handles the timers that are due. A task becomes ready when its delay has passed, or when the holder of its
+    /// revoked lease can no longer start it. A task that did not start in time expires.
     ///
     /// Handles at most `tasksPerStep` timers. If more are due, `nextTimerDeadline` stays in the past.
     public mutating func fireDueTimers(at now: Instant, timestamp: Timestamp) {
@@ -54,8 +55,8 @@ extension TaskOwner {
         if isExpired, record.status == .pending || record.status == .scheduled || record.status == .blocked {
             cancelOrExpire(record, as: .expired, inLedgerAt: index, timestamp: timestamp)
         }
-        // Remove the entry in `revoked` only after handling the expiry. A task with that entry was never counted as
-        // ready, and the entry keeps its expiry from decrementing the ready count.
+        // Remove the task from `leases.revoked` only after the expiry above. A task in `leases.revoked` is not counted
+        // as ready, and the expiry code checks that table to avoid decrementing the ready count for it.
         if hasFenceEnded { leases.revoked[record.id] = nil }
         guard ledgers[index].primary.state.status(of: record.id) == record.status else { return }
         if record.status == .scheduled, record.due.map({ $0 <= now }) ?? true {

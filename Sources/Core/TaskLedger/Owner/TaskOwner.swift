@@ -3,9 +3,9 @@ public import ApusPrimitives
 /// The owner's state machine, which makes every decision about the tasks in the ledgers for which this node is the
 /// primary (rules R2, R5 and R6).
 ///
-/// The owner accepts submissions, starts ready tasks in free local slots, and grants tasks to thieves and workers. It
-/// handles outcomes, retries, interruptions, cancellation and expiry. Each decision is an entry in the task's ledger,
-/// and its external effects wait for the commit (rule R5):
+/// The owner accepts submissions, starts ready tasks in free local slots, and grants tasks to workers and to nodes that
+/// steal work. It handles outcomes, retries, interruptions, cancellation and expiry. Each decision is an entry in the
+/// task's ledger, and its external effects wait for the commit (rule R5):
 ///
 /// | Entry | Effect that waits for the commit |
 /// | --- | --- |
@@ -101,10 +101,10 @@ public struct TaskOwner: ~Copyable, Sendable {
     var meters = OwnerMeters()
     var parents = ParentTracker()
     var signals = SignalTracker()
-    /// Whether workflows may be retried. False while any member runs an older release that cannot read the ledger
-    /// entries of a workflow retry.
+    /// Whether workflows may be retried. False while any cluster member runs an older release, because older releases
+    /// cannot read the ledger entries that a workflow retry writes.
     public var mayRetryWorkflows = true
-    /// Workflows that have changed and must be evaluated again.
+    /// The workflows whose tasks have changed, so that the owner must decide their next actions again.
     var dirtyWorkflows: Set<TaskID> = []  // Bound: one entry per workflow.
     /// Finished tasks whose webhook delivery is not created yet. See `TaskOwner+Webhooks.swift`.
     var pendingCallbacks: Set<TaskID> = []  // Bound: one entry per finished task with a callback.
@@ -115,12 +115,12 @@ public struct TaskOwner: ~Copyable, Sendable {
     var leases = LeaseTracker()
     var generator: SeededGenerator
     var ids: TaskIDGenerator
-    /// The capacity that is reserved for tasks that are not submitted yet.
+    /// The number and total bytes of tasks for which capacity is reserved, but which have not been submitted yet.
     var reservedCapacity = (count: 0, cost: 0)
     /// Tasks whose outcome is not visible to clients yet.
     var uncommittedOutcomes: Set<TaskID> = []  // Bound: one entry per uncommitted ledger entry.
     var resultFiles = ResultFileTracker()
-    /// Journal records that still have to be written for ledgers of which this node is no longer the primary.
+    /// Journal records that are not written yet, and that belong to ledgers which this node no longer owns.
     var recordsOfLostLedgers: [JournalRecord] = []
 
     public init(me: NodeID, settings: Settings, seed: UInt64) {
@@ -213,8 +213,9 @@ public struct TaskOwner: ~Copyable, Sendable {
         if record.status == .scheduled, let due = record.due { ledgers[index].setTimer(at: due, for: id) }
     }
 
-    /// Returns the ready queue item that must be removed if `event` ends a task's pending state. Returns nil if the
-    /// task is not in the ready queue, because it is being leased or its revoked lease still blocks it.
+    /// Returns the ready queue item to remove when `event` takes a task out of the `pending` status. Returns nil if the
+    /// task has no item in the ready queue. That is the case if `event` leases the task, or if the task is still held
+    /// back after a revoked lease.
     private func readyQueueItemToRemove(for id: TaskID, onEvent event: LedgerEvent, inLedgerAt index: Int) -> ReadyQueue
         .Item?
     {
@@ -269,7 +270,8 @@ public struct TaskOwner: ~Copyable, Sendable {
             type: record.spec.type)
     }
 
-    /// Returns a value that changes each time the task is enqueued, and so identifies stale ready queue items.
+    /// Returns the ticket that identifies the task's current item in the ready queue. The ticket changes each time the
+    /// task is enqueued, so an item with a different ticket is stale.
     private func readyQueueTicket(of record: TaskRecord) -> ReadyQueue.Ticket {
         ReadyQueue.Ticket(run: record.run, attempts: record.attempts, changes: record.changes)
     }

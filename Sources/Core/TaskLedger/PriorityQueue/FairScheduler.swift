@@ -30,8 +30,8 @@ struct FairScheduler: Sendable {
         static func < (a: Age, b: Age) -> Bool { (a.enqueuedAt, a.id) < (b.enqueuedAt, b.id) }
     }
 
-    /// A participant's position in the service order, as a virtual time. The time is either absolute on a task type's
-    /// virtual clock, or relative to that clock.
+    /// A virtual time that determines when a queue or fairness key is served next. Smaller values are served first. The
+    /// value is either an absolute time on a task type's virtual clock, or an offset from that clock.
     struct Turn: Comparable, Sendable {
         var at: Int64
         var order: Int64
@@ -39,7 +39,8 @@ struct FairScheduler: Sendable {
         static func < (a: Turn, b: Turn) -> Bool { (a.at, a.order) < (b.at, b.order) }
     }
 
-    /// The virtual clock of one task type, and the participants that have tasks of that type.
+    /// The fair scheduling state of one task type: its virtual clock, and the queues or fairness keys that have ready
+    /// tasks of that type.
     private struct TypeSchedule: Sendable {
         var now: Int64 = 0
         var turns = IndexedHeap<Turn>()
@@ -62,8 +63,8 @@ struct FairScheduler: Sendable {
         mutating func chargeTurn(to participant: Int, cost: Int64, advancingClockBy time: Int64, tieBreakOrder: Int64) {
             now += max(0, time)
             guard let turn = turns.key(ofCell: participant) else { return }
-            // A consumer that accepts few task types may take a task before the participant's turn is due. Charging
-            // from the current time avoids penalizing the participant for that.
+            // Add the cost to the current virtual time if the participant was served before its turn was due, so that
+            // being served early is no penalty. This happens when a consumer accepts only a few task types.
             turns.setKey(ofCell: participant, to: Turn(at: min(turn.at, now) + cost, order: tieBreakOrder))
         }
 
@@ -77,7 +78,7 @@ struct FairScheduler: Sendable {
     private var lastOrder: Int64 = 0
     private var firstOrder: Int64 = 0
 
-    /// The task types for which at least one participant has a ready task.
+    /// The task types that have at least one ready task in this scheduler.
     var kinds: [ReadyQueue.Kind] { Array(schedules.keys) }
 
     func nextParticipantToServe(forKinds kinds: [ReadyQueue.Kind]) -> Int? {
@@ -94,8 +95,9 @@ struct FairScheduler: Sendable {
         return best?.cell
     }
 
-    /// Returns the participant's earliest turn among `kinds`, relative to each kind's virtual clock. Returns nil if the
-    /// participant has no task of those kinds.
+    /// Returns how soon a participant (a queue or fairness key) is due to be served for any of the task types `kinds`.
+    /// The result is an offset from that type's virtual clock. Returns nil if the participant has no task of those
+    /// types.
     func earliestTurn(ofParticipant participant: Int, among kinds: [ReadyQueue.Kind]) -> Turn? {
         var best: Turn?
         for kind in kinds {
@@ -119,8 +121,8 @@ struct FairScheduler: Sendable {
         kinds.compactMap { schedules[$0]?.ages.key(ofCell: participant) }.min()
     }
 
-    /// Records the age of the participant's oldest task of `kind`. A nil age removes the participant from the schedule
-    /// of that kind.
+    /// Records the age of the oldest task of type `kind` in a participant (a queue or fairness key). Pass nil if no
+    /// such task remains, which stops scheduling the participant for that type.
     mutating func setOldestTask(ofParticipant participant: Int, to oldest: Age?, kind: ReadyQueue.Kind, turnCost: Int64)
     {
         if let oldest {
@@ -133,7 +135,8 @@ struct FairScheduler: Sendable {
         }
     }
 
-    /// Advances a participant's turn after a consumer that accepts `kinds` has taken one of its tasks.
+    /// Moves a participant (a queue or fairness key) back in the service order by `cost`, after one of its tasks was
+    /// taken. `kinds` lists the task types that the task's consumer accepts.
     mutating func chargeTurn(toParticipant participant: Int, cost: Int64, among kinds: [ReadyQueue.Kind]) {
         var time = Int64.max
         for kind in kinds {
@@ -148,8 +151,8 @@ struct FairScheduler: Sendable {
         }
     }
 
-    /// Refunds one turn to a participant whose task was put back, and places the participant ahead of others with the
-    /// same virtual time.
+    /// Undoes `chargeTurn` for a participant (a queue or fairness key) whose task was put back without starting. The
+    /// participant goes ahead of others that have the same virtual time.
     mutating func refundTurn(toParticipant participant: Int, cost: Int64, kind: ReadyQueue.Kind) {
         firstOrder -= 1
         schedules[kind]?.refundTurn(to: participant, cost: cost, tieBreakOrder: firstOrder)

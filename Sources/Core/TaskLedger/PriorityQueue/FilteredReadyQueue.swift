@@ -61,7 +61,7 @@ struct FilteredReadyQueue: Sendable {
     }
 
     var count: Int { all.count }
-    /// The number of tasks whose type cannot start on this node.
+    /// The number of ready tasks that this node cannot start because of their task type.
     var nonLocalCount: Int { all.types.reduce(0) { $0 + (canStartLocally(taskType: $1.key) ? 0 : $1.value.count) } }
 
     private mutating func mutateQueueTrackingTypeChanges<Value>(_ change: (inout ReadyQueue) -> Value) -> Value {
@@ -169,16 +169,16 @@ struct FilteredReadyQueue: Sendable {
 
     // MARK: All tasks
 
-    /// The highest priority among the next startable task of each type, including types that only other nodes can run.
-    /// Nil if no task can start.
+    /// The highest priority among the tasks that are next in line, taking one task per task type. Types that only other
+    /// nodes can run are included. Nil if no task can start.
     var bestPriority: Priority? {
         all.types.keys.compactMap { type in
             blockedTypes.contains(type) ? nil : all.nextItem(matching: all.makeFilter(ofTypes: [type]))?.priority
         }.max()
     }
 
-    /// Returns up to `limit` tasks that will start before `item`. If this node can run `item`, all tasks that this node
-    /// can run are considered. Otherwise only tasks of the same queue or type are considered.
+    /// Returns up to `limit` ready tasks that will start before `item`. If this node can run `item`, the result covers
+    /// all tasks that this node can run. Otherwise it covers only tasks with the same queue or type as `item`.
     func itemsAhead(of item: Item, limit: Int) -> [Item] {
         let alike = filterForLocalTaskTypes(inQueues: servesLocally(queue: item.queue) ? servedQueues : [item.queue])
         return all.itemsAhead(

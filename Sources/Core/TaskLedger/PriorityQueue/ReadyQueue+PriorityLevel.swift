@@ -4,15 +4,16 @@ extension ReadyQueue {
     /// The state of a queue that affects the scheduling of its tasks.
     struct QueueState {
         var isBlocked: Bool
-        /// Whether the task's ledger is in a fencing delay, the wait after a failover during which its tasks must not
-        /// start.
+        /// Whether the task being scheduled must not start yet, because its ledger has just failed over and the old
+        /// primary may still be starting tasks (the fencing delay).
         var isFenced = false
         /// The virtual time that the fair scheduler charges the queue for each task start. A higher queue weight means
         /// a lower cost.
         var cost: Int64
     }
 
-    /// The compact form of a ready task, without the fields that all tasks of its `Flow` part share.
+    /// The stored form of one ready task. To save memory, it omits the fields that the enclosing collections already
+    /// determine, such as the queue, type and ledger.
     struct Entry: Ordered {
         let key: FairScheduler.Age
         let ticket: Ticket
@@ -180,8 +181,9 @@ extension ReadyQueue {
 
         /// Removes a task, and returns whether it was present.
         ///
-        /// - Parameter consumerKinds: The task types that the consumer accepts, if a consumer is taking the task out of
-        ///   order. The task's fairness key is then charged a turn. Nil charges no turn.
+        /// - Parameter consumerKinds: If a consumer takes the task out of order, the task types that the consumer
+        ///   accepts. The removal then counts against the fair share of the task's fairness key. Pass nil if the
+        ///   removal should not count.
         mutating func removeIfPresent(_ item: Item, kind: Kind, chargingTurnAmong consumerKinds: [Kind]?) -> Bool {
             guard let cell = cells[item.fairnessKey] else { return false }
             let wasPresent = flows.mutateValue(at: cell) { $0.removeIfPresent(item, kind: kind) } ?? false

@@ -21,8 +21,8 @@ public import ApusPrimitives
 /// Each operation takes O(log n) in the number of queues, keys and tasks, times the number of types in the filter.
 /// Removing a ledger visits all keys.
 struct ReadyQueue: Sendable {
-    /// Identifies one enqueueing of a task, so that a stale item is not confused with the item of a later run, attempt
-    /// or change.
+    /// Identifies one insertion of a task into the ready queue. A task is inserted again after a retry, a new attempt
+    /// or a change, and the ticket distinguishes its current item from stale items.
     struct Ticket: Sendable, Hashable {
         var run: UInt32
         var attempts: UInt32
@@ -60,8 +60,8 @@ struct ReadyQueue: Sendable {
     private var blocked: Set<String> = []  // Bound: one entry per configured queue.
     private var fencedLedgers: Set<LedgerID> = []  // Bound: one entry per ledger in the view.
     private var shares: [String: UInt16] = [:]  // Bound: one entry per configured queue.
-    /// The number of ready tasks, including tasks that cannot start because their queue is blocked or their ledger is
-    /// fenced.
+    /// The number of ready tasks. Includes tasks that cannot start yet, because their queue is paused or at a limit, or
+    /// because their ledger is waiting after a failover.
     private(set) var count = 0
     /// The `Kind` number and the task count of each task type that has ready tasks, keyed by type name.
     private(set) var types: [String: (kind: Kind, count: Int)] = [:]  // Bound: one entry per type with ready tasks.
@@ -70,8 +70,7 @@ struct ReadyQueue: Sendable {
 
     /// Creates an empty queue.
     ///
-    /// - Parameter weight: How much longer a task must have waited to rank equally with a task one priority level
-    ///   higher.
+    /// - Parameter weight: The waiting time that is worth one priority level when tasks are compared.
     init(weight: Duration = Limits.agingWeight) {
         self.weight = weight
     }
@@ -128,8 +127,8 @@ struct ReadyQueue: Sendable {
             item, kind: kind, queueState: queueState(of: item.queue, in: item.ledger))
     }
 
-    /// Reinserts tasks that were popped but not started, in their original order, and refunds the turns that their
-    /// fairness keys and queues were charged.
+    /// Reinserts tasks that were popped but not started, in their original order. The earlier pops no longer count
+    /// against the fair share of the tasks' queues and fairness keys.
     mutating func putBack(_ items: some BidirectionalCollection<Item>) {
         for item in items.reversed() {
             let kind = adjustTaskCountReturningKind(by: 1, ofType: item.type)
@@ -137,12 +136,13 @@ struct ReadyQueue: Sendable {
         }
     }
 
-    /// Removes a task that is no longer ready, without charging a scheduling turn to its fairness key or queue.
+    /// Removes a task that is no longer ready. The removal does not count against the fair share of the task's queue or
+    /// fairness key.
     mutating func remove(_ item: Item) {
         _ = removeIfPresent(item, chargingTurnAmong: nil)
     }
 
-    /// Removes a task regardless of its position, and charges a scheduling turn to its fairness key and queue.
+    /// Removes a task regardless of its position, and counts it against the fair share of its queue and fairness key.
     ///
     /// - Returns: False if the task is not present or its queue is blocked.
     mutating func tryRemoveOutOfOrder(_ item: Item, for filter: Filter) -> Bool {
@@ -196,8 +196,8 @@ struct ReadyQueue: Sendable {
         return counts.compactMap { kind, count in names[kind].map { ($0, count) } }.sorted { $0.type < $1.type }
     }
 
-    /// Returns the names of the queues that have ready tasks of `type`. Includes blocked queues, but ignores tasks of
-    /// fenced ledgers.
+    /// Returns the names of the queues that have ready tasks of `type`, including queues that are paused or at a limit.
+    /// Tasks of ledgers that are waiting after a failover are ignored.
     func queues(containingType type: String) -> Set<String> {
         guard let kind = types[type]?.kind else { return [] }
         return levels.reduce(into: []) { $0.formUnion($1.queues(containingKind: kind)) }
@@ -255,7 +255,7 @@ struct ReadyQueue: Sendable {
     }
 
     /// Returns the oldest task with the same type, priority, queue and fairness key as `other`, or nil if there is
-    /// none. Fair scheduling turns are ignored.
+    /// none. The task need not be next in the fair scheduling order.
     func oldestItem(inSameFairnessFlowAs other: Item) -> Item? {
         itemWithTypeNameFilledIn(
             types[other.type].flatMap {
@@ -268,7 +268,7 @@ struct ReadyQueue: Sendable {
     mutating func popNextItem(matching filter: Filter? = nil) -> Item? {
         let filter = filter ?? allTypesFilter
         guard let level = indexOfNextPriorityLevel(matching: filter) else { return nil }
-        // Keep these as two statements, because a single expression would copy the whole queue.
+        // Do not merge the next two statements. In a single expression, the compiler would copy the whole queue.
         let found = levels[level].popNextItem(matching: filter)
         guard let item = itemWithTypeNameFilledIn(found) else { return nil }
         _ = adjustTaskCountReturningKind(by: -1, ofType: item.type)
@@ -300,11 +300,13 @@ struct ReadyQueue: Sendable {
 }
 
 extension FairScheduler {
-    /// The virtual time that one task costs a queue of weight 1.
+    /// The amount by which one task start advances the virtual time of a queue with weight 1. Queues with higher
+    /// weights advance less, and so are served more often.
     static let unitCost: Int64 = 1_000_000
 }
 
 extension Limits {
-    /// How much longer a task must have waited to rank equally with a task one priority level higher.
+    /// The waiting time that is worth one priority level. A task that has waited this much longer than another task
+    /// ranks as if its priority were one level higher.
     public static let agingWeight = Duration.seconds(30)
 }

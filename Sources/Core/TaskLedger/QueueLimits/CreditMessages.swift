@@ -1,7 +1,8 @@
 public import ApusPrimitives
 
-/// A task owner's request for credits (permissions to start one task each) of a queue with a rate or concurrency limit.
-/// The request goes to the queue's home, the node that enforces the limit, and also reports the owner's current leases.
+/// A request for credits, each of which permits a task owner to start one task of a queue with a rate or concurrency
+/// limit. The owner sends the request to the node that enforces the limit. The request also reports how many of the
+/// queue's tasks the owner has leased out.
 public struct CreditRequest: Hashable, Sendable {
     /// The number of the queue's leased tasks in one of the owner's ledgers.
     public struct LeaseCount: Hashable, Sendable {
@@ -15,14 +16,15 @@ public struct CreditRequest: Hashable, Sendable {
     }
 
     public var queue: String
-    /// The number of the view in which the request is valid.
+    /// The number of the cluster view that the sender has installed. The request is valid only in that view.
     public var view: UInt64
     /// A sequence number that increases with each request from the owner's process. A request with a higher number
     /// supersedes earlier requests, whatever their arrival order, and invalidates the credits granted for them.
     public var number: UInt64
     /// The number of tasks that the owner could start now. Zero if the request only reports leases.
     public var wanted: UInt32
-    /// The number of credits from an earlier grant that the owner returns unused.
+    /// The number of credits (permissions to start a task) from an earlier grant that the sender did not use and now
+    /// returns.
     public var unused: UInt32
     /// The number of the queue's leased tasks in each of the owner's ledgers. Empty unless the queue has a concurrency
     /// limit.
@@ -47,8 +49,8 @@ public enum CreditShortage: UInt8, Hashable, Sendable, CaseIterable {
     case concurrency = 2
     /// The node that enforces the queue's limits has not yet received the lease counts of all task owners.
     case learning = 3
-    /// The node that enforces the queue's limits (its home) is unavailable: its ledger has no primary, it does not
-    /// respond, or it has a different view.
+    /// The node that enforces the queue's limits is unavailable. Either no node currently has that role, or the node
+    /// does not respond, or the node has a different cluster view.
     case noHome = 4
 }
 

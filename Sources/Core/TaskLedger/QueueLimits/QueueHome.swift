@@ -1,9 +1,11 @@
 public import ApusPrimitives
 
-/// Grants the credits that owners need to start tasks of queues with a rate or concurrency limit.
+/// Enforces the cluster-wide rate and concurrency limits of queues by granting credits to task owners. Each credit
+/// permits one task start.
 ///
-/// A queue's home is the primary of the ledger that holds the queue's key shard. The home stores nothing on disk. It
-/// learns its state from the owners' requests, and counts only requests from the current view.
+/// One node, the queue's *home*, does this for each queue. The home is the primary of the ledger that holds the queue's
+/// key shard. The home stores nothing on disk. It learns its state from the owners' requests, and counts only requests
+/// from the current view.
 ///
 /// - **Rate.** A token bucket with a depth of `Limits.burstSize`, stored as a time instead of a level (the generic cell
 ///   rate algorithm of ITU-T I.371). Granting a credit takes a token, and unused credits are put back. A new home
@@ -28,7 +30,7 @@ public struct QueueHome: Sendable {
         }
     }
 
-    /// A credit grant to send to an owner.
+    /// A response to a task owner's request for credits (permissions to start tasks), ready to be sent.
     public struct Response: Hashable, Sendable {
         public var queue: String
         public var owner: NodeID
@@ -46,7 +48,7 @@ public struct QueueHome: Sendable {
         var rules: Rules
         var bucket: TokenBucket?
         var held: [LedgerID: UInt32] = [:]  // Bound: one entry per ledger in the view.
-        /// The term in which each ledger's owner last reported its leases.
+        /// For each ledger, the term in which its owner last reported how many of this queue's tasks are leased.
         var reportedTerms: [LedgerID: Term] = [:]  // Bound: one entry per ledger in the view.
         var granted: [NodeID: UInt32] = [:]  // Bound: one entry per member.
         var lastRequestNumbers: [NodeID: UInt64] = [:]  // Bound: one entry per member.
@@ -54,7 +56,7 @@ public struct QueueHome: Sendable {
     }
 
     private var queues: [String: Queue] = [:]  // Bound: one entry per configured queue.
-    private var queuesWithWaiters: Set<String> = []  // Bound: the size of `queues`.
+    private var queuesWithWaiters: Set<String> = []  // Bound: at most one entry per element of `queues`.
     /// The current term of each ledger that has a primary.
     private var ledgers: [LedgerID: Term] = [:]  // Bound: one entry per ledger in the view.
 
@@ -81,8 +83,8 @@ public struct QueueHome: Sendable {
         for (name, rules) in rules {
             var queue = queues[name] ?? Queue(rules: Rules())
             if queue.rules.rate != rules.rate { queue.bucket = rules.rate.map { TokenBucket(rate: $0, at: now) } }
-            // Discard reports from before the concurrency limit existed, because owners have started tasks without
-            // credits.
+            // If the queue had no concurrency limit until now, require a new lease count from every owner. Earlier
+            // counts are outdated, because owners could start tasks without requesting permission.
             if queue.rules.concurrency == nil { queue.reportedTerms = [:] }
             queue.rules = rules
             queue.held = queue.held.filter { listedLedgers.contains($0.key) }
@@ -195,7 +197,8 @@ struct TokenBucket: Sendable {
     /// Nanoseconds between two tokens.
     private let interval: Int64
     private let burst: Int64
-    /// The time at which the most recently consumed token was generated. All tokens generated since then are available.
+    /// The bucket's fill level, stored as a time: all tokens that were generated after this time are available. Taking
+    /// a token advances the time by `interval`.
     private var lastTakenAt: Instant
 
     /// Creates an empty bucket.
@@ -226,7 +229,7 @@ struct TokenBucket: Sendable {
 }
 
 extension Limits {
-    /// Returns how many tasks an idle rate-limited queue may start at once: the number that its rate allows in 0.1 s,
-    /// and at least one. `rate` is in thousandths of a start per second.
+    /// Returns how many tasks an idle rate-limited queue may start at once. This is the number of starts that `rate`
+    /// allows in 0.1 s, and at least one. `rate` is in thousandths of a start per second.
     public static func burstSize(forRate rate: UInt32) -> UInt32 { max(1, (rate + 9999) / 10_000) }
 }

@@ -17,7 +17,8 @@ struct QueueLimits: Sendable {
         /// The earliest time for the next credit request. Set after a request has failed.
         var retryAt = Instant.zero
 
-        /// Marks the remaining credits as unused, so that the next request returns them.
+        /// Gives up the remaining credits (permissions to start a task). The next credit request returns them to the
+        /// node that granted them.
         mutating func markRemainingCreditsUnused() {
             unused += UInt32(count)
             count = 0
@@ -27,9 +28,11 @@ struct QueueLimits: Sendable {
     /// The rules of each queue that has non-default settings. Call `invalidateCreditsReturningLimitedQueues` after each
     /// change.
     var rules: [String: QueueRules] = [:]  // Bound: one entry per configured queue.
-    /// The credits of each queue that has a rate or concurrency limit.
+    /// The credits (permissions to start one task each) that this owner holds for each queue with a rate or concurrency
+    /// limit.
     private var credits: [String: Credits] = [:]  // Bound: one entry per configured queue.
-    /// The queues with a rate or concurrency limit that have ready tasks but no credits to start them.
+    /// The queues that have ready tasks, but no credits (permissions to start a task) under their rate or concurrency
+    /// limit.
     private var starved: Set<String> = []  // Bound: one entry per configured queue.
     /// The queues for which this owner must report its leases or unused credits to the node that enforces the queue's
     /// limits.
@@ -57,7 +60,8 @@ struct QueueLimits: Sendable {
         }
     }
 
-    /// Returns why the queue's ready tasks wait for credits, or nil if they do not.
+    /// Returns the reason why the queue has no credits (permissions to start a task) for its ready tasks. Returns nil
+    /// if the queue is not waiting for credits.
     func creditShortage(ofQueue queue: String) -> CreditShortage? {
         starved.contains(queue) ? credits[queue]?.shortage ?? .learning : nil
     }
@@ -110,8 +114,8 @@ struct QueueLimits: Sendable {
         guard var entry = credits[queue], entry.retryAt <= now,
             pendingReports.contains(queue) || wanted > 0 && !entry.isRequestInFlight
         else { return nil }
-        // Return any remaining credits as unused. The new request invalidates them, and the lease counts that it
-        // reports do not include them.
+        // Return the remaining credits with this request, because a new request invalidates earlier credits. The
+        // request's lease counts do not include these credits either.
         entry.markRemainingCreditsUnused()
         queuesWithCredits.remove(queue)
         pendingReports.remove(queue)
@@ -137,12 +141,14 @@ struct QueueLimits: Sendable {
         entry.isRequestInFlight = false
         entry.shortage = grant.map(\.shortage) ?? .noHome
         if entry.shortage == .noHome {
-            // The report may not have arrived, so send it again after a delay.
+            // The node that enforces the queue's limits may not have received the request and its lease counts, so send
+            // them again after a delay.
             entry.retryAt = now + Limits.creditRetryDelay
             if rules[queue]?.hasConcurrency == true { pendingReports.insert(queue) }
         }
         if let grant, grant.credits > 0 {
-            // Record the reason for which the queue will wait once these credits are used.
+            // Record now which limit (rate or concurrency) to report as the reason for waiting once the new credits are
+            // used up.
             entry.shortage = rules[queue]?.hasRate == true ? .rate : .concurrency
             entry.count = Int(grant.credits)
             entry.until = requestSentAt + Limits.creditLifetime

@@ -2,7 +2,8 @@
 public struct QueueRules: Hashable, Sendable {
     /// Whether the queue is paused, so that none of its tasks start on any node or worker.
     public var isPaused: Bool
-    /// The queue's share of the starts while several queues have ready tasks of the same priority. The default is 1.
+    /// The queue's relative share of task starts while several queues have ready tasks of the same priority. The
+    /// default is 1.
     public var weight: UInt16
     /// The maximum number of the queue's unfinished tasks on this node, or nil if the queue has no limit.
     public var maxLength: Int?

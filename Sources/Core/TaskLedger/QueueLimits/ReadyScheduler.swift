@@ -21,9 +21,11 @@ struct ReadyScheduler: Sendable {
     /// The queue of ready tasks. The task owner inserts and pops tasks directly, and must call `adjustReadyCount` for
     /// each status change.
     var ready: FilteredReadyQueue
-    /// The number of tasks that could start on any executor, excluding tasks of blocked queues and fenced ledgers.
+    /// The number of tasks that could start now on any executor. Excludes tasks whose queue is paused or at a limit,
+    /// and tasks whose ledger is waiting after a failover.
     private(set) var readyCount = 0
-    /// The number of ready tasks in each queue, including blocked queues but excluding fenced ledgers.
+    /// The number of ready tasks in each queue, even if the queue is paused or at a limit. Excludes tasks whose ledger
+    /// is waiting after a failover.
     private(set) var readyCountByQueue: [String: Int] = [:]  // Bound: one entry per queue with unfinished tasks.
     private(set) var limits = QueueLimits()
     private(set) var gates = TypeGates()
@@ -76,7 +78,8 @@ struct ReadyScheduler: Sendable {
         for queue in limits.invalidateCreditsReturningLimitedQueues() { refreshBlockedState(ofQueue: queue) }
     }
 
-    /// Blocks or unblocks a queue in the ready queue, depending on whether it is paused or lacks credits.
+    /// Blocks the queue's tasks from starting if the queue is paused or has no credits (permissions to start a task
+    /// under its limits). Otherwise unblocks them.
     private mutating func refreshBlockedState(ofQueue queue: String) {
         let isPaused = limits.isPaused(queue: queue)
         let isBlocked = isPaused || limits.lacksCredits(queue: queue)
@@ -91,7 +94,8 @@ struct ReadyScheduler: Sendable {
         if limits.consumeCreditAndReturnIfLast(forQueue: queue) { refreshBlockedState(ofQueue: queue) }
     }
 
-    /// Discards expired credits, and blocks the queues that held them.
+    /// Discards the credits (permissions to start a task) that have expired, and blocks the queues that held them from
+    /// starting tasks.
     mutating func expireCredits(at now: Instant) {
         for queue in limits.expireCreditsReturningQueues(at: now) { refreshBlockedState(ofQueue: queue) }
     }
@@ -164,9 +168,10 @@ struct ReadyScheduler: Sendable {
 
     mutating func endExpiredBreakerCooldowns(at now: Instant) { gates.endExpiredCooldowns(at: now, readyQueue: &ready) }
 
-    /// Returns why ready tasks of this queue and type are waiting. A queue with a rate or concurrency limit is always
-    /// reported as being at its limit, because it holds credits only briefly and the reported reason would otherwise
-    /// flicker.
+    /// Returns why ready tasks of this queue and type are waiting.
+    ///
+    /// A queue with a rate or concurrency limit is always reported as being at its limit. Such a queue may start tasks
+    /// only for brief moments, so an exact reason would flicker.
     func waitReasonForReadyTasks(queue: String, type: String) -> WaitReason {
         if let gate = gates.byType[type], gate.isBlocked { return gate.breakerState == nil ? .limit : .breaker }
         return limits.rules[queue]?.isLimited == true ? .limit : .free

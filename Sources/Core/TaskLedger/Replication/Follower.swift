@@ -11,8 +11,8 @@ struct Follower: Sendable {
         case probing(isProbeInFlight: Bool)
         /// All entries up to `sent` have been sent.
         case streaming(sent: LogPosition)
-        /// The replica's ledger is being replaced by a full copy. The `LedgerScan` tracks the tasks that remain to be
-        /// sent, and is nil before the first chunk. Entries after `sent` also remain to be sent.
+        /// The primary is sending the replica a full copy of the ledger. The `LedgerScan` tracks the tasks that remain
+        /// to be sent, and is nil before the first chunk. `sent` is the position of the last log entry that was sent.
         case copying(LedgerScan?, sent: LogPosition)
     }
 
@@ -31,8 +31,8 @@ struct Follower: Sendable {
     var epoch: UInt32 = 0
     /// When the link went down or a request first failed. Nil if the replica is healthy.
     var failingSince: Instant?
-    /// When the current wait for a response was first observed, and the number of timeout checks during that wait. Nil
-    /// if no wait has been observed since the last response.
+    /// The state of the timeout check while the replica owes a response: when a check first found the response
+    /// outstanding, and how many checks have run since. Each response resets the value to nil.
     var pendingResponse: (since: Instant, checks: Int)?
     /// The extra time that a response may take because of the network round trip.
     var roundTripAllowance = Duration.zero
@@ -43,8 +43,8 @@ struct Follower: Sendable {
     /// Records one timeout check, and returns whether requests have been waiting for a response for longer than
     /// `timeout`.
     ///
-    /// The result is true only after several checks. A primary that resumes after a pause would otherwise see old
-    /// requests as timed out, just before it reads their responses.
+    /// The result is true only after several checks. Otherwise, a primary whose process was paused would report a
+    /// timeout on resuming, before it has read the responses that arrived during the pause.
     mutating func pollIsUnresponsive(at now: Instant, longerThan timeout: Duration) -> Bool {
         guard requestsInFlight > 0 else {
             pendingResponse = nil

@@ -7,11 +7,12 @@ public enum ReplicationEffect: Sendable {
     /// `handleRequestFailure`.
     case append(AppendRequest, to: StoreHolder, epoch: UInt32)
     case copy(CopyRequest, to: StoreHolder, epoch: UInt32)
-    /// Request that the voters promote the learner to a backup replica. The request is valid only in `view`, because
-    /// commits wait for the learner only during that view (rule R2).
+    /// Request that the voters promote the learner (a replica that was catching up) to a backup replica. The request is
+    /// valid only in `view`, because the primary's commits wait for the learner only during that view (rule R2).
     case requestPromotion(LedgerID, Term, learner: StoreHolder, view: UInt64)
-    /// Report to the voters that the learner failed while its promotion was pending. Commits wait for the learner until
-    /// the next view, so a new view is needed even if nothing else changes.
+    /// Report to the voters that a learner (a replica that is catching up) failed after its promotion was requested.
+    /// The voters must then create a new view even if nothing else changes, because commits wait for the learner until
+    /// the next view.
     case promotionFailed(LedgerID, Term, learner: StoreHolder, view: UInt64)
     /// Request that the voters remove a backup replica that is disconnected or lags behind.
     case unreachable(LedgerID, Term, backup: StoreHolder, view: UInt64)
@@ -46,9 +47,9 @@ public struct LedgerPrimary<Action: Sendable>: Sendable {
     /// The learner whose promotion was requested from the voters in this view. Nil if no promotion is pending.
     private var promotionCandidate: StoreHolder?
     private var hasPromotionFailed = false
-    /// A learner that has nearly caught up, or nil if there is none. Commits wait for this learner, because under
-    /// constant load it would otherwise never catch up. Its promotion is not requested yet, so commits stop waiting as
-    /// soon as it becomes unreachable.
+    /// A new replica (learner) that has nearly caught up with the log, or nil if there is none. Commits wait for this
+    /// learner, because under constant load it would otherwise never catch up. Commits stop waiting as soon as the
+    /// learner is unreachable, which is safe because its promotion has not been requested yet.
     private var nearlyCaughtUpLearner: StoreHolder?
     /// The sequence number of the last entry from an earlier term.
     private let lastInheritedSequence: UInt64
@@ -76,9 +77,11 @@ public struct LedgerPrimary<Action: Sendable>: Sendable {
         self.viewNumber = viewNumber
         self.tasksPerPart = tasksPerPart
         lastInheritedSequence = copy.last.sequence
-        // The inherited entries were already passed to the journal. The caller reports when they are durable.
+        // The entries from earlier terms are already in the journal, so they count as written. They count as durable
+        // only once the caller calls `markDurable`.
         written = copy.last.sequence
-        // Entries from earlier terms that are not yet committed will commit once the current backup replicas have them.
+        // Keep the existing commit index. Later entries from earlier terms commit once the current backup replicas have
+        // them.
         committed = copy.committed
     }
 
@@ -120,9 +123,11 @@ public struct LedgerPrimary<Action: Sendable>: Sendable {
         if let action { actions.append((position.sequence, action)) }
     }
 
-    /// Returns false if `event` is an invalid lease: the task is not pending, or the lease does not have the task's
-    /// next fencing token. Runs, terms and attempts only increase, so a valid lease has a greater token than the task's
-    /// earlier leases in this ledger.
+    /// Returns false if `event` leases a task that is not pending, or does not use the task's next fencing token.
+    /// Returns true for a valid lease, and for every other kind of event.
+    ///
+    /// Runs, terms and attempts only increase, so a valid lease has a greater token than the task's earlier leases in
+    /// this ledger.
     private func isValidLeaseOrOtherEvent(_ event: LedgerEvent) -> Bool {
         guard case .leased(let task, let lease) = event else { return true }
         return state.tasks.withRecord(task) {
@@ -134,7 +139,8 @@ public struct LedgerPrimary<Action: Sendable>: Sendable {
     public mutating func takeUnwrittenEntries() -> [LedgerEntry] {
         guard written < copy.last.sequence else { return [] }
         defer { written = copy.last.sequence }
-        // The entries are still in memory: only committed entries are trimmed, and only durable entries are committed.
+        // Unwritten entries must still be in memory: an entry is trimmed only after its commit, and commits only after
+        // it has been written and synced.
         invariant(copy.hasEntries(afterSequence: written), "ledger \(id) dropped unwritten entries after \(written)")
         return copy.entries(afterSequence: written) ?? []
     }
@@ -152,7 +158,8 @@ public struct LedgerPrimary<Action: Sendable>: Sendable {
 
     mutating func pruneExpiredKeys(at now: Instant, limit: Int) { copy.removeExpiredKeys(at: now, upTo: limit) }
 
-    /// Recomputes whether a task inherited from an earlier term must wait for other tasks with the same ordering key.
+    /// Recomputes whether a task must wait behind other tasks with the same ordering key. Used for tasks that this
+    /// primary took over from an earlier term.
     mutating func repairOrderingKeyBlocking(of id: TaskID) { copy.repairOrderingKeyBlocking(of: id) }
 
     /// Advances the commit index, then removes and returns the actions of committed entries, in order.
@@ -174,8 +181,8 @@ public struct LedgerPrimary<Action: Sendable>: Sendable {
         return actions.map(\.action)
     }
 
-    /// Whether any entry remains to be written, sent or committed. This is false after most disk and replica
-    /// acknowledgements.
+    /// Whether any entry remains to be written to the journal, sent to a replica or committed. Most acknowledgements
+    /// from the disk or a replica leave no such work.
     var hasPendingWork: Bool {
         written < copy.last.sequence || replicatedUpTo > committed
             || actions.first.map { $0.sequence <= committed } == true
@@ -235,8 +242,9 @@ public struct LedgerPrimary<Action: Sendable>: Sendable {
     /// requests become invalid, because they name the previous view.
     public mutating func install(viewNumber: UInt64, backups: [StoreHolder]) {
         self.viewNumber = viewNumber
-        // Drop the backup replicas that the view removed, and the learner if the view did not promote it (for example,
-        // because it is draining). Otherwise their promotion would be requested again in every view.
+        // Stop replicating to backup replicas that the view removed. Also stop for a learner whose requested promotion
+        // the view did not grant, for example because its node is draining. Otherwise this primary would request their
+        // promotion again in every view.
         let previousCandidate = promotionCandidate
         let removed = followers.filter { $0.isBackup && !backups.contains($0.holder) }.map(\.holder)
         removedBackups = (removedBackups + removed).filter { !backups.contains($0) }.suffix(Limits.replicas)
@@ -259,11 +267,11 @@ public struct LedgerPrimary<Action: Sendable>: Sendable {
 
     public var learner: StoreHolder? { followers.first { !$0.isBackup }?.holder }
 
-    /// The learners that have failed, most recent last. Their disks may be full, so other nodes are preferred as the
-    /// next learner.
+    /// The nodes that failed while catching up as new replicas (learners), most recent last. Their disks may be full,
+    /// so other nodes are preferred for the next new replica.
     private(set) var failedLearners: [NodeName] = []
     var slowBackups = SlowBackups()
-    /// Backup replicas that a view removed in this term and has not listed again.
+    /// The former backup replicas: a view removed them during this term, and no later view has added them back.
     private(set) var removedBackups: [StoreHolder] = []
 
     /// Sends new entries to every connected follower, up to the limit on requests in flight.
@@ -332,8 +340,8 @@ public struct LedgerPrimary<Action: Sendable>: Sendable {
     /// - Parameter scanInProgress: The progress of the copy, or nil for its first chunk.
     private mutating func nextCopyChunk(forFollowerAt index: Int, continuing scanInProgress: LedgerScan?) -> CopyRequest
     {
-        // Start the scan when the first chunk is sent, not when the copy is scheduled. The chunk carries the current
-        // log position, so the scan must include tasks that arrived in between.
+        // Start scanning the ledger's tasks only now, with the first chunk, not when the full copy was scheduled. The
+        // chunk carries the current log position, so the copy must include all tasks that were accepted up to now.
         var scan = scanInProgress ?? LedgerScan(copy.state)
         let part = scan.nextPart(of: copy.state, within: Bound.copy.limited(toCount: tasksPerPart))
         let position = copy.last
@@ -363,9 +371,11 @@ public struct LedgerPrimary<Action: Sendable>: Sendable {
     /// The action that the task owner must take after a replica's reply, in addition to committing entries.
     public enum ReplyAction: Sendable {
         case none
-        /// Adopt these entries from a replica whose log has diverged, because this primary may lack them.
+        /// Merge these entries into this primary's ledger. They come from a replica whose log has diverged, so this
+        /// primary may lack them.
         case adopt([LedgerEntry])
-        /// Step down: a higher term exists, so this primary is deposed regardless of its view.
+        /// Stop being the primary, because the replica has seen this higher term. This applies even if the installed
+        /// view still lists this node as the primary.
         case sealed(Term)
     }
 
@@ -400,7 +410,8 @@ public struct LedgerPrimary<Action: Sendable>: Sendable {
             return .none
         case .sealed(let term):
             guard term > self.term else {
-                // The replica is still in an earlier view, in which it is the ledger's primary itself.
+                // The replica rejected the request but has no higher term. It still has an earlier view, in which it is
+                // the ledger's primary. Treat this as a failed request instead of stepping down.
                 followers[index].resetProgress()
                 followers[index].failingSince = now
                 return .none
@@ -451,8 +462,8 @@ public struct LedgerPrimary<Action: Sendable>: Sendable {
         reportUnreachableFollower(at: index, into: &effects)
     }
 
-    /// Requests the promotion of a learner that has caught up. If the learner has only nearly caught up, makes commits
-    /// wait for it instead.
+    /// Requests that a learner (a new replica) be promoted to a backup replica if it has caught up with the log. If the
+    /// learner has only nearly caught up, makes commits wait for it so that it can close the gap.
     private mutating func requestPromotionIfReady(ofLearnerAt index: Int, into effects: inout [ReplicationEffect]) {
         let follower = followers[index]
         guard !follower.isBackup, promotionCandidate == nil, case .streaming = follower.progress else { return }
@@ -506,10 +517,11 @@ public struct LedgerPrimary<Action: Sendable>: Sendable {
             let follower = followers[index]
             if !isConnected(follower.holder.name), follower.failingSince == nil { followers[index].failingSince = now }
             let isFailing = followers[index].failingSince.map { now - $0 > timeout } ?? false
-            // An unresponsive learner is dropped only if commits are waiting for it.
+            // Check whether the follower has stopped responding. Below, this counts as a failure only if commits need
+            // the follower's acknowledgement.
             let isUnresponsive = followers[index].pollIsUnresponsive(at: now, longerThan: timeout)
-            // Report lost entries on every check. A report is valid only in the view that it names, and the next view
-            // may have been decided before the report arrived.
+            // Report a replica that lost acknowledged entries on every check, not just once. A report is valid only in
+            // the view that it names, so an earlier report may have arrived too late.
             let hasLostEntries = follower.hasLostEntries && follower.acknowledged < committed
             if isFailing || isUnresponsive && isRequiredForCommit(follower) || hasLostEntries {
                 if follower.isBackup {
@@ -548,8 +560,9 @@ public struct LedgerPrimary<Action: Sendable>: Sendable {
         effects.append(.unreachable(id, term, backup: followers[index].holder, view: viewNumber))
     }
 
-    /// Stops replicating to a failed learner. If the learner's promotion is pending, reports the failure instead, and
-    /// commits keep waiting for the learner until the next view is installed.
+    /// Stops replicating to a learner (a replica that is catching up) that has failed. If the learner's promotion was
+    /// already requested, only reports the failure to the voters. Commits then keep waiting for the learner until the
+    /// next view is installed.
     private mutating func dropFailedLearner(at index: Int, into effects: inout [ReplicationEffect]) {
         let name = followers[index].holder.name
         failedLearners.removeAll { $0 == name }
@@ -573,7 +586,7 @@ public struct LedgerPrimary<Action: Sendable>: Sendable {
 extension Limits {
     /// How long a backup replica may be disconnected or unresponsive before it is replaced.
     public static let replicaTimeout = Duration.seconds(1)
-    /// The number of entries by which a learner may still lag when commits start to wait for it. At this lag, commits
-    /// are delayed by a few milliseconds.
+    /// The lag, in entries, below which a new replica (learner) counts as nearly caught up. Commits then wait for the
+    /// learner, which delays them by a few milliseconds.
     static let learnerCatchUpEntries: UInt64 = 4096
 }

@@ -1,10 +1,10 @@
 public import ApusPrimitives
 
-/// Converts the whole content of an orphaned replica into entries that other ledgers can adopt.
+/// Converts the tasks of a replica whose ledger was lost into entries that other ledgers can take over (*adopt*).
 ///
-/// A replica is *orphaned* if its ledger was abandoned because all listed replicas were lost, or if a forced view
-/// omitted the replica and the ledger has a different history by now. The node that holds the replica offers all of it
-/// to the remaining ledgers.
+/// A replica is *orphaned* in two cases. Either its ledger was abandoned because all listed replicas were lost, or a
+/// view decided without a majority omitted the replica and the ledger's history has since diverged. The node that holds
+/// the replica offers all of it to the remaining ledgers.
 ///
 /// - A ledger skips a task that it already has.
 /// - A finished task is offered with its outcome. Finished workflows are not offered, because the adopting ledger would
@@ -21,7 +21,8 @@ public import ApusPrimitives
 ///
 /// Lookups return 503 instead of 404 for 15 s after a ledger is abandoned, and while a member is offering the task.
 public struct OrphanedCopy: Sendable {
-    /// The events of one task or workflow that the adopting ledger must apply together.
+    /// The events of one task or workflow from a lost ledger. The ledger that takes over the task or workflow must
+    /// apply these events together.
     public struct Item: Sendable {
         /// The ID of the task or workflow to which the events belong.
         public var id: TaskID
@@ -48,16 +49,17 @@ public struct OrphanedCopy: Sendable {
 
     public init() {}
 
-    /// Returns the key shard whose ledger adopts a task that has lost its own ledger. Every node computes the same
-    /// shard for a task.
+    /// Returns the key shard that determines which ledger takes over a task whose own ledger was lost. Every node
+    /// computes the same shard for a task.
     public static func adoptingShard(for id: TaskID, spec: TaskSpec) -> KeyShard {
         spec.homeShard ?? KeyShard(of: "\(id)", in: .idempotency)
     }
 
-    /// Returns the reserved idempotency key that records that a task was adopted from another ledger.
+    /// Returns the reserved idempotency key that records that a ledger has taken over (adopted) a task from a lost
+    /// ledger.
     ///
     /// The key prevents a second adoption if another replica of the lost ledger appears after the task was evicted. The
-    /// key belongs to the shard through which the task was adopted, and moves with that shard.
+    /// key belongs to `shard`, the shard that selected the adopting ledger, and moves with that shard.
     public static func adoptionMarkerKey(of id: TaskID, in shard: KeyShard) -> KeyName {
         KeyName(key: "\(markerPrefix)\(id)", orderingKey: lanes[Int(shard.rawValue)])
     }
@@ -78,7 +80,8 @@ public struct OrphanedCopy: Sendable {
 
     private static let markerPrefix = TaskSpec.reservedKeyPrefix + "bequest/"
 
-    /// One reserved ordering key for each shard, indexed by shard.
+    /// For each key shard, a reserved ordering key that hashes to that shard, so that an internal key can be placed in
+    /// a chosen shard. Indexed by shard.
     private static let lanes: [String] = {
         var lanes: [KeyShard: String] = [:]
         var number = 0
@@ -91,8 +94,8 @@ public struct OrphanedCopy: Sendable {
         return lanes.sorted { $0.key < $1.key }.map(\.value)
     }()
 
-    /// Returns the next batch of tasks and workflows to offer for adoption, after examining at most `limit` tasks. An
-    /// empty batch does not mean that the scan is done; check `isDone`.
+    /// Returns the next batch of this replica's tasks and workflows to offer to the ledgers that take them over.
+    /// Examines at most `limit` tasks. An empty batch does not mean that the scan is done; check `isDone`.
     public mutating func nextItemsToOffer(
         from copy: LedgerCopy, scanningAtMost limit: Int, within bound: Bound = .offer, at now: Timestamp
     ) -> [Item] {
@@ -153,8 +156,8 @@ public struct OrphanedCopy: Sendable {
         }
     }
 
-    /// Returns whether the record is a webhook delivery task that is offered for adoption together with the task whose
-    /// outcome it reports.
+    /// Returns whether the record is a webhook delivery task that must not be moved to another ledger by itself. Such a
+    /// task moves together with the task whose outcome it reports.
     private static func isWebhookOfferedWithItsSourceTask(_ record: TaskRecord, in copy: LedgerCopy) -> Bool {
         guard record.spec.isDelivery,
             let label = record.spec.metadata.first(where: { $0.key == TaskSpec.deliveryLabel }),
@@ -165,10 +168,13 @@ public struct OrphanedCopy: Sendable {
         return part.isStep && copy.state[part.workflow]?.status.isFinal == false
     }
 
-    /// Returns the events that recreate a finished task's outcome, its webhook delivery and that delivery's outcome.
+    /// Returns the events that recreate a task's state in the ledger that takes it over.
     ///
-    /// For an unfinished task, returns one interruption event for each node that was lost while running the task. The
-    /// task may have crashed those nodes, so the losses still count toward the poison limit.
+    /// For a finished task, the events record the task's outcome, and its webhook delivery with that delivery's
+    /// outcome.
+    ///
+    /// For an unfinished task, there is one interruption event for each node that was lost while running the task. The
+    /// task may have crashed those nodes, so the losses still count toward the limit at which it fails as poison.
     private static func outcomeEvents(of record: TaskRecord, in copy: LedgerCopy, at now: Timestamp) -> [LedgerEvent] {
         guard let end = finalEvent(of: record, at: now) else {
             let losses = Int(record.interruptionsSinceProgress) + (record.lease?.isStarted == true ? 1 : 0)
@@ -183,8 +189,9 @@ public struct OrphanedCopy: Sendable {
             + [Self.finalEvent(of: delivery, at: now)].compactMap(\.self)
     }
 
-    /// Returns the items through which another ledger adopts an unfinished workflow. The first item holds the workflow,
-    /// its steps and their failures. Each successful outcome follows as its own item, because results may be large.
+    /// Splits an unfinished workflow into items (batches of events) from which another ledger can recreate it. The
+    /// first item holds the workflow, its steps and their failures. Each successful outcome follows as its own item,
+    /// because results may be large.
     ///
     /// The success of an at-most-once step is part of the first item, because the step would otherwise start again
     /// before its success arrives. If its result would make the item too large, the step is failed instead. Other
@@ -214,8 +221,8 @@ public struct OrphanedCopy: Sendable {
         return parts.map { Item(id: root.id, spec: root.spec, events: $0) }
     }
 
-    /// Returns the placeholder step that keeps an adopted workflow unfinished until all of its steps have arrived.
-    /// Every replica generates the same step.
+    /// Returns a placeholder step for a workflow that moves to another ledger in parts. The step keeps the workflow
+    /// unfinished until all parts have arrived. Every replica generates the same step.
     private static func placeholderStep(ofWorkflow root: TaskRecord) -> Acceptance {
         var spec = TaskSpec(type: TaskSpec.waitType)
         spec.workflow = WorkflowPart(workflow: root.id, ref: TaskSpec.gateRef + " rescued", role: .step)
@@ -250,8 +257,8 @@ public struct OrphanedCopy: Sendable {
         return parts
     }
 
-    /// Returns the event that finishes the task in the adopting ledger, or nil if the task may still run. The event
-    /// belongs to run 1, because the task is new to that ledger.
+    /// Returns the event that marks the task as finished in the ledger that takes it over, or nil if the task may still
+    /// run. The event belongs to run 1, because the task is new to that ledger.
     private static func finalEvent(of record: TaskRecord, at now: Timestamp) -> LedgerEvent? {
         let end = record.finishedAt ?? now
         let token = FencingToken(
@@ -286,7 +293,8 @@ public struct OrphanedCopy: Sendable {
 }
 
 extension Acceptance {
-    /// Creates an acceptance from a record, including any changes that a client has made since the submission.
+    /// Creates the data for accepting an existing task into another ledger. The data includes any changes that a client
+    /// has made since the submission.
     fileprivate init(_ record: TaskRecord) {
         self.init(
             id: record.id, spec: record.spec, enqueuedAt: record.enqueuedAt,
@@ -295,16 +303,16 @@ extension Acceptance {
 }
 
 extension FencingToken {
-    /// The fencing token for attempts that ran in a lost ledger. Their interruptions are counted, but the token matches
-    /// no lease.
+    /// A placeholder fencing token for attempts that ran before their task's ledger was lost. Interruption events with
+    /// this token add to the task's interruption count, but match no lease.
     static let inLostLedger = FencingToken(run: 1, term: Term(0), attempt: 0)
 }
 
 extension Bound {
-    /// The size limit for the events of a workflow that are adopted in one message. The count allows one event for each
-    /// of 1,000 steps.
+    /// The size limit for one message that moves a workflow from a lost ledger to another ledger. The event count
+    /// allows one event for each of 1,000 steps.
     fileprivate static let workflowAdoption = Bound(count: 1024, bytes: Limits.frameBytes * 3 / 4)
-    /// The size limit for the group steps that are adopted together. The count is low because each step may need three
-    /// events for its outcome.
+    /// The size limit for one batch of a step group that moves from a lost ledger to another ledger. The step count is
+    /// low because each step may need three events for its outcome.
     fileprivate static let groupAdoption = Bound(count: 250, bytes: Limits.frameBytes / 4)
 }

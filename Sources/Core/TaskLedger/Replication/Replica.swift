@@ -17,15 +17,15 @@ public import ApusPrimitives
 public struct Replica: Sendable {
     public private(set) var copy: LedgerCopy
     private var incoming: LedgerCopy?
-    /// The old ledger state that a full copy has replaced, or nil if there is none. The caller releases it later,
-    /// because deallocating a million tasks is slow.
+    /// The previous ledger state, after a full copy from the primary has replaced it. Nil if there is none. The state
+    /// is kept so that the caller can release it later, because deallocating a million tasks is slow.
     private var superseded: LedgerCopy?
     /// The `CopyRequest.number` of the full copy that is being received.
     private var incomingNumber: UInt64 = 0
     /// Whether a primary is sending a full copy.
     public var isReceiving: Bool { incoming != nil }
-    /// The term of the last primary to which this replica replied. That primary may rely on the reply even if no view
-    /// lists the replica, so the replica must not be deleted during this term.
+    /// The term of the last primary to which this replica replied. The replica must not be deleted during this term,
+    /// even if no view lists it, because that primary may rely on the acknowledged entries.
     public private(set) var followedTerm = Term(0)
 
     public init(id: LedgerID) { copy = LedgerCopy(id: id) }
@@ -33,8 +33,8 @@ public struct Replica: Sendable {
     /// Creates a replica from the copy that a primary keeps when it steps down.
     public init(_ copy: LedgerCopy) { self.copy = copy }
 
-    /// Creates a replica from a copy read from disk. The replica may have replied to the primary of the highest
-    /// observed term before the restart, and so assumes that it did.
+    /// Creates a replica from ledger data that was read from disk after a restart. Replies are not recorded on disk, so
+    /// the replica assumes that it has replied to the primary of the highest term that it has seen.
     public init(recovered copy: LedgerCopy) {
         self.copy = copy
         followedTerm = copy.highestTerm
@@ -58,8 +58,8 @@ public struct Replica: Sendable {
             )
             assertFollowedTermIsHighest()
         }
-        // An empty request probes the position of the current copy. Discard a partly received full copy, because its
-        // remaining chunks may have been lost.
+        // A request without entries means that the primary is probing this replica's log position. Discard any partly
+        // received full copy of the ledger, because its remaining chunks may have been lost.
         if request.entries.isEmpty { incoming = nil }
         if var partialCopy = incoming, partialCopy.highestTerm == request.term, request.previous == partialCopy.last {
             incoming = nil  // Keep the reference unique to avoid copy-on-write.
@@ -87,8 +87,8 @@ public struct Replica: Sendable {
                 return mismatchReply(to: request)
             }
         }
-        // If this replica has entries of an earlier term after the last entry that the primary sent, its log has
-        // diverged.
+        // Report a mismatch if this replica's log continues past the request's last entry and ends in an earlier term.
+        // Those extra entries came from a former primary, so the logs have diverged.
         if let end = request.entries.last?.position, end != copy.last, copy.last.term < request.term {
             return mismatchReply(to: request)
         }
@@ -138,8 +138,8 @@ public struct Replica: Sendable {
         return .held(copy.last)
     }
 
-    /// Asserts that the replica's highest term is the term of the primary that it last replied to, so that it rejects
-    /// earlier terms even after a full copy has replaced its state.
+    /// Asserts that the highest term that the replica has seen equals the term of the last primary that it replied to.
+    /// This ensures that the replica rejects earlier terms, even after a full copy has replaced its state.
     @inline(__always)
     private func assertFollowedTermIsHighest() {
         invariant(
@@ -159,7 +159,8 @@ public struct Replica: Sendable {
     /// `isWhole` is true if they reach the end of the log.
     public func uncommittedEntries(after sequence: UInt64) -> (entries: [LedgerEntry], isWhole: Bool) {
         let start = max(sequence, copy.committed)
-        // After a full copy, the entries before the copy's position are not in memory.
+        // Start no earlier than the first entry in memory. A replica that received a full copy of the ledger has no
+        // entries from before that copy.
         let first = copy.recentEntries.first.map { $0.position.sequence - 1 } ?? start
         let entries = copy.entries(afterSequence: max(start, first), within: .offer) ?? []
         return (entries, (entries.last?.position ?? copy.last) >= copy.last)
@@ -182,7 +183,7 @@ public struct Replica: Sendable {
 }
 
 extension Bound {
-    /// The size limit for the entries that a replica offers to a primary for adoption in one message.
+    /// The size limit for one message in which a replica sends entries that the primary may lack.
     public static let offer = Bound(bytes: 128 << 10)
     /// The size limit for the entries of one append request.
     public static let append = Bound(bytes: 64 << 10)

@@ -9,8 +9,8 @@ public struct AppendRequest: Hashable, Sendable {
     public var entries: [LedgerEntry]
     /// The sequence number up to which the primary knows entries to be committed.
     public var committed: UInt64
-    /// The sequence number after which the replica should return its uncommitted entries if the logs have diverged. The
-    /// primary raises it to fetch a long tail over several requests.
+    /// If the logs have diverged, the replica returns its uncommitted entries after this sequence number. The primary
+    /// increases the value to fetch many such entries over several requests.
     public var offerAfter: UInt64
 
     public init(
@@ -33,7 +33,8 @@ public struct AppendRequest: Hashable, Sendable {
 public struct CopyRequest: Hashable, Sendable {
     public var ledger: LedgerID
     public var term: Term
-    /// Identifies the copy within the term, so that chunks of different copies are never combined.
+    /// Identifies the full copy to which this chunk belongs, so that chunks of different copies are never combined.
+    /// Unique within the term.
     public var number: UInt64
     public var isFirst: Bool
     public var isLast: Bool
@@ -76,20 +77,21 @@ public enum ReplicaReply: Hashable, Sendable {
     case held(LogPosition)
     /// The replica is receiving a full copy, and acknowledges no entries yet.
     case copying
-    /// The replica has seen this term, and rejects requests from the sender's term.
+    /// The replica rejects the request, because it no longer accepts the sender's term. The value is the highest term
+    /// that the replica has seen.
     case sealed(Term)
     /// The replica's log does not match the request. `last` is the replica's log position. `tail` holds its possibly
     /// uncommitted entries after the request's `offerAfter`, and `isComplete` is true if no more such entries follow.
     case mismatch(last: LogPosition, tail: [LedgerEntry], isComplete: Bool)
 }
 
-/// A request that a primary adopt entries from a replica that the view does not list, because no other replica may have
-/// them.
+/// A request to a primary to merge entries into its ledger. The sender is a replica that the view does not list, and
+/// may hold the only copy of those entries.
 public struct OfferRequest: Hashable, Sendable {
     public var ledger: LedgerID
     public var tail: [LedgerEntry]
-    /// The ledger in which the entries were committed, if that ledger was lost or has a different history (see
-    /// `OrphanedCopy`). Nil if the entries belong to `ledger` itself.
+    /// The ledger from which the entries come, if they are being rescued from a ledger that was lost or whose history
+    /// has diverged (see `OrphanedCopy`). Nil if the entries belong to `ledger` itself.
     public var sourceLedger: LedgerID?
 
     public init(ledger: LedgerID, tail: [LedgerEntry], sourceLedger: LedgerID? = nil) {

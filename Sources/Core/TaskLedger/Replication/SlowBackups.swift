@@ -9,8 +9,8 @@ import ApusPrimitives
 struct SlowBackups: Sendable {
     private var counts: [NodeName: Int] = [:]  // Bound: one entry per follower.
     private var slowReplicas: [(name: NodeName, until: Instant)] = []
-    /// The local journal's durable sequence number, and the time since which it has not advanced. Nil while the journal
-    /// has no unsynced entries.
+    /// The progress of this node's own journal: the last synced sequence number, and since when that number has been
+    /// unchanged. Nil while the journal has no unsynced entries.
     private var localSync: (durable: UInt64, since: Instant)?
     private var localDiskSlowUntil = Instant.zero
 
@@ -56,7 +56,7 @@ extension Limits {
     static let slowResponseThreshold = Duration.milliseconds(300)
     /// The number by which a replica's late responses must outnumber its timely responses before it is considered slow.
     static let slowResponseCount = 5
-    /// How long other nodes are preferred to a slow replica.
+    /// How long a node whose replica was slow is avoided when nodes are chosen for new replicas.
     static let slowBackupCooldown = Duration.seconds(600)
     /// How long the detection of slow replicas is paused after the primary's own disk was slow.
     static let slowLocalDiskCooldown = Duration.seconds(10)

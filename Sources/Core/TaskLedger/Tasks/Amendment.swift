@@ -33,11 +33,11 @@ public struct Amendment: Hashable, Sendable {
     public var payload: Payload?
     public var start: Start?
     public var expiry: Expiry?
-    /// The parents whose recorded outcomes must be discarded because they are no longer valid. Applies only to a
-    /// finished task.
+    /// The parent tasks whose outcomes, as copied into this task, are outdated and must be discarded. Applies only if
+    /// this task has finished.
     public var staleParents: [TaskID]
-    /// The idempotency key binding that identifies repeats of the request that caused this change. Nil if the change
-    /// binds no key.
+    /// The idempotency key record that is stored with this change, so that a repeat of the same request is recognized.
+    /// Nil if the change stores no key.
     public var binding: KeyBinding?
     public var removesExpiry = false
     /// The new lifetime of a signal's value in milliseconds, as chosen by its sender. Nil leaves the lifetime
@@ -64,10 +64,10 @@ public struct Amendment: Hashable, Sendable {
 }
 
 extension TaskRecord {
-    /// Returns the expiry for a task that expires `milliseconds` after `now`.
+    /// Returns the value that makes this task expire `milliseconds` after `now`.
     func expiry(afterMilliseconds milliseconds: UInt64, from now: Instant) -> Amendment.Expiry {
-        // A retry resets `enqueuedAt`, but clients see the expiry relative to the original submission, so add the time
-        // before the retry.
+        // Compute the task's age since its original submission, because clients see the expiry relative to that time. A
+        // retry resets `enqueuedAt`, so add the time between the submission and the last retry.
         let retriedAt = history.steps.last { $0.kind == .retried }?.at ?? id.createdAt
         let age = UInt64(clamping: (now - enqueuedAt).milliseconds + (retriedAt - id.createdAt).milliseconds)
         return Amendment.Expiry(

@@ -2,8 +2,9 @@ public import ApusPrimitives
 
 /// The state of a task at an earlier time, rebuilt by replaying its history up to that time.
 ///
-/// Each timestamp comes from the clock of the owner at that time, and is adjusted so that events never appear out of
-/// order. The record does not show who owned the task, nor the expiry time of an earlier run.
+/// Each event's timestamp comes from the node that owned the task then, and is adjusted so that events never appear out
+/// of order. The task's record lacks two things, which therefore cannot be rebuilt: earlier owners, and the expiry
+/// times of earlier runs.
 public struct HistoricalTaskState: Hashable, Sendable {
     public var status: TaskStatus
     public var priority: Priority
@@ -79,8 +80,8 @@ extension TaskRecord {
         var all: [(at: Timestamp, change: HistoricalTaskState.Change)] = []
         func addAttemptToTimeline(on node: NodeName?, leasedAt: Timestamp?, startedAt: Timestamp?) {
             guard let leasedAt else { return }
-            // The history records an attempt only when it ends, so cancellation requests made during the attempt
-            // precede it.
+            // Find the cancellation requests that were made during this attempt, so that they can be sorted into place.
+            // They are already at the end of `all`, because the history records an attempt only when it ends.
             let requests = all.reversed().prefix { $0.change.isCancelRequest }.count
             var segment = Array(all.suffix(requests))
             all.removeLast(requests)
@@ -109,8 +110,8 @@ extension TaskRecord {
         return all
     }
 
-    /// Sets the run number and counters of `state` to their values just before the oldest retained history step, by
-    /// subtracting the retained steps from the current totals.
+    /// Sets the run number and counters of `state` to the values that they had at the start of the retained history.
+    /// The values are computed by subtracting the retained events from the task's current totals.
     private func restoreCountersFromTruncatedHistory(into state: inout HistoricalTaskState) {
         guard let first = history.steps.first else { return }
         state.run = first.run
@@ -180,7 +181,8 @@ extension HistoricalTaskState {
         }
     }
 
-    /// Counts an attempt that has ended as started, even if its start was never reported to the owner.
+    /// Increments `attempt` for an attempt that is ending, if its start was never reported to the owner and so was not
+    /// counted.
     private mutating func countAttemptIfStartWasUnreported() {
         if status == .processing, startedAt == nil { attempt += 1 }
     }

@@ -1,6 +1,7 @@
 public import ApusPrimitives
 
-/// The start time and deadline of a new run, which are the only differences between the ways to retry a task.
+/// The start time and deadline of a retried task's new run. A task can be retried alone or with its workflow, and the
+/// table shows what happens to its fields in each case.
 ///
 /// | | A task retried alone | A step retried with its workflow |
 /// | --- | --- | --- |
@@ -34,8 +35,8 @@ extension TaskRecord {
         return status == .expired ? RunTiming(due: due) : RunTiming(due: due, expires: expires, expiry: spec.expiry)
     }
 
-    /// The start time that the submission or the latest change requested, or nil for an immediate start. Derived from
-    /// the history, because `due` is cleared when a task ends.
+    /// The start time that a client last requested, at submission or in a later change. Nil means an immediate start.
+    /// The value is read from the history, because `due` is cleared when a task ends.
     private var requestedStart: Instant? {
         for step in history.steps.reversed() {
             if case .changed = step.kind { return step.due }

@@ -9,8 +9,8 @@ public struct TaskHistory: Hashable, Sendable {
         public enum Kind: Hashable, Sendable {
             /// The attempt failed, and another one is due later.
             case attemptFailed(TaskFailure)
-            /// The attempt was interrupted or never started. `isBlamed` is true if the interruption counts toward the
-            /// limit at which the task fails as poison.
+            /// The attempt was interrupted or never started. `isBlamed` is true if the task may have caused the
+            /// interruption. Too many such interruptions fail the task as poison.
             case interrupted(isBlamed: Bool)
             /// An earlier run finished with this status.
             case ended(TaskStatus, TaskFailure?)
@@ -29,13 +29,14 @@ public struct TaskHistory: Hashable, Sendable {
         public var kind: Kind
         public var at: Timestamp
         public var run: UInt32
-        /// The attempt's token, or nil if the step belongs to no attempt.
+        /// The fencing token of the attempt that this history event belongs to, or nil if the event belongs to no
+        /// attempt.
         public var token: FencingToken?
         /// The node or worker that ran the attempt, or nil if the step belongs to no attempt.
         public var node: NodeName?
         public var leasedAt: Timestamp?
         public var startedAt: Timestamp?
-        /// The task's next start time after this step, or nil if it could start immediately.
+        /// When the task was due to start next after this history event, or nil if it could start immediately.
         public var due: Instant?
 
         public init(
@@ -63,7 +64,7 @@ public struct TaskHistory: Hashable, Sendable {
 
     /// The retained steps, oldest first.
     public private(set) var steps: [Step]
-    /// The number of older steps that were dropped.
+    /// The number of older events that were dropped to keep the history within `Limits.historySteps`.
     public private(set) var truncatedCount: UInt32
 
     public init(steps: [Step] = [], truncatedCount: UInt32 = 0) {
@@ -129,7 +130,7 @@ public struct TaskTransition: Hashable, Sendable {
 
     public var kind: Kind
     public var at: Timestamp
-    /// The node or worker on which the event happened, or nil if the owner decided it alone.
+    /// The node or worker on which the event happened. Nil if the event was only a decision of the task's owner.
     public var node: NodeName?
     public var run: UInt32
     /// The attempt's number, or nil if the event belongs to no attempt.
@@ -139,7 +140,7 @@ public struct TaskTransition: Hashable, Sendable {
     public var failure: TaskFailure?
     /// The task's new priority. Nil unless `kind` is `changed`.
     public var priority: Priority?
-    /// Whether an interruption counts toward the poison limit.
+    /// For an interruption, whether the task may have caused it. Too many such interruptions fail the task as poison.
     public var isBlamed: Bool
 
     public init(
@@ -228,7 +229,7 @@ extension TaskRecord {
 }
 
 extension Limits {
-    /// The maximum number of steps in a task's history. An attempt is one step.
+    /// The maximum number of events (steps) that a task's history keeps. A whole attempt counts as one event.
     public static let historySteps = 32
     /// The maximum bytes of an error message in a history. Longer messages are truncated.
     public static let historyErrorBytes = 1024

@@ -33,8 +33,8 @@ extension TaskRecord {
         }
         guard completed + pendingCount < needed else { return .waiting }
         let failed = zip(dependencies.parents, parents).first { $1.map { $0.end != .completed } ?? false }
-        // This message is derived on every replay instead of being stored, so changing its wording would change the
-        // errors of existing tasks.
+        // Do not reword these error messages. They are not stored, but rebuilt whenever the ledger is replayed, so new
+        // wording would change the errors of existing tasks.
         let failure = failed.map { id, outcome in
             TaskFailure(
                 type: "dependency_failed",
@@ -80,7 +80,7 @@ extension TaskRecord {
 
     // MARK: Signals
 
-    /// The signals that this retried task is still waiting for, and must look up again by name.
+    /// The signals that this task still waits for after a retry, and whose names must be resolved to task IDs again.
     var unresolvedSignals: [SignalParent] {
         guard run > 1, status == .blocked, !hasResolvedSignals, !isSuspended else { return [] }
         return spec.signalParents.filter { signal in
@@ -88,7 +88,8 @@ extension TaskRecord {
         }
     }
 
-    /// Replaces the parent task that represents each of `signals` in the dependencies with the given task.
+    /// Updates the task's dependencies after its signal names were resolved again. Each signal is represented by a
+    /// parent task, and `signals` gives the new parent for each name.
     mutating func replaceSignalParents(with signals: [SignalParent]) {
         hasResolvedSignals = true
         for signal in signals {
@@ -116,8 +117,8 @@ extension TaskRecord {
 
     // MARK: External completion
 
-    /// Whether this task is ready to be completed by a client, but the deadline for that completion has not been
-    /// recorded yet.
+    /// Whether the owner must now set this task's expiry time. True for a task that a client completes, once its
+    /// dependencies are satisfied and its timeout has not yet been converted to a deadline.
     var needsExpiryTime: Bool {
         status == .blocked && expires == nil && spec.expiry != nil && spec.isExternalWait
             && dependencyState == .satisfied

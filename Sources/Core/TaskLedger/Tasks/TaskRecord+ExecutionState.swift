@@ -60,7 +60,8 @@ extension TaskRecord {
         get { rareFields?.awaitsAny ?? false }
         set { updateRareFields { $0.awaitsAny = newValue } }
     }
-    /// Whether a step has stopped waiting for its group. See `TaskOwner+StepGroups.swift`.
+    /// Whether this workflow step has stopped waiting for the group of steps that it depends on. See
+    /// `TaskOwner+StepGroups.swift`.
     public package(set) var hasGroupWaitEnded: Bool {
         get { rareFields?.hasGroupWaitEnded ?? false }
         set { updateRareFields { $0.hasGroupWaitEnded = newValue } }
@@ -70,19 +71,21 @@ extension TaskRecord {
         get { rareFields?.isRestartingSteps ?? false }
         set { updateRareFields { $0.isRestartingSteps = newValue } }
     }
-    /// The number of steps that a failed workflow had, or 0 if unknown.
+    /// For a failed workflow, its number of steps when it finished, or 0 if unknown. A retry of the workflow requires
+    /// that the ledger still has this many steps.
     public package(set) var stepCount: UInt32 {
         get { rareFields?.stepCount ?? 0 }
         set { updateRareFields { $0.stepCount = newValue } }
     }
-    /// The time in milliseconds that a client has to complete this task (`expires_in`). Nil until `spec.expiry`, which
-    /// first holds this value, is replaced by the deadline.
+    /// The time in milliseconds that a client has to complete this task (`expires_in`). The value starts out in
+    /// `spec.expiry`, and is saved here when the deadline overwrites that field. Nil until then.
     public package(set) var responseWindow: UInt64? {
         get { rareFields?.responseWindow }
         set { updateRareFields { $0.responseWindow = newValue } }
     }
 
-    /// Whether this run has looked up its signals by name. See `TaskOwner+Signals.swift`.
+    /// Whether the names of the signals that the task waits for have been resolved to task IDs in this run. See
+    /// `TaskOwner+Signals.swift`.
     public package(set) var hasResolvedSignals: Bool {
         get { rareFields?.hasResolvedSignals ?? false }
         set { updateRareFields { $0.hasResolvedSignals = newValue } }
@@ -118,7 +121,8 @@ extension TaskRecord {
         get { executionState.readField { $0.failures } ?? 0 }
         set { executionState.updateValue(isSettingDefault: newValue == 0) { $0.failures = newValue } }
     }
-    /// The number of interruptions in this run that count toward the limit at which the task fails as poison.
+    /// The number of interruptions in this run that the task may have caused, for example by crashing its node. Too
+    /// many of them fail the task as poison.
     public package(set) var interruptions: UInt32 {
         get { executionState.readField { $0.interruptions } ?? 0 }
         set { executionState.updateValue(isSettingDefault: newValue == 0) { $0.interruptions = newValue } }
@@ -163,8 +167,8 @@ extension TaskRecord {
         get { executionState.readField { $0.failure } }
         set { executionState.updateValue(isSettingDefault: newValue == nil) { $0.failure = newValue } }
     }
-    /// The fencing token of the attempt that produced the last outcome, in this run or the previous run. Nil if no
-    /// attempt produced that outcome.
+    /// The fencing token of the attempt that most recently finished the task, in this run or the previous run. Nil if
+    /// the task was not finished by an attempt.
     public package(set) var finalToken: FencingToken? {
         get { executionState.readField { $0.finalToken } }
         set { executionState.updateValue(isSettingDefault: newValue == nil) { $0.finalToken = newValue } }

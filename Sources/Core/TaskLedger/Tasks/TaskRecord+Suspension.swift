@@ -6,7 +6,8 @@ extension TaskRecord {
     /// Whether the task is suspended and waits for other tasks or signals.
     public var isSuspended: Bool { status == .blocked && awaited.contains(where: \.isOpen) }
 
-    /// Whether the task stays blocked even when its dependencies and its ordering key allow it to start.
+    /// Whether the task is blocked for a reason other than its dependencies or its ordering key. Such a task waits for
+    /// a client or a step group, is suspended, or is a workflow's root record.
     var staysBlocked: Bool {
         spec.isExternalWait || spec.isWorkflow || isSuspended || awaitsGroup
     }

@@ -55,7 +55,8 @@ public struct TaskRecord: Hashable, Sendable {
         self.enqueuedAt = enqueuedAt
     }
 
-    /// Removes repeated parents. An earlier release accepted tasks that list a parent twice, which would wait forever.
+    /// Removes duplicates from the task's list of parents. An earlier release accepted tasks that list a parent twice,
+    /// and such a task would wait forever.
     package mutating func removeDuplicateParents() {
         spec.dependencies.removeDuplicateParents(andTheirOutcomes: &parents)
     }
@@ -98,8 +99,8 @@ public struct TaskRecord: Hashable, Sendable {
         return copy
     }
 
-    /// An approximation of the record as it was before the task finished, which is shown to clients while the outcome
-    /// must not be visible yet.
+    /// A copy of the record that hides the task's outcome, so that the task appears unfinished. Clients see this copy
+    /// until the outcome may be shown. The copy only approximates the task's earlier state.
     public var withoutOutcome: TaskRecord {
         var copy = self
         copy.status = spec.isWorkflow || spec.isExternalWait ? .blocked : .pending
@@ -129,7 +130,7 @@ public struct TaskRecord: Hashable, Sendable {
     /// When the task's outcome expires under its `resultTTL`. Nil for unfinished tasks and dead letters.
     var retainedUntil: Timestamp? {
         guard status.isFinal, !isDeadLetter, let finishedAt else { return nil }
-        // A client that waits for a task with `result_ttl: 0` still has to get its outcome.
+        // Keep the outcome for at least 500 ms, so that a waiting client receives it even with `result_ttl: 0`.
         return Timestamp(milliseconds: finishedAt.milliseconds &+ max(Int64(clamping: spec.resultTTL), 500))
     }
 
@@ -140,14 +141,16 @@ public struct TaskRecord: Hashable, Sendable {
     /// Whether the task was interrupted so often that it may be crashing its nodes, and must therefore run alone on a
     /// node.
     public var isSuspectedPoison: Bool { interruptionsSinceProgress >= Limits.interruptionsBeforeIsolation }
-    /// The number of interruptions since the task last saved a new checkpoint or suspended itself. Only these count
-    /// toward the poison limit, because a task that makes progress is merely long-running.
+    /// The number of interruptions since the task last saved a new checkpoint or suspended itself. Only these
+    /// interruptions can fail the task as poison (presumed to crash its nodes), because a task that makes progress is
+    /// merely long-running.
     public var interruptionsSinceProgress: UInt32 {
         interruptions > interruptionsBeforeProgress ? interruptions - interruptionsBeforeProgress : 0
     }
 
-    /// The executor whose lease was revoked most recently, and which may still start the task because it has not
-    /// reported. Nil if the latest attempt is still leased or ended with a report.
+    /// The node or worker that most recently had its lease on this task revoked. That executor has not reported a
+    /// result, so it may still start the task. Nil if the latest attempt is still leased, or ended with a report from
+    /// its executor.
     var lastRevokedHolder: NodeName? {
         if status == .cancelled || status == .failed, finalToken != nil { return worker }
         guard lease == nil, let step = history.steps.last(where: { $0.token != nil }) else { return nil }
@@ -179,12 +182,13 @@ public struct TaskRecord: Hashable, Sendable {
             "task \(id) went from \(oldStatus.name) in run \(oldRun) to \(status.name) in run \(run) by \(event)")
     }
 
-    /// Returns whether `event` can legally move a task from `oldStatus` and `oldRun` to its current status and run.
-    /// This must hold even for invalid events, which are ignored.
+    /// Returns whether the change from `oldStatus` and `oldRun` to the task's current status and run is a legal result
+    /// of `event`. The result must be true even after an invalid event, because such an event changes nothing.
     private func isLegalTransition(from oldStatus: TaskStatus, inRun oldRun: UInt32, by event: LedgerEvent) -> Bool {
         if run != oldRun {
             guard case .retried = event, run == oldRun &+ 1 else { return false }
-            // An unfinished workflow keeps its status when its steps are retried.
+            // A retry makes a finished task unfinished again. A workflow can also be retried while it is unfinished,
+            // and then keeps its status.
             return oldStatus.isFinal ? !status.isFinal && status != .processing : status == oldStatus
         }
         if status == oldStatus { return true }
@@ -335,7 +339,7 @@ public struct TaskRecord: Hashable, Sendable {
         leasedAt = nil
     }
 
-    /// Records the current attempt as interrupted if `token` belongs to a different attempt, which happens when an
+    /// Records the current attempt as interrupted, unless `token` is that attempt's token. The tokens differ when an
     /// earlier, abandoned attempt finishes the task.
     private mutating func interruptCurrentAttempt(ifSupersededBy token: FencingToken?, at: Timestamp) {
         guard let current = lease?.token, current != token else { return }

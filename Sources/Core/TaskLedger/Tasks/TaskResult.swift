@@ -3,9 +3,9 @@ public import ApusPrimitives
 /// The JSON result of a successful attempt.
 ///
 /// A ledger is held in memory, and is written to disk by each replica and again by each snapshot. A large result is
-/// therefore *detached*: it is stored as a file on several nodes, and the ledger only lists those nodes. The number of
-/// files equals the ledger's replica count. The executor reports such an outcome only when those nodes have the result
-/// on disk.
+/// therefore *detached*: it is stored as a file on several nodes, and the ledger only lists those nodes. As many nodes
+/// store the file as the ledger has replicas. The executor reports such an outcome only when those nodes have the
+/// result on disk.
 public enum TaskResult: Hashable, Sendable, ExpressibleByArrayLiteral {
     case inline([UInt8])
     case detached(DetachedResult)
@@ -73,7 +73,7 @@ public struct ResultID: Hashable, Comparable, Sendable, CustomStringConvertible 
 public enum ResultNeed: UInt8, Hashable, Sendable, CaseIterable {
     /// The file is the task's result, or may become its result, and must be kept.
     case needed = 1
-    /// The file is not needed and never will be.
+    /// The result file is not needed and never will be, so the node may delete it.
     case obsolete = 2
     /// The responding node does not know the task.
     case unknown = 3

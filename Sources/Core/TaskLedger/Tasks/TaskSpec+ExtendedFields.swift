@@ -2,7 +2,8 @@ public import ApusPrimitives
 
 /// Task fields that Apus 1.1 nodes cannot read. They are written only when the view's feature level allows it.
 extension TaskSpec {
-    /// A dependency on a signal that is not resolved to a task yet. Never stored in a ledger.
+    /// A dependency on a signal by name, before the name has been resolved to the task that represents the signal.
+    /// Never stored in a ledger.
     public struct Signal: Hashable, Sendable {
         public var name: String
         /// The signal's index in `dependencies.parents`.
@@ -48,8 +49,8 @@ extension TaskSpec {
         get { extendedFields?.join }
         set { updateExtendedFields { $0.join = newValue } }
     }
-    /// For a compensation or callback, the number of times that its workflow had been retried when the task was
-    /// created.
+    /// For a workflow's compensation or callback task, the number of times that the workflow had been retried when this
+    /// task was created.
     public var round: UInt32 {
         get { extendedFields?.round ?? 0 }
         set { updateExtendedFields { $0.round = newValue } }
@@ -69,7 +70,8 @@ extension TaskSpec {
     /// The workflow's plan, or nil if the task is not a workflow.
     public var plan: WorkflowPlan? { if case .root(let plan)? = workflow?.role { plan } else { nil } }
 
-    /// Whether the task may have too many parents to receive with its assignment, and must fetch them in pages.
+    /// Whether the executor must fetch the outcomes of the task's parents in pages, because there may be too many to
+    /// send along with the task.
     public var hasPagedParents: Bool {
         if join != nil { return true }
         guard dependencies.parents.count == Limits.dependencies, case .callback? = workflow?.role else { return false }
@@ -89,7 +91,8 @@ extension TaskSpec {
 
     public var isExternalWait: Bool { type == Self.waitType }
     public var isSignal: Bool { isExternalWait && unique != nil }
-    /// Whether the task is a signal or an uploaded file, whose value the ledger keeps for the whole `resultTTL`.
+    /// Whether the task represents a signal or an uploaded file. The ledger keeps the result of such a task for the
+    /// whole `resultTTL`.
     public var storesValue: Bool { isExternalWait && (unique != nil || queue == Self.fileQueue && workflow == nil) }
 
     /// Returns the spec of the task that represents a signal. That task is created when the signal is first awaited or
@@ -143,8 +146,8 @@ public struct Uniqueness: Hashable, Sendable {
         public var name: String { "\(self)" }
     }
 
-    /// How long the unique key deduplicates submissions. `end` and `period` are valid only with `Repeat.keep`, because
-    /// a started task cannot accept a new payload.
+    /// How long the unique key deduplicates submissions. The cases `end` and `period` last beyond the task's start.
+    /// They are valid only with `Repeat.keep`, because a started task cannot accept a new payload.
     public enum Until: Hashable, Sendable {
         case start
         case end
@@ -180,13 +183,14 @@ public struct Uniqueness: Hashable, Sendable {
         self.window = window
     }
 
-    /// Returns the ordering key of the tasks whose queue, type and unique key have this digest.
+    /// Returns the ordering key that all tasks with the same queue, type and unique key share. `digest` is the hash of
+    /// those three values.
     public static func orderingKey(for digest: BodyDigest) -> String {
         "\(TaskSpec.reservedKeyPrefix)unique/\(String(digest.high, radix: 36)).\(String(digest.low, radix: 36))"
     }
 
-    /// Returns the reserved key that maps an ordering key to the task that holds the corresponding unique key. The
-    /// mapping remains after that task has finished.
+    /// Returns the name of the internal key under which a ledger records which task holds a unique key. `orderingKey`
+    /// is the ordering key that was derived from the unique key. The record remains after the task has finished.
     static func uniqueKeyHolderBindingName(forOrderingKey orderingKey: String) -> KeyName {
         KeyName(key: TaskSpec.reservedKeyPrefix + "unique/", orderingKey: orderingKey)
     }
@@ -196,8 +200,8 @@ extension Limits {
     public static let signalBytes = 200
     /// The default lifetime of a signal's value in milliseconds: a week.
     public static let defaultSignalTTLMilliseconds: UInt64 = 7 * 86_400_000
-    /// The extra milliseconds that a signal's task lives beyond the timeout of the task waiting for it, so that the
-    /// waiting task times out first.
+    /// The milliseconds that are added to a waiting task's timeout to get the lifetime of the signal that it waits for.
+    /// The margin ensures that the waiting task times out before the signal expires.
     static let signalGraceMilliseconds: UInt64 = 600_000
     /// The maximum number of payloads that can be appended to one task.
     public static let appendedPayloads = 1_000_000

@@ -11,10 +11,11 @@ public struct SignalParent: Hashable, Sendable {
     }
 }
 
-/// Durable links from a task to the signals, steps and workflows that a retry or cancellation must consider.
+/// The stored links from a task to related signals, steps and workflows. The owner needs these links when it retries or
+/// cancels the task.
 extension TaskSpec {
-    /// Identifies the workflow whose compensations may undo a step, which makes it unsafe to retry that step on its
-    /// own.
+    /// Indicates which workflow has compensation tasks that may undo a step: the step's own workflow or an outer one.
+    /// Retrying such a step on its own is unsafe.
     public enum Saga: UInt8, Sendable, CaseIterable {
         case ownWorkflow = 1
         /// The step's workflow is nested in another workflow that has compensations.
@@ -31,14 +32,14 @@ extension TaskSpec {
         var cost: Int { signalParents.reduce(64) { $0 + 32 + $1.name.utf8.count } }
     }
 
-    /// The step that added this step to the workflow, or nil if no step added it.
+    /// The ID of the step that added this step to the running workflow. Nil if this step was not added by another step.
     public var addedBy: TaskID? {
         get { relations.addedBy }
         set { relations.addedBy = newValue }
     }
 
-    /// The workflow whose compensations affect this step, or nil if there is none. Stored in each step, because a
-    /// failed step can outlive its workflow's record.
+    /// Which workflow has compensation tasks that may undo this step, or nil if none has. The value is stored in each
+    /// step, because a failed step can outlive its workflow's record.
     public var saga: Saga? {
         get { relations.saga }
         set { relations.saga = newValue }

@@ -42,9 +42,10 @@ public struct TaskSpec: Hashable, Sendable {
     public struct Idempotency: Hashable, Sendable {
         /// The key, 1...`Limits.keyBytes` bytes long.
         public var key: String
-        /// The digest of the rest of the request.
+        /// The digest of the request without its idempotency key. The digest detects reuse of the key for a different
+        /// request.
         public var body: BodyDigest
-        /// Milliseconds for which the key is bound, counted from the task's earliest start time.
+        /// How long the idempotency key is remembered, in milliseconds from the task's earliest start time.
         public var window: UInt64
 
         public init(key: String, body: BodyDigest, window: UInt64 = Limits.keyWindow) {
@@ -90,8 +91,9 @@ public struct TaskSpec: Hashable, Sendable {
         var relations = Boxed<Relations>()
     }
 
-    /// The fields that Apus 1.1 nodes cannot read. They are boxed separately from `OptionalFields`, which most tasks
-    /// allocate because the client libraries give every task an idempotency key.
+    /// The fields that Apus 1.1 nodes cannot read. These fields have their own heap box, because most tasks allocate
+    /// the `OptionalFields` box and would otherwise pay for them. (That box holds the idempotency key, which client
+    /// libraries always set.)
     struct ExtendedFields: Boxable {
         var unique: Uniqueness?
         var signals: [Signal] = []
@@ -227,7 +229,7 @@ public struct TaskFailure: Hashable, Sendable {
     /// task's retry policy.
     public var retryAfter: UInt32?
 
-    /// The `type` of a failure in which the process running the attempt died, and that process was not a cluster node.
+    /// The failure `type` for an attempt whose process died. Used only if that process was not a cluster node.
     public static let processEnded = "process_ended"
 
     public init(type: String, message: String, isRetryable: Bool, retryAfter: UInt32? = nil) {

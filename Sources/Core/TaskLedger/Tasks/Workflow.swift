@@ -32,7 +32,7 @@ public struct WorkflowPlan: Hashable, Sendable {
         case failure
         case always
 
-        /// The occasion's name in the API.
+        /// The API name of the workflow outcome that triggers a callback.
         public var name: String {
             switch self {
             case .success: "on_success"
@@ -57,7 +57,7 @@ public struct WorkflowPlan: Hashable, Sendable {
     public var stopsOnFailure: Bool
     /// Whether a workflow with failed steps waits for a client to retry or cancel it, instead of running compensations.
     public var pausesOnFailure = false
-    /// The callbacks, at most one for each occasion.
+    /// The callback tasks to run when the workflow ends, at most one for each kind of outcome (`Occasion`).
     public var callbacks: [Callback]
 
     public init(stopsOnFailure: Bool = true, callbacks: [Callback] = []) {
@@ -118,8 +118,8 @@ extension TaskSpec {
     /// Whether the spec is a workflow's root record instead of a runnable task.
     public var isWorkflow: Bool { if case .root? = workflow?.role { true } else { false } }
 
-    /// The metadata key that holds the topic name in a task created for a published message. `subscriptionLabel` is the
-    /// key for the subscription name.
+    /// The metadata key under which a task stores the topic name, if the task was created for a published message. The
+    /// subscription name is stored under `subscriptionLabel`.
     public static let topicLabel = "topic"
     public static let subscriptionLabel = "subscription"
 
@@ -139,6 +139,7 @@ extension TaskSpec {
 }
 
 extension Limits {
-    /// The approximate maximum bytes of all tasks in one workflow submission, which become a single ledger entry.
+    /// The approximate limit on the total bytes of all tasks in one workflow submission. The whole submission becomes a
+    /// single ledger entry.
     public static let workflowBytes = 4 << 20
 }

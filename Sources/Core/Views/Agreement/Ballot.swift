@@ -37,8 +37,8 @@ public struct VoterRecord: Hashable, Sendable {
     public var generation: Generation
     /// The newest installed view, or nil if the node has not joined a cluster.
     public var view: View?
-    /// The highest ballot that this voter has promised for the view after `view`, or nil if it has promised none. The
-    /// voter rejects lower ballots. `accepted` also refers to that next view.
+    /// The highest Paxos ballot that this voter has promised in the vote on the next view, or nil if it has promised
+    /// none. The voter rejects lower ballots. `accepted` belongs to the same vote.
     public var promised: Ballot?
     public var accepted: AcceptedView?
 

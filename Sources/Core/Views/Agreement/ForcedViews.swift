@@ -11,8 +11,8 @@ public import ApusPrimitives
 // the forced view. To avoid conflicts with those views, a forced view raises the view number and every ledger's term by
 // a *jump*, and leaves a gap in the ledger IDs. The jump is at least `Limits.forcedJump`, which exceeds the number of
 // views between two failures. The jump also has a random part, and stays below twice that limit, so that two partitions
-// force different numbers. When the nodes reconnect, all of them install the higher view. Its higher terms seal the
-// other side's ledgers, whose entries are then offered to the new primaries and adopted.
+// force different numbers. When the nodes reconnect, all of them install the higher view. Its higher terms stop the
+// other side's primaries, and the new primaries then merge the other side's entries into their ledgers.
 //
 // The forced view prevails only over nodes without a majority. If a majority has kept running, nodes outside its view
 // cannot force a view on it. The majority *outbids* the forced view with a view that has an even higher number (see
@@ -24,13 +24,14 @@ public import ApusPrimitives
 // last view, unless it finds a running voter. Two-voter clusters do not have this risk; see `ViewAgreement`.
 
 extension Limits {
-    /// The minimum amount by which a forced view raises the view number and every ledger's term. The actual amount is
-    /// less than twice this value.
+    /// The minimum amount by which a forced view (one decided without a majority) raises the view number and every
+    /// ledger's term. The actual amount is less than twice this value.
     public static let forcedJump: UInt64 = 2 * minimumForcedLead
-    /// The minimum number of ledger IDs that a forced view skips. The missing voters may have assigned those IDs in
-    /// views that the forcing nodes never saw.
+    /// The minimum number of ledger IDs that a forced view (one decided without a majority) skips. The unreachable
+    /// voters may already have assigned those IDs in views that the other nodes never saw.
     public static let forcedLedgerJump: UInt32 = 1024
-    /// How long a starting voter waits for all voters of its last view after it has reached a majority of them.
+    /// How long a starting voter waits for the remaining voters of its last view, once it has reached a majority of
+    /// them.
     public static let coldStartTimeout = Duration.seconds(30)
 }
 
@@ -55,17 +56,19 @@ struct ForcedJump {
     /// Creates the jump that lets a majority override the forced view with number `number`, which other nodes decided
     /// without that majority.
     init(above number: UInt64, after view: View) {
-        // The new number must exceed any view that the other partition decides in the meantime, but stay close enough
-        // for that partition to accept this view.
+        // Aim somewhat above the forced view's number. The new number must exceed any view that the nodes with the
+        // forced view decide in the meantime, but stay close enough for those nodes to accept it.
         let missing = number.subtractingReportingOverflow(view.number).partialValue &+ Limits.minimumForcedLead / 2
         jump = min(max(missing, Limits.forcedJump), 2 * Limits.forcedJump - 1)
-        // The other partition's ledger ID jump is unknown, so this jump exceeds the largest possible value.
+        // Skip more ledger IDs than any forced view can skip, because this node does not know how many the overridden
+        // view skipped.
         ledgerJump = Limits.forcedLedgerJump * 1025
         isFinal = false
     }
 
     init(salt: UInt64, isFinal: Bool) {
-        // Limits the random part, so that a majority can still override this forced view with a higher number.
+        // Keep the random part of the jump small, so that a majority can still override this forced view with a higher
+        // view number.
         jump = Limits.forcedJump + salt % Limits.minimumForcedLead
         ledgerJump = Limits.forcedLedgerJump * UInt32(1 + salt % 1024)
         self.isFinal = isFinal
@@ -85,23 +88,23 @@ extension ViewPlanner {
         }
     }
 
-    /// Plans the view that the surviving voters force when `mayForceView` is true. Ledgers without a living replica
-    /// stay listed, because their disks may return. Returns nil if no voter remains.
+    /// Plans the view that the surviving voters force when `mayForceView` is true. A ledger whose replicas are all down
+    /// stays in the view, because a node may restart with its data. Returns nil if no voter remains.
     ///
     /// - Parameter randomSalt: A random value, chosen separately by each process.
     public static func forcedView(after view: View, given observed: Observations, randomSalt: UInt64) -> View? {
         planView(after: view, given: observed, forcedJump: ForcedJump(salt: randomSalt, isFinal: false))
     }
 
-    /// Plans the view with which a majority overrides the view numbered `number`, which other nodes forced without that
-    /// majority. Returns nil if no voter remains.
+    /// Plans a view that overrides a forced view, one that a minority of the nodes decided on its own. `number` is the
+    /// forced view's number. Returns nil if no voter remains.
     public static func viewOverridingForcedView(number: UInt64, after view: View, given observed: Observations) -> View?
     {
         planView(after: view, given: observed, forcedJump: ForcedJump(above: number, after: view))
     }
 
-    /// Plans the view that an operator forces, which contains only the living members. Ledgers without a listed replica
-    /// on those members are recorded in `losses`.
+    /// Plans the view that an operator forces, which contains only the living members. A ledger is recorded as lost
+    /// (`losses`) if none of those members is one of its replicas.
     ///
     /// - Returns: Nil if no member is alive.
     public static func recoveryView(after view: View, given observed: Observations, randomSalt: UInt64) -> View? {

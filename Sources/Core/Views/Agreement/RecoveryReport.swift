@@ -16,14 +16,16 @@ public struct RecoveryReport: Hashable, Sendable {
     /// A voter of the view that is unavailable.
     public struct MissingVoter: Hashable, Sendable {
         public var name: NodeName
-        /// Whether the node is running with another disk, because the disk that voted is lost or not mounted.
+        /// Whether the voter's node is running, but with a different disk. The disk with its voting record is then lost
+        /// or not mounted.
         public var hasOtherDisk: Bool
     }
 
     public var viewNumber: UInt64
     public var voters: Int
     public var missingVoters: [MissingVoter]
-    /// The ledgers without a living listed replica. Forcing a view loses their tasks, unless a disk returns first.
+    /// The ledgers whose replicas in the view are all unavailable. A forced recovery loses their tasks, unless a node
+    /// with a replica comes back first.
     public var lostLedgers: [Ledger]
     /// The ledgers that have a living replica and survive the recovery.
     public var keptLedgers: [Ledger]
@@ -52,7 +54,7 @@ public struct RecoveryReport: Hashable, Sendable {
     public var livingVoters: Int { voters - missingVoters.count }
     /// The number of voters needed to decide a view normally.
     public var majority: Int { voters / 2 + 1 }
-    /// Whether the cluster lacks a majority. A cluster with a majority recovers by itself, and rejects a forced
-    /// recovery.
+    /// Whether a forced recovery is needed, because fewer than a majority of the voters are available. A cluster with a
+    /// majority recovers by itself, and rejects a forced recovery.
     public var isNeeded: Bool { livingVoters < majority }
 }

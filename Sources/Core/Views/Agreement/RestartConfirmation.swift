@@ -9,7 +9,7 @@ struct RestartConfirmation: Sendable {
     /// The deadline for waiting for all voters after the whole cluster was down (a cold start). Nil if no cold start is
     /// in progress.
     private(set) var coldStartUntil: Instant?
-    /// The voters of the newest view that have reported to this process that they know no later view.
+    /// The voters that have confirmed to this process that its newest view is current, because they know no later view.
     private(set) var voters: [StoreHolder] = []
     /// When the voters are queried next. Nil if no query is needed.
     private(set) var nextRequest: Instant?
@@ -17,14 +17,16 @@ struct RestartConfirmation: Sendable {
     /// no cold start wait is needed.
     private var hasSeenRunningVoter = false
 
-    /// Whether the process is confirmed and its cold start, if any, has ended.
+    /// Whether startup is complete: the process has confirmed that its view is current, and is not waiting for voters
+    /// after a full cluster restart.
     var isRunning: Bool { isConfirmed && coldStartUntil == nil }
 
     /// Sets when the voters are next queried for confirmation. No query is scheduled if the process is already
     /// confirmed or `time` is nil.
     mutating func scheduleConfirmationRequest(at time: Instant?) { nextRequest = isConfirmed ? nil : time }
 
-    /// Discards the voters' confirmations, which refer to the previous view.
+    /// Discards the voters' confirmations that this process's view is current. Called when a newer view makes them
+    /// obsolete.
     mutating func discardVoterReports() {
         voters = []
         hasSeenRunningVoter = false
@@ -40,7 +42,7 @@ struct RestartConfirmation: Sendable {
         return true
     }
 
-    /// Marks the process as confirmed. Returns false if it already was.
+    /// Records that this process's view is confirmed to be current. Returns false if that was already recorded.
     mutating func markConfirmedIfNeeded() -> Bool {
         guard !isConfirmed else { return false }
         isConfirmed = true
@@ -48,7 +50,8 @@ struct RestartConfirmation: Sendable {
         return true
     }
 
-    /// Begins the cold start wait for all voters, unless a voter was already running. Returns whether the wait began.
+    /// Begins waiting for all voters after a full cluster restart (a cold start). Does not wait if a voter was already
+    /// running. Returns whether the wait began.
     mutating func beginColdStartIfNeeded(until deadline: Instant) -> Bool {
         invariant(isConfirmed && coldStartUntil == nil, "a cold start must directly follow the confirmation")
         guard !hasSeenRunningVoter else { return false }
@@ -56,6 +59,7 @@ struct RestartConfirmation: Sendable {
         return true
     }
 
-    /// Ends the cold start. Returns false if none was in progress.
+    /// Ends the wait for all voters after a full cluster restart (a cold start). Returns false if no such wait was in
+    /// progress.
     mutating func endColdStartIfActive() -> Bool { coldStartUntil.take() != nil }
 }

@@ -28,8 +28,9 @@ public struct TieBreaker: Sendable {
         case disconnected
         /// This node installed a view. `isVoter` is true if this node votes on the next view.
         case installed(View, isVoter: Bool)
-        /// `ViewAgreement` requests that view `number` be claimed in the registry, which is valid only while `marker`
-        /// still exists there.
+        /// `ViewAgreement` requests that this node reserve view `number` in the registry, so that it can decide that
+        /// view alone. The reservation is valid only if the key `marker` still exists, which proves that the registry
+        /// has lost no data.
         case claim(number: UInt64, marker: UInt64)
         /// A registry query finished. The `NodeName` is the value now stored under the query's key, or nil if the query
         /// failed.
@@ -41,9 +42,11 @@ public struct TieBreaker: Sendable {
         /// Requests that `Query.name` be stored in the registry under `Query.key` with the query's TTL, unless the key
         /// exists. The caller reports the key's resulting value with `.queryCompleted`.
         case query(Query)
-        /// The claim succeeded. The caller forwards this as `ViewAgreement.Event.claimGranted`.
+        /// This node has reserved view `number` in the registry, and may decide that view alone. The caller forwards
+        /// this as `ViewAgreement.Event.claimGranted`.
         case granted(number: UInt64)
-        /// The other voter holds the claim, and may already have continued without this node.
+        /// The other voter reserved view `number` in the registry first, and may already have decided that view without
+        /// this node.
         case taken(number: UInt64, by: NodeName)
         /// `availableMarker(at:)` or `isMarkerLost` may have changed, so the caller must run the planner again.
         case changed
@@ -51,7 +54,8 @@ public struct TieBreaker: Sendable {
 
     public struct Query: Hashable, Sendable {
         let id: UInt64
-        /// The registry key: either a view number to claim, or a random marker. Markers have the highest bit set.
+        /// The registry key to write. The key is either a view number to reserve, or a random marker whose presence
+        /// later proves that the registry has lost no data. Markers have the highest bit set.
         public let key: UInt64
         public let name: NodeName
         public let ttl: Duration
@@ -81,13 +85,16 @@ public struct TieBreaker: Sendable {
     private var wasConnected = false
     private var view: View?
     private var isVoter = false
-    /// A marker key that has been written to the registry, but that no view uses yet. Nil if there is none.
+    /// A marker (a random registry key that detects data loss) that is already written to the registry, and is ready
+    /// for use in a future view. Nil if there is none.
     private var spareMarker: UInt64?
     private var writeAt = Instant.zero
     private var checkAt = Instant.distantFuture
-    /// The installed view's marker key, if it was found missing from the registry or may have been lost. Otherwise nil.
+    /// The installed view's marker (a random registry key that detects data loss), if the registry has lost it or may
+    /// have lost it. Otherwise nil.
     private var lostMarker: UInt64?
-    /// The time until which a reconnected registry is not trusted, so that this node offers no marker for a new view.
+    /// The end of the cooldown after the registry has reconnected. Until then, this node does not propose views that
+    /// rely on the registry to break ties.
     private var cooldownUntil = Instant.zero
     private var cooldown = Limits.tieCooldown
     private var isCoolingDown = false
@@ -101,8 +108,8 @@ public struct TieBreaker: Sendable {
     /// marker is usable now.
     public func availableMarker(at now: Instant) -> UInt64? { isConnected && now >= cooldownUntil ? spareMarker : nil }
 
-    /// Whether the installed view's marker is missing from the registry or the registry is unreachable, so that
-    /// tiebreak claims cannot be trusted.
+    /// Whether the registry cannot be trusted to break a tie in the installed view. True if the registry is
+    /// unreachable, or has lost the marker key that the view uses to detect data loss.
     public var isMarkerLost: Bool { view?.tieMarker.map { !isConnected || lostMarker == $0 } ?? false }
 
     /// The time at which the next `.tick` is due. Nil if nothing is scheduled.
@@ -138,8 +145,8 @@ public struct TieBreaker: Sendable {
         performDueActions(at: now, into: &effects)
     }
 
-    /// Whether the installed view has at most three voters. The next view may then have two voters, and need a tiebreak
-    /// marker.
+    /// Whether the next view may have exactly two voters, and so need a registry key (marker) for breaking ties. True
+    /// if the installed view has at most three voters.
     private var mayNeedMarker: Bool { view.map { $0.voters.count <= 3 } ?? false }
     private var isWriting: Bool { pendingQueries.values.contains { if case .write = $0 { true } else { false } } }
 
@@ -147,7 +154,8 @@ public struct TieBreaker: Sendable {
         let before = self.view
         self.view = view
         self.isVoter = isVoter
-        // Another node removed the marker, so it must have lost the registry. Wait before offering a new marker.
+        // The new view no longer uses the registry to break ties, although this node is connected. The other node must
+        // have lost its registry connection, so wait before proposing to use the registry again.
         if before?.tieMarker != nil, view.tieMarker == nil, view.voters.count == 2, isConnected {
             beginCooldown(at: now)
         }
@@ -246,12 +254,14 @@ extension Limits {
     /// The TTL of a tiebreak marker, the registry key that proves that the registry has lost no data. An expired marker
     /// counts as lost, and is replaced.
     public static let tieMarkerTTL = Duration.seconds(30 * 86_400)
-    /// The TTL of a voter's claim on a view number in the registry. A claim must outlive any marker that existed when
-    /// the claim was made.
+    /// The TTL of the registry key with which a voter reserves a view number to break a tie. The key must outlive every
+    /// marker key (`tieMarkerTTL`) that existed when it was written, because a surviving marker is taken as proof that
+    /// no reservation was lost.
     public static let claimTTL = tieMarkerTTL * 2
-    /// The interval between checks that the tiebreak marker still exists in the registry.
+    /// The interval between checks that the registry still has the view's marker key, whose absence indicates data
+    /// loss.
     public static let tieMarkerCheckInterval = Duration.seconds(10)
-    /// The delay before a failed marker write is retried.
+    /// The delay before retrying a failed write of a marker key, the registry key that detects data loss.
     public static let tieMarkerRetryDelay = Duration.seconds(1)
     /// How long a reconnected registry must stay connected before it is trusted to break ties again. The wait doubles
     /// with each reconnection.

@@ -24,8 +24,9 @@ extension ViewAgreement {
             return
         }
         guard let known = record.view else {
-            // If the view lists this disk under an earlier generation, this node was admitted but exited before it
-            // learned of the view. It must adopt the view, because it may be a voter that the majority needs.
+            // This node has no view yet, so check whether the received view lists its disk. If so, an earlier process
+            // of this node was admitted, but exited before it received the view. This node must then use the view,
+            // because the majority may need its vote.
             let isListed = view.members.contains { $0.voter == myself.voter }
             guard settings.joinsFirstView || isListed else { return }
             adoptDecidedView(view, at: now)
@@ -49,8 +50,8 @@ extension ViewAgreement {
         record.promised = nil
         record.accepted = nil
         writes.markDirty()
-        // Drops the replies that are waiting for the disk. The view is decided, so they are no longer needed, and the
-        // record that they reflect may never be written.
+        // Drop the Paxos replies that are waiting for a disk write. The view is decided, so the replies are no longer
+        // needed, and the votes that they report may never be written.
         writes.dropDeferredVotes()
         attempt = nil
         desired = nil
@@ -107,7 +108,8 @@ extension ViewAgreement {
     mutating func requestRestartConfirmation(at now: Instant, into effects: inout [Effect]) {
         guard !isConfirmed, let view = record.view else { return confirmation.scheduleConfirmationRequest(at: nil) }
         confirmation.scheduleConfirmationRequest(at: now + settings.confirmationInterval)
-        // A restart interrupted a ballot whose view may have been chosen, so this voter must finish the decision.
+        // If this voter accepted a proposal before it restarted, schedule a ballot to finish that decision. A majority
+        // may already have chosen the proposed view.
         if record.accepted != nil, proposeAt == nil, attempt == nil {
             proposeAt = now + decisionTimeout + rankDelay * rank
         }
@@ -158,8 +160,8 @@ extension ViewAgreement {
         endColdStartIfAllVotersPresent(at: now, into: &effects)
     }
 
-    /// Ends the cold start wait if every voter has responded or is alive according to gossip. A voter that lost its
-    /// disk counts as present, because waiting cannot restore the disk.
+    /// Ends the wait for all voters after a full cluster restart, if every voter has responded or is alive according to
+    /// gossip. A voter that lost its disk counts as present, because waiting cannot restore the disk.
     mutating func endColdStartIfAllVotersPresent(at now: Instant, into effects: inout [Effect]) {
         guard coldStartUntil != nil, let view = record.view else { return }
         let areAllPresent = view.voters.allSatisfy { voter in
@@ -180,8 +182,8 @@ extension ViewAgreement {
 }
 
 extension ViewMessage {
-    /// Returns whether this message is a request from a node that does not yet have the view numbered `known`. A node
-    /// that starts a ballot for view n + 1 has view n.
+    /// Returns whether this message is a request whose sender does not have view number `known` yet. A Paxos request
+    /// for view n + 1 shows that its sender has view n.
     fileprivate func isRequestFromNode(lackingViewNumber known: UInt64) -> Bool {
         switch body {
         case .prepare, .propose: number <= known

@@ -17,8 +17,8 @@ extension ViewAgreement {
         var deadline: Instant
     }
 
-    /// Replaces the view that this node wants to propose, and schedules a ballot. Nil withdraws the proposal. A ballot
-    /// chooses its view only after Paxos phase 1, so later calls until then are batched into the same ballot.
+    /// Sets the view that this node should propose, and schedules a ballot. Nil withdraws the proposal. A ballot reads
+    /// this value only after Paxos phase 1, so all calls until then share one ballot.
     mutating func setDesiredView(_ view: View?, at now: Instant) {
         guard let current = record.view, let view,
             view.number == current.number &+ 1 || view.isForced(after: current)
@@ -36,8 +36,8 @@ extension ViewAgreement {
         if proposeAt == nil { proposeAt = now + rankDelay * rank }
     }
 
-    /// Whether other nodes have forced a view without this node's majority, so that the majority must now decide a view
-    /// with a higher number.
+    /// Whether this node's majority must override a view that a minority of the nodes forced on its own. The majority
+    /// does so by deciding a view with a higher number.
     private var isOutbidding: Bool { record.view.map { $0.number < numberToOutbid } ?? false }
 
     /// Abandons the current ballot and schedules a new one without backoff. Called when the required quorum has
@@ -58,8 +58,8 @@ extension ViewAgreement {
 
     /// Delays this node's next ballot so that another voter's ballot can finish.
     ///
-    /// If this node has accepted that ballot's view and the ballot stalls, the view may already have been chosen. This
-    /// node then proposes that view, even if it has no desired view of its own.
+    /// If the other ballot stalls after this node has accepted its view, this node proposes that view itself, because a
+    /// majority may already have chosen it. This happens even if this node has no change of its own to propose.
     mutating func postponeOwnProposal(inFavorOf ballot: Ballot, at now: Instant) {
         guard ballot.name != myself.id.name, attempt == nil, isVoter else { return }
         guard desired != nil || record.accepted != nil else { return }
@@ -91,9 +91,10 @@ extension ViewAgreement {
             !attempt.votes.contains(voter), let current = record.view
         else { return }
         if let accepted, best.map({ $0.ballot < accepted.ballot }) ?? true {
-            // A forced ballot can ignore an accepted normal view: a minority cannot know whether that view was chosen,
-            // and the forced view has a different number anyway. An accepted forced view may have been chosen, and must
-            // be kept.
+            // Track the accepted view with the highest ballot, as Paxos requires. The exception is a ballot without a
+            // majority (a forced ballot), which ignores normal views: a minority cannot know whether such a view was
+            // chosen, and a forced view has a different number anyway. An accepted forced view may have been chosen, so
+            // it is never ignored.
             if !attempt.isForced || accepted.view.isForced(after: current) { best = accepted }
         }
         attempt.votes.append(voter)
@@ -101,12 +102,13 @@ extension ViewAgreement {
         self.attempt = attempt
         guard isQuorum(attempt.votes, for: attempt) else { return }
 
-        // The missing voters have returned, so a majority can decide a normal view instead.
+        // Abandon a ballot that was meant to proceed without a majority if a majority has voted after all. The missing
+        // voters are back, so a normal view can be decided.
         if attempt.isForced, !isOutbidding, isMajority(attempt.votes) { return abandonBallot(at: now) }
         // Paxos requires proposing any view that a lower ballot may have chosen.
         guard let view = best?.view ?? desired, attempt.isForced == view.isForced(after: current) || best != nil else {
-            // The desired view was withdrawn, so there is nothing to propose. If this node has itself accepted a view
-            // that its vote has not reported yet, a later ballot proposes that view.
+            // There is nothing to propose, because the caller withdrew its view during phase 1. If this node accepted
+            // another view after sending its own phase 1 response, a later ballot proposes that view.
             abandonBallot(at: now)
             return
         }

@@ -62,8 +62,9 @@ extension ViewAgreement {
         return peers.hasProvablyExited(other, in: view)
     }
 
-    /// Returns whether `votes` are enough to decide the view of `attempt`. A majority always is. Fewer votes are enough
-    /// only for a two-voter tiebreak, or for a forced view whose missing voters have provably exited.
+    /// Returns whether `votes` are enough to decide the view of `attempt`. A majority of the voters is always enough.
+    /// Fewer votes are enough in two cases: one of two voters has won the tiebreak, or the view is forced and all
+    /// missing voters have provably exited.
     func isQuorum(_ votes: [StoreHolder], for attempt: Attempt) -> Bool {
         guard let view = record.view else { return false }
         if isMajority(votes) { return true }
@@ -74,14 +75,16 @@ extension ViewAgreement {
         return view.voters.allSatisfy { votes.contains($0) || peers.hasProvablyExited($0, in: view) }
     }
 
-    /// Whether this node may start a ballot. A view that it has already accepted can always be proposed. A new view can
-    /// be proposed only after this process has confirmed its view and any cold start wait has ended.
+    /// Whether this node may start a ballot. The node may always propose a view that it has already accepted. To
+    /// propose a new view, the node must have confirmed that its view is current, and must not be waiting for voters
+    /// after a full cluster restart.
     var mayPropose: Bool { record.accepted != nil || desired != nil && confirmation.isRunning }
 
     // MARK: Registry claims
 
-    /// Schedules requests to claim the next view number in the registry, while there is a view to decide and the other
-    /// of two voters is unavailable. Otherwise cancels those requests.
+    /// Schedules or cancels the attempts to reserve the next view number in the registry, which lets one of two voters
+    /// decide that view alone. The attempts run only while there is a view to decide and the other voter is
+    /// unavailable.
     mutating func scheduleOrCancelTieBreakClaim(at now: Instant) {
         guard let view = record.view, view.tieMarker != nil, claimed != view.number &+ 1, mayPropose, isEstablished,
             let other = otherVoter, !peers.isPresumedAlive(other)

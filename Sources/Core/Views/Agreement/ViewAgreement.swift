@@ -34,18 +34,18 @@ public struct ViewAgreement: Sendable {
         /// Bootstraps a cluster that contains only this node. Ignored if the node already has a view.
         case found(ClusterID, ClusterSettings)
         case received(ViewMessage)
-        /// The write of the voter record with this ticket, or a later write, has reached the disk.
+        /// The disk write that `.persist` requested with this ticket number, or a later write, has completed.
         case persisted(ticket: UInt64)
         /// A node of the same cluster reported the number of its view.
         case viewNumberSeen(viewNumber: UInt64, from: NodeName, address: Address)
         /// The current list of all nodes that gossip knows.
         case peers([Peer])
-        /// The planner's latest normal or forced successor of the installed view, or nil if no change is needed. The
-        /// caller must send this event again after every `.install`, because a desired view with an outdated number is
-        /// dropped.
+        /// The view that `ViewPlanner` has computed to follow the installed view, or nil if no change is needed. The
+        /// view may be normal or forced (decided without a majority). The caller must send this event again after every
+        /// `.install`, because a view with an outdated number is dropped.
         case desired(View?)
-        /// The response to `.claim`: the registry granted the next view number to this node, and the installed view's
-        /// marker still exists.
+        /// The response to `.claim`: this node has reserved the next view number in the registry, and may decide that
+        /// view alone. The registry still has the view's marker key, so it has lost no earlier reservation.
         case claimGranted(number: UInt64)
         /// An operator declared that the missing voters will not return, so this view takes effect without a vote. The
         /// view must come from `ViewPlanner.recoveryView`.
@@ -98,15 +98,17 @@ public struct ViewAgreement: Sendable {
         /// The sender belongs to another cluster.
         case foreignCluster(ClusterID)
         case invalidView(ViewError)
-        /// Two different views have the same number. Either consensus failed, or a view was forced.
+        /// A peer has a different view with the same number as this node's view. Either consensus failed, or one of the
+        /// views was forced without a majority.
         case conflictingView(number: UInt64, digest: UInt64)
         /// Two different views were proposed in one ballot.
         case conflictingProposal(Ballot)
     }
 
     public struct Settings: Hashable, Sendable {
-        /// The delay between the ballots of consecutive voters, ordered by name. The default suits a data center, as do
-        /// the default timeouts and backoff, and `VotingPace` scales the delays for slower networks.
+        /// The interval that staggers the voters' ballots: voters are ordered by name, and each starts this much later
+        /// than the previous one. The default suits a data center, as do the default timeouts and backoff. `VotingPace`
+        /// scales the delays for slower networks.
         public var rankDelay: Duration
         /// How long a voter waits for another node's ballot to be decided after voting in that ballot.
         public var decisionTimeout: Duration
@@ -118,12 +120,13 @@ public struct ViewAgreement: Sendable {
         public var maximumBackoff: Duration
         /// The interval at which a restarted node repeats its request for the current view.
         public var confirmationInterval: Duration
-        /// The minimum interval between two requests for the same view number.
+        /// The minimum interval between two requests to fetch the same view from peers.
         public var fetchInterval: Duration
-        /// The interval between attempts to claim the next view number in the registry.
+        /// The interval between attempts to reserve the next view number in the registry, which breaks a tie between
+        /// two voters.
         public var claimInterval: Duration
-        /// How long a starting process waits for all voters of its view, once a majority has responded and none of them
-        /// was running.
+        /// How long a starting process waits for the remaining voters after a full cluster restart. The wait begins
+        /// once a majority of the voters has responded and none of them was already running.
         public var coldStartTimeout: Duration
         /// Whether a node without a view installs the first view that it receives, even if that view does not list the
         /// node.
@@ -167,8 +170,8 @@ public struct ViewAgreement: Sendable {
     /// if no cold start is in progress.
     public var coldStartUntil: Instant? { confirmation.coldStartUntil }
 
-    /// The number of a view that other nodes forced without this process's majority, or 0 if there is none. While the
-    /// current view number is lower, the majority may skip ahead to a higher number to override that view.
+    /// The number of a view that a minority of the nodes forced on its own, or 0 if there is none. While this node's
+    /// view number is lower, its majority may skip ahead to a higher number to override the forced view.
     public var numberToOutbid: UInt64 = 0
 
     var random: SeededGenerator
@@ -190,16 +193,17 @@ public struct ViewAgreement: Sendable {
     /// The view number that this process has claimed in the registry to break a two-voter tie. Nil if it holds no
     /// claim.
     var claimed: UInt64?
-    /// When the next view number is next claimed in the registry to break a two-voter tie. Nil if no claim is needed.
+    /// The time of the next attempt to reserve the next view number in the registry, which breaks a tie between two
+    /// voters. Nil if no attempt is needed.
     var claimAt: Instant?
 
     /// Creates the state machine from a node's stored voter record.
     ///
     /// - Parameters:
     ///   - myself: This process. Its generation must already be in `record` and on disk.
-    ///   - record: The record from the data directory, which may be empty only for a new directory. It may also come
-    ///     from a state machine that this one replaces in the same process, because the record is written again before
-    ///     anything depends on it.
+    ///   - record: The voter record from the data directory, which may be empty only for a new directory. The in-memory
+    ///     record of a replaced state machine in the same process is also safe to pass, because the record is written
+    ///     again before anything depends on it.
     ///   - installed: The view that the replaced state machine had installed, which may be older than the record's
     ///     view. If nil, the record's view is used.
     public init(
@@ -323,7 +327,8 @@ public struct ViewAgreement: Sendable {
     ) {
         let known = record.view?.number ?? 0
         if message.number > known {
-            // A node that votes on view n + 1 must have view n.
+            // The sender is voting on view `message.number`, so it must have the view before that. Fetch that view if
+            // this node lacks it.
             let sender = message.sender
             fetchViewIfNewer(
                 number: message.number &- 1, from: sender.id.name, address: sender.address, at: now, into: &effects)
@@ -340,7 +345,8 @@ public struct ViewAgreement: Sendable {
 // MARK: - Helpers shared by all roles
 
 extension ViewAgreement {
-    /// The delay between the ballots of consecutive voters, scaled to the measured voting latency.
+    /// The interval by which each voter starts its ballot later than the previous voter in name order, scaled to the
+    /// measured voting latency.
     var rankDelay: Duration { settings.rankDelay * pace.factor }
     var decisionTimeout: Duration { settings.decisionTimeout * pace.factor }
     var phaseTimeout: Duration { settings.phaseTimeout * pace.factor }

@@ -2,8 +2,8 @@ public import ApusPrimitives
 
 /// A one-way message of the view agreement protocol. Messages may be lost, delayed, duplicated or reordered.
 public struct ViewMessage: Hashable, Sendable {
-    /// The sender of a message. Votes count by name *and* disk, regardless of generation, so a restarted voter can vote
-    /// immediately unless its disk was wiped.
+    /// The sender of a message. Voters are identified by node name *and* disk, not by process. A restarted voter can
+    /// therefore vote immediately, unless its disk was wiped.
     public struct Sender: Hashable, Sendable {
         public var id: NodeID
         public var disk: StoreID
@@ -42,8 +42,11 @@ public struct ViewMessage: Hashable, Sendable {
     /// The sender's cluster. Nil if the sender has not joined a cluster yet.
     public var cluster: ClusterID?
     public var sender: Sender
-    /// The number of the view being decided, or of the view that the sender has (0 if none). In a ballot for a forced
-    /// view, this is still the next consecutive number, although the forced view's own number is higher.
+    /// The view number that the message refers to. For a Paxos message, this is the view being decided. For other
+    /// messages, this is the sender's view, or 0 if it has none.
+    ///
+    /// A ballot for a forced view also uses the next consecutive number here, although the forced view itself has a
+    /// higher number.
     public var number: UInt64
     public var body: Body
 

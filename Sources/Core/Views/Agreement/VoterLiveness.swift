@@ -3,9 +3,10 @@ import ApusPrimitives
 /// This node's knowledge of which peers are alive, and which voters have provably exited.
 struct VoterLiveness: Sendable {
     private var peers: [NodeName: ViewAgreement.Peer] = [:]  // Bound: one entry per member that gossip knows.
-    /// The newest generation seen of each voter.
+    /// For each voter, the newest process generation (which increases with each restart) that this node has seen.
     private var newestSeen: [StoreHolder: Generation] = [:]  // Bound: one entry per voter.
-    /// For each voter, the newest generation whose exit this node's own machine has confirmed.
+    /// For each voter, the newest of its processes that is known to have exited. Only exits confirmed by this node's
+    /// own machine count.
     private var newestExited: [StoreHolder: Generation] = [:]  // Bound: one entry per voter.
 
     /// The peer according to gossip, or nil if gossip does not know the name.

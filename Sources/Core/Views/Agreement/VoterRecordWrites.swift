@@ -20,12 +20,13 @@ struct VoterRecordWrites: Sendable {
     /// Whether the record has changed since the last write began. Initially true, so that a new state machine always
     /// writes its record.
     private var isDirty = true
-    /// The waiting actions, sorted by ticket.
+    /// The actions that wait for a write of the voter record, each with the number (ticket) of that write. Sorted by
+    /// ticket.
     private var deferred: [(ticket: UInt64, action: Action)] = []
 
     mutating func markDirty() { isDirty = true }
 
-    /// Returns the ticket for a new write, or nil if the record has not changed.
+    /// Returns the sequence number (ticket) for a new write of the voter record, or nil if the record has not changed.
     mutating func nextWriteTicketIfDirty() -> UInt64? {
         guard isDirty else { return nil }
         isDirty = false

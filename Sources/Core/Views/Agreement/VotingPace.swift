@@ -13,10 +13,10 @@ struct VotingPace: Sendable {
         var responders: [StoreHolder] = []
     }
 
-    /// The timeout of a phase, as a multiple of the duration of the last measured phase.
+    /// The target ratio between the timeout of a Paxos phase and the measured duration of the last phase.
     private static let safetyFactor = 3
-    /// The highest factor by which timeouts are scaled, which gives a 10 s phase timeout. A longer delay indicates a
-    /// paused node rather than a slow network.
+    /// The highest factor by which timeouts are scaled. At this factor, a Paxos phase times out after 10 s. A longer
+    /// delay indicates a paused node rather than a slow network.
     private static let maximumFactor = 40
     private static let maximumRequests = 8
 

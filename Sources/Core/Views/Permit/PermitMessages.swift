@@ -3,10 +3,11 @@ public import ApusPrimitives
 /// A member's request to a voter for the permit that a node needs to start tasks (rule R3).
 public struct PermitRequest: Hashable, Sendable {
     public var requester: NodeID
-    /// The number of the view that the requester has installed. By naming a view, the requester confirms that it has
-    /// stopped starting tasks that this or an earlier view reassigned to other nodes.
+    /// The number of the view that the requester has installed. The requester thereby confirms that it no longer starts
+    /// any task that views up to this number have reassigned to other nodes.
     public var view: UInt64
-    /// The request's sequence number, by which the requester looks up the send time.
+    /// The request's sequence number. The reply repeats the number, so that the requester can look up when it sent the
+    /// request.
     public var number: UInt64
 
     public init(requester: NodeID, view: UInt64, number: UInt64) {
@@ -35,7 +36,7 @@ public struct PermitReply: Hashable, Sendable {
     /// the disk was wiped.
     public var disk: StoreID
     public var verdict: PermitVerdict
-    /// Whether the voter's release lets a new member take over an existing ledger instead of getting a new one
+    /// Whether the voter runs a release that supports ledger reuse, in which a new member takes over an existing ledger
     /// (`View.successions`). False for Apus 1.1.
     public var supportsSuccession: Bool
     /// The voter's wall-clock time. Nil if the voter does not report it.

@@ -45,7 +45,8 @@ extension View {
         guard let member = previousView.member(process), self.member(process) != nil else { return true }
         return previousView.ledgers.contains { ledger in
             guard ledger.primary == member.replica else { return false }
-            // A deleted ledger was drained or lost, so no node starts its tasks.
+            // A ledger that this view deletes needs no check. The ledger was drained or lost, so no other node takes
+            // over its tasks.
             guard let next = self.ledger(ledger.id) else { return false }
             return next.primary != ledger.primary || next.term != ledger.term
         }

@@ -72,7 +72,8 @@ public struct StartPermit: Sendable {
     /// cluster may have replaced this node in the meantime.
     public mutating func revokeAfterProcessPause() { revoke() }
 
-    /// Discards all grants and pending requests, such as when the process continues under a new generation.
+    /// Revokes the permit by discarding all grants and pending requests. Called, for example, when the process
+    /// continues under a new generation number.
     public mutating func revoke() {
         grants.removeAll()
         requests.removeAll()
@@ -91,7 +92,8 @@ public struct StartPermit: Sendable {
 
     public func isValid(at now: Instant) -> Bool { expiresAt.map { now < $0 } ?? false }
 
-    /// Returns the number of unexpired grants and the number needed, for status reports.
+    /// Returns how many voters currently grant the permit, and how many are needed for a majority. Used in status
+    /// reports.
     public func quorumProgress(at now: Instant) -> (responded: Int, needed: Int) {
         (grants.count { now - $0.sentAt < Limits.permitLifetime }, majority)
     }

@@ -1,7 +1,8 @@
 public import ApusPrimitives
 
 /// Tracks the fencing delays, during which this node must not start tasks that another process may still start (rule
-/// R3). A ledger is delayed because of its earlier primaries, and a lease because its holder is no longer a member.
+/// R3). A whole ledger is delayed while a former primary may still start its tasks. A single task is delayed while a
+/// removed member that held its lease may still start it.
 ///
 /// A process is **deposed** from a ledger by the first view that raises the ledger's term or does not list the process.
 /// This node tracks the delays of all ledgers, whatever their primary, because it may become the primary later. Below,
@@ -35,17 +36,18 @@ public import ApusPrimitives
 /// hold a permit.
 public struct FencingDelays: Sendable {
     private struct Wait: Sendable {
-        /// The process that may still start tasks. Nil if the process is unknown.
+        /// The replaced process that may still start tasks during this wait. Nil if the process is unknown.
         var process: NodeID?
         var until: Instant
     }
 
     private var view: View?
     private var waits: [LedgerID: [Wait]] = [:]  // Bound: one entry per ledger of the view.
-    /// The delays for the leases of recently removed members.
+    /// The waits for recently removed members. A task that was leased to such a member must not start elsewhere until
+    /// the wait ends.
     private var departed: [Wait] = []
-    /// The time until which tasks must not start if they were leased to an unknown holder: a node that left before this
-    /// process started, or during views that this node skipped.
+    /// The time until which a task must not start if its lease was held by a node that this process never saw leave.
+    /// Such a node left before this process started, or during views that this node skipped.
     private var unknownHoldersUntil = Instant.zero
 
     /// Creates the delays for a process that has just started.
@@ -146,7 +148,8 @@ public struct FencingDelays: Sendable {
         return departed.last { $0.process == holder }?.until ?? unknownHoldersUntil
     }
 
-    /// Returns the time before which tasks leased to any removed generation of `name` must not start.
+    /// Returns the time before which a task must not start if it was leased to a former process of node `name` that is
+    /// no longer a member.
     public func fencingDelayEnd(forLeasesOfFormerMember name: NodeName) -> Instant {
         departed.lazy.filter { $0.process?.name == name }.map(\.until).reduce(unknownHoldersUntil, max)
     }
@@ -161,6 +164,7 @@ extension View {
 }
 
 extension Limits {
-    /// The maximum number of removed members whose lease delays are tracked individually.
+    /// The maximum number of removed members for which a node tracks individually how long their leased tasks must wait
+    /// before restarting.
     public static let departed = 1024
 }

@@ -14,8 +14,8 @@ struct LedgerPlan {
     private let view: View
     private let situation: PlannedMembers
     private let observed: Observations
-    /// The amounts by which a forced view raises terms and ledger IDs, or nil for a normal view. In a forced view,
-    /// every ledger gets a higher term, because the missing voters may have raised its term.
+    /// The amounts by which terms and ledger IDs are raised in a forced view (one decided without a majority). Nil for
+    /// a normal view. A forced view raises every ledger's term, because the missing voters may have raised it too.
     private let forcing: ForcedJump?
 
     private(set) var ledgers: [LedgerAssignment] = []
@@ -23,8 +23,8 @@ struct LedgerPlan {
     private(set) var losses: [LedgerLoss] = []
     /// The combined task counts of the ledgers that this plan deletes.
     private(set) var retired = TaskCounts()
-    /// Whether a new view is needed even if nothing changes, because a primary is waiting for a learner that cannot be
-    /// promoted.
+    /// Whether a new view is needed even if nothing changes. True if a primary's commits are waiting for a new replica
+    /// (learner) that cannot be promoted, because only a new view ends that wait.
     private(set) var requiresNewView = false
     /// The number of ledgers for which each node is the primary in the next view.
     private var owned: [NodeName: Int] = [:]  // Bound: one entry per member of the view.
@@ -72,13 +72,14 @@ struct LedgerPlan {
             return others.isEmpty ? nil : others
         }
         if isServed, forcing == nil {
-            // A running primary hands over only if it is alive and draining, and only to a replica that is not
-            // draining.
+            // The primary's process is still a member. Replace it only if it is alive and draining, and only with a
+            // replica that is not draining.
             guard situation.isDraining(ledger.primary.name), situation.isAlive(ledger.primary) else { return nil }
         }
         let living = ledger.replicas.filter(situation.isAlive).sorted()
         if forcing != nil {
-            // A primary that has run without interruption has the most complete replica.
+            // In a forced view, keep the primary if its process is still alive and has not restarted, because its log
+            // is the most complete.
             return isServed && situation.isAlive(ledger.primary) ? [ledger.primary] : living
         }
         if isServed {
@@ -89,8 +90,8 @@ struct LedgerPlan {
         return notDraining.isEmpty ? living : notDraining
     }
 
-    /// Returns whether the ledger's current primary process is also in the next view. A restarted process never resumes
-    /// its term.
+    /// Returns whether the process that is now the ledger's primary is also a member of the next view. False if the
+    /// node has restarted, because a new process always needs a new term.
     private func hasSamePrimaryProcess(_ ledger: LedgerAssignment) -> Bool {
         guard let before = situation.previousMember(named: ledger.primary.name),
             let after = situation.member(named: ledger.primary.name)
@@ -125,8 +126,9 @@ struct LedgerPlan {
 
     // MARK: Succession
 
-    /// Returns the new member that takes over this ledger as its own, or nil if there is none. The member must hold a
-    /// replica of the ledger and have no ledger of its own. It may already be the primary.
+    /// Returns the new member that can take over this ledger instead of getting a new one, or nil if there is none. The
+    /// member must hold a replica of the ledger, and have no ledger of its own. The member may already be the ledger's
+    /// primary.
     private func newMemberEligibleToTakeOver(_ ledger: LedgerAssignment) -> StoreHolder? {
         guard observed.successions == .supported, forcing == nil, view.canBeHandedToNewMember(ledger),
             hasSamePrimaryProcess(ledger), !isDrained(ledger)
@@ -146,8 +148,8 @@ struct LedgerPlan {
         next.term = ledger.term.next
         next.primary = successor
         next.founder = successor
-        // The ledger had enough replicas before the successor joined, so one replica is dropped. The old primary is
-        // kept, because it has the longest log.
+        // The new primary is one replica more than the ledger needs, so drop one of the others. The old primary is
+        // first in the list and is kept, because it has the longest log.
         let others = ledger.replicas.filter {
             $0 != successor && !situation.isAbsentFromNextView($0) && !isReportedUnreachable($0, in: ledger)
         }
@@ -156,8 +158,8 @@ struct LedgerPlan {
         ledgers.append(next)
     }
 
-    /// Returns how many new members should wait to take over a ledger whose original owner has left, instead of getting
-    /// a new ledger.
+    /// Returns the number of ledgers that new members should take over instead of getting new ledgers. These are the
+    /// ledgers whose original owner has left, beyond the tolerated number of such ledgers.
     private func countOfLedgersAwaitingSuccessor(in draft: View) -> Int {
         guard observed.successions != .unsupported, forcing == nil else { return 0 }
         let abandoned = draft.ledgers.count {
@@ -178,8 +180,9 @@ struct LedgerPlan {
         return Term(overflow ? .max : value)
     }
 
-    /// Handles a ledger without a living replica. The ledger stays unavailable until a replica returns, and is removed
-    /// once all of its stores are known to be lost or an operator forces recovery.
+    /// Handles a ledger whose replicas are all down. The ledger stays in the view, unavailable, until a replica
+    /// returns. The ledger is removed if the data of all its replicas is known to be lost, or if an operator forces a
+    /// recovery.
     private mutating func keepUnavailableOrMarkLost(_ ledger: LedgerAssignment) {
         if forcing?.isFinal == true || ledger.replicas.allSatisfy(situation.isPermanentlyLost) {
             let number = view.number &+ (forcing?.jump ?? 1)
@@ -242,8 +245,9 @@ struct LedgerPlan {
     // MARK: Creation and deletion
 
     private mutating func createMissingLedgers() {
-        // A member that returns after its ledger has failed over needs a new ledger, because the old ledger only
-        // finishes its remaining tasks.
+        // Find the members that are still the primary of the ledger that was created for them. Other members need a
+        // ledger, including one that returns after a failover, because its old ledger only finishes the remaining
+        // tasks.
         let founders = Set(ledgers.filter { $0.primary == $0.founder }.map(\.founder))
         var draft = view
         draft.members = situation.members
@@ -265,9 +269,10 @@ struct LedgerPlan {
         }
     }
 
-    /// The first term of a new ledger. This is normally `.first`, but is the view number once any view has been forced.
+    /// The first term of a new ledger. This is normally `.first`. Once any view has been forced (decided without a
+    /// majority), it is the view number instead.
     ///
-    /// After a forced view, a new ledger may adopt tasks that a lost ledger already started, and their new attempts
+    /// After a forced view, a new ledger may take over tasks that a lost ledger already started, and their new attempts
     /// need greater fencing tokens. No earlier term exceeds the view number.
     private var foundingTerm: Term {
         let number = view.number &+ (forcing?.jump ?? 1)
@@ -299,7 +304,8 @@ struct LedgerPlan {
                     || situation.isPermanentlyLost(ledger.founder))
         }
         for ledger in drained where ledgers.count > 1 {
-            // The primary's report is outdated if the ledger fails over or is lost in this view.
+            // Keep the ledger if this view fails it over or loses it, because the old primary's report that the ledger
+            // is empty is then outdated.
             guard let index = ledgers.firstIndex(where: { $0.id == ledger.id && $0.term == ledger.term }) else {
                 continue
             }

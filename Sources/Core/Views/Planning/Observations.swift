@@ -1,8 +1,10 @@
 public import ApusPrimitives
 
-/// A primary's request to list a learner as a backup replica. The request is valid only in the view that it names. The
-/// learner held all committed entries when the request was made, and commits wait for the learner only until the
-/// primary installs a later view (rule R2).
+/// A primary's request to promote a learner (a replica that was catching up) to a backup replica. The learner held all
+/// committed entries when the request was made.
+///
+/// The request is valid only in the view that it names, because commits wait for the learner only until the primary
+/// installs a later view (rule R2).
 public struct LearnerPromotion: Hashable, Sendable {
     public var ledger: LedgerID
     public var view: UInt64
@@ -49,8 +51,8 @@ public struct DrainedLedger: Hashable, Sendable {
     }
 }
 
-/// A primary's report that it has handed over all keys of some shards to their new ledgers. The primary accepts no more
-/// keys for those shards in the named view.
+/// A primary's report that it has sent all idempotency keys of some shards to the ledgers that take over those shards.
+/// The primary accepts no new keys for those shards during the view that the report names.
 public struct ShippedShards: Hashable, Sendable {
     public var ledger: LedgerID
     public var view: UInt64
@@ -97,15 +99,15 @@ public struct ObservedNode: Hashable, Sendable {
     public var profile: MemberProfile
     public var condition: Condition
     public var isDraining: Bool
-    /// Whether this generation has certainly stopped: two members observed its exit (or one, if no other member
-    /// remained), or the node announced that it left.
+    /// Whether this process of the node has certainly stopped. True if the node announced that it left, or if two
+    /// members observed its exit. One observer is enough if no other member remained.
     public var isExitProven: Bool
     /// Whether the observer's own machine confirmed the node's exit, or the node announced that it left. Only such
     /// evidence lets a minority continue, because a firewall can make a process on another machine appear to have
     /// exited.
     public var hasLocalExitProof: Bool
-    /// Whether the node currently responds to the observer. Gossip alone may be stale, because an observer that was
-    /// paused reads old datagrams.
+    /// Whether the node currently responds to direct messages from the observing node. Gossip alone may be stale,
+    /// because a process that was paused reads old datagrams when it resumes.
     public var isLinked: Bool
 
     public init(
@@ -131,8 +133,9 @@ public struct Observations: Hashable, Sendable {
     /// The known nodes in any order. The planner uses the newest generation of each name.
     public var nodes: [ObservedNode]
     public var promotions: [LearnerPromotion]
-    /// The promotion requests whose learners have since failed, even if gossip reports those learners as alive. Each
-    /// forces a new view even without other changes, because the primary would otherwise wait for the learner forever.
+    /// The promotion requests whose new replicas (learners) have since failed, even if gossip reports their nodes as
+    /// alive. Each one requires a new view even without other changes, because the primary's commits would otherwise
+    /// wait for the learner forever.
     public var failedPromotions: [LearnerPromotion]
     public var unreachableBackups: [UnreachableBackup]
     public var drainedLedgers: [DrainedLedger]
@@ -141,8 +144,8 @@ public struct Observations: Hashable, Sendable {
     public var shippedShards: [ShippedShards]
     /// The log positions of the replicas that `ViewPlanner.replicasToQueryBeforeFailover` returned.
     public var positions: [ReplicaPosition]
-    /// The registry marker from `TieBreaker` that a new two-voter view can use to break ties. Nil if no marker is
-    /// available.
+    /// The random registry key that a new two-voter view can use to detect data loss in the registry when it breaks
+    /// ties (see `TieBreaker`). Nil if no such key is available.
     public var tieMarker: UInt64?
     public var isTieMarkerLost: Bool
     public var successions = SuccessionSupport.unsupported

@@ -37,8 +37,9 @@ struct ShardPlan {
         let available = next.ledgers.filter(next.isAvailable).map(\.id)
         let targets = !homes.isEmpty ? homes : !available.isEmpty ? available : next.ledgers.map(\.id)
 
-        // Keeps shards in place up to each target's share, and then reassigns or moves the remaining shards. The
-        // planner runs often and there are few targets, so a linear search is faster than hashing.
+        // Each target ledger keeps its current shards up to an equal share, and the remaining shards are reassigned or
+        // moved. The loop searches `targets` linearly: the planner runs often, and with few targets this is faster than
+        // hashing.
         let share = (Limits.keyShards + targets.count - 1) / targets.count
         var counts = Array(repeating: 0, count: targets.count)
         var unassigned: [Int] = []

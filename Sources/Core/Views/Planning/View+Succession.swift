@@ -15,7 +15,8 @@ public import ApusPrimitives
 /// If the ledger or its primary disappears before step 3, the next view gives the member another ledger. Voters that
 /// run Apus 1.1 reject a change of founder, so new members get new ledgers while there are such voters.
 extension View {
-    /// The new members that will take over existing ledgers once they have a replica, sorted by ledger.
+    /// The existing ledgers that new members will take over, each paired with its new member and sorted by ledger. A
+    /// member takes over its ledger once it holds a replica.
     public var successions: [(ledger: LedgerID, successor: StoreHolder)] {
         let successors = members.filter { !$0.isDraining && !hasLedgerFoundedAndServed(by: $0.replica) }
         guard !successors.isEmpty else { return [] }
@@ -26,15 +27,17 @@ extension View {
         ledgers.contains { $0.founder == replica && $0.primary == replica }
     }
 
-    /// Returns whether a new member can take over the ledger. The ledger must have failed over from its founder (the
-    /// member for which it was created) to a voter that is not draining.
+    /// Returns whether a new member can take over the ledger. This requires that the ledger has failed over from its
+    /// original owner, and that its current primary is a voter that is not draining.
     ///
-    /// A ledger that failed over in a forced view is excluded, because its founder may return with unknown tasks.
+    /// A ledger that failed over in a forced view is excluded, because its original owner may return with tasks that no
+    /// other node has.
     func canBeHandedToNewMember(_ ledger: LedgerAssignment) -> Bool {
         guard ledger.primary != ledger.founder, ledger.term.rawValue < Limits.forcedJump,
             let primary = member(ledger.primary.name)
         else { return false }
-        // The primary must be a voter, because only voters report whether their release supports succession.
+        // The primary must be a voter, because only voters report whether their release can hand a ledger to a new
+        // member.
         return primary.replica == ledger.primary && !primary.isDraining && voters.contains(primary.voter)
     }
 }
@@ -43,14 +46,14 @@ extension View {
 public enum SuccessionSupport: Hashable, Sendable {
     /// All voters allow a new member to take over an existing ledger.
     case supported
-    /// Some voters have not reported their support yet, and all others have it. New members that would take over a
-    /// ledger wait until the support is known.
+    /// Some voters have not yet reported whether they let a new member take over an existing ledger, and all other
+    /// voters allow it. New members that would take over a ledger wait until all voters have reported.
     case unknown
     case unsupported
 }
 
 extension Limits {
-    /// The number of ledgers whose original owners have left that the cluster tolerates. Beyond this number, new
-    /// members take over the oldest of those ledgers instead of getting new ones.
+    /// The number of ledgers that may remain after their original owners have left the cluster. If there are more, new
+    /// members take over the oldest of them instead of getting new ledgers.
     public static let spareLedgers = 64
 }

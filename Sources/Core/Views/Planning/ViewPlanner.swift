@@ -96,7 +96,8 @@ struct PlannedMembers {
             if let other = nodes[node.id.name], other.id.generation >= node.id.generation { continue }
             nodes[node.id.name] = node
         }
-        // Ignores observations of a generation that the view has already replaced.
+        // Ignore an observation of an older process of a member, because the view already lists the member's newer
+        // process (generation).
         for member in view.members {
             guard let node = nodes[member.id.name], node.id.generation < member.id.generation else { continue }
             nodes[member.id.name] = nil
@@ -120,8 +121,8 @@ struct PlannedMembers {
             }
         }
         let previous = Dictionary(view.members.map { ($0.id.name, $0) }, uniquingKeysWith: { first, _ in first })
-        // A joining node needs a direct connection to the observer. A node known only through gossip may already have
-        // left, and its new ledger would then have no primary.
+        // Admit a new node only if this node has a direct connection to it. A node known only through gossip may
+        // already have left, and the ledger created for it would then have no primary.
         let joining = nodes.values.filter { $0.condition == .alive && $0.isLinked && previous[$0.id.name] == nil }
             .sorted { $0.id < $1.id }.prefix(max(0, Limits.members - members.count))
         members += joining.map { Member(id: $0.id, profile: $0.profile, isDraining: $0.isDraining) }
@@ -146,16 +147,16 @@ struct PlannedMembers {
     /// Returns whether the node is alive and responds directly to the observer.
     func isAliveAndConnected(_ name: NodeName) -> Bool { isAlive(name) && nodes[name]?.isLinked == true }
 
-    /// Returns whether the replica's node is alive and still has the same store.
+    /// Returns whether the replica's node is alive and still has the data store that holds the replica.
     func isAlive(_ replica: StoreHolder) -> Bool { isAlive(replica.name) && memberOf[replica.name]?.replica == replica }
 
-    /// Returns whether the replica's node is alive with another store, which means that the replica's data is
-    /// permanently lost.
+    /// Returns whether the replica's data is permanently lost, because its node is alive but now has a different data
+    /// store.
     func isPermanentlyLost(_ replica: StoreHolder) -> Bool {
         isAlive(replica.name) && memberOf[replica.name]?.replica != replica
     }
 
-    /// Returns whether the next view has no member with this replica's store. A node that is only suspected of having
-    /// failed is still a member.
+    /// Returns whether the replica is missing from the next view, because its node is not a member or has a different
+    /// data store. A node that is only suspected of having failed is still a member.
     func isAbsentFromNextView(_ replica: StoreHolder) -> Bool { memberOf[replica.name]?.replica != replica }
 }

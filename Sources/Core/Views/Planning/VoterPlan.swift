@@ -10,8 +10,8 @@ import ApusPrimitives
 /// continues under the tiebreak rules.
 ///
 /// Current voters are chosen first, the living before the suspects, and then other living members, each group in name
-/// order. A new voter must respond directly to the observer, because a vote given to a node that has just left
-/// permanently may be impossible to revoke. Draining members vote only if all members are draining. A voter whose disk
+/// order. A new voter must respond directly to the observer, because making a voter of a node that has just left
+/// permanently may be impossible to undo. Draining members vote only if all members are draining. A voter whose disk
 /// was wiped stays a voter under its new disk ID.
 enum VoterPlan {
     static func nextVoters(after view: View, among plannedMembers: PlannedMembers) -> [StoreHolder] {

@@ -84,7 +84,8 @@ public struct APITokenSettings: Hashable, Sendable {
         try require(!scopes.isEmpty && scopes.isSubset(of: .all), fieldName: "scopes")
         try require(max(queues.count, types.count) <= Limits.tokenPatterns, fieldName: "pattern count")
         try require((queues + types).allSatisfy(Self.isValidPattern), fieldName: "pattern")
-        // An admin token cannot be restricted by patterns, because it could create an unrestricted token.
+        // Reject an admin token that is restricted to certain queues or task types. The restriction would be useless,
+        // because an admin token can create an unrestricted token.
         try require(!hasPatterns || !scopes.contains(.admin), fieldName: "patterns")
         try require(rate.map { (1...Limits.tokenRate).contains($0) } ?? true, fieldName: "rate")
     }
@@ -96,8 +97,8 @@ extension ClusterSettings {
 
     public func token(named name: String) -> APITokenSettings? { tokens.first { $0.name == name } }
 
-    /// Adds an API token. An expired token with the same name is replaced, and all expired tokens are removed if there
-    /// is otherwise no capacity.
+    /// Adds an API token, replacing an expired token with the same name. If the new token would exceed the token
+    /// limits, all expired tokens are removed first.
     mutating func add(_ token: APITokenSettings) throws(SettingsRejection) {
         tokens.removeAll { $0.name == token.name && $0.hasExpired(at: token.createdAt) }
         guard self.token(named: token.name) == nil else { throw .tokenExists }
@@ -123,7 +124,8 @@ extension Limits {
     public static let tokens = 500
     /// The maximum total size of all API tokens in bytes. The size is limited because every view contains the tokens.
     public static let tokensBytes = 64 << 10
-    /// The maximum number of queue patterns, and of type patterns, in one token.
+    /// The maximum number of queue name patterns in one API token. The same limit applies separately to its task type
+    /// patterns.
     public static let tokenPatterns = 32
     public static let tokenRate: UInt32 = 1_000_000
     public static let tokenDigestBytes = 32

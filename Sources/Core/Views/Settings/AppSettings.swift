@@ -8,7 +8,7 @@ public struct AppSettings: Hashable, Sendable {
     /// The default options for tasks of one type, used where a submission omits them.
     public struct TaskType: Hashable, Sendable {
         public let name: String
-        /// A JSON object with submission fields.
+        /// The default options, as a JSON object with the same fields as a task submission.
         public var defaults: [UInt8]
 
         public init(name: String, defaults: [UInt8]) {
@@ -29,7 +29,8 @@ public struct AppSettings: Hashable, Sendable {
 
     public struct Schedule: Hashable, Sendable {
         public let name: String
-        /// The schedule's version when the app last created or changed it, or 0 if the app never owned the schedule.
+        /// The version that the schedule had when this app last created or changed it. A different current version
+        /// means that the schedule was changed elsewhere. 0 if the app never owned the schedule.
         public var version: UInt64
 
         public init(name: String, version: UInt64) {
@@ -115,7 +116,8 @@ extension ClusterSettings {
         var schedules: [AppSettings.Schedule] = []
         for schedule in declaration.schedules {
             let known = old.schedules.first { $0.name == schedule.name }?.version ?? 0
-            // An operator or another app created or changed this schedule, so the declaration does not overwrite it.
+            // Do not overwrite a schedule whose version differs from the one that this app last wrote, because an
+            // operator or another app has created or changed it.
             if let present = self.schedule(named: schedule.name), present.version != known {
                 schedules.append(AppSettings.Schedule(name: schedule.name, version: known))
                 continue
@@ -136,7 +138,8 @@ extension ClusterSettings {
         }
     }
 
-    /// Removes an app with its schedules, and resets the queue settings that still have the app's values.
+    /// Removes an app and its schedules. Each queue setting that the app declared is reset to its default, unless the
+    /// setting has been changed since.
     mutating func removeApp(named name: String) throws(SettingsRejection) {
         guard let app = app(named: name) else { return }
         try applyQueueDeclarationChange(from: app.queues, to: [])
@@ -145,7 +148,8 @@ extension ClusterSettings {
     }
 
     private mutating func removeSchedules(_ removed: [AppSettings.Schedule]) {
-        // Also removes a schedule that an operator changed, because the code that it runs may no longer exist.
+        // Remove each schedule that the app owned, even if an operator has changed it since, because the app's code for
+        // it may no longer exist.
         for schedule in removed where schedule.version > 0 { schedules.removeAll { $0.name == schedule.name } }
     }
 
@@ -209,6 +213,7 @@ extension Limits {
     public static let appsBytes = 128 << 10
     /// The maximum size of the default options of one task type, in bytes.
     public static let typeDefaultsBytes = 1024
-    /// The maximum number of task types, of queues and of schedules that one app can declare.
+    /// The maximum number of task types that one app can declare. The same limit applies separately to its queues and
+    /// to its schedules.
     public static let declaredParts = 1000
 }

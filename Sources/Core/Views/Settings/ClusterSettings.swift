@@ -16,7 +16,7 @@ public struct ClusterSettings: Hashable, Sendable {
     public var apps: [AppSettings]
     /// The API tokens, sorted by name. At most `Limits.tokens`, with a total size of at most `Limits.tokensBytes`.
     public var tokens: [APITokenSettings] = []
-    /// Whether nodes that are reachable from other machines reject requests without an API token.
+    /// Whether HTTP requests need an API token. Applies only to nodes that are reachable from other machines.
     public var requiresTokens = false
     /// The most recent settings changes, newest last, at most `Limits.appliedChanges`. A node that requested a change
     /// finds the result here.

@@ -3,9 +3,9 @@ public import ApusPrimitives
 /// The definition of a schedule: the task to submit, and when to submit it.
 ///
 /// Schedules are cluster settings, so they change through views and every node knows them. Each change creates a new
-/// **version**, numbered after the view, which takes effect at `since`. Earlier times never fire, and the missed
-/// firings of the previous version are discarded. A change without effect creates no version, so repeating a request is
-/// harmless.
+/// **version**, whose number is that of the view that applies the change. The version takes effect at `since`. Times
+/// before `since` never fire, and the missed firings of the previous version are discarded. A change without effect
+/// creates no version, so repeating a request is harmless.
 public struct ScheduleSettings: Hashable, Sendable {
     public enum Timing: Hashable, Sendable {
         case cron(String, timeZone: String)
@@ -13,8 +13,8 @@ public struct ScheduleSettings: Hashable, Sendable {
         case interval(UInt64)
     }
 
-    /// The options that the scheduled task does not set itself, and that are read from its queue's settings each time
-    /// the schedule fires.
+    /// The task options that a schedule inherits from its queue, because the scheduled task does not set them. The
+    /// values are read from the queue's settings each time the schedule fires.
     public struct Inherited: OptionSet, Hashable, Sendable {
         public let rawValue: UInt8
         public init(rawValue: UInt8) { self.rawValue = rawValue }
@@ -87,8 +87,8 @@ public struct ScheduleSettings: Hashable, Sendable {
         try require(jitter <= Limits.scheduleJitter, fieldName: "jitter")
         try require(inherited.isSubset(of: .all), fieldName: "inheritance")
         try require((1...Limits.scheduledTaskBytes).contains(task.count), fieldName: "task")
-        // The encoder clamps times to this range, so another value would make the stored view differ from the decided
-        // view.
+        // Reject times outside the range that the encoder supports. The encoder would clamp them, and the view on disk
+        // would then differ from the view that the voters decided.
         for time in [since, createdAt] {
             try require((0...Limits.lastMillisecond).contains(time.milliseconds), fieldName: "time")
         }

@@ -1,8 +1,10 @@
 public import ApusPrimitives
 public import ApusTaskLedger
 
-// Encodes the journal records of a node's ledgers. Instants are stored as ages at the time of writing. To decode them,
-// the caller gives the `ByteReader` the instant that corresponds to the wall-clock time of the record's journal group.
+// Encodes the journal records of a node's ledgers.
+//
+// Instants are stored as ages, relative to the time of writing. Records are written in groups, each with a wall-clock
+// time. To decode the ages, the caller converts that time to an instant and gives it to the `ByteReader`.
 
 extension ByteWriter {
     public mutating func writeJournalRecord(_ value: JournalRecord) {

@@ -4,7 +4,7 @@ public import ApusTaskLedger
 // Encodes idempotency key bindings, submissions with keys, and the handover of keys between ledgers.
 
 extension ByteWriter {
-    /// The cause code in a `full` reply which indicates that the idempotency key capacity is exhausted.
+    /// The code that marks a `full` reply as caused by the size limit for idempotency keys, not by the limit for tasks.
     fileprivate static let keysFullCause: UInt64 = 1
 
     public mutating func writeBodyDigest(_ value: BodyDigest) {
@@ -51,8 +51,9 @@ extension ByteWriter {
         case .full(let seconds):
             writeUInt8(4)
             writeVarint(UInt64(seconds))
-        // Encodes this case as `full`, with a cause code in the upper 16 bits of the retry delay. Earlier releases read
-        // the value as a very long delay, and report their maximum delay instead.
+        // Encode `keysFull` as `full`, so that earlier releases can decode it, and put a cause code in the upper 16
+        // bits of the retry delay. Earlier releases read that value as a very long delay, and report their maximum
+        // delay instead.
         case .keysFull(let seconds):
             writeUInt8(4)
             writeVarint(Self.keysFullCause << 16 | UInt64(min(seconds, 0xFFFF)))

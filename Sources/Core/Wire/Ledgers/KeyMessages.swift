@@ -1,10 +1,10 @@
 public import ApusPrimitives
 public import ApusTaskLedger
 
-/// A request to accept tasks that have idempotency or ordering keys, sent to the node that holds those keys (their
-/// home). The home decides on either all of the tasks or none.
+/// A request to accept tasks that have idempotency or ordering keys. The request goes to the node that is responsible
+/// for those keys. That node either returns a decision for every task, or rejects the whole request.
 public struct KeyedRequest: Hashable, Sendable {
-    /// The ledger that holds the keys' shards, according to the sender's view.
+    /// The ledger that is responsible for the tasks' idempotency or ordering keys, according to the sender's view.
     public var home: LedgerID
     /// The ID that each task gets if it is accepted.
     public var ids: [TaskID]
@@ -28,7 +28,8 @@ public enum KeyedReply: Hashable, Sendable {
     case moving
     /// The node has no capacity for the tasks. The sender may retry after `retryAfter` seconds.
     case full(retryAfter: UInt32)
-    /// The node's idempotency keys have reached their size limit. Some keys may expire after `retryAfter` seconds.
+    /// The node's idempotency keys have reached their size limit. The sender may retry after `retryAfter` seconds, when
+    /// some keys may have expired.
     case keysFull(retryAfter: UInt32)
     /// The disk that holds the node's data directory is full.
     case diskFull(directory: String)

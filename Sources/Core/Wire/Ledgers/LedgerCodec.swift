@@ -127,7 +127,8 @@ extension ByteReader {
         }
     }
 
-    /// Reads an offer request, which must be the last value of its message.
+    /// Reads a replica's request that a primary merge entries that it may lack (`OfferRequest`). The request must be
+    /// the last value of its message.
     public mutating func readOfferRequest() throws(WireError) -> OfferRequest {
         var request = OfferRequest(ledger: try readLedgerID(), tail: try readLedgerEntries())
         try readFields(untilEndOfInput: true) { reader, number throws(WireError) in

@@ -12,7 +12,8 @@ extension ByteWriter {
     public mutating func writeLedgerEntry(_ value: LedgerEntry) {
         writeLogPosition(value.position)
         writeLedgerEvent(value.event)
-        // Newer event properties are numbered fields of the entry, so that earlier releases can skip them.
+        // Write the event properties that later releases added as numbered fields after the event, so that earlier
+        // releases can skip them.
         switch value.event {
         case .workflowEnded(_, _, _, _, let steps):
             writeField(1, steps, unlessEqualTo: 0) { $0.writeVarint(UInt64($1)) }
@@ -104,7 +105,7 @@ extension ByteWriter {
 }
 
 extension ByteReader {
-    /// Reads a term that is low enough to be incremented without overflow.
+    /// Reads a ledger term. Throws if the term is so high that incrementing it could overflow.
     mutating func readTerm() throws(WireError) -> Term {
         Term(try readBoundedVarint(upTo: Limits.logPositionNumber, "term"))
     }

@@ -1,6 +1,6 @@
 public import ApusPrimitives
 
-/// A request to cancel all unfinished tasks that match `filter`. The filter's limit is ignored.
+/// A request to cancel all unfinished tasks that match `filter`. The filter's page size (`limit`) is ignored.
 public struct CancelAllRequest: Hashable, Sendable {
     /// Whether to only count the matching tasks.
     public var isDryRun: Bool
@@ -17,7 +17,8 @@ public struct CancelAllReply: LedgerCoveringReply, Hashable {
     public var cancelled: UInt64
     /// The number of running tasks that were requested to stop.
     public var requested: UInt64
-    /// The task at which the scan stopped; older tasks were not examined. Nil if the scan was complete.
+    /// The task at which the search for matching tasks stopped early. Older tasks were not examined. Nil if all tasks
+    /// were examined.
     public var stoppedAt: TaskID?
     /// Whether the cancellations are committed. If false, only some of them may have taken effect.
     public var isCommitted: Bool

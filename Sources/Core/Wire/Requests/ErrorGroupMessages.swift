@@ -1,7 +1,8 @@
 public import ApusPrimitives
 public import ApusTaskLedger
 
-/// The error groups of one owner's tasks that match a `ListRequest`.
+/// One owner's response that lists the errors of its tasks, grouped by cause. Only tasks that match the `ListRequest`
+/// are included.
 public struct ErrorsReply: LedgerCoveringReply, Hashable {
     public var groups: ErrorGroups
     public var covered: Set<LedgerID>?
@@ -117,8 +118,8 @@ extension ByteReader {
             reason: try readWaitReason(), count: try readVarint())
     }
 
-    /// Reads the trailing numbered fields of a message or record, and returns the counts of a ledger's removed tasks,
-    /// which are the only such field. Returns zero counts if the field is absent.
+    /// Reads the optional numbered fields at the end of a message or record. The only known field holds the counts of
+    /// the tasks that a ledger has removed. Returns those counts, or zero counts if the field is absent.
     mutating func readTrailingTaskCounts() throws(WireError) -> TaskCounts {
         var counts = TaskCounts()
         try readFields(untilEndOfInput: true) { reader, number throws(WireError) in

@@ -20,8 +20,8 @@ extension ByteReader {
         Set(try readLedgerIDs(upTo: Limits.ledgers, "ledgers"))
     }
 
-    /// Reads the trailing numbered fields of a message, and returns the searched ledgers, which are the only such
-    /// field. Returns nil if the field is absent.
+    /// Reads the optional numbered fields at the end of a message. The only known field lists the ledgers that the
+    /// sender searched. Returns those ledgers, or nil if the field is absent.
     mutating func readTrailingCoveredLedgers() throws(WireError) -> Set<LedgerID>? {
         var covered: Set<LedgerID>?
         try readFields(untilEndOfInput: true) { reader, number throws(WireError) in

@@ -32,7 +32,7 @@ extension ByteWriter {
         writeVarint(value.count)
     }
 
-    /// Writes a failover without its progress, which callers encode separately.
+    /// Writes the summary of a ledger failover, except for its `progress` property, which callers encode separately.
     mutating func writeFailover(_ value: Failover) {
         writeLedgerID(value.ledger)
         writeVarint(value.term.rawValue)

@@ -136,7 +136,7 @@ public struct NodeStatus: Hashable, Sendable {
         public var outcomeBytes: UInt64
         /// The number of outcomes evicted early because of retention limits, since process start.
         public var evicted: UInt64
-        /// The size of unfinished tasks, plus outcomes not yet written to the registry.
+        /// The total bytes of unfinished tasks, and of outcomes that are not yet written to the Redis registry.
         public var queuedBytes: UInt64
 
         public init(outcomes: UInt64 = 0, outcomeBytes: UInt64 = 0, evicted: UInt64 = 0, queuedBytes: UInt64 = 0) {
@@ -224,7 +224,7 @@ public struct NodeStatus: Hashable, Sendable {
     public var turns: Turns?
     /// The node's open and half-open circuit breakers.
     public var breakers: [Breaker] = []
-    /// Statistics for the recently active task types that this node owns.
+    /// Statistics of the tasks that this node owns, for each recently active task type.
     public var types: [TypeStats] = []
     /// The node's health warnings. Each is one sentence that includes the remedy.
     public var warnings: [String] = []
@@ -343,7 +343,8 @@ extension ByteWriter {
                 writer.writeArray(breaker.queues) { $0.writeString($1) }
             }
         }
-        // The progress is a separate field, because the original encoding of a failover has no numbered fields.
+        // Write the failovers' progress as a separate field of the status. The original encoding of a failover has no
+        // numbered fields, so it cannot be extended.
         writeField(3, value.failovers.compactMap(\.progress), unlessEqualTo: []) {
             $0.writeArray($1) { $0.writeFailoverProgress($1) }
         }
@@ -540,8 +541,8 @@ extension ByteReader {
 extension Limits {
     /// The maximum number of task types that one node can run.
     public static let servedTypes = 10_000
-    /// The maximum number of busy slots in a status. This exceeds the slot count, because a stuck handler keeps running
-    /// alongside the slot's next task.
+    /// The maximum number of busy execution slots that one node status lists. The limit exceeds a node's slot count,
+    /// because a stuck handler keeps running alongside its slot's next task, and both are listed.
     static let busySlots = 65_536
     /// The number of recent failovers that a node remembers.
     public static let rememberedFailovers = 64

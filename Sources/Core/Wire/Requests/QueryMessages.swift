@@ -19,7 +19,8 @@ public enum LookupReply: Hashable, Sendable {
 /// Size: a flat record that mirrors the wire message, with one property per encoded field. Most fields are independent
 /// filters.
 public struct ListRequest: Hashable, Sendable {
-    /// The statuses to match, with one bit per raw value. 0 matches all statuses.
+    /// A bit mask of the task statuses to match, in which bit n stands for the status with raw value n. 0 matches all
+    /// statuses.
     public var statuses: UInt8
     public var queue: String?
     public var taskType: String?
@@ -48,17 +49,18 @@ public struct ListRequest: Hashable, Sendable {
     public var ids: [TaskID] = []
     /// Matches only tasks that are waiting for this reason. Nil disables this filter.
     public var waiting: WaitReason?
-    /// The combinations of queue and task type that no node or worker serves, for the `waiting` filter. The caller
-    /// supplies them, because one owner does not know all executors.
+    /// The combinations of queue and task type that no node or worker can run. The `waiting` filter needs them to
+    /// determine why a task waits. The caller supplies them, because a single owner does not know all executors.
     public var unserved: Set<TaskKind> = []  // Bound: at most `Limits.unservedKinds` entries.
     /// Matches only tasks of this workflow. Nil disables this filter.
     public var workflow: TaskID?
     /// Matches only tasks whose last error belongs to this error group. Nil disables this filter.
     public var group: ErrorGroupID?
-    /// When listing workflows, true matches only topic messages, false excludes them, and nil matches both.
+    /// Filters the workflows that deliver a published topic message. True lists only those workflows, false excludes
+    /// them, and nil lists all workflows. Applies only when listing workflows.
     public var listsMessages: Bool?
-    /// The ID of a bulk retry of dead letters, by which its outcome can be queried later. If `ids` is also set, the
-    /// owner counts those tasks as part of that retry. Nil if the request is not about a bulk retry.
+    /// The ID of a bulk retry of dead letters, which clients use to query the retry's outcome later. If `ids` is also
+    /// set, the owner counts those tasks as part of the bulk retry. Nil if the request is not about a bulk retry.
     public var retry: UInt64?
     /// Matches only tasks that finished at or after this time. Nil disables this filter.
     public var endedSince: Timestamp?

@@ -54,14 +54,14 @@ public enum NodeAdminRequest: Hashable, Sendable {
     /// Sets the node's minimum log level, given by its name. If a duration is given, the previous level is restored
     /// after that time.
     case log(String, for: Duration?)
-    /// Removes a dead process that will not return.
+    /// Marks a dead node process as permanently gone, so that the cluster removes it.
     case dismiss(NodeID)
 }
 
 extension ByteWriter {
-    /// Writes the list filters that later releases added, as the last fields of the message. Filters are marked
-    /// essential, so that a node that does not know a filter rejects the request instead of returning unfiltered
-    /// results.
+    /// Writes the list filters that later releases added, as the last fields of the message. Each filter is marked as a
+    /// field that must not be skipped. A node that does not know a filter therefore rejects the request instead of
+    /// returning unfiltered results.
     mutating func writeListRequestFields(_ value: ListRequest) {
         if !value.labels.isEmpty { writeField(1, isEssential: true) { $0.writeLabels(value.labels) } }
         if let since = value.since { writeField(2, isEssential: true) { $0.writeTimestamp(since) } }

@@ -9,8 +9,8 @@ public struct TaskInspection: Hashable, Sendable {
     public var cause: WaitCause
     /// The reason why the owner rejects submissions. Nil if the owner accepts them.
     public var notReadyReason: String?
-    /// The first task with the same ordering key, which this task waits behind. Nil if the task is not waiting behind
-    /// another, or the owner runs Apus 1.2 or earlier.
+    /// The task at the front of this task's ordering key, which must finish before this task can start. Nil if this
+    /// task is not waiting behind another, or the owner runs Apus 1.2 or earlier.
     public var head: TaskID?
 
     public init(record: TaskRecord, accepter: NodeName?, cause: WaitCause, notReadyReason: String?, head: TaskID? = nil)

@@ -75,7 +75,8 @@ extension ByteReader {
 extension Limits {
     /// The maximum number of workers that one node reports to its peers.
     public static let reportedWorkers = 4096
-    /// The maximum number of task types, and of queues, that are reported for one worker.
+    /// The maximum number of task types that are reported for one worker. The same limit applies separately to the
+    /// worker's queues.
     public static let reportedWorkerTypes = 100
     /// The maximum number of leased tasks that are listed for one worker.
     public static let reportedWorkerRuns = 10

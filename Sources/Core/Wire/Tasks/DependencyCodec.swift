@@ -3,12 +3,13 @@ public import ApusTaskLedger
 
 // Encodes task dependencies, which take about 17 bytes per parent.
 
-/// An owner's response about one parent task, on which tasks of the requesting node depend.
+/// The response to a query about a parent task (a task that other tasks depend on). The node that owns the parent sends
+/// this response to the node that holds the dependent tasks.
 public enum ParentReply: Hashable, Sendable {
     case ended(ParentOutcome)
     /// The parent has no committed outcome yet. The owner notifies the requester when the parent finishes.
     case unfinished
-    /// None of the node's ledgers has the parent.
+    /// The responding node did not find the parent task in any of its ledgers.
     case unknown
 }
 

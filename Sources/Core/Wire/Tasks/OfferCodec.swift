@@ -1,9 +1,10 @@
 public import ApusPrimitives
 public import ApusTaskLedger
 
-// Encodes the trailing fields of a worker's lease request and its response, through which an owner previews (offers)
-// its next tasks and the worker's node chooses among them. An owner that does not know these fields leases its next
-// tasks in its own order, and sends no previews.
+// Encodes the trailing fields of a worker's lease request and of its response. With these fields, the node that owns
+// tasks sends previews (offers) of its next tasks, and the worker's node chooses which of them to lease.
+//
+// An owner that does not support these fields sends no previews, and leases its next tasks in its own order.
 
 extension ByteWriter {
     public mutating func writeLeaseRequestFields(_ request: WorkerLeaseRequest) {
@@ -39,7 +40,7 @@ extension ByteReader {
             switch number {
             case 1:
                 chosen = try reader.readTaskIDs(upTo: Limits.offers.upperBound, "chosen tasks")
-            case 2: offers = Int(min(try reader.readVarint(), UInt64(Limits.offers.upperBound)))  // Holds: `min` keeps the value within the range of `Int`.
+            case 2: offers = Int(min(try reader.readVarint(), UInt64(Limits.offers.upperBound)))  // Holds: clamped.
             case 3: bound = try reader.readInstant()
             default: return false
             }

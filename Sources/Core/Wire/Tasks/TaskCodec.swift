@@ -157,8 +157,8 @@ extension ByteReader {
         try readArray(upTo: limit, fieldName) { reader throws(WireError) in try reader.readTaskSpec() }
     }
 
-    /// Reads a task specification without removing duplicate parents. The caller removes them together with the
-    /// corresponding parent outcomes.
+    /// Reads a task specification, and keeps duplicates in its list of parents (dependencies). The caller must remove
+    /// each duplicate parent together with the outcome recorded for that parent.
     mutating func readTaskSpecKeepingDuplicateParents() throws(WireError) -> TaskSpec {
         guard format > Format.first else { return try readFormat1TaskSpec() }
         var spec = TaskSpec(
@@ -176,7 +176,8 @@ extension ByteReader {
             case 3: spec.retry = try reader.readRetryPolicy()
             case 4: spec.timeout = try reader.readTimeoutMilliseconds()
             case 5: spec.delay = try reader.readPeriodMilliseconds("delay")
-            // Clamps the expiry, because earlier releases added a schedule's jitter to it and could exceed one year.
+            // Clamp the expiry to one year instead of rejecting it. Earlier releases added a schedule's jitter to the
+            // expiry, so they could write a longer value.
             case 6: spec.expiry = min(try reader.readVarint(), Limits.horizonMilliseconds)
             case 7: spec.delivery = try reader.readDeliveryGuarantee()
             case 8: spec.resultTTL = try reader.readPeriodMilliseconds("result TTL")

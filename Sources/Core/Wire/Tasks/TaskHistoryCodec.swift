@@ -1,7 +1,8 @@
 public import ApusPrimitives
 public import ApusTaskLedger
 
-// Encodes the events of a task before its current attempt. Each step takes about 30 bytes, excluding its error.
+// Encodes a task's history: the events that happened before the current attempt. Each history entry takes about 30
+// bytes, plus the size of its error.
 
 extension ByteWriter {
     public mutating func writeTaskHistory(_ value: TaskHistory) {

@@ -59,7 +59,8 @@ extension ByteWriter {
         writeField(1, value.isLastPart, unlessEqualTo: false) { $0.writeBool($1) }
     }
 
-    /// Writes the records of a workflow and its tasks, or a marker for nil if the records are unavailable.
+    /// Writes the task records of a workflow and of its tasks as an optional array. Nil means that the records are
+    /// unavailable.
     public mutating func writeWorkflowRecords(_ records: [TaskRecord]?) {
         writeOptional(records) { $0.writeArray($1) { $0.writeTaskRecord($1) } }
     }
@@ -103,7 +104,8 @@ extension ByteReader {
             compensation: try readOptional { reader throws(WireError) in try reader.readFollowUp() })
     }
 
-    /// Reads steps of one workflow that were accepted together, optionally preceded by the workflow's own task.
+    /// Reads a batch of newly accepted steps that all belong to one workflow. The first element may instead be the task
+    /// that represents the workflow itself.
     mutating func readWorkflowAcceptances() throws(WireError) -> [Acceptance] {
         let all = try readArray(upTo: Limits.readableWorkflowTasks, "tasks of a workflow") { reader throws(WireError) in
             try reader.readAcceptance()
@@ -152,7 +154,7 @@ extension ByteReader {
 }
 
 extension Limits {
-    /// The maximum number of records reported for one workflow: its steps, their compensations, its callbacks, and some
-    /// steps of each group.
+    /// The maximum number of task records in the report of one workflow. The limit covers the steps, their compensation
+    /// (undo) tasks, the callbacks, and a sample of the steps in each step group.
     static let reportedWorkflowRecords = 2 * workflowTasks + 8 + workflowGroups * sampledStepsPerGroup
 }

@@ -1,8 +1,8 @@
 public import ApusPrimitives
 public import ApusViews
 
-// Encodes the requests and replies for the permit that a node needs to start tasks (rule R3). These messages are small
-// and frequent.
+// Encodes the messages with which a node requests and receives a permit. A node may start tasks only while it holds a
+// permit (rule R3). These messages are small and frequent.
 
 extension ByteWriter {
     public mutating func writePermitRequest(_ value: PermitRequest) {
@@ -21,7 +21,8 @@ extension ByteWriter {
             writeUInt8(3)
             writeVarint(newest)
         }
-        if value.supportsSuccession { writeField(1) { _ in } }  // Dropped: no error is dropped; the closure ignores its writer because the field is empty.
+        // Dropped: no error. `_` is the unused writer, because the field has no content.
+        if value.supportsSuccession { writeField(1) { _ in } }
         writeField(2, value.time) { $0.writeTimestamp($1) }
     }
 }
@@ -31,7 +32,8 @@ extension ByteReader {
         PermitRequest(requester: try readMemberID(), view: try readVarint(), number: try readVarint())
     }
 
-    /// Reads a permit reply, which must be the last value of its message.
+    /// Reads the reply to a node's request for permission to start tasks. The reply must be the last value in its
+    /// message, because its optional fields are read until the end of the input.
     public mutating func readPermitReply() throws(WireError) -> PermitReply {
         var reply = PermitReply(
             number: try readVarint(), disk: StoreID(try readUInt64()), verdict: try readPermitVerdict())

@@ -2,8 +2,8 @@ public import ApusPrimitives
 public import ApusTaskLedger
 import ApusViews
 
-// Encodes schedule settings, and the status that the node that fires a schedule reports. A schedule takes about 40
-// bytes, plus its name, cron expression and task.
+// Encodes schedule settings and schedule statuses. The node that fires a schedule reports its status. An encoded
+// schedule takes about 40 bytes, plus its name, cron expression and task.
 
 extension TaskSpec {
     /// The task in the wire encoding that `ScheduleSettings.task` stores.

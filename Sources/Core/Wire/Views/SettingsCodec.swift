@@ -16,7 +16,8 @@ extension ByteWriter {
         writeField(1, value.types, unlessEqualTo: []) { writer, types in
             writer.writeArray(types) { $0.writeTypeSettings($1) }
         }
-        // Decoders must not skip this field, because a node that ignored the apps would omit them from the next view.
+        // Mark the field as essential, so that decoders cannot skip it. A node that skipped the apps would drop them
+        // from the cluster settings when it proposes the next cluster view.
         if !value.apps.isEmpty {
             writeField(2, isEssential: true) { $0.writeArray(value.apps) { $0.writeAppSettings($1) } }
         }
@@ -30,8 +31,8 @@ extension ByteWriter {
         }
         // Decoders must not skip this field, because a node that ignored the flag would accept unauthenticated peers.
         if value.requiresClusterKey { writeField(4, isEssential: true) { $0.writeBool(true) } }
-        // Decoders must not skip this field, because a node that does not know the feature level cannot read the
-        // ledgers.
+        // Mark the field as essential, so that decoders cannot skip it. The feature level determines which kinds of
+        // ledger entries nodes may write, so a node that does not support the field cannot read the ledgers.
         if value.featureLevel > 0 { writeField(5, isEssential: true) { $0.writeVarint(value.featureLevel) } }
         writeEndOfFields()
     }

@@ -1,8 +1,9 @@
 public import ApusPrimitives
 public import ApusViews
 
-// Encodes views and view agreement messages. A view takes about 100 bytes per member and 50 per ledger, or 30 KiB for
-// 256 nodes. Ledger IDs are varints, because each ID can appear in up to 256 key shards.
+// Encodes cluster views and the consensus messages with which nodes agree on a view. A view takes about 100 bytes per
+// member and 50 bytes per ledger, or 30 KiB for 256 nodes. Ledger IDs are written as varints to save space, because a
+// view can list the same ID for up to 256 key shards.
 
 extension ByteWriter {
     public mutating func writeStoreHolder(_ value: StoreHolder) {
@@ -205,8 +206,10 @@ extension ViewMessage.Body {
         }
     }
 
-    /// Returns whether the view that this body carries, if any, matches the message's view number. A decided view must
-    /// have exactly that number. A proposed or accepted view may have a higher number, because it may be a forced view.
+    /// Returns whether the cluster view in this message body, if there is one, matches the message's view number.
+    ///
+    /// A decided view must have exactly that number. A proposed or accepted view may have a higher number, because a
+    /// view that is forced during cluster recovery can skip numbers.
     fileprivate func isConsistent(withViewNumber number: UInt64) -> Bool {
         switch self {
         case .decided(let view): view.number == number

@@ -27,7 +27,8 @@ public enum DurableFile {
                 try write(bytes, to: descriptor, path: temporary)
                 if reservesSpace {
                     try truncateIfLonger(descriptor, to: bytes.count, path: temporary)
-                    // A failed reservation is harmless, because the current content is already written.
+                    // Ignore a failed reservation. The space is only for a future version of the file, and the current
+                    // content is already written.
                     _ = reserveSpace(bytes: max(reservedBytes, 2 * bytes.count), for: descriptor)
                 }
                 try runSystemCallOrThrow("sync \(temporary)") { fdatasync(descriptor) }
@@ -58,8 +59,8 @@ public enum DurableFile {
         }
     }
 
-    /// Creates an empty file with reserved disk space. Failures are ignored, because the disk may have space again when
-    /// it is needed.
+    /// Creates an empty file and reserves disk space for it. Failures are ignored, because disk space may be available
+    /// again by the time the file is written.
     private static func createFileWithReservedSpace(at path: String) {
         let descriptor = Glibc.open(path, O_WRONLY | O_CREAT | O_CLOEXEC, 0o600)
         guard descriptor >= 0 else { return }

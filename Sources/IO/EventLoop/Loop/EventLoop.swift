@@ -50,7 +50,7 @@ public final class EventLoop: Scheduler, @unchecked Sendable {
     private var isTurnRecorded = false
     private var turnEnd = TurnEnd()
     private var turnMeter = TurnMeter()
-    /// When the loop last started a job, a callback or a wait, on CLOCK_BOOTTIME.
+    /// When the loop last started a job, started a callback, or began waiting for I/O. Measured on CLOCK_BOOTTIME.
     private var lastActivityAt = LoopClock.boottime()
     private var isClosing = false
     private var shutdownHooks = ShutdownHooks()
@@ -102,7 +102,8 @@ public final class EventLoop: Scheduler, @unchecked Sendable {
     }
 
     deinit {
-        // The thread retains the loop, so at this point the loop has either closed or never started.
+        // The loop's thread retains this object while it runs. In `deinit`, the loop has therefore either closed or
+        // never started.
         let neverStarted = lifecycle.withLock { if case .idle = $0 { true } else { false } }
         if neverStarted {
             closeHandles()
@@ -152,7 +153,7 @@ public final class EventLoop: Scheduler, @unchecked Sendable {
     /// Whether the caller is running on this loop.
     public var isCurrent: Bool { queue.isCurrent }
 
-    /// The number and time of the most recent turn. Thread-safe.
+    /// The sequence number and time of the most recent loop iteration (turn). Thread-safe.
     public var lastTurn: LoopTurn { clock.lastTurn }
 
     /// Turn duration statistics. Must be read on the loop.
@@ -329,7 +330,8 @@ public final class EventLoop: Scheduler, @unchecked Sendable {
     private func prepareToWaitForIO() {
         recordActivity(isNewTurn: false)
         if endTurnAndReturnIfWorkRemains() {
-            uv_idle_start(idleHandle) { _ in }  // Dropped: no error is dropped; the ignored argument is the libuv handle.
+            // Dropped: no error is dropped; the ignored argument is the libuv handle.
+            uv_idle_start(idleHandle) { _ in }
         } else {
             uv_idle_stop(idleHandle)
         }

@@ -116,7 +116,8 @@ final class JobQueue: @unchecked Sendable {
             local.removeAll(keepingCapacity: local.capacity <= 4 * Self.batchSize)
             head = 0
         } else if head >= 2 * Self.batchSize {
-            // Compact the array, because a job that re-enqueues itself never lets the queue become empty.
+            // Remove the jobs that have already run. A job that keeps re-enqueuing itself never lets the queue become
+            // empty, so the array would otherwise grow forever.
             local.removeSubrange(..<head)
             head = 0
         }
@@ -138,9 +139,11 @@ final class JobQueue: @unchecked Sendable {
     /// Detaches the wake handle. No thread uses the handle after this method returns.
     func detachWakeHandle() { shared.withLock { $0.wake = nil } }
 
-    /// Runs up to about `maxFinalJobs` remaining jobs, then sends all other and future jobs to the fallback queue. Must
-    /// be called on the loop's thread. The exception is a loop that never started, whose deinitializer calls this with
-    /// a limit of 0.
+    /// Closes the queue. First runs up to about `maxFinalJobs` of the remaining jobs, then sends all other jobs,
+    /// including future ones, to the fallback dispatch queue.
+    ///
+    /// Must be called on the loop's thread. If the loop never started, its deinitializer calls this method instead,
+    /// with `maxFinalJobs` set to 0.
     func close(executorOwner: some AnyObject & Sendable, maxFinalJobs: Int) {
         var budget = maxFinalJobs
         while true {
@@ -149,7 +152,8 @@ final class JobQueue: @unchecked Sendable {
             let isClosed = shared.withLock { shared in
                 guard budget <= 0 || (shared.inbox.isEmpty && head == local.count) else { return false }
                 shared.isClosed = true
-                // The queue must have a single owner, so this thread gives it up before the fallback queue starts.
+                // Only one thread may run jobs at a time. Unregister the loop's thread before the fallback queue starts
+                // running jobs.
                 thread.store(0, ordering: .relaxed)
                 usesFallbackQueue.store(true, ordering: .releasing)
                 for job in local[head...] + shared.inbox {

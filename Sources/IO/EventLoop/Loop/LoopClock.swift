@@ -1,7 +1,7 @@
 public import ApusPrimitives
 import Glibc
 
-/// The number and time of a loop's most recent turn.
+/// The sequence number and time of an event loop's most recent iteration (turn).
 public struct LoopTurn: Hashable, Sendable {
     /// The number of turns since the loop started.
     public var number: UInt64
@@ -42,11 +42,11 @@ public struct LoopTurnStats: Hashable, Sendable {
     }
 }
 
-/// Reads the system clocks and records when the loop last turned.
+/// Reads the system clocks, and records the time of the event loop's most recent iteration (turn).
 ///
-/// Each turn is recorded twice: before the loop waits, and at the start of the first callback after the wait. The
-/// loop's heartbeat bounds the wait, so a longer gap between two records on CLOCK_BOOTTIME means that the process or
-/// machine was paused, or that slow callbacks blocked the loop.
+/// The time is recorded twice per turn: before the loop waits for I/O, and at the start of the first callback after the
+/// wait. A heartbeat timer limits how long the loop waits. If two records are further apart on CLOCK_BOOTTIME than the
+/// heartbeat interval, either the process or machine was paused, or slow callbacks blocked the loop.
 final class LoopClock: Sendable {
     private let last: Lock<LoopTurn>
 

@@ -5,8 +5,8 @@ public enum TurnPhase: Int, CaseIterable, Sendable {
     case decide
     /// Decisions are passed to the journal and the peer links.
     case dispatch
-    /// Buffered bytes are written to sockets. This phase precedes `write`, because data takes longer to reach a backup
-    /// replica's disk than the local disk.
+    /// Buffered bytes are written to sockets. This phase runs before the disk `write` phase, because data needs longer
+    /// to reach a backup replica's disk than the local disk.
     case send
     /// Buffered bytes are written to disk.
     case write

@@ -1,9 +1,9 @@
 import ApusPrimitives
 
-/// Measures the wall time and the CPU time of an event loop's turns. Must be used on the loop's thread.
+/// Measures the wall time and the CPU time of each event loop iteration (turn). Must be used on the loop's thread.
 ///
-/// Reading the thread's CPU clock takes a system call, so the clock is read only once per millisecond of turns. A turn's
-/// CPU time can therefore be overstated by up to a millisecond.
+/// Reading the thread's CPU clock takes a system call, so the clock is read only after the turns since the last reading
+/// add up to a millisecond. A turn's CPU time can therefore be overstated by up to a millisecond.
 struct TurnMeter {
     private(set) var stats = LoopTurnStats()
     /// The start of the current turn, on CLOCK_BOOTTIME. Nil while the loop waits for I/O.

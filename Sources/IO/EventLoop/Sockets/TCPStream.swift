@@ -120,8 +120,8 @@ public final class TCPStream: ByteStream, @unchecked Sendable {
         guard status >= 0 else {
             return closeAndReportError(SystemError(operation: "connect to \(address)", code: -status))
         }
-        // Detect a TCP self-connect: repeated attempts to reach a closed local port can be assigned that same port as
-        // their source.
+        // Detect a socket that has connected to itself. When connecting to a closed local port, the kernel can pick
+        // that same port as the source port, and the connection then succeeds.
         // Dropped: the error from `getsockname`, because a lost connection fails again when it is used.
         if let tcp, (try? querySocketAddress { uv_tcp_getsockname(tcp, $0, $1) }) == address {
             return closeAndReportError(SystemError(operation: "connect to \(address)", code: ECONNREFUSED))

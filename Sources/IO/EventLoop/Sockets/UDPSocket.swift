@@ -21,8 +21,8 @@ public final class UDPSocket: @unchecked Sendable {
     public static let backlogBytes = 1 << 20
     /// The maximum size of a received datagram. Larger datagrams are dropped and counted.
     public static let receiveBytes = 65_536
-    /// The maximum number of attempts to send one datagram. A send is retried if it fails with an ICMP error that an
-    /// earlier datagram may have caused.
+    /// The maximum number of attempts to send one datagram. A send can fail with an ICMP error that an earlier datagram
+    /// caused, so a send that fails with such an error is retried.
     private static let sendAttempts = 4
     /// The maximum number of errors read per turn. Any others keep the socket ready and are read in the next turn.
     private static let errorBatchSize = 64
@@ -120,7 +120,8 @@ public final class UDPSocket: @unchecked Sendable {
             } else if result == UV_EAGAIN.rawValue {
                 enqueue(bytes, to: target, on: udp)
             } else {
-                // The error may belong to an earlier datagram. The kernel reports it only once, so a retry can succeed.
+                // The kernel may be reporting an ICMP error for an earlier datagram. Each such error is reported only
+                // once, so retrying this datagram can succeed.
                 scheduleErrorQueueRead()
                 if attempts > 0, Self.isICMPError(-result) { continue }
                 counters.failed += 1
@@ -205,7 +206,8 @@ public final class UDPSocket: @unchecked Sendable {
         guard udp != nil else { return }
         guard count >= 0 else { return readErrorQueue() }
         guard let sender else {
-            // The receive queue is empty. If no datagram was received at all, an error caused the wakeup.
+            // No more datagrams are waiting. If the socket woke up without delivering any datagram, the cause was a
+            // pending error, so read the socket's error queue.
             if !hasDelivered { readErrorQueue() }
             hasDelivered = false
             return

@@ -1,8 +1,8 @@
 import ApusCLibuv
 public import Dispatch
 
-/// Returns to the operating system the freed memory that the allocator has retained. After a million tasks, such memory
-/// is most of the process's memory.
+/// Returns freed memory that the allocator has retained to the operating system. After a node has run a million tasks,
+/// this retained memory makes up most of the process's memory usage.
 ///
 /// Trimming can block concurrent allocations for tens of milliseconds, so it runs only once after each busy period,
 /// when the process has become idle.

@@ -1,16 +1,17 @@
 import Glibc
 
-/// The process's limit on open files, and the share of it that each consumer may use.
+/// The process's limit on open files, and how that limit is divided among client connections, outbound connections and
+/// child programs.
 ///
-/// The shares prevent clients from using up the descriptors that the journal, peer connections and child programs need.
-/// The Swift runtime also terminates the process if it cannot get a descriptor for its timers.
+/// Dividing the limit prevents clients from using up the descriptors that the journal, peer connections and child
+/// programs need. The Swift runtime also terminates the process if it cannot get a descriptor for its timers.
 public struct OpenFileLimit: Hashable, Sendable {
     public let limit: Int
 
     public init(limit: Int) { self.limit = limit }
 
-    /// The maximum number of client connections, three eighths of the open file limit. Descriptors that no consumer's
-    /// share covers are left for the node itself.
+    /// The maximum number of client connections: three eighths of the open file limit. The descriptors that are not
+    /// assigned to clients, outbound connections or child programs are left for the node itself.
     public var maxClientConnections: Int { limit * 3 / 8 }
     /// The maximum number of outbound connections that task handlers may open.
     public var maxOutboundConnections: Int { limit * 3 / 16 }

@@ -16,8 +16,9 @@ public enum Processors {
         return max(1, min(affinityCount, allowed ?? affinityCount))
     }
 
-    /// Returns the directories of this process's cgroups and of all their ancestors, each of which may have a quota. A
-    /// container's root cgroup may be listed under its path on the host.
+    /// Returns the directories of this process's cgroups and of all their ancestors, because each of them may set a CPU
+    /// quota. Inside a container, `/proc/self/cgroup` may list the container's root cgroup under the path that it has
+    /// on the host.
     private static func cgroupDirectories(fileSystemRoot: String) -> [String] {
         var directories: [String] = []
         for line in readText(at: "/proc/self/cgroup", fileSystemRoot: fileSystemRoot).split(separator: "\n") {

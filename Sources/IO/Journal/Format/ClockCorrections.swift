@@ -1,17 +1,19 @@
 import ApusPrimitives
 
-/// Corrections for group timestamps that were taken from a wrong wall clock, as stored in the file `clock`.
+/// Corrections for journal timestamps that were taken from a wrong wall clock. The corrections are stored in the file
+/// `clock`.
 ///
-/// A journal timestamps its groups with a clock that never jumps: the wall-clock time when the journal was opened, plus
-/// the CLOCK_BOOTTIME elapsed since. If the wall clock is adjusted later, the difference is recorded for all groups
-/// since the opening, and added when they are read. A clock that was wrong at startup thus does not change the age of
-/// tasks at the next start.
+/// The journal timestamps each group of records with a clock that never jumps: the wall-clock time when the journal was
+/// opened, plus the CLOCK_BOOTTIME elapsed since. If the wall clock is adjusted later, the difference is recorded as a
+/// correction. The correction is added to the timestamps of all groups written since the journal was opened, when those
+/// groups are read. A clock that was wrong at startup thus does not change the age of tasks at the next start.
 ///
 /// Each line of the file is one correction: the segment and offset from which it applies, and the microseconds to add.
 /// The file exists only if the clock has been adjusted.
 struct ClockCorrections: Hashable, Sendable {
     static let file = "clock"
-    /// Differences up to this size are treated as clock drift.
+    /// The largest difference between the journal's clock and the wall clock that counts as normal drift and needs no
+    /// correction.
     static let tolerance = Duration.seconds(1)
 
     private struct Correction: Hashable, Sendable {
@@ -43,7 +45,8 @@ struct ClockCorrections: Hashable, Sendable {
 
     var isEmpty: Bool { corrections.isEmpty }
 
-    /// Records that the timestamps of groups from `position` on are `microseconds` behind the correct time.
+    /// Records that the timestamps of all record groups at or after `position` are `microseconds` behind the correct
+    /// time.
     mutating func addCorrection(microseconds: Int64, from position: JournalPosition) {
         corrections.removeAll { $0.from >= position }
         guard microseconds != corrections.last?.microseconds ?? 0 else { return }
@@ -63,7 +66,7 @@ struct ClockCorrections: Hashable, Sendable {
     }
 }
 
-/// The clock with which a journal timestamps its groups.
+/// The clock with which a journal timestamps the record groups that it writes.
 struct JournalClock {
     private let origin: (boottime: Instant, microseconds: UInt64)
     /// The most recently recorded offset from the wall clock, in microseconds.

@@ -32,14 +32,16 @@ enum GroupCodec {
     static let headerBytes = 56
     static let recordHeaderBytes = 8
     private static let magic: UInt32 = 0x4150_5347
-    /// The maximum body size, which fits one record of the maximum size. Groups of several records are smaller.
+    /// The maximum size of a record group's body, in bytes. This is enough for one record of the maximum size. Groups
+    /// of several records are smaller.
     static let bodyBytes = Limits.journalRecordBytes + recordHeaderBytes
 
     enum Kind: UInt32 {
         case records = 0
         case snapshotBegin = 1
         case snapshotEnd = 2
-        /// An empty group whose only purpose is to record the position up to which the journal was synced.
+        /// A group without records. It is written only so that its header records how far the journal has been synced
+        /// to disk.
         case watermark = 3
     }
 
@@ -103,10 +105,10 @@ enum GroupCodec {
 
     // MARK: Reading
 
-    /// The reason why there is no intact group at an offset.
+    /// The reason why the bytes at a file offset are not an intact record group.
     struct Flaw: Error, Equatable {
         var reason: String
-        /// Whether an interrupted write can produce this flaw.
+        /// Whether an interrupted (torn) write could have caused this damage.
         var mayBeTornWrite = true
         /// The group's header if only the body is damaged, and otherwise nil.
         var header: Header?

@@ -5,7 +5,7 @@ enum SegmentName {
 
     static func fileName(for segment: UInt64) -> String {
         let digits = String(segment, radix: 16)
-        return prefix + String(repeating: "0", count: 16 - digits.count) + digits  // Holds: a 64-bit number has at most 16 hex digits.
+        return prefix + String(repeating: "0", count: 16 - digits.count) + digits  // Holds: at most 16 hex digits.
     }
 
     /// Returns the segment number in a file name, or nil if the file is not a segment. Valid numbers are at least 1 and

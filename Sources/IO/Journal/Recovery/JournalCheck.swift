@@ -45,7 +45,8 @@ struct JournalCheck {
     /// The trailing segments that contain at most a header.
     var empty: ArraySlice<SegmentScan> = []
     var owner: StoreHolder?
-    /// The furthest position that any record group reports as synced to disk. Nil if there is no group.
+    /// The furthest journal position that is known to have been synced to disk, according to the headers of the record
+    /// groups. Nil if there is no group.
     var highestWatermark: JournalPosition?
 
     struct Snapshot: Equatable {

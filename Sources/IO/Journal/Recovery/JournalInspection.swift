@@ -42,7 +42,8 @@ public struct JournalInspection: Hashable, Sendable {
     public let owner: StoreHolder?
     public let segments: [Segment]
     public let snapshot: Snapshot?
-    /// The furthest position that an intact record group reports as synced to disk. Nil if there is no intact group.
+    /// The furthest journal position that is known to have been synced to disk, according to the headers of the intact
+    /// record groups. Nil if there is no intact group.
     public let highestWatermark: JournalPosition?
     /// The incomplete write at the end of the journal that recovery would truncate. Nil if there is none.
     public let tornTail: JournalTruncation?
@@ -64,7 +65,8 @@ public struct JournalInspection: Hashable, Sendable {
             check.superseded.map { Segment($0, .superseded) }
             + check.segments.map { scan in
                 var scan = scan
-                // In a rejected journal, trailing zeros may be lost groups instead of padding.
+                // Treat trailing zeros as harmless padding only if recovery would accept the journal. In a rejected
+                // journal, the zeros may stand where records were lost.
                 if scan.isPadded, check.rejection == nil { (scan.bytes, scan.flaw) = (scan.end, nil) }
                 return Segment(scan, scan.number >= firstEmpty ? .prepared : .inUse)
             }

@@ -47,8 +47,10 @@ public struct RecoveredJournal: Hashable, Sendable {
     let isLastOutdated: Bool
     /// The number of the last snapshot that was started, or 0 if there was none.
     let snapshot: UInt64
-    /// The size of the last complete snapshot in bytes, or 0 if there is none. `bytesSinceSnapshot` counts the bytes
-    /// written after that snapshot, or all bytes if there is no snapshot.
+    /// The size of the last complete snapshot in bytes, or 0 if there is none.
+    ///
+    /// The next property, `bytesSinceSnapshot`, counts the bytes written after that snapshot, or all bytes if there is
+    /// no snapshot.
     let snapshotBytes: Int
     let bytesSinceSnapshot: Int
     let highestWatermark: JournalPosition?
@@ -206,8 +208,8 @@ extension Journal {
             }
         }
         if let last = content.last {
-            // Data that no group reports as synced may exist only in the page cache, if the previous process's sync
-            // failed. Rewrite that data so that it reaches the disk.
+            // If the previous process's last sync failed, the data after the last position known to be synced may exist
+            // only in the page cache. Rewrite that data so that the next sync writes it to disk.
             let known = check.highestWatermark.flatMap { $0.segment == last.number ? $0.offset : nil } ?? 0
             let file = SegmentName.fileName(for: last.number)
             if known < last.bytes { operations.append(.rewrite(file, from: known)) }
@@ -227,7 +229,8 @@ extension Journal {
         if !operations.isEmpty { try volume.performBlocking(operations) }
 
         let end = content.last.map { JournalPosition(segment: $0.number, offset: $0.bytes) }
-        // Records that this process writes start with a wall-clock correction of zero.
+        // Add a clock correction of zero at the end of the journal, so that the corrections of earlier processes do not
+        // apply to the records that this process writes.
         let known = clockCorrections
         var clockCorrections = clockCorrections
         clockCorrections.addCorrection(

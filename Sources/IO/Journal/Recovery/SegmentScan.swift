@@ -24,8 +24,8 @@ struct SegmentScan {
     var isPadded = false
     /// The file offset of the first intact record group after the damaged data. Nil if there is none.
     var intactAfterFlaw: Int?
-    /// The furthest position in each segment that this file's intact group headers report as synced. Includes headers
-    /// that follow damaged data.
+    /// The journal positions up to which data was synced, according to the intact group headers in this file. Only the
+    /// furthest position per segment is kept. Headers that follow damaged data also count.
     var watermarks: [JournalPosition] = []
     var snapshotMarkers: [SnapshotMarker] = []
     var groups = 0

@@ -43,8 +43,8 @@ final class DirectoryFiles: @unchecked Sendable {
 
     // MARK: - Reading
 
-    /// Returns the sorted names of the regular files. Omits the temporary files that reserve space for a file's next
-    /// version.
+    /// Returns the sorted names of the regular files in the directory. Omits the temporary files that hold reserved
+    /// disk space for replacing another file.
     func listFileNames() throws(SystemError) -> [String] {
         guard let stream = opendir(directory) else {
             let code = errno

@@ -111,8 +111,8 @@ public final class DiskVolume: Volume, @unchecked Sendable {
         guard let loop else { preconditionFailure("This volume was created without an event loop.") }
         isBusy = true
         if tryStartIOUringWrite(operations, completion) { return }
-        // The job wraps a failed file operation in `.success`, so a `.failure` from `offload` always means that the job
-        // never started.
+        // The closure returns a failed file operation as a `FileFailure` inside `.success`. A `.failure` from `offload`
+        // therefore always means that the closure never ran.
         loop.offload { [files] () -> Result<FileFailure?, SystemError> in
             for (index, operation) in operations.enumerated() {
                 do throws(SystemError) { try files.perform(operation) } catch {
@@ -129,8 +129,9 @@ public final class DiskVolume: Volume, @unchecked Sendable {
         }
     }
 
-    /// Starts an append to the zero-padded file and the following sync as a single io_uring write. Returns false if the
-    /// operations do not qualify or the write could not be started.
+    /// Tries to start `operations` as a single durable io_uring write. This works only for an append to the zero-padded
+    /// file followed by a sync of that file. Returns false for any other operations, or if the write could not be
+    /// started.
     private func tryStartIOUringWrite(_ operations: [FileOperation], _ completion: @escaping Completion) -> Bool {
         guard let file = files.padded, operations.count == 2, case .append(file.name, let bytes) = operations[0],
             case .sync(file.name) = operations[1], let ring

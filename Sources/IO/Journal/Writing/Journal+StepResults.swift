@@ -2,7 +2,7 @@ import ApusEventLoop
 import ApusPrimitives
 import Glibc
 
-/// Handles the success or failure of each journal step.
+/// Handles the success or failure of each disk operation (step) that the journal performs.
 extension Journal {
     func recordSuccess(of step: Step, duration: Duration) {
         switch step {
@@ -11,8 +11,8 @@ extension Journal {
             disk.isPadded = false
             disk.isReserved = false
             recordCompletedSync(duration: duration)
-            // Continue in the next segment if it is already prepared, because its disk space is reserved. Otherwise
-            // retry later, when space may have been freed.
+            // Decide where a write that ran out of disk space continues. If the next segment has already been created,
+            // write there, because its disk space is reserved. Otherwise retry later, when space may have been freed.
             if disk.prepared != nil, disk.end.offset > SegmentHeader.bytes {
                 disk.isExhausted = true
             } else {

@@ -1,7 +1,7 @@
 import ApusEventLoop
 import ApusPrimitives
 
-/// Chooses and performs the journal's next step. `Journal+StepResults.swift` handles the results.
+/// Chooses and performs the journal's next disk operation (step). `Journal+StepResults.swift` handles the results.
 extension Journal {
     enum Step: Equatable {
         case truncate
@@ -134,7 +134,8 @@ extension Journal {
 
     // MARK: - Idle
 
-    /// Whether the journal has synced data that no group header on disk reports as synced yet.
+    /// Whether the journal needs to write an empty group to record how far it has synced. True if all data is synced,
+    /// but no group header on disk records that yet.
     private var needsWatermark: Bool { !disk.isUnsynced && disk.watermark < disk.contentEnd }
 
     private func writeWatermarkOrFinishClosing() {

@@ -17,17 +17,18 @@ struct DiskState {
     var isNextDirty = false
     /// Whether the active segment's full size is reserved on disk.
     var isReserved = false
-    /// Whether the active segment must not receive further groups.
+    /// Whether the active segment is closed to further writes, so that the next record group must go to a new segment.
     var isExhausted = false
     /// Whether a failed write may have left stray bytes after the end of the active segment.
     var needsTruncation = false
     /// Whether zero padding may follow the end of the active segment.
     var isPadded = false
-    /// Whether the active segment has unsynced groups.
+    /// Whether the active segment contains written data that has not been synced to disk.
     var isUnsynced = false
 
     var durable: JournalPosition
-    /// The position that the most recently written group reports as synced to disk.
+    /// The synced position stored in the header of the most recently written record group. All data before this
+    /// position was on disk when that group was written.
     var watermark: JournalPosition
     /// The position after the last group that has content. Empty groups that only record the synced position do not
     /// count.
@@ -48,7 +49,8 @@ struct DiskState {
         activeSegmentName = SegmentName.fileName(for: segments.last?.number ?? 0)
         prepared = recovered.prepared
         isExhausted = recovered.isLastOutdated
-        // Recovery has synced all data. Whether the previous process's space reservation still exists is unknown.
+        // Recovery has synced all data, so the whole journal is durable. `isReserved` stays false, because the disk
+        // space that the previous process reserved may no longer be reserved.
         let begin = JournalPosition(segment: 1, offset: SegmentHeader.bytes)
         durable = recovered.last.map { JournalPosition(segment: $0.number, offset: $0.bytes) } ?? begin
         contentEnd = durable
@@ -79,9 +81,9 @@ struct DiskState {
 
 /// Tracks which operations are blocked by a lack of disk space.
 struct Shortage {
-    /// Whether the next segment could not be reserved.
+    /// Whether the disk had too little space to reserve the next segment.
     var blocksNextSegment = false
-    /// Whether the next group could not be written.
+    /// Whether the disk had too little space to write the next record group.
     var blocksNextGroup = false
 
     var isFull: Bool { blocksNextSegment || blocksNextGroup }
@@ -91,8 +93,8 @@ struct Shortage {
 struct SnapshotState {
     struct Current {
         var number: UInt64
-        /// The number of the segment that holds the begin marker, and the bytes that the journal had written before the
-        /// marker. Nil until the marker is written.
+        /// Where the snapshot starts: the segment that holds its begin marker, and the number of bytes that the journal
+        /// had written before that marker. Nil until the marker is written.
         var begin: (segment: UInt64, written: Int)?
         /// Whether the end marker has been queued.
         var isEnding = false

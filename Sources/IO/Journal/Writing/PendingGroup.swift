@@ -1,6 +1,7 @@
 import ApusPrimitives
 
-/// A batch of journal records, or a marker, that is queued or being written.
+/// A unit that the journal writes at once, and that is queued or being written. It holds either a batch of records or
+/// one marker, such as the beginning or end of a snapshot.
 struct PendingGroup {
     let kind: GroupCodec.Kind
     /// The snapshot number if this group is a snapshot marker, otherwise 0.

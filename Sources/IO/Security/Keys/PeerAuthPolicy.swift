@@ -20,8 +20,9 @@ public import ApusPrimitives
 public final class PeerAuthPolicy {
     public enum ReceiveResult: Equatable, Sendable {
         case gossip(ArraySlice<UInt8>)
-        /// The datagram needs no action. Either it is a duplicate, or it was rejected but is not reported yet, because
-        /// the sender may still send a copy that is encrypted with a shared key.
+        /// The datagram needs no action. Either it is a duplicate, or it was rejected and reporting is postponed.
+        /// Reporting is postponed because the sender may still send another copy, encrypted with a key that this node
+        /// has.
         case ignored
         /// The datagram's header has the ID of one of this node's keys, but the datagram could not be decrypted with
         /// that key.
@@ -38,10 +39,12 @@ public final class PeerAuthPolicy {
         public var keys: [KeyID]
     }
 
-    /// The last datagram from a peer, and the keys with which its copies were encrypted.
+    /// The last datagram received from a peer, and the keys that the peer encrypted it with. A peer sends one copy of
+    /// each datagram per key.
     private struct PeerKeyState {
         var datagram: ArraySlice<UInt8>
-        /// The key IDs of the copies of the last datagram that have arrived. A nil element represents a plaintext copy.
+        /// The IDs of the keys with which the received copies of the peer's last datagram were encrypted. A nil element
+        /// stands for a plaintext copy.
         var keyIDs: Set<KeyID?>  // Bound: one entry per key of this node.
         var at: Instant
         /// The key for the next connection attempt. Nil unless a connection attempt has failed since the peer's last
@@ -101,7 +104,8 @@ public final class PeerAuthPolicy {
         removedKeys = removedKeys.filter { newRing[$0.key.id] == nil }.suffix(KeyRing.capacity)
     }
 
-    /// Returns true unless the peer at `address` is known to have at least one key from the current key file.
+    /// Returns whether the peer at `address` has none of the keys in this node's current key file. Also returns true if
+    /// the peer's keys are unknown.
     public func peerLacksCurrentKeys(address: Address, at now: Instant) -> Bool {
         peers.value(of: address, at: now)?.keyIDs.isDisjoint(with: (ring?.ids ?? []).map { Optional($0) }) ?? true
     }
@@ -136,7 +140,8 @@ public final class PeerAuthPolicy {
         peers.set(address, to: known, at: now)
     }
 
-    /// Records that the keys known for `source` also apply to `addresses`, which belong to the same member.
+    /// Copies the key IDs recorded for the address `source` to `addresses`, which are other addresses of the same
+    /// member.
     public func copyKnownKeys(to addresses: [Address], from source: Address, at now: Instant) {
         guard let known = peers.value(of: source, at: now) else { return }
         for address in addresses where address != source { peers.set(address, to: known, at: now) }
@@ -192,8 +197,8 @@ public final class PeerAuthPolicy {
     ) -> ReceiveResult {
         if rejectedPeers.count > 0 { rejectedPeers.remove(address) }
         guard ring != nil else { return .gossip(datagram) }
-        // A datagram is a duplicate only if the same bytes arrived just before under a different key. Any other repeat
-        // is a new datagram, because join requests are resent unchanged.
+        // A peer sends one copy of each datagram per key, so ignore a datagram if the same bytes just arrived under a
+        // different key. Treat any other repeat as a new datagram, because join requests are resent unchanged.
         if let last = peers.value(of: address, at: now), last.datagram == datagram, !last.keyIDs.contains(keyID),
             now - last.at < Self.noticeInterval
         {

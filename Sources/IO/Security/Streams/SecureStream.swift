@@ -113,7 +113,8 @@ final class SecureStream: ByteStream, ByteStreamDelegate, @unchecked Sendable {
         case .accept: startDataPhase(.plain)
         case .close: closeAndReport(makeError(TLSFailure("the client did not start a TLS handshake")))
         case .respond(let response):
-            // Closing immediately would reset the connection if more data arrives, and the response would be lost.
+            // Send the error response and close only the sending side. A full close would reset the connection if more
+            // data arrived, and the client would lose the response.
             phase = .rejected
             transport?.write(response)
             transport?.finishWriting()
@@ -283,7 +284,8 @@ final class SecureStream: ByteStream, ByteStreamDelegate, @unchecked Sendable {
             hasFinished = true
             transport.finishWriting()
         }
-        // If the transport has queued bytes, it will call `didDrain`, which continues sending.
+        // Schedule the next send only if the underlying stream has no queued bytes. Otherwise that stream calls
+        // `didDrain` later, which continues sending.
         guard !unsent.isEmpty, transport.queuedBytes == 0, !isSendScheduled else { return }
         isSendScheduled = true
         network.scheduler.execute { [self] in

@@ -54,7 +54,8 @@ extension TLSContext {
         SSL_CTX_set_verify(pointer, SSL_VERIFY_PEER, nil)
         guard let authorities else {
             try TLSFailure.throwUnlessSuccess(SSL_CTX_set_default_verify_paths(pointer))
-            // If the environment specifies CA certificates, trust no others.
+            // If `SSL_CERT_FILE` or `SSL_CERT_DIR` specifies the CA certificates, do not load a fallback bundle in
+            // addition.
             guard getenv("SSL_CERT_FILE") == nil, getenv("SSL_CERT_DIR") == nil else { return }
             if let bundle = SystemCertificates.fallbackBundlePath(
                 replacing: String(cString: X509_get_default_cert_file()))
@@ -102,7 +103,7 @@ private final class Certificates {
         // Reading always ends with an error. This particular error means that the end of the text was reached.
         let isAtEnd = ERR_GET_REASON(ERR_peek_last_error()) == PEM_R_NO_START_LINE
         ERR_clear_error()
-        // OpenSSL ignores a truncated BEGIN line as a comment, so check for one explicitly.
+        // Detect a file that ends within a `-----BEGIN` line. OpenSSL would ignore such a truncated line as a comment.
         let last = text.split(separator: UInt8(ascii: "\n")).last ?? []
         let isTruncated = last.starts(with: "-".utf8) && !last.starts(with: "-----END".utf8)
         guard text.isEmpty || isAtEnd, !isTruncated else { throw TLSFailure("\(name) is truncated or damaged") }

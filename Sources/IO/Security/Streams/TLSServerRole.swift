@@ -115,8 +115,8 @@ final class TLSServerRole: TLSRole, @unchecked Sendable {
         _ = scheduler.schedule(after: Self.handshakeInterval) { [self] in
             isTimerSet = false
             waiting.removeAll { !$0.isWaiting }
-            // Limit the number of handshakes per run. The rate limit allows more handshakes as time passes, so slow
-            // handshakes could otherwise block the event loop indefinitely.
+            // Start at most `handshakeBurst` handshakes per timer callback. The rate limiter admits more handshakes as
+            // time passes, so with slow handshakes this loop could otherwise block the event loop indefinitely.
             for _ in 0..<Self.handshakeBurst where !waiting.isEmpty && tryAcquireHandshakeSlot() {
                 waiting.removeFirst().resumeHandshake()
             }

@@ -10,8 +10,9 @@ final class TLSSession {
     /// The number of records after which the key is updated. AES-GCM allows 2^24.5 records per key (RFC 8446, section
     /// 5.5), and OpenSSL does not count them.
     static let recordsPerKey = 1 << 22
-    /// The maximum number of TLS key updates that a peer may send before it must send `bytesBetweenUpdates` bytes of
-    /// data. OpenSSL itself has no limit, and each update costs 80 microseconds.
+    /// The maximum number of consecutive TLS key updates from a peer. After that many, the peer must send
+    /// `bytesBetweenUpdates` bytes of data before its next update. OpenSSL itself has no limit, and each update costs
+    /// 80 microseconds.
     static let maxConsecutiveKeyUpdates = 16
     static let bytesBetweenUpdates = 64 << 10
 

@@ -13,7 +13,8 @@ struct AppParser {
     private let now: Timestamp
     private var reader: FieldReader
     private var app: AppDraft
-    /// The unparsed schedules. They are parsed last, because the defaults of the app's task types apply to their tasks.
+    /// The raw JSON of the app's schedules. Schedules are parsed last, because a schedule's task takes default values
+    /// from the task types that the same app declares.
     private var schedules: [(name: String, place: String, body: [UInt8])] = []
 
     static func parse(_ body: [UInt8], appName: String, now: Timestamp) throws(Problem) -> AppDraft {

@@ -54,8 +54,8 @@ extension API {
             throw Problem(
                 .wrongState, "\(blocker); nothing was changed", title: "Cluster key cannot be required yet")
         }
-        // Skip the settings change if the key already is optional and stays so, and some member may not support cluster
-        // keys. Such a member could not decode the change.
+        // Skip the settings change only if it would do nothing (the cluster key is optional and stays optional) and
+        // some member may not support cluster keys. Such a member could not decode the change.
         if isRequired || report.isRequired || report.members.allSatisfy({ $0.keys != nil }) {
             report.isRequired = try await changeSettings(.requireClusterKey(isRequired)).requiresClusterKey
         } else if await service.settings.currentSettings()?.requiresClusterKey != false {

@@ -9,7 +9,7 @@ import HTTPTypes
 struct DashboardFile: Sendable {
     let name: String
     let bytes: [UInt8]
-    /// A digest of `bytes`, from which the entity tags are derived.
+    /// A digest of `bytes`, from which the file's `ETag` header is derived.
     let digest: String
 
     static let all: [String: DashboardFile] = {
@@ -86,7 +86,7 @@ extension API {
         let gzipped =
             DashboardFile.clientPrefersGzip(acceptEncoding: request.headers[.acceptEncoding])
             ? DashboardFile.gzipped[name] : nil
-        // Each encoding is a separate representation, so it needs its own strong entity tag.
+        // The gzip and uncompressed forms of a file have different bytes, so each form needs its own strong `ETag`.
         let tag = gzipped == nil ? "\"\(file.digest)\"" : "\"\(file.digest)-gzip\""
         // Browsers revalidate on every load, so a page never mixes files from two versions.
         var headers: HTTPFields = [

@@ -59,8 +59,9 @@ struct DeadLetterFilterParser {
                         at: fieldPointer, "must be 1 to \(Limits.nameBytes) bytes long, got \(quoted(type))")
                 }
             case "group":
-                // Reject null. Responses use null for an error without a group, and a client that copied that null into
-                // this filter would select every dead letter.
+                // Reject `"group": null` instead of treating it as "no filter". API responses show null for an error
+                // without a group. A client that copied that null into this request would select every dead letter by
+                // accident.
                 guard
                     let text = try reader.readString(
                         at: fieldPointer, describedAs: "an error group ID", allowsNull: false)

@@ -177,8 +177,9 @@ extension API {
     private func applyChange(_ change: TaskChange, toDeadLetters ids: [TaskID]) async -> DeadLetterChangeDocument {
         var document = DeadLetterChangeDocument(
             DeadLetterChangeOutcome(changed: 0, remaining: 0, missing: []), isPurge: change == .purge)
-        // Look up all tasks before retrying any, because retrying one workflow step also restarts the workflow's other
-        // failed steps, which would then no longer look like dead letters.
+        // Look up all tasks before retrying any of them. Retrying one step of a workflow also restarts the workflow's
+        // other failed steps. A later lookup would find those steps no longer failed, and would not count them as dead
+        // letters.
         var workflows: [TaskID: TaskID] = [:]
         var notDeadLetters: Set<TaskID> = []
         for id in change == .retry ? ids : [] {

@@ -7,10 +7,12 @@ enum ClusterChange: Hashable, Sendable {
     case member(ClusterLiveStats.Member, was: ClusterReport.MemberState?)
     case view(ClusterLiveStats)
     case failover(Failover)
-    /// The first task has started after a failover, or more of the recovered tasks have finished.
+    /// Recovery from a failover has progressed: the first task has started on the new owner, or more of the recovered
+    /// tasks have finished.
     case recovery(Failover)
 
-    /// Returns the changes between two snapshots in causal order: members, then the view, then failovers.
+    /// Returns the changes between two snapshots of the cluster. Causes come before their effects: first member
+    /// changes, then the change of the view (the cluster configuration), then failovers.
     static func changesBetween(_ previousStats: ClusterLiveStats, and currentStats: ClusterLiveStats) -> [ClusterChange]
     {
         var changes: [ClusterChange] = []

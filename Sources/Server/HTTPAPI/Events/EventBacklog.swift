@@ -1,8 +1,10 @@
 import ApusPrimitives
 import DequeModule
 
-/// The events that a slow client has not received yet. For events that carry a full state, the backlog keeps only the
-/// newest one per event kind or task. All other events go into a bounded queue that drops its oldest events.
+/// Buffers the events that a slow event stream client has not received yet.
+///
+/// Some events are complete snapshots that supersede earlier ones. The backlog keeps only the newest snapshot per event
+/// kind or task. All other events go into a bounded queue, which drops its oldest events when it is full.
 struct EventBacklog {
     private var latestStates: [Subject: StreamEvent] = [:]  // Bound: one entry per event kind or followed task.
     private var queuedEvents: Deque<StreamEvent> = []

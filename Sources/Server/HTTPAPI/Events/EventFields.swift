@@ -210,7 +210,7 @@ private struct QueueSamples: JSONWritable {
     }
 }
 
-/// The number of tasks owned by `owner` that have started on `runner`.
+/// The number of tasks that the node `owner` owns and that have started running on the node `runner`.
 private struct TaskFlow: JSONWritable {
     let owner: NodeName
     let runner: NodeName

@@ -84,7 +84,8 @@ final class EventHub: @unchecked Sendable {
             let client = EventClient(
                 stream, request, on: scheduler,
                 makeLaggingEvent: { [self] skipped in
-                    // The next cluster report covers the changes that the client missed.
+                    // Events were dropped for this slow client, so schedule a full cluster report to bring the client
+                    // up to date.
                     isReportDue = true
                     return makeEvent(.lagging) { object in
                         object.writeMember(.skipped) { json in
@@ -117,8 +118,8 @@ final class EventHub: @unchecked Sendable {
         scheduler.now - reportedAt <= Limits.fullReportInterval && latestStates[.cluster] != nil
     }
 
-    /// Returns the stored events that follow `eventNumber`. Returns nil if the replay buffer does not reach back that
-    /// far, or no event with that number has been sent.
+    /// Returns the buffered events that were sent after event `eventNumber`. Returns nil if some of them have already
+    /// left the replay buffer, or if `eventNumber` is higher than the number of any event sent so far.
     private func missedEvents(since eventNumber: UInt64) -> [StreamEvent]? {
         eventNumber <= lastEventNumber ? replayBuffer.events(after: eventNumber) : nil
     }
@@ -225,8 +226,8 @@ extension Limits {
     static let eventClients = 100
     /// The minimum interval between polls of the cluster's statistics.
     static let eventPollInterval = Duration.milliseconds(250)
-    /// The poll interval is at least this duration times the number of members. Large clusters are polled less often,
-    /// because every member responds to each poll.
+    /// The minimum poll interval per cluster member, which is multiplied by the number of members. Large clusters are
+    /// thus polled less often, because every member must respond to each poll.
     static let eventPollIntervalPerMember = Duration.milliseconds(10)
     /// The interval at which the full cluster report is sent even if nothing has changed.
     static let fullReportInterval = Duration.seconds(10)

@@ -14,13 +14,13 @@ final class TaskFollower: @unchecked Sendable {
         var state: State?
         var last: StreamEvent?
         var isFinished = false
-        /// The ID of the task's current polling loop. A late response to an earlier polling loop has a different ID and
-        /// is ignored.
+        /// Identifies the loop that currently polls this task. A late response from an earlier loop carries a different
+        /// ID and is ignored.
         var pollID = 0
     }
 
-    /// The task fields whose change triggers an event. Timestamps are excluded, because the task's owner recomputes
-    /// them, so they can differ between polls of an unchanged task.
+    /// The task fields that are compared between polls. A difference triggers an event. Timestamps are not compared,
+    /// because the node that owns the task recomputes them, so they can differ even if the task has not changed.
     private struct State: Hashable {
         let status: TaskStatus
         let run: UInt32
@@ -87,7 +87,7 @@ final class TaskFollower: @unchecked Sendable {
 
     private func publishChangesAndScheduleNextPoll(from lookup: TaskLookup, of id: TaskID, pollID: Int) {
         guard let known = followed[id], known.pollID == pollID else { return }
-        // Polling slows down as more tasks are followed, so that it does not overload their owners.
+        // Poll less often as more tasks are followed, so that the polls do not overload the nodes that own those tasks.
         var delay = max(Limits.eventPollInterval, .milliseconds(followed.count))
         switch lookup {
         case .found(let task):

@@ -120,8 +120,8 @@ extension API {
             allowing: ["text", "status", "queue", "task_type", "since", "until", "limit", "cursor"],
             orPrefix: Self.metadataPrefix)
         let range = try parseTimeRange(parameters)
-        // Remove `since` and `until`, which are finish times here, because `parseTaskQuery` would read them as
-        // submission times.
+        // In this route, `since` and `until` filter by finish time. Remove both before calling `parseTaskQuery`, which
+        // would treat them as filters on the submission time.
         parameters["since"] = nil
         parameters["until"] = nil
         let (text, cursor) = (parameters.removeValue(forKey: "text"), parameters.removeValue(forKey: "cursor"))

@@ -88,8 +88,8 @@ enum Documentation {
         var html = "<details class=\"entry\">\n<summary><b>\(route.method.rawValue)</b> "
         html +=
             "<code>\(HTML.escaped(route.path))</code> <span>\(HTML.renderDescription(operation.summary))</span></summary>\n"
-        // The anchor ID is on a child of `<details>`, because browsers expand a `<details>` element only if the link
-        // target is inside it.
+        // Put the anchor ID on a child of `<details>` and not on `<details>` itself. When a link is followed, browsers
+        // expand a `<details>` element only if the link's target is inside it.
         html += "<pre id=\"operation-\(operation.id)\">\(HTML.escaped(curlCommand(for: route)))</pre>\n"
         html += "<p>\(usageNotes(for: route).joined(separator: " "))</p>\n"
         if !route.parameters.isEmpty {

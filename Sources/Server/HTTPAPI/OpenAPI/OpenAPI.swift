@@ -54,8 +54,8 @@ enum OpenAPI {
             members["description"] = .string("Deprecated. Use \(route.method.rawValue) \(successor) instead.")
         }
         if route.scope != .none {
-            // A request needs to satisfy only one of the listed security requirements. The empty requirement covers
-            // nodes that need no token.
+            // In OpenAPI, the listed security requirements are alternatives, so list one per scope. The extra empty
+            // requirement makes the token optional, because some nodes do not require tokens.
             let scopes: [JSONValue] = route.scope.grantingScopes.names.map { ["token": [.string($0)]] }
             members["security"] = .array(scopes + [.object([:])])
         }

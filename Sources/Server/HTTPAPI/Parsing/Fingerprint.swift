@@ -1,10 +1,11 @@
 import ApusDigests
 import ApusTaskLedger
 
-/// Computes the digest that distinguishes different requests with the same idempotency key.
+/// Computes a digest of a request. Comparing digests shows whether a request that reuses an idempotency key is a repeat
+/// or a different request.
 ///
-/// A task's digest covers the field values byte for byte as they were sent. The digest excludes the key itself, and
-/// does not depend on the order of the fields or on the aliases used.
+/// A task's digest covers the field values byte for byte as the client sent them. The digest excludes the idempotency
+/// key, and does not depend on the order of the fields or on which alias of a field name was used.
 enum Fingerprint {
     static func digest(ofFields values: [(field: TaskField, range: Range<Int>)], in bytes: [UInt8]) -> BodyDigest {
         var text: [UInt8] = []

@@ -3,10 +3,10 @@ import ApusPrimitives
 import ApusWebServer
 import HTTPTypes
 
-/// Adds the `max_age` parameter and the `Server-Timing` header to all JSON read routes.
+/// Adds response caching (the `max_age` query parameter) and the `Server-Timing` header to all `GET` routes that return
+/// JSON.
 ///
-/// Authorization runs before this code, so a cached response is only served to a caller that is currently allowed to
-/// read it.
+/// Authorization runs before the cache lookup, so a caller never gets a cached response that it may no longer read.
 extension API {
     func respondUsingCache(to request: APIRequest, route: Route) async throws -> Response {
         let (strippedRequest, maxAge) = try request.extractMaxAge()

@@ -14,8 +14,8 @@ struct APIRequest: Sendable {
     var body: [UInt8] { request.body }
     var client: ClientPresence { request.client }
 
-    /// Lets the server send the status and headers of `response` early if the handler takes a long time, so that
-    /// proxies do not time out. See `ClientPresence`.
+    /// Registers a provisional response whose status and headers the server may send while a slow handler is still
+    /// running. Sending them early keeps proxies from timing out. See `ClientPresence`.
     func allowEarlyResponse(with response: Response, afterKeepAliveIntervals intervals: Int = 1) {
         var response = response.withCacheAndCORSHeaders(for: requestOrigin)
         response.headers[.accelBuffering] = "no"

@@ -20,7 +20,7 @@ final class ResponseCache: Sendable {
         var response: Response
         /// The time that the handler took to build the response.
         var buildTime: Duration
-        /// The time from the start of the handler to the arrival of the current request.
+        /// The age of the response: the time from when the handler began building it until the current request arrived.
         var age = Duration.zero
     }
 
@@ -107,7 +107,8 @@ final class ResponseCache: Sendable {
         if let cached = entry.cached { return cached }
         return await withCheckedContinuation { (waiter: Waiter) in
             state.withLock { state in
-                // The response may have been finished since the entry was read.
+                // If the entry has no waiter list any more, its response was finished after `entry` was read, so resume
+                // at once.
                 if state.waiters[entry.number]?.append(waiter) == nil {
                     waiter.resume(returning: state.entries.first { $0.number == entry.number }?.cached)
                 }
@@ -134,7 +135,7 @@ extension APILimits {
     /// The maximum number of cached responses per listening address. `responseCacheBytes` limits their total size.
     static let cachedResponses = 64
     static let responseCacheBytes = 8 << 20
-    /// The maximum size of one cached response, in bytes. A larger response is not cached, but built separately for
-    /// each client, which may have to wait for response memory (see `ClientPresence`).
+    /// The maximum size of one cached response, in bytes. A larger response is built separately for each client. Each
+    /// such client may have to wait until the server has memory for its response (see `ClientPresence`).
     static let cachedResponseBytes = 1 << 20
 }

@@ -28,7 +28,8 @@ struct OriginGuard: Sendable {
         /// The request comes from a page served by another cluster member, or by this node through a proxy. The
         /// response gets CORS headers so that the page can read it.
         case trusted(origin: String)
-        /// The request comes from an unknown origin, so the browser hides the response from the page.
+        /// The request comes from a web page of an unknown origin. The response gets no CORS headers, so the browser
+        /// does not let that page read it.
         case untrusted
     }
 
@@ -135,7 +136,8 @@ extension Response {
     /// Returns the response with a default `Cache-Control` header and, for a trusted origin, with CORS headers.
     func withCacheAndCORSHeaders(for requestOrigin: OriginGuard.RequestOrigin) -> Response {
         var response = self
-        // Responses go stale immediately, and caches may store any response that does not forbid caching.
+        // Forbid caching by default, because API responses go stale immediately. Without this header, HTTP caches would
+        // be allowed to store them.
         if response.headers[.cacheControl] == nil { response.headers[.cacheControl] = "no-store" }
         guard case .trusted(let origin) = requestOrigin else { return response }
         return response.withCORSHeaders(allowing: origin)

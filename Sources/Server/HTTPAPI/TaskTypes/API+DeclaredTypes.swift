@@ -47,8 +47,9 @@ extension Problem {
         "the cluster has reached its limit of \(Limits.workerTypes) task types; remove one with "
             + "DELETE /api/task-types/NAME (types are also removed after 30 days without a worker)")
 
-    /// Returns the error message for unknown task types. The message must contain "Apus-Declared", because released
-    /// Python clients otherwise assume that the node is older and append different advice.
+    /// Returns the error message for a submission with unknown task types. The message must contain the text
+    /// "Apus-Declared". Released Python clients search for that text. Without it, they assume that the node runs an
+    /// older version and append advice meant for that version.
     ///
     /// - Parameter suggestedType: A known type with a similar name, or nil if there is none.
     static func unknownTypesMessage(_ types: [String], suggestedType: String?) -> String {

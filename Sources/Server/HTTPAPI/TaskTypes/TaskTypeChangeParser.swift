@@ -15,8 +15,8 @@ enum TaskTypeChangeParser {
     private static func readField(from reader: inout FieldReader, named key: String, at fieldPointer: String)
         throws(JSONError) -> TypeField?
     {
-        // An invalid value reads as nil, like a reset. That is harmless, because the reader reports an error that fails
-        // the request.
+        // The reader returns nil both for null, which resets a setting, and for an invalid value. An invalid value
+        // still resets nothing, because the reader also reports an error that fails the whole request.
         switch key {
         case "endpoint": .endpoint(try reader.readURL(at: fieldPointer))
         case "concurrency_per_node":

@@ -23,7 +23,8 @@ extension API {
                 page.next = page.tasks.last?.id
             }
             guard page.tasks.count < query.limit, let next = part.next else { return page }
-            // Stop early, because the nodes that own the tasks have scanned as many tasks as one request may.
+            // Stop early if the nodes that own the tasks reached their own per-request scan limit, which
+            // `searchedUntil` indicates.
             if part.searchedUntil != nil { break }
             scan.before = next
         }
@@ -44,8 +45,8 @@ extension API {
 }
 
 extension TaskSnapshot {
-    /// Whether a client can complete or fail this task now. False for the `apus.wait` tasks that Apus uses internally
-    /// for signals, files and workflows that await more parts.
+    /// Whether this task is waiting for a client to complete or fail it through the API. False for internal `apus.wait`
+    /// tasks, which represent signals, files, or the parts of a workflow that have not been submitted yet.
     fileprivate var isAwaitingApproval: Bool {
         guard status == .blocked, spec.isExternalWait, !spec.storesValue, !spec.isGate else { return false }
         let needed = min(Int(spec.dependencies.needed ?? .max), parents.count)

@@ -82,10 +82,11 @@ extension API {
         return try await applyChange(.retryWithPayloads([NewPayload(ref: "", payload: payload)]), toTask: id)
     }
 
-    /// Throws unless the caller may replace the task's payload in a retry.
+    /// Throws unless the caller may give the task a new payload when retrying it.
     ///
-    /// Without this check, a token with only the `submit` scope could send a backup to any destination or have
-    /// arbitrary content signed as a webhook. A restricted token could start any workflow.
+    /// Replacing the payload of a built-in task would bypass permissions. A token with only the `submit` scope could
+    /// redirect a backup task to any destination, or make a webhook task sign arbitrary content. A token that is
+    /// restricted to certain queues or task types could start any workflow.
     private func requireReplaceablePayload(of id: TaskID) async throws(Problem) {
         switch await service.tasks.task(id, wait: nil) {
         case .found(let task) where task.spec.isDelivery || task.spec.type == TaskSpec.backupType:
@@ -225,7 +226,8 @@ extension API {
         _ = try request.parseQuery(allowing: [])
         do {
             var diagnosis = try await service.tasks.diagnosis(of: id)
-            // A caller that can read a workflow can also list its steps.
+            // The explanation may name other tasks. Listing them needs the `read` scope, unless the explained task is a
+            // workflow: a caller that can read a workflow may also list its steps.
             let mayList = diagnosis.task.spec.isWorkflow || caller?.token.scopes.implied.contains(.read) ?? true
             if let token = caller?.token, token.hasPatterns || !mayList {
                 diagnosis.explanation = diagnosis.explanation.redacted(mayListTasks: mayList) { task in

@@ -155,13 +155,14 @@ extension API {
         return delivery.status
     }
 
-    /// Fetches a task, optionally waiting for it to finish. During a long wait, the HTTP response may start early, once
-    /// the task is known to exist.
+    /// Fetches a task, optionally waiting for it to finish. During a long wait, the server may send the response
+    /// headers early to keep the connection alive, but only after the task is known to exist.
     private func fetchTaskAllowingEarlyResponse(_ id: TaskID, wait: RequestedWait?, for request: APIRequest) async
         -> TaskLookup
     {
-        // End the first lookup before the connection's first keep-alive is due, because a keep-alive can be sent only
-        // after the early response is prepared.
+        // Split a long wait into two lookups. The first lookup confirms that the task exists, which allows the response
+        // headers to be sent early. It must end before the first keep-alive is due, because keep-alives can only follow
+        // those headers.
         let first = keepAliveInterval * 2 / 3
         guard var wait, wait.duration > first else { return await fetchTask(id, wait: wait, for: request) }
         let remainingWait = wait.duration - first
@@ -248,8 +249,8 @@ extension API {
                 at: "?status", "cannot include \(status.name), because only unfinished tasks can be cancelled")
         }
         let isDryRun = try parseBooleanParameter(named: "dry_run", in: parameters)
-        // A dry run scans without a limit. Counting is fast, and counts that are split over several responses could
-        // overlap.
+        // A dry run only counts tasks, which is fast, so remove the scan limit. With a limit, the count would be split
+        // over several responses, which could count a task twice.
         if isDryRun { query.scanLimit = nil }
         return jsonResponse(
             CancelledDocument(await service.tasks.cancelAll(query, isDryRun: isDryRun), isDryRun: isDryRun))

@@ -17,9 +17,9 @@ extension API {
             } else {
                 response = try await route.invokeHandlerRecordingMetrics(api: self, request: request)
             }
-            // Check the token again after a GET, so that a token revoked in the meantime receives no data. Other
-            // methods may already have made a change that must be acknowledged, so those that wait recheck the token
-            // themselves.
+            // Check the token again after a GET handler returns, so that a token that was revoked in the meantime
+            // receives no data. Other methods are not checked here, because their handlers may have made a change that
+            // the response must acknowledge. Such a handler rechecks the token itself if it waits.
             if route.method == .get, let problem = authenticator?.authorizationProblem(for: caller, scope: route.scope)
             {
                 throw problem
@@ -83,8 +83,8 @@ extension Route {
 }
 
 extension APIRequest {
-    /// Returns whether the request is a dry run. Routes without a `dry_run` parameter may ignore their query, so the
-    /// parameter counts only if the route declares it.
+    /// Returns whether the request has `dry_run=true` and the route supports that parameter. A route without dry-run
+    /// support may ignore the parameter and make a real change.
     fileprivate func isDryRun(of route: Route) -> Bool {
         route.operation.parameters.contains { $0.name == "dry_run" }
             && request.head.query?.split(separator: "&").contains("dry_run=true") == true

@@ -18,7 +18,8 @@ extension API {
         return caller.token
     }
 
-    /// Applies the route's `PatternCheck` before its handler is called.
+    /// Throws if the caller's API token is restricted to certain queues or task types and this request violates the
+    /// restriction. The route's `PatternCheck` selects the check. Runs before the route's handler.
     func enforceTokenPatterns(for route: Route, request: APIRequest) async throws(Problem) {
         guard let token = restrictedToken else { return }
         switch route.patternCheck {
@@ -47,11 +48,13 @@ extension API {
         guard try await isTaskAllowedByToken(id) != false else { throw taskNotFoundProblem(for: id) }
     }
 
-    /// Returns the outcome of a task that the caller's token cannot access, with the task's input removed. This is
-    /// allowed only if an accessible task depends on that task; otherwise the method throws. A worker needs this access
-    /// when a dependency's result is too large to be sent with the lease.
+    /// Lets a restricted API token read the outcome of a dependency that is outside the token's queues or task types.
+    /// Returns the dependency's document without its input. Throws unless the token may access a task that depends on
+    /// task `id`.
     ///
-    /// - Returns: Nil if the token may read the whole task.
+    /// A worker needs this access when a dependency's result is too large to be sent with the lease.
+    ///
+    /// - Returns: Nil if the token may read the whole task, so that no redaction is needed.
     func redactedDocument(ofParentTask id: TaskID) async throws(Problem) -> TaskDocument? {
         guard let token = restrictedToken, try await isTaskAllowedByToken(id) == false else { return nil }
         var document: TaskDocument?
@@ -59,7 +62,8 @@ extension API {
         switch await service.tasks.task(id, wait: nil) {
         case .found(let task):
             document = TaskDocument(task)
-            // The dependent task may have been leased through another node, so search the workflow's steps for it.
+            // `recentLeases` knows only the tasks that were leased through this node. If it has no match, search the
+            // workflow for a step that depends on this task and that the token may access.
             if !isParent, let root = task.spec.workflow?.workflow,
                 // Dropped: the workflow lookup error. Access is then denied with 404, which is the safe default.
                 let steps = try? await service.workflows.workflow(root).tasks
@@ -97,8 +101,8 @@ extension API {
             let followUps =
                 specs.compactMap(\.workflow?.compensation) + (workflow.root.spec.plan?.callbacks.map(\.followUp) ?? [])
             let targets = specs.map { ($0.queue, $0.type) } + followUps.map { ($0.queue, $0.type) }
-            // Deny access to a workflow with step groups or an outer workflow, because the snapshot does not list all
-            // of their tasks.
+            // Allow access only if `targets` covers every affected task. That is not the case if the workflow has step
+            // groups or is nested in another workflow, because the workflow snapshot does not list those tasks.
             if workflow.root.groups.isEmpty, workflow.root.spec.startingTask == nil,
                 targets.allSatisfy({ token.allowsAccess(toQueue: $0) && token.allowsAccess(toTaskType: $1) })
             {
@@ -164,8 +168,9 @@ extension API {
         return hidden.isEmpty ? nil : submissionProblem(for: .unknownParents(hidden), taskType: spec.type)
     }
 
-    /// Replaces an outcome with a permanent failure if it suspends the task to wait for a signal, or for a task that
-    /// the caller's token cannot access. The next attempt would otherwise receive results that the token may not read.
+    /// Stops a worker with a restricted API token from suspending a task to wait for a signal, or for a task that the
+    /// token cannot access. Each such outcome is replaced with a permanent failure. The task's next attempt would
+    /// otherwise receive results that the token may not read.
     func replacingForbiddenWaitsWithFailures(_ outcomes: [LeaseParser.Outcome]) async throws(Problem) -> [LeaseParser
         .Outcome]
     {
@@ -212,14 +217,15 @@ extension API {
 final class RecentLeases: Sendable {
     private struct Key: Hashable {
         var id: TaskID
-        /// If false, the entry describes the leased task `id`. If true, the entry describes a leased task that depends
-        /// on the task `id`.
+        /// Whether `id` is a dependency of the leased task. If false, `id` is the leased task itself.
         var isParent = false
     }
     private typealias Targets = [Key: (queue: String, type: String)]
 
-    /// Two generations of entries. When the newer generation is full, it replaces the older generation.
-    private let targets = Mutex<(newer: Targets, older: Targets)>(([:], [:]))  // Bound: about twice `Limits.recentLeaseEntries` entries.
+    /// The cached queue and task type of each task, in two dictionaries that bound the cache's size. When `newer` is
+    /// full, it replaces `older`, and a new empty dictionary takes its place.
+    /// Bound: about twice `Limits.recentLeaseEntries` entries.
+    private let targets = Mutex<(newer: Targets, older: Targets)>(([:], [:]))
 
     func recordLeases(_ tasks: [LeasedTask]) {
         targets.withLock { targets in
@@ -236,8 +242,8 @@ final class RecentLeases: Sendable {
 
     func contains(_ id: TaskID, allowedBy token: APITokenSettings) -> Bool { contains(Key(id: id), allowedBy: token) }
 
-    /// Returns whether a task that depends on task `id` was recently leased without the result of `id`, and `token` may
-    /// access that dependent task.
+    /// Returns whether this node recently leased a task that depends on task `id` and that `token` may access. Only
+    /// leases that did not include the result of task `id` count.
     func containsDependent(of id: TaskID, allowedBy token: APITokenSettings) -> Bool {
         contains(Key(id: id, isParent: true), allowedBy: token)
     }

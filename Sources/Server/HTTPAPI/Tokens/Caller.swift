@@ -15,8 +15,9 @@ struct Caller: Sendable {
     /// settings.
     static let rootName = "root"
     static let prefix = "apus_"
-    /// The WebSocket subprotocol of the event stream. Browsers cannot set headers on a WebSocket, so a page offers this
-    /// subprotocol and a second one that contains the token.
+    /// The name of the event stream's WebSocket subprotocol. Browsers cannot set an `Authorization` header on a
+    /// WebSocket. A web page therefore offers two subprotocols: this one, and a second one whose name contains the API
+    /// token.
     static let webSocketProtocol = "apus"
     private static let tokenProtocol = "apus.token."
 
@@ -59,8 +60,8 @@ struct Caller: Sendable {
         headers[.secWebSocketProtocol]?.split { $0 == "," || $0 == " " } ?? []
     }
 
-    /// Mixes the API token's name into the request digest. A different token that sends the same request and
-    /// idempotency key then gets a conflict instead of the existing task.
+    /// Mixes the API token's name into the request digest that is stored with the idempotency key. If a client with a
+    /// different token sends the same request and key, it gets a conflict error instead of the existing task.
     func bindIdempotencyToToken(_ idempotency: inout TaskSpec.Idempotency?) {
         guard !isRoot, let body = idempotency?.body else { return }
         idempotency?.body = Fingerprint.digest(ofBytes: Array("\(token.name) \(body.high) \(body.low)".utf8))

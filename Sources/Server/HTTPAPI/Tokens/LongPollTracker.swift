@@ -47,11 +47,13 @@ final class LongPollTracker: Sendable {
         }
     }
 
-    /// Periodically ends the long polls of invalid tokens, so that a revoked worker's tasks soon go to other workers.
-    /// Security does not depend on this loop, because every response is checked.
+    /// Periodically ends the long polls whose token has expired or was revoked, so that the tasks of a worker with such
+    /// a token soon go to other workers. Security does not depend on this loop, because the token is checked again
+    /// before every response.
     private func endPollsOfInvalidTokens(isTokenInvalid: @Sendable (Caller) -> Bool) async {
         while true {
-            try? await Task.sleep(for: Limits.longPollTokenCheckInterval)  // Dropped: `CancellationError`, which cannot occur here.
+            // Dropped: `CancellationError`, which cannot occur here.
+            try? await Task.sleep(for: Limits.longPollTokenCheckInterval)
             let callers = state.withLock { state in
                 state.isCheckRunning = !state.byToken.isEmpty
                 return state.byToken.values.map(\.caller)

@@ -101,8 +101,8 @@ public final class TokenAuthenticator: Sendable {
         let known = service.security.tokenRules?.token(withDigest: digest)
         if let known, !known.hasExpired(at: now) { return Caller(token: known) }
         let isRoot = Caller.hasRootPrefix(tokenText)
-        // An unknown token may be valid, because it may have been created in settings that this node has not received
-        // yet.
+        // This node's settings may be outdated, so an unknown token may just have been created on another node. Report
+        // that the token cannot be verified, instead of rejecting it as invalid.
         if known == nil, !hasCurrentSettings, !isRoot, Caller.hasValidChecksum(tokenText) {
             throw .cannotVerifyToken(on: service.nodeName)
         }
@@ -127,9 +127,10 @@ public final class TokenAuthenticator: Sendable {
                 : "this token was revoked or belongs to another cluster")
     }
 
-    /// Returns whether this node knows any token of the same kind (root or regular) as `tokenText`. If not, and tokens
-    /// are optional, the client's token is ignored, so that a leftover token for another cluster does not lock the
-    /// client out.
+    /// Returns whether this node knows any token of the same kind (root or regular) as `tokenText`.
+    ///
+    /// If the node knows none and tokens are optional, the client's token is ignored. A client that still sends a token
+    /// of another cluster is then not locked out.
     private func hasTokens(ofSameKindAs tokenText: Substring) -> Bool {
         Caller.hasRootPrefix(tokenText) ? hasRootToken : service.security.tokenRules?.tokens.isEmpty == false
     }

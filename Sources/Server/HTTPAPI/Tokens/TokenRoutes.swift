@@ -112,8 +112,8 @@ extension API {
             )
         }
         try await requireClusterTokenSupport()
-        // The revocation is applied even if the token is unknown here, because an earlier revocation may not have
-        // reached every node.
+        // Apply the revocation even if this node does not know the token. An earlier revocation may have removed the
+        // token here without reaching every other node.
         _ = try await changeSettings(.revokeToken(name))
         guard before.token(named: name) != nil else {
             let nearest = nearestName(to: name, among: before.tokens.map(\.name))

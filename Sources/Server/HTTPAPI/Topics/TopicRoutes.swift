@@ -202,8 +202,8 @@ extension API {
         }
         let (subscription, task) = try TopicParser.parseSubscription(named: name, body: request.body, now: clock())
         try await registerDeclaredTaskTypes(in: request)
-        // Reject unknown task types now. One such subscription would make every matching message fail for all
-        // subscribers.
+        // Reject a subscription whose task type is unknown. If it were stored, publishing any matching message would
+        // fail, and the other subscribers would not get that message either.
         let types = service.taskTypes.names
         if let type = task.requiredTypes.first(where: {
             !types.contains($0) && $0 != TaskSpec.nestedType && ($0 != TaskSpec.waitType || task.isExternalWait)

@@ -146,8 +146,8 @@ extension API {
             settled.tasks = []
         }
         let verdicts = verdictDocuments(settled.verdicts, for: outcomes)
-        // Keep the leases whose outcomes could not be recorded. The worker will resend those outcomes, so the tasks
-        // must not go to another worker in the meantime.
+        // If an outcome could not be recorded, treat its lease as still held by the worker. The worker will resend the
+        // outcome, so the task must not go to another worker in the meantime.
         for (outcome, verdict) in zip(outcomes, settled.verdicts) {
             if case .unavailable = verdict, leaseRequest.heldLeases?.contains(outcome.lease) == false {
                 leaseRequest.heldLeases?.append(outcome.lease)
@@ -173,8 +173,8 @@ extension API {
             return jsonResponse(LeasesDocument(tasks, stopped: stopped, verdicts: verdicts), reservingBytes: size)
         case .tooManyTypes: throw Problem.tooManyTypes
         case .unavailable(let reason):
-            // Respond with success although leasing failed, because the worker must learn whether its outcomes were
-            // recorded.
+            // Leasing failed. If the request also reported outcomes, respond with success and no tasks, because the
+            // worker must learn whether those outcomes were recorded.
             guard verdicts.isEmpty else { return jsonResponse(LeasesDocument([], stopped: [], verdicts: verdicts)) }
             throw Problem.unavailable("\(reason); try another node")
         }

@@ -27,13 +27,13 @@ public final class NestedWorkflowHandler: TaskHandler {
     /// Breaks the reference cycle between a node and this handler.
     package func detachFromAPI() { api.withLock { $0 = nil } }
 
-    /// The task's checkpoint, which links the task to the workflow that it started. The checkpoint survives a manual
-    /// retry unless the task had completed.
+    /// The contents of the `apus.workflow` task's checkpoint, which identify the workflow that the task started. A
+    /// manual retry of the task keeps the checkpoint, unless the task had completed.
     private struct Link: Codable {
         /// The digest of the task's payload. A retry with a different payload starts a new workflow.
         var payloadDigest: String
-        /// The run number that is part of the workflow's idempotency key. Each manual retry of the task starts a new
-        /// run.
+        /// The task's run number that is used in the workflow's idempotency key. A task's run number increases with
+        /// each manual retry.
         var keyRun: UInt32
         /// The number of the task's latest run that submitted or retried the workflow.
         var run: UInt32
@@ -55,7 +55,8 @@ public final class NestedWorkflowHandler: TaskHandler {
         // Dropped: the decoding error. A checkpoint that is not a `Link` is treated as missing.
         let saved = try? JSONDecoder().decode(Link.self, from: Data(attempt.checkpoint))
         var link = saved?.payloadDigest == fresh.payloadDigest ? saved ?? fresh : fresh
-        // Apus 1.2 saved no checkpoint, so recover the workflow's ID from the task that this attempt was waiting for.
+        // Apus 1.2 saved no checkpoint. A task that was started by that version is waiting for its workflow, so the ID
+        // of the awaited task is the workflow's ID.
         if saved == nil, let awaited = attempt.awaited.last,
             awaited.outcome?.end != .completed || attempt.token.run == 1
         {
@@ -72,7 +73,8 @@ public final class NestedWorkflowHandler: TaskHandler {
         if link.run < attempt.token.run {
             switch try await sendRequest(method: "POST", path: "/api/workflows/\(id)/retry").status {
             case 202: link.run = attempt.token.run
-            // The workflow is still running or has completed, so the attempt waits for its outcome.
+            // The retry was rejected because the workflow is still running or has completed. Just wait for the
+            // workflow's outcome.
             case 409 where outcome == nil: break
             default:
                 link = fresh
@@ -116,7 +118,8 @@ public final class NestedWorkflowHandler: TaskHandler {
             let result = JSONPullParser.rawValue(atPath: ["result"], in: task) ?? Array("null".utf8)[...]
             if json.last != UInt8(ascii: "{") { json.append(UInt8(ascii: ",")) }
             json += JSONWriter.encodedBytes(of: step.ref) + [UInt8(ascii: ":")] + result
-            // The size is checked after each step, because a thousand results could total gigabytes.
+            // Check the size after appending each result, because the results of a thousand workflow steps could total
+            // gigabytes.
             guard json.count <= Limits.resultBytes else {
                 throw HandlerError(
                     type: "result_too_large",

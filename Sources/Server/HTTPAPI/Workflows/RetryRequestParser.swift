@@ -82,7 +82,8 @@ enum RetryRequestParser {
     private static func parseBody<Value>(
         of request: APIRequest, using readValue: (inout FieldReader) throws(JSONError) -> Value
     ) throws(Problem) -> Value {
-        // The media type of a tiny body is not checked, because scripts send `{}` with their tool's default type.
+        // Skip the `Content-Type` check for a tiny body, because scripts often send `{}` with their HTTP tool's default
+        // content type.
         if request.body.count > 4 { _ = try BodyFormat.validate(request.headers, allowsNDJSON: false) }
         var reader = FieldReader(JSONPullParser(request.body), limit: APILimits.reportedErrors)
         let value: Value

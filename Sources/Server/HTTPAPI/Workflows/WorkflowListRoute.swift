@@ -4,8 +4,8 @@ import ApusService
 import ApusTaskLedger
 import ApusWebServer
 
-/// Maps the workflow statuses of the API to task statuses. A workflow's own task is `blocked` for as long as the
-/// workflow runs.
+/// Maps each workflow status of the API to the status of the workflow's root task, the task that represents the whole
+/// workflow. The root task is `blocked` until the workflow finishes.
 private let workflowStatuses: KeyValuePairs<String, TaskStatus> = [
     "running": .blocked, "paused": .blocked, "completed": .completed, "failed": .failed, "cancelled": .cancelled,
 ]
@@ -47,7 +47,8 @@ extension API {
     /// Lists the paused and finished workflows that match `query`. This node does the filtering, because "paused" is
     /// derived from step counts and is not a stored status that a query could match.
     private func pausedOrFinishedWorkflows(matching query: TaskQuery) async -> WorkflowListDocument {
-        var progressByID: [TaskID: WorkflowProgress] = [:]  // Bound: at most one entry per workflow that this request scans.
+        /// Bound: at most one entry per workflow that this request scans.
+        var progressByID: [TaskID: WorkflowProgress] = [:]
         var unresponsiveOwners: [NodeName] = []
         var found = await fetchFilteredPage(of: query) { roots in
             let candidates = roots.filter { $0.status.isFinal || $0.spec.plan?.pausesOnFailure == true }

@@ -109,8 +109,9 @@ extension WorkflowParser {
                         "is not allowed for a task of type \(TaskSpec.waitType); add a step between the group and this task"
                 )
             }
-            // An empty group is an error only if it cannot get steps later, either from a further part of the workflow
-            // or from one of this step's dependencies.
+            // Report an error if the step waits for a group that has no steps and can never get any. A group can still
+            // get steps from a later request that extends the workflow, or from a dependency of this step that adds
+            // steps when it runs.
             if !groups.contains(awaited), !isExtension, !hasMore, task.dependsOn.isEmpty {
                 let nearest = nearestName(to: awaited, among: groups.sorted()).map { "; did you mean \"\($0)\"?" }
                 reportError(
@@ -129,7 +130,8 @@ extension WorkflowParser {
             if let stepIndex = stepIndices[name] {
                 parents.append(stepIndex)
             } else if let id = existingStepIDs[name] ?? TaskID(name) {
-                // Different names can refer to the same task: a ref and an ID, or one ID in upper and lower case.
+                // Check for duplicates by task ID, because `depends_on` can name one task in different ways: by its ref
+                // (step name), or by its ID in upper or lower case.
                 if spec.dependencies.parents.contains(id) {
                     reportError(
                         atJSONPointer: "\(task.pointer)/depends_on/\(position)",

@@ -339,9 +339,10 @@ struct WorkflowParser {
         return taskJSON + [UInt8(ascii: "}")]
     }
 
-    /// Reads a `depends_on` array, and appends its signals to `signals`.
+    /// Reads a step's `depends_on` array, whose elements name other tasks or signals. Signal names are appended to
+    /// `appendingSignalsTo`.
     ///
-    /// - Returns: The refs and task IDs, with an empty string at the position of each signal.
+    /// - Returns: One string per element: the ref (step name) or task ID, or an empty string for a signal.
     private func readDependencyNames(
         atJSONPointer pointer: String, from reader: inout FieldReader, appendingSignalsTo: inout [String]
     ) throws(JSONError) -> [String] {

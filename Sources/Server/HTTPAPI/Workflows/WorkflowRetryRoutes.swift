@@ -64,7 +64,7 @@ extension API {
             "workflow \(id) has finished, and some of its steps are no longer stored; submit it "
                 + "again, and set \"on_task_failure\": \"pause\" to keep a workflow available for retry", id: id)
         let outcome = try await mapLookupErrors(forWorkflow: id, ifNoLongerStored: gone) {
-            // This lookup fails for a task that is not a workflow, which this route must not retry.
+            // Verify that `id` is a workflow. The lookup throws for an ordinary task, which this route must not retry.
             _ = try await service.workflows.workflow(id)
             try await raiseClusterFeatureLevel()
             return try await service.tasks.applyChange(.retryWithPayloads(payloads), to: id)

@@ -187,8 +187,8 @@ extension API {
         let finishingProblem = Problem(
             .wrongState, "cannot add tasks to workflow \(id), because it is finishing or has finished", id: id)
         var all = known
-        // Call the workflow's owner even if there are no new steps, because its response confirms that the existing
-        // steps are committed.
+        // Call the node that owns the workflow even if all submitted steps already exist. Only that node's response
+        // confirms that the existing steps are committed.
         switch try await mapLookupErrors(
             forWorkflow: id, ifNoLongerStored: gone, { try await service.workflows.extendWorkflow(id, with: draft) })
         {
@@ -202,8 +202,9 @@ extension API {
             throw Problem(.wrongState, "a concurrent request added a step with one of these refs; try again", id: id)
         case .tooLarge: throw Problem.invalid(at: "/tasks", "\(WorkflowDraft.sizeLimitMessage); nothing was added")
         }
-        // Complete the internal `(more)` step, which keeps the workflow open for further parts. An owner node that runs
-        // Apus 1.2 does not complete this step itself, and may have cancelled it in the meantime.
+        // A workflow that is submitted in parts has an internal step named `(more)`, which keeps the workflow from
+        // finishing until the last part arrives. Complete that step here, because an owner node that runs Apus 1.2 does
+        // not complete it itself. Such a node may also have cancelled the step in the meantime.
         if parser.isLast, let gate = known[TaskSpec.gateRef] {
             let outcome = try await mapLookupErrors(forWorkflow: id, ifNoLongerStored: gone) {
                 do {
@@ -281,7 +282,7 @@ extension API {
         _ = try request.parseQuery(allowing: [])
         let ended = Problem(.alreadyFinished, "workflow \(id) has already finished and cannot be cancelled", id: id)
         try await mapLookupErrors(forWorkflow: id, ifNoLongerStored: ended) {
-            // This lookup fails for a task that is not a workflow, which this route must not cancel.
+            // Verify that `id` is a workflow. The lookup throws for an ordinary task, which this route must not cancel.
             _ = try await service.workflows.workflow(id)
             if case .finished = try await service.tasks.cancel(id) { throw ended }
         }

@@ -10,8 +10,8 @@ struct BackupHealth: Sendable {
     var outcomes: BackupOutcomes?
     /// The time since the last successful backup, or since the schedule was created if there is none.
     var age: Duration
-    /// The error of the last backup task. Nil if no backup has failed since the last success, or if that task is no
-    /// longer stored.
+    /// The error of the most recent failed backup. Nil if no backup has failed since the last successful one, or if the
+    /// failed backup task is no longer stored.
     var lastFailure: String?
 
     /// Returns the health of each backup schedule that this node runs. Paused schedules are omitted, because they are

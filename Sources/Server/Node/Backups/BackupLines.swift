@@ -18,8 +18,8 @@ struct BackupLines: Sendable {
 
     private(set) var settings: [BackupSetting] = []
     private(set) var items: [Item] = []
-    /// The number of unfinished backup tasks that were skipped. A backup file from Apus 1.2 contains the task that
-    /// created it; see `BackupEntry.isOpenBackupTask`.
+    /// The number of tasks in the file that were skipped because they are unfinished backup jobs. A file written by
+    /// Apus 1.2 contains the very task that wrote the file; see `BackupEntry.isOpenBackupTask`.
     private(set) var skippedTasks = 0
 
     private struct Line {
@@ -64,7 +64,8 @@ struct BackupLines: Sendable {
     }
 
     private static func parseLine(in bytes: [UInt8], range: Range<Int>) throws(JSONError) -> Line {
-        // Allow deeper nesting, because a handler may wrap an accepted payload in its result.
+        // Allow deeper JSON nesting than in API requests. A handler may embed a payload of the maximum depth in its
+        // result, which makes the result deeper still.
         var parser = JSONPullParser(bytes, in: range, maximumDepth: 4 * Limits.jsonDepth + 1)
         var (line, isFirst) = (Line(), true)
         guard try parser.peekValueKind() == .object else { throw parser.syntaxError("expected an object") }
@@ -174,8 +175,8 @@ struct BackupLines: Sendable {
         }
     }
 
-    /// Sorts the tasks that have an ordering key into the order in which they must run. A backup lists tasks by ID, and
-    /// ID order can differ from run order after clock skew between nodes or a manual retry.
+    /// Sorts the tasks that have an ordering key into the order in which they must run. The backup file lists tasks by
+    /// ID. That order can differ from the run order if the nodes' clocks were skewed or a task was retried manually.
     private mutating func sortTasksWithinOrderingKeys() {
         let positions = items.indices.filter { index in
             guard case .task(let record) = items[index].entry else { return false }

@@ -27,15 +27,15 @@ struct BackupSetting: Sendable {
         }
     }
 
-    /// Returns all settings to back up. Apps come first, so that on restore the operator's settings override the
-    /// settings that apps declare.
+    /// Returns all settings to back up. App declarations come first. A restore applies the settings in order, so the
+    /// operator's own settings then override the values that apps declare.
     static func settingsToBackUp(from settings: ClusterSettings) -> [BackupSetting] {
         var operations: [SettingsOperation] = settings.apps.map { app in
             let appSchedules = app.schedules.filter { $0.version > 0 }.compactMap { settings.schedule(named: $0.name) }
             return .app(AppDeclaration(name: app.name, types: app.types, queues: app.queues, schedules: appSchedules))
         }
-        // Also include queues that appear only in app declarations. An operator may have reset such a queue to the
-        // defaults, and a restore must reproduce that reset.
+        // Also back up queues that only an app declares and that have no settings of their own. An operator may have
+        // reset such a queue to the defaults, and a restore must not bring back the app's values.
         for name in Set(settings.queues.map(\.name) + settings.apps.flatMap(\.queues).map(\.name)).sorted() {
             let queue = settings.queueSettings(named: name)
             let fields: [QueueField] = [

@@ -46,8 +46,8 @@ struct BackupWriter {
     init(_ cursor: ExportPageCursor, epoch: Instant) {
         self.cursor = cursor
         self.epoch = epoch
-        // Add the previous page's last line to the checksum now. That line contains the cursor itself, so the cursor's
-        // checksum could not cover it.
+        // The previous page ended with a line that contains this cursor. The checksum inside the cursor cannot cover
+        // that line, so rebuild the line and add it to the running checksum now.
         self.cursor.checksum.addBytes(Self.continuationLine(cursorText: cursor.text)[...])
     }
 
@@ -110,7 +110,8 @@ struct BackupWriter {
             }
             if case .step = entry { object.writeMember(.workflow, entry.position.id) }
             object.writeMember(.data) { $0.writeQuoted(data) }
-            // In valid JSON, line breaks occur only between tokens, so they can be replaced by spaces.
+            // Replace the line breaks in the result with spaces, so that the entry stays on one line. This is safe,
+            // because valid JSON has raw line breaks only between tokens.
             if let result {
                 object.writeMember(.result) { $0.writeRaw(result.map { $0 == 0x0A || $0 == 0x0D ? 0x20 : $0 }) }
             }

@@ -2,7 +2,8 @@ import ApusPrimitives
 import ApusTaskLedger
 import ApusWire
 
-/// A backup or restore request to one ledger. The receiver serves it only if its own view has the number `view`.
+/// A backup or restore request to one ledger. The receiver serves the request only if its current view (cluster
+/// configuration) has the number in `view`.
 struct LedgerRequest<Element: Sendable>: Sendable {
     var ledger: LedgerID
     var view: UInt64
@@ -203,7 +204,8 @@ extension ByteReader {
 }
 
 extension BackupEntry {
-    /// Whether the entry's task record fits its case. For example, a `.workflowHeader` must hold a workflow.
+    /// Whether the entry holds the kind of task record that its enum case requires. For example, a `.workflowHeader`
+    /// must hold a workflow and not an ordinary task.
     fileprivate var isConsistent: Bool {
         switch self {
         case .key: true

@@ -20,8 +20,9 @@ struct ExportPageCursor: Hashable, Sendable {
     /// The ID of the newest task that the export includes. See `ExportRequest`.
     var newest: TaskID
     var position = BackupPosition.start
-    /// The ledger whose response stopped earliest and so ended the previous page. The next page queries this ledger
-    /// first, so that the other ledgers return few entries beyond the page's end.
+    /// The ledger that determined where the previous page ended, because its response stopped at the earliest position.
+    /// The next page queries this ledger first. Its stop position then limits the queries to the other ledgers, so that
+    /// they return few entries that do not fit the page.
     var slowestLedger = LedgerID(0)
     var counts = Counts()
     /// The checksum of all lines before the line that contains this cursor.

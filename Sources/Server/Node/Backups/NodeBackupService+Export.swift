@@ -68,8 +68,9 @@ extension NodeBackupService {
         entries.sort { $0.entry.position.precedes($1.entry.position) }
         if let root = cursor.position.incompleteWorkflow, entries.first?.entry.position.id != root, reached?.id != root
         {
-            // The previous page ended inside a workflow that has since been evicted. The backup still needs that
-            // workflow's end marker, and its ledger is unknown, so use any ledger.
+            // The previous page ended in the middle of a workflow, and that workflow has since been deleted from its
+            // ledger. Write the workflow's closing entry anyway, because the backup needs one. The workflow's ledger is
+            // no longer known, so attribute the entry to any ledger.
             entries.insert((.workflowTrailer(root, nil), view.ledgers.first?.id ?? cursor.slowestLedger), at: 0)
         }
         var budget = Bound.backupPage.budget

@@ -21,8 +21,8 @@ extension NodeBackupService {
                 try await requireBackupSupport(in: view)
             }
         }
-        // Restoring any task requires the current feature level, because nodes of Apus 1.1 cannot read the ledger entry
-        // `restored`.
+        // Raise the cluster's feature level first, which succeeds only if no member is too old. A restored task is
+        // recorded in a `restored` ledger entry, which nodes that run Apus 1.1 cannot read.
         if !lines.items.isEmpty || settings.contains(where: \.needsNewFeatureLevel) {
             switch await settingsService.raiseFeatureLevel() {
             case nil: break
@@ -55,8 +55,8 @@ extension NodeBackupService {
         report.changed = changed.compactMap { BackupSetting($0) }.map { "\($0.kind) \($0.name)" }
         report.stillPaused = options.pausesQueues ? [] : stillPaused
         report.backupSchedules = Set(settings.flatMap(\.schedules).filter(\.makesBackups).map(\.name)).sorted()
-        // Use half of `Limits.partCount`, because each entry can contribute two IDs (its own and its workflow's), and
-        // all IDs must fit in one request.
+        // Limit each batch to half of `Limits.partCount` entries. All IDs of a batch must fit in one request, and an
+        // entry can contribute two IDs: its own and its workflow's.
         let bound = Bound.backupPart.limited(toCount: min(node.configuration.tasksPerStep, Limits.partCount / 2))
         for part in lines.items.splitIntoBatches(within: bound, byteSize: { $0.entry.cost }) {
             try await withLatestViewRetrying { (view) async throws(BackupFailure) in
@@ -68,10 +68,10 @@ extension NodeBackupService {
         return report
     }
 
-    /// Applies settings operations in concurrent batches, so that one view can include many of them. Skips operations
-    /// that change nothing.
+    /// Applies changes to the cluster settings, skipping those that would have no effect. The changes are sent
+    /// concurrently in batches, so that a single view change can carry many of them.
     ///
-    /// - Returns: the operations that were applied.
+    /// - Returns: The operations that were applied.
     private func applySettingsChanges(_ operations: [SettingsOperation]) async throws(BackupFailure)
         -> [SettingsOperation]
     {
@@ -79,7 +79,7 @@ extension NodeBackupService {
         guard let present = await settingsService.currentSettings() else {
             throw .unavailable(await healthService.notReadyReason() ?? "cluster membership is changing; try again")
         }
-        // Dropped: the rejection. The operation is kept and is rejected again below, where the error is thrown.
+        // Dropped: the error for an invalid operation, because applying the operation below throws it again.
         let needed = operations.filter { (try? present.applying($0, forViewNumber: 0)) != present }
         for part in needed.splitIntoBatches(
             within: Bound(count: Limits.pendingChanges / 2, bytes: .max), byteSize: { _ in 0 })
@@ -146,8 +146,9 @@ extension NodeBackupService {
             if let id = item.entry.restoredID, !known.insert(id).inserted { return nil }
             guard let shard = item.entry.shard else { return item.entry.position.id.flatMap { holders[$0] } }
             guard let id = item.entry.restoredID else { return view.homeLedger(of: shard)?.id }
-            // Skip a task that may have finished and been evicted from its ledger. This check applies only in the
-            // cluster that made the backup, because ledger IDs are unique only within a cluster.
+            // Do not restore a task that may have finished since the backup and then been removed from its ledger. This
+            // can be checked only in the cluster that made the backup, because ledger IDs are unique only within a
+            // cluster.
             if item.cluster == view.cluster, !isFromOtherCluster,
                 possiblyEvicted[item.ledger]?.contains(id) == true || view.wasLedgerDeletedAfterDraining(item.ledger)
             {
@@ -172,8 +173,8 @@ extension NodeBackupService {
             }
             detached = stored
         } else {
-            // The backup lacks the result. Name a node that does not store it, so that clients get the error
-            // `result_lost`.
+            // The backup does not contain the large result. List the ledger's primary as the result's holder, although
+            // it has no copy, so that a client that reads the result gets the error `result_lost`.
             detached.holders = [ledger.primary]
         }
         record.result = .detached(detached)
@@ -186,8 +187,9 @@ extension NodeBackupService {
 }
 
 extension View {
-    /// Returns whether a ledger was deleted because all its tasks had finished, as opposed to being lost. Returns false
-    /// if the view's list of lost ledgers is full, because the list may then be incomplete.
+    /// Returns whether the ledger was deleted normally after all its tasks had finished, as opposed to being lost in a
+    /// failure. Returns false if the view's list of lost ledgers is full, because a lost ledger could then be missing
+    /// from that list.
     fileprivate func wasLedgerDeletedAfterDraining(_ id: LedgerID) -> Bool {
         ledger(id) == nil && id < nextLedger && losses.count < Limits.lostLedgers
             && !losses.contains { $0.ledger == id }

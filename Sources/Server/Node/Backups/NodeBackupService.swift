@@ -2,8 +2,8 @@ import ApusPrimitives
 import ApusService
 import ApusViews
 
-/// Exports and restores backups. Both operations must reach every ledger within one view, so they share the retry loop
-/// and the calls to primaries in this file.
+/// Exports and restores backups. Both operations must reach every ledger without a view change in between. This file
+/// holds the code that they share: the retry loop and the calls to the ledgers' primaries.
 struct NodeBackupService: BackupService {
     let node: NodeContext
 

@@ -4,8 +4,9 @@ import ApusViews
 
 /// Handles export and restore requests, and the outcomes of scheduled backups, on the primary of a ledger.
 extension OwnedQueue {
-    /// Returns whether this node has the view with this number, and a majority has recently confirmed that the node is
-    /// current. Without that confirmation, the node may have been replaced and could lack newer tasks.
+    /// Returns whether this node's view (cluster configuration) has the given number, and a majority of the voters has
+    /// recently confirmed that view. Without the confirmation, another node may have taken over this node's ledgers,
+    /// and a backup from this node could miss newer tasks.
     private func canServeBackupRequests(inView number: UInt64) -> Bool { isAuthoritative && view?.number == number }
 
     func handleExportRequest(_ request: ExportRequest, reply: @escaping @Sendable (ExportPart?) -> Void) {

@@ -55,7 +55,8 @@ extension Call {
         }
     }
 
-    /// Delivers a request for a view change to a voter, such as a replica promotion or a settings change.
+    /// Sends a voter a request to change the view (the cluster configuration), for example to promote a replica or to
+    /// change a setting.
     static var evidence: Call<ViewChangeRequest, Void> {
         .init(.evidence, from: .members, .evidence, .none, in: \.views) { views, evidence, _ in
             views.recordViewChangeRequest(evidence)

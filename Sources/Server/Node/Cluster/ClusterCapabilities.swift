@@ -55,8 +55,8 @@ final class ClusterCapabilities: Sendable {
 
     /// Removes the task types of nodes that have been gone for a day.
     ///
-    /// - Parameter connectedNodes: The nodes whose entries are renewed here, because a node advertises its types only
-    ///   once per connection.
+    /// - Parameter connectedNodes: The nodes that are still connected. Their entries are renewed so that they do not
+    ///   expire, because a node advertises its task types only once per connection.
     func expireDepartedNodes(except connectedNodes: [NodeName]) {
         state.withLock { [now = clock.now] state in
             for name in connectedNodes { state.peers.resetExpiry(of: name, at: now) }

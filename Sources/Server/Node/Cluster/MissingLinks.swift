@@ -33,7 +33,8 @@ final class MissingLinks: Sendable {
 }
 
 extension NodeContext {
-    /// Members that gossip reports as alive, but that have had no link for longer than connecting should take.
+    /// The members that gossip reports as alive, but to which this node has had no connection for longer than
+    /// `Limits.missingLinkWarningDelay`.
     var longMissingLinks: [(peer: MemberProfile, name: NodeName, gap: MissingLinks.Gap)] {
         components.membership.onLoop { $0.members }.compactMap { record in
             guard record.state == .alive, links.peers[record.id.name] == record.id,

@@ -18,8 +18,9 @@ struct NodeAdminService: AdminService {
         if thenLeave { components.node.requestStop(reason: NodeCore.leaveRequestedByClient) }
     }
 
-    /// Drains a member, and makes it leave the cluster if `leave` is true. If that member is already dead and no longer
-    /// in the view, `leave` instead notifies all nodes that it will not return.
+    /// Drains a member, and then makes it leave the cluster if `thenLeave` is true. A member that is already dead and
+    /// removed from the view cannot be drained. For such a member, `thenLeave` instead notifies all nodes that the
+    /// member will not return.
     func drainNode(_ name: NodeName, thenLeave: Bool) async -> NodeAdminOutcome {
         let dead = await components.membership.members.first { $0.id.name == name && $0.state == .dead }
         guard thenLeave, let dead, node.view?.member(name) == nil else {
@@ -63,7 +64,8 @@ struct NodeAdminService: AdminService {
     }
 
     func forceRecovery(abandoningLedgers: Bool) async -> RecoveryOutcome {
-        // Build the report first, because the new view no longer lists the abandoned voters and ledgers.
+        // Build the recovery report before forcing the new view, because that view no longer lists the voters and
+        // ledgers that the recovery abandons.
         guard let report = await recoveryReport() else {
             return .unavailable("\(node.name) has not joined a cluster yet")
         }

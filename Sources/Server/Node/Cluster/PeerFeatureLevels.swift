@@ -23,7 +23,7 @@ final class PeerFeatureLevels: @unchecked Sendable {
         guard let peer = node.links.peers[name], node.rpc.isReachable(peer) else { return completion(false) }
         if let known = levels[peer] { return completion(known >= supportsFeatureLevel) }
         node.rpc.call(.status, (), at: peer, within: .seconds(2)) { [self] result in
-            // Dropped: the RPC error. The next check retries, and other components report an absent node.
+            // Dropped: the RPC error, because the next query retries and other components report unreachable nodes.
             if case .success(let status) = result {
                 levels[peer] = status.featureLevel
             }
@@ -31,7 +31,7 @@ final class PeerFeatureLevels: @unchecked Sendable {
         }
     }
 
-    /// Evicts the processes that are no longer members. `HistoryRecorder` calls this before each replication round,
-    /// which follows every view change.
+    /// Removes the cached feature levels of processes that are no longer members. `HistoryRecorder` calls this before
+    /// each round of history replication, and every view change triggers such a round.
     func removeProcesses(notIn members: Set<NodeID>) { levels = levels.filter { members.contains($0.key) } }
 }

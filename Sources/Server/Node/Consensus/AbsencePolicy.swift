@@ -18,8 +18,8 @@ struct AbsencePolicy {
     mutating func recordViewInstalled(at now: Instant) { installedAt = now }
     mutating func recordColdStart() { wasColdStart = true }
 
-    /// Returns whether members that gossip has never reported now count as dead. If the whole cluster was restarted,
-    /// members get longer to appear.
+    /// Returns whether this node has waited long enough to treat a member as dead if gossip has never reported it. The
+    /// wait is longer after a restart of the whole cluster.
     func treatsUnseenMembersAsDead(at now: Instant) -> Bool {
         now - installedAt > Limits.absentMemberTimeout && (!wasColdStart || now - startedAt > Limits.coldStartTimeout)
     }

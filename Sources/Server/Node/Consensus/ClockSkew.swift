@@ -36,7 +36,8 @@ struct ClockSkew {
     func skewWarning(forLocalNode name: NodeName) -> String? {
         guard let error = ownSkew else { return nil }
         let others = skewed.keys.sorted()
-        // With two nodes, either clock may be wrong, so only the node with the lower name warns.
+        // With only two nodes, either clock may be the wrong one. To avoid a duplicate warning, only the node whose
+        // name sorts first reports the skew.
         if offsets.count == 1, let other = others.first, other < name { return nil }
         let size = "\(error.magnitude.components.seconds)s"
         let which =

@@ -33,9 +33,10 @@ final class PermitManager: @unchecked Sendable {
     private let expiryAlarm: Alarm<Instant>
     private var isStopped = false
     private var isDraining = false
-    /// For each voter, whether its current process supports successions, in which a new node takes over the ledger of a
+    /// For each voter, whether its current process supports ledger succession: a new node taking over the ledger of a
     /// departed node. See `SuccessionSupport`.
-    private var knowsSuccessions: [NodeName: (process: NodeID, isSo: Bool)] = [:]  // Bound: at most one entry per member.
+    /// Bound: at most one entry per member.
+    private var knowsSuccessions: [NodeName: (process: NodeID, isSo: Bool)] = [:]
 
     private(set) var clockSkew = ClockSkew()
 
@@ -110,7 +111,8 @@ final class PermitManager: @unchecked Sendable {
 
     private func recordSuccessionSupport(isSupported isSo: Bool, of process: NodeID) {
         if let known = knowsSuccessions[process.name], known.process == process, known.isSo == isSo { return }
-        // Nodes may use a new name on each start, so drop the entries of former peers.
+        // Remove the entries of nodes that are no longer peers. Nodes may use a new name on each start, so the
+        // dictionary could otherwise grow forever.
         knowsSuccessions = knowsSuccessions.filter { node.links.peers[$0.key] != nil }
         knowsSuccessions[process.name] = (process, isSo)
         node.views.planNextViewIfNeeded()
@@ -165,8 +167,8 @@ final class PermitManager: @unchecked Sendable {
     /// be a voter.
     func requestPermitIfInvalid() { if !isValid { requestPermit() } }
 
-    /// Revokes the permit, and prevents attempts that were already handed to threads from starting. Called when this
-    /// node rejoins the cluster under a new generation.
+    /// Revokes this node's permit to start tasks. Attempts that are still waiting for a thread will not start. Called
+    /// when this node rejoins the cluster under a new generation number.
     func revokePermitForRejoin() {
         gate.invalidatePasses()
         permit.revoke()
@@ -175,8 +177,9 @@ final class PermitManager: @unchecked Sendable {
 
     // MARK: Views
 
-    /// Computes how long this node must wait before using the ledgers and leases that a new view takes from other
-    /// nodes. Must be called before the queue installs the view, because the queue reads these fencing delays.
+    /// Computes the fencing delays for a new view: how long this node must wait before it uses the ledgers and leases
+    /// that the view takes away from other nodes. Call this before `OwnedQueue` installs the view, because `OwnedQueue`
+    /// reads these delays.
     func install(_ view: View) {
         let members = node.components.membership.onLoop { $0.members }
         fencingDelays.install(view, at: node.now) { process in
@@ -184,8 +187,8 @@ final class PermitManager: @unchecked Sendable {
         }
     }
 
-    /// Makes future permit requests refer to `view`. Call this after the queue and the slot pool have released the work
-    /// that the view reassigns to other nodes.
+    /// Makes this node's future permit requests name `view` as its current view. Call this only after `OwnedQueue` and
+    /// `SlotPool` have given up the work that the view reassigns to other nodes.
     func updatePermit(forInstalledView view: View) {
         self.view = view
         permit.install(view, as: node.identity)

@@ -4,8 +4,8 @@ import Synchronization
 /// A thread-safe copy of the period during which this node may start tasks. A thread checks it right before calling a
 /// handler, because the permission may have expired while the process was paused (rule R4).
 final class PermitWindow: Sendable {
-    /// A marker that an attempt receives when it is handed to a thread. The marker becomes invalid when the node
-    /// rejoins the cluster under a new generation.
+    /// A value that an attempt receives when it is handed to a thread, and must present before it starts. All existing
+    /// passes become invalid when the node rejoins the cluster under a new generation number.
     struct Pass: Equatable, Sendable {
         fileprivate var number: UInt64 = 0
     }

@@ -5,7 +5,8 @@ import ApusWire
 /// The view change requests received during the current view, and the inputs of the latest plan for the next view.
 /// `ViewDriver` replaces this state whenever it installs a view.
 struct PlanningState {
-    /// A random value that distinguishes a view forced by this process from a view forced by another node.
+    /// A random value that goes into any view that this process forces, that is, chooses without a majority. The value
+    /// keeps that view distinct from a view that another node forces.
     let salt: UInt64
     /// The view change requests received since the current view was installed.
     private var evidence: [ViewChangeRequest] = []
@@ -37,8 +38,8 @@ struct PlanningState {
         }
     }
 
-    /// Returns whether the latest plan for the next view is still valid for `inputs`. If so, stores `inputs.basis`, so
-    /// that the next comparison is cheap.
+    /// Returns whether the latest plan for the next view is still valid for `inputs`. If so, also stores the change
+    /// counters in `inputs.basis`, so that the next check only needs to compare those counters.
     mutating func tryReusePlan(for inputs: PlanInputs) -> Bool {
         guard let lastPlan, lastPlan.observed == inputs.observed,
             lastPlan.basis.hasSameViewAndNodeState(as: inputs.basis)
@@ -57,8 +58,8 @@ struct PlanningState {
 
 /// The inputs from which the next view is planned. Equal inputs produce the same plan.
 struct PlanInputs: Equatable {
-    /// Change counters and flags of the data from which `observed` is built. Comparing them is cheap, and `observed` is
-    /// rebuilt only if they differ.
+    /// A cheap summary of the planner's inputs, made of change counters and flags. The full inputs (`observed`) are
+    /// rebuilt only when this summary changes.
     struct Basis: Equatable {
         var epoch: Int
         var view: UInt64

@@ -11,7 +11,7 @@ struct PositionSurvey {
     private var requested: Set<Item> = []  // Bound: at most one entry per replica of each ledger in the view.
     /// The deadline for the responses, or nil if none is awaited.
     private(set) var due: Instant?
-    /// The latest position of each replica that has responded during the installed view.
+    /// The latest log position of each replica that has responded since the current view was installed.
     private(set) var positions: [ReplicaPosition] = []
     /// The number of updates to `positions`.
     private(set) var updateCount = 0
@@ -40,8 +40,9 @@ struct PositionSurvey {
         positions.removeAll()
     }
 
-    /// Marks the replicas that have not been queried yet as queried, and returns them. If there are any, sets the
-    /// deadline for the responses. Each replica is queried once per view, and a late response still counts.
+    /// Returns the replicas that have not yet been queried for their log position, and marks them as queried. If there
+    /// are any, also sets the deadline for their responses. Each replica is queried once per view, and a response after
+    /// the deadline is still used.
     mutating func markNewReplicasQueried(_ replicas: [Item], deadline due: Instant) -> [Item] {
         let additions = replicas.filter { !requested.contains($0) }
         guard !additions.isEmpty else { return [] }

@@ -21,8 +21,9 @@ final class RegistryTieBreaker: @unchecked Sendable {
 
     var nextDeadline: Instant? { machine.nextDeadline }
 
-    /// The state of the tiebreaker's marker in Redis, as input for the view planner. See `TieBreaker.availableMarker`
-    /// and `TieBreaker.isMarkerLost`.
+    /// The state of the tiebreaker's markers, which are random Redis keys that reveal whether Redis has lost data.
+    /// `available` is the marker that the next view can use, or nil if there is none. `isLost` is true if the current
+    /// view's marker is missing or Redis is unreachable.
     var marker: (available: UInt64?, isLost: Bool) { (machine.availableMarker(at: node.now), machine.isMarkerLost) }
 
     func stop() { isStopped = true }
@@ -67,7 +68,7 @@ final class RegistryTieBreaker: @unchecked Sendable {
                     "won the Redis tiebreaker; continuing without the other node", metadata: ["view": "\(number)"])
                 node.views.handle(.claimGranted(number: number))
             case .taken(let number, let name):
-                // Log a lost tiebreak only once per view, because this node keeps retrying its claim.
+                // Log a lost tiebreak only once per view, because this node keeps retrying the tiebreak in Redis.
                 guard lastLoggedLostClaim != number else { break }
                 lastLoggedLostClaim = number
                 node.logger.warning(

@@ -30,8 +30,9 @@ extension ViewDriver {
         let wasListed = previous?.member(node.identity) != nil
         node.replicas.install(view)
         node.fence.install(view)
-        // Report the running tasks of removed members as crash suspects now. A crashing process may hang while it
-        // prints a backtrace, so its connection may never have closed.
+        // A removed member may have been crashed by one of its running tasks, so report those tasks as suspects. The
+        // report is normally sent when the member's connection closes. However, a crashing process may hang while it
+        // prints a backtrace, and then the connection stays open.
         for member in previous?.members ?? [] where view.member(member.id) == nil {
             node.reportCrashSuspects(of: member.id)
         }
@@ -55,9 +56,9 @@ extension ViewDriver {
         planNextViewIfNeeded()
     }
 
-    /// Returns whether the data directory is an outdated copy, such as a restored snapshot. That is the case if the
-    /// view lists a start of this node that the directory has no record of, because each start is persisted before
-    /// peers learn of it.
+    /// Returns whether the data directory is an outdated copy, such as a restored disk snapshot. Each start of a node
+    /// saves its generation number to the directory before peers learn of it. The directory is therefore outdated if
+    /// `view` lists an earlier start of this node with a generation that the directory never saved.
     private func isDataDirectoryOutdated(accordingTo view: View) -> Bool {
         guard let starts, let member = view.member(node.name), member.profile.disk == node.profile.disk else {
             return false
@@ -70,7 +71,8 @@ extension ViewDriver {
             name: node.name, cluster: node.configuration.cluster, disk: node.profile.disk, store: node.profile.store,
             isOutdated: true)
         node.logger.critical("\(StoredNode.outdatedCopyMessage)")
-        // Persist `isOutdated`, so that a restart fails with the same error.
+        // Mark the data directory as outdated on disk before stopping, so that a restart with this directory fails with
+        // the same error.
         node.platform.volume.replace(StoredNode.identityFile, with: identity.fileBytes()) { [node] _ in
             node.components.node.requestStop(reason: StoredNode.outdatedCopyMessage)
         }
@@ -81,15 +83,18 @@ extension ViewDriver {
         node.components.registry.onLoop { $0.registerAsMember(of: cluster) }
     }
 
-    /// Rejoins the cluster under a new generation number. A generation that was removed or declared dead can never
-    /// return. The node gives up all its ledgers, which now have other owners, but keeps its Paxos promises and its
-    /// disk. Running tasks continue and report to the new primaries.
+    /// Rejoins the cluster under a new generation number, because a generation that was removed or declared dead can
+    /// never return.
+    ///
+    /// The node gives up all its ledgers, which now have other owners. It keeps its Paxos promises and its data
+    /// directory. Running tasks continue, and report their outcomes to the ledgers' new primaries.
     func rejoinWithNewGeneration(above previousGeneration: Generation = Generation(0)) {
         guard !isRejoining, !isStopped, !node.components.queue.onLoop({ $0.isDraining }) else { return }
         isRejoining = true
         var record = agreement.record
-        // Increment the generation instead of deriving it from the clock. If another process has since started under
-        // this name, that process then keeps the higher generation, and with it the name.
+        // Increment the generation number instead of deriving it from the clock, as a new process does. Another process
+        // may have started under this node's name in the meantime. That process must keep the name, and the name goes
+        // to the higher generation.
         record.generation = max(record.generation, previousGeneration)
         record.generation = record.nextGeneration(millisecondsSince1970: 0)
         node.platform.volume.replace(StoredNode.viewFile, with: record.encodedFileContents()) {
@@ -104,7 +109,8 @@ extension ViewDriver {
             return node.components.node.requestStop(
                 reason: "cannot write this node's new generation number to disk: \(result)")
         }
-        // Use the latest voter record, because this node may have made Paxos promises while the file was being written.
+        // Read the voter record again instead of reusing the one that was written, because this node may have made
+        // further Paxos promises during the write.
         var newest = agreement.record
         newest.generation = generation
         let identity = NodeID(name: node.name, generation: generation)

@@ -15,9 +15,9 @@ extension ViewDriver {
         agreement.record.view?.member(node.name).flatMap { $0.profile.disk == node.profile.disk ? nil : $0 }
     }
 
-    /// Probes the member that has taken this node's name, and stops this node if that member responds. If no member has
-    /// taken the name, or that member has exited, this node joins the cluster. Call this once a peer has confirmed that
-    /// this node has the newest view.
+    /// Checks whether another machine has taken this node's name, and stops this node if that machine responds to a
+    /// probe. If the name is not taken, or the other process has exited, this node joins the cluster instead. Call this
+    /// once a peer has confirmed that this node has the newest view.
     func stopIfReplacedByLiveNode() {
         guard let replacement else { return node.components.membership.onLoop { $0.joinIfDeferred() } }
         guard !isProbingReplacement, !isStopped else { return }
@@ -26,23 +26,24 @@ extension ViewDriver {
             viewRequest, at: replacement.profile.peer, within: Limits.replacementProbeTimeout
         ) { [self] result in
             if case .success(let response) = result, response.peer == replacement.id {
-                // Leave `isProbingReplacement` set, or each response would trigger another probe until this process
-                // exits.
+                // A live process has taken this node's name, so stop this node. `isProbingReplacement` stays true,
+                // which prevents further probes while this process shuts down.
                 return stopAsReplaced(by: replacement.id, at: replacement.profile.peer)
             }
             isProbingReplacement = false
             switch result {
             case _ where self.replacement?.id != replacement.id:
-                // A newer view arrived during the probe, and the node with this name may have restarted, so check
-                // again.
+                // A newer view arrived during the probe and changed which process holds this node's name, for example
+                // after a restart. The probe's result is outdated, so check again.
                 stopIfReplacedByLiveNode()
             case .failure(let error)
             where error != .unreachable(.connectionRefused) && absence.isInGracePeriod(at: node.now):
-                // Probe again, because a packet may have been lost. If the other node is dead, a later view will remove
-                // it.
+                // The probe failed, but a packet may just have been lost, so probe again. If the node that took this
+                // node's name is really dead, a later view will remove it.
                 _ = node.scheduler.schedule(after: Limits.viewTick) { self.stopIfReplacedByLiveNode() }
             case .success, .failure:
-                // The replacement has exited or another process has its address, so the name is free.
+                // The process that took this node's name has exited, or a different process now has its address. The
+                // name is free again, so join the cluster.
                 node.components.membership.onLoop { $0.joinIfDeferred() }
             }
         }

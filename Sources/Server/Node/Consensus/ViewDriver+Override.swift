@@ -1,19 +1,22 @@
 import ApusPrimitives
 import ApusViews
 
-/// Overrides views that a partitioned or replaced node forced while the majority kept running. The majority rejects the
-/// forced view and chooses one with a higher number. The other side then rejoins, and the tasks that it committed are
-/// adopted.
+/// Overrides a forced view, which is a view that a node chose without a majority of the voters.
+///
+/// A partitioned or replaced node may force a view while the majority keeps running. The majority rejects that view and
+/// chooses one with a higher number. The nodes that used the forced view then rejoin, and the tasks that they committed
+/// are merged into the majority's ledgers.
 extension ViewDriver {
-    /// Returns whether to reject `otherView` because an isolated or replaced node forced it (or one of its
-    /// predecessors), while a majority still uses this node's view.
+    /// Returns whether to reject `otherView` although its number is higher. That is the case if a majority still uses
+    /// this node's view, and `otherView` stems from a view that an isolated or replaced node forced without a majority.
     func shouldOverride(_ otherView: View, from sender: ViewMessage.Sender) -> Bool {
         guard let view, view.cluster == otherView.cluster, isConfirmed, agreement.coldStartUntil == nil,
             otherView.number > view.number, otherView.number - view.number >= Limits.minimumForcedLead
         else { return false }
         let isMember = view.members.contains { $0.id.name == sender.id.name && $0.profile.disk == sender.disk }
-        // Keep rejecting a forced view that is already being overridden, even if a member sends it. The node that
-        // forced the view may have rejoined, or may have spread the view to other members.
+        // Check whether this node is already overriding this forced view. If so, the view is rejected even when a
+        // current member sends it. The node that forced the view may have rejoined as a member, or may have passed the
+        // view on to other members.
         let isKnown =
             agreement.numberToOutbid > view.number
             && otherView.number < agreement.numberToOutbid + Limits.minimumForcedLead / 2

@@ -45,7 +45,8 @@ extension ViewDriver {
         if planning.tryAddViewChangeRequest(request) { planNextViewIfNeeded() }
     }
 
-    /// Returns everything that this node has observed about the view, as input for the planner.
+    /// Returns this node's current observations of the cluster, such as the state of each member. The planner computes
+    /// the next view from them.
     func plannerObservations(for view: View) -> Observations {
         let members = node.components.membership.onLoop { $0.members }
         var observed = Observations()
@@ -98,8 +99,8 @@ extension ViewDriver {
         let observed = plannerObservations(for: view)
         let inputs = PlanInputs(basis: basis, observed: observed)
         if planning.tryReusePlan(for: inputs) { return }
-        // A draining node never forces a view. If the other nodes return after it leaves, they should continue from the
-        // last shared view.
+        // A draining node never forces a view (chooses one without a majority), because it is about to leave. If the
+        // other nodes return later, they should continue from the last view that they shared with this node.
         let isForced =
             isConfirmed && !basis.isDraining && node.configuration.onPartition == .survive
             && ViewPlanner.mayForceView(after: view, given: observed)
@@ -112,8 +113,8 @@ extension ViewDriver {
                 afterQuerying: wanted,
                 timeout: isConfirmed ? Limits.positionSurveyTimeout : Limits.coldPositionSurveyTimeout)
         else {
-            // Withdraw the earlier plan while log positions are missing. That plan knew fewer nodes, so it might
-            // promote a replica that does not have the longest log.
+            // Some replicas have not reported their log positions yet, so withdraw any earlier plan for the next view.
+            // That plan considered fewer nodes, and might promote a replica that does not have the longest log.
             if planning.discardPlanIfPresent() { handle(.desired(nil)) }
             return
         }

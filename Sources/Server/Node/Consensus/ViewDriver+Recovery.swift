@@ -41,7 +41,7 @@ extension ViewDriver {
     }
 
     struct ForcedRecovery {
-        /// The number of the view to replace.
+        /// The number of the current view, which the forced view will replace.
         var view: UInt64
         /// Whether to abandon the ledgers that have no replica left, even though a majority of the voters is alive.
         var isGivingUp: Bool
@@ -85,8 +85,8 @@ extension ViewDriver {
         for member in dead {
             node.transport.request(viewRequest, at: member.profile.peer, within: Limits.deadMemberProbeTimeout) {
                 result in
-                // Dropped: the probe's error. Any failure means that the member counts as dead.
                 collector.recordProbeResult(
+                    // Dropped: the probe's error. Any failure means that the member counts as dead.
                     respondingMember: (try? result.get())?.peer.name == member.id.name ? member : nil)
             }
         }

@@ -22,8 +22,9 @@ extension ViewDriver {
                 .unavailable("\(node.name) cannot change settings until it is part of a cluster with quorum"))
         }
         do throws(SettingsRejection) {
-            // Only validate the change here. Even a change without effect is proposed, because the resulting view
-            // invalidates any earlier change whose outcome is unknown.
+            // Apply the change only to validate it, and discard the result. The change is proposed below even if it
+            // alters nothing. Doing so creates a new view, which keeps an earlier, unconfirmed change from taking
+            // effect later.
             _ = try view.settings.applying(operation, forViewNumber: view.number &+ 1)
         } catch {
             return completion(.rejected(error))
@@ -63,8 +64,9 @@ extension ViewDriver {
                 pendingChanges[id] = nil
                 change.completion(applied.rejection.map { .rejected($0) } ?? .applied(view.settings))
             } else if view.number > change.view &+ 1, view.settings.applied.count == Limits.appliedChanges {
-                // The outcome is unknown. A view that this node missed may have applied the change, and the list of
-                // applied changes is full, so the entry may have been evicted.
+                // Report the change as unconfirmed. This node skipped a view, and that view may have applied the
+                // change. The list of recently applied changes is full, so the change may have been evicted from that
+                // list since.
                 pendingChanges[id] = nil
                 change.completion(
                     .unconfirmed(

@@ -40,7 +40,8 @@ final class ViewDriver: @unchecked Sendable {
     var forcedRecovery: ForcedRecovery?
     /// The settings changes that this node has proposed, by change ID.
     var pendingChanges: [UInt64: PendingChange] = [:]  // Bound: at most `Limits.pendingChanges` entries.
-    /// The last generation stored in the data directory before this start, and the generation of this start. Nil if the
+    /// The node's generation numbers, which identify its starts. `former` is the last generation that the data
+    /// directory held before this process started, and `present` is the generation of this start. Nil if the data
     /// directory was new.
     let starts: (former: Generation, present: Generation)?
 
@@ -60,16 +61,17 @@ final class ViewDriver: @unchecked Sendable {
         node.view = view
     }
 
-    /// Returns the settings for `ViewAgreement`. `joinsFirstView` is false, so a node installs no view of a cluster
-    /// until a view lists the node. Otherwise, the node could bind itself to a cluster that no longer exists.
+    /// Returns the settings for `ViewAgreement`. With `joinsFirstView` set to false, a new node installs only a view
+    /// that lists it as a member. If the node installed the first view that it received, it could bind itself to a
+    /// cluster that no longer exists.
     static func agreementSettings(for configuration: NodeConfiguration) -> ViewAgreement.Settings {
         ViewAgreement.Settings(joinsFirstView: false, allowsLocalProof: configuration.onPartition == .survive)
     }
 
     /// The installed view, or nil if this node has not joined a cluster.
     var view: View? { agreement.installed }
-    /// Returns whether the view has a member with this name. The generation is ignored, because a restarted process is
-    /// listed only by the next view.
+    /// Returns whether the installed view has a member with the name of `process`. The generation is not compared,
+    /// because after a restart the view still lists the node's old generation until the next view change.
     func isNameListedInView(_ process: NodeID) -> Bool { agreement.installed?.member(process.name) != nil }
     /// Whether a majority has confirmed that this node's view is current, and that view lists this process.
     var isConfirmed: Bool { agreement.isConfirmed && view?.member(node.identity) != nil }
@@ -93,9 +95,9 @@ final class ViewDriver: @unchecked Sendable {
         }
     }
 
-    /// Whether the cluster still needs this node, so that a graceful leave must wait. True while the node holds a
-    /// ledger replica that another node could take over, or while a majority of the voters has not installed the
-    /// current view.
+    /// Whether the cluster still needs this node, so that a graceful leave must wait. True in either of these cases:
+    /// - This node holds a ledger replica that another node could take over.
+    /// - A majority of the voters has not installed the current view yet.
     var isNeeded: Bool {
         guard let view else { return false }
         let members = node.components.membership.onLoop { $0.members }
@@ -103,9 +105,9 @@ final class ViewDriver: @unchecked Sendable {
             record.state == .alive && !record.load.isDraining && view.member(record.id) != nil
                 && record.id.name != node.name
         }
-        // Wait for empty ledgers as well, because a ledger whose only replica leaves is unavailable forever. An empty
-        // ledger can appear during a drain: a voter that has not yet learned of the drain assigns one as soon as the
-        // old ledger is handed over.
+        // Count ledgers without tasks too, because a ledger whose only replica leaves is unavailable forever. A
+        // draining node can still receive a new, empty ledger: a voter that does not know of the drain yet assigns one
+        // as soon as the node has handed over its old ledger.
         let isPrimary = view.ledgers.contains {
             $0.primary == StoreHolder(name: node.name, store: node.profile.store)
         }
@@ -125,8 +127,8 @@ final class ViewDriver: @unchecked Sendable {
     func start() {
         if let view {
             tieBreaker.handle(.installed(view, isVoter: agreement.isVoter))
-            // Register the cluster even before the view is confirmed, so that a node with an empty data directory does
-            // not bootstrap a second cluster.
+            // Register this node in Redis as a cluster member right away, before a majority has confirmed its view. A
+            // node with an empty data directory then sees that the cluster exists, and does not bootstrap a second one.
             node.components.registry.onLoop { $0.registerAsMember(of: view.cluster) }
             if replacement != nil { stopIfReplacedByLiveNode() }
         }
@@ -226,15 +228,16 @@ final class ViewDriver: @unchecked Sendable {
     private func send(_ message: ViewMessage, to name: NodeName, at address: Address) {
         node.logger.debug(
             "view message", metadata: ["to": "\(name)", "about": "\(message.number)", "what": "\(message.body.brief)"])
-        // Use the existing link only if the name still belongs to this address, because another process may have taken
-        // the name.
+        // Use the existing connection to `name` only if gossip still shows that name at `address`. A process at another
+        // address may have taken over the name.
         let isAtAddress = node.components.membership.onLoop { $0.members }.contains {
             $0.id.name == name && $0.profile.peer == address
         }
         if isAtAddress, let id = node.links.peers[name], node.rpc.isReachable(id) {
             node.rpc.notify(.view, message, to: id)
         } else {
-            // Paxos does not depend on the generation, so send to whichever process has the address now.
+            // Send to whichever process now listens at the address. A restarted process is an acceptable recipient,
+            // because Paxos does not depend on a node's generation.
             node.rpc.notify(.view, message, at: address)
         }
     }

@@ -16,9 +16,10 @@ final class ViewPropagation: @unchecked Sendable {
     private let node: NodeContext
     private var waiters: [Waiter] = []
     /// Recently removed members, with the time at which this node saw the removal.
-    private var former: [NodeName: Instant] = [:]  // Bound: at most one entry per member removed in the last few seconds.
-    /// The last time at which this process started or skipped a view number. A skipped view may have listed members
-    /// that this process never saw.
+    /// Bound: at most one entry per member removed in the last few seconds.
+    private var former: [NodeName: Instant] = [:]
+    /// The time at which this process started, or at which it last skipped a view number. The views that this process
+    /// missed may have listed members that it does not know.
     private var lastViewGapAt: Instant
 
     init(_ node: NodeContext) {
@@ -52,8 +53,11 @@ final class ViewPropagation: @unchecked Sendable {
         }
     }
 
-    /// Returns whether `informed`, the nodes known to have installed `view`, includes every node that could still act
-    /// on an earlier view, and whether it includes a majority of the voters.
+    /// Reports how far `view` has spread through the cluster.
+    ///
+    /// - Parameter informed: The nodes that are known to have installed `view`.
+    /// - Returns: `isEverybodyInformed` is true if no node can still be acting on an earlier view. `isMajorityInformed`
+    ///   is true if a majority of the voters has installed `view`.
     func propagationProgress(of view: View, informedNodes informed: Set<NodeName>) -> (
         isEverybodyInformed: Bool, isMajorityInformed: Bool
     ) {

@@ -8,8 +8,8 @@ import Glibc
 /// `@unchecked`: accessed only on the event loop.
 final class VoterRecordWriter: @unchecked Sendable {
     private let node: NodeContext
-    /// The number of times that the `ViewAgreement` instance was replaced. Writes that started in an earlier epoch do
-    /// not call their completion.
+    /// A counter that increases each time the `ViewAgreement` instance is replaced. A write does not call its
+    /// completion if this counter has changed since the write started.
     private(set) var epoch = 0
     /// The identifier that `ViewAgreement` assigned to the latest write, whether finished or in progress.
     private var newestTicket: UInt64 = 0
@@ -44,8 +44,8 @@ final class VoterRecordWriter: @unchecked Sendable {
             isDiskFull = false
             onDurable()
         case .failure(let error) where error.code == ENOSPC || error.code == EDQUOT:
-            // The disk is full, and the record does not fit in the space reserved for it. Keep the current view, and
-            // retry until space is available.
+            // The disk is full, and the voter record has outgrown the disk space reserved for it. Log the error once,
+            // stay on the current view, and retry the write until space is available.
             if !isDiskFull {
                 node.logger.error(
                     "cannot save the new cluster configuration: the disk is full", metadata: ["error": "\(error)"])

@@ -47,8 +47,8 @@ final class BulkDeadLetterChange: @unchecked Sendable {
                 return number
             },
             where: { record in
-                // Use the request's start time, so that tasks that fail during the operation do not match an age
-                // filter.
+                // Evaluate the age filter as of the time at which the bulk change started, so that tasks that fail
+                // while the change is running do not match.
                 request.filter.matches(record, at: tally.startedAt)
             })
         queue.setPurging(false)
@@ -114,8 +114,8 @@ final class BulkCancellation {
     private func runStep(on queue: isolated OwnedQueue) -> Bool {
         if found.isEmpty { searchForMatchingTasks(on: queue) } else { cancelFoundTasks(on: queue) }
         guard found.isEmpty else { return false }
-        // Stop early if the journal is congested or the time limit has passed. The caller resumes from the returned
-        // position.
+        // Stop early if the journal cannot keep up with writes or the time limit has passed. The reply contains the
+        // position at which the search stopped, so that the caller can continue from there.
         let shouldYield = queue.node.now - startedAt > Limits.bulkCancelTimeLimit || queue.node.ledgerWriter.isCongested
         if !isSearchOver, queue.isStopped || !isDryRun && shouldYield {
             search.stop()

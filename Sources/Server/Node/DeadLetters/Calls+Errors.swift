@@ -10,7 +10,8 @@ extension Call {
         }
     }
 
-    /// Returns the ordering keys whose first task has blocked the others for a long time.
+    /// Returns the stalled ordering keys. Tasks with the same ordering key run one after another, and a key is stalled
+    /// if its first task has blocked the later ones for a long time.
     static var stalledKeys: Call<Void, StalledKeys> {
         .init(.stalledKeys, from: .members, .none, .stalledKeys, deferredBy: \.queue) { queue, _, _, reply in
             queue.findStalledOrderingKeys(reply: reply)

@@ -16,8 +16,9 @@ struct NodeDeadLetterService: DeadLetterService {
         if !change.isPurge, (node.settings?.featureLevel ?? 0) < Limits.waitsFeatureLevel {
             var workflows = TaskQuery()
             (workflows.listsWorkflows, workflows.limit) = (true, 1)
-            // Retrying workflow steps needs a newer feature level. If enabling it fails, those steps are not retried
-            // and are counted as `remaining`.
+            // Retrying the steps of a workflow needs a higher cluster feature level, so try to raise the level if any
+            // workflow exists. If that fails, workflow steps are not retried, and the response counts them as
+            // `remaining`.
             if await !taskService.tasks(matching: workflows).tasks.isEmpty {
                 _ = await settingsService.enableWorkflowRetriesReturningProblem()
             }
@@ -64,8 +65,8 @@ struct NodeDeadLetterService: DeadLetterService {
         for start in stride(from: 0, to: ids.count, by: Limits.listedIDs) {
             var request = ListRequest(TaskQuery(), limit: 0)
             (request.ids, request.retry) = (Array(ids[start...].prefix(Limits.listedIDs)), number)
-            // Missing responses are ignored, because the tasks of a node that does not respond are later counted as
-            // unknown.
+            // Register the task IDs for tracking on all nodes. The responses are ignored: if a node misses this
+            // request, the retry's progress report later counts its tasks as unknown.
             _ = await fanOut.callAllNodes(
                 .list, request, within: .seconds(2), requiredFeatureLevel: request.requiredFeatureLevel)
         }

@@ -6,8 +6,8 @@ import ApusWire
 struct CrashReport: Hashable, Sendable {
     var subject: NodeID
     var digests: [UInt64]
-    /// Whether the sender has processed every message from the dead node (`subject`), so that it will find no further
-    /// tasks.
+    /// Whether this is the sender's final report about the dead node (`subject`). True once the sender has processed
+    /// every message from that node, and so cannot discover more tasks that were running there.
     var isComplete: Bool
 }
 
@@ -33,17 +33,21 @@ extension Codec {
     }
 }
 
-// Crash reports are exchanged immediately, because clients retry at another node within milliseconds, long before a
-// view reassigns the dead node's tasks.
+// A crash report lists the tasks that were running on a node when it died. Nodes exchange these reports immediately,
+// without waiting for a view change, because a client may resubmit the task that caused the crash to another node
+// within milliseconds.
 extension NodeContext {
-    /// Reports the tasks that were running on `peer` to all connected nodes, because one of them may have crashed it.
-    /// Called when a connection to `peer` ends unexpectedly or a view removes `peer`. Two nodes have one connection in
-    /// each direction, and either may end first.
+    /// Reports the tasks that were running on `peer` to all connected nodes, because one of those tasks may have
+    /// crashed `peer`.
+    ///
+    /// Called when a connection to `peer` ends unexpectedly, or when a view removes `peer`. Two nodes have one
+    /// connection in each direction, and either connection may end first.
     ///
     /// - Parameters:
     ///   - wasClosedByPeer: Whether the peer closed the connection, as an exiting process does, rather than going
     ///     silent.
-    ///   - isInboundLink: Whether the connection carried the peer's leases, so that no more leases can arrive.
+    ///   - isInboundLink: Whether the ended connection is the one on which the peer sent its leases. If so, no more
+    ///     leases can arrive.
     func reportCrashSuspects(of peer: NodeID, wasClosedByPeer: Bool = false, isInboundLink: Bool = false) {
         guard platform.suspects != nil, !isInboundLink || views.isNameListedInView(peer) else { return }
         let others = links.peers.values.filter { $0 != peer && links.isLinked($0) }.sorted()

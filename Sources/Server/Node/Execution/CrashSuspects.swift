@@ -61,8 +61,9 @@ package final class CrashSuspects: Sendable {
     }
 
     func isSuspect(taskDigest digest: UInt64) -> Bool {
-        // Every task is a suspect while crash reports are outstanding. Read that flag before `known`, because a
-        // report's digests are added before the flag is cleared.
+        // While crash reports from other nodes are outstanding, every task counts as a suspect. Read
+        // `isInvestigationOpen` before `known`: a report's digests are added to `known` before the flag is cleared, so
+        // this order misses no suspect.
         isInvestigationOpen.load(ordering: .acquiring)
             || !isEmpty.load(ordering: .relaxed) && known.withLock { $0.contains(digest) }
     }
@@ -77,7 +78,8 @@ package final class CrashSuspects: Sendable {
     func addSuspects(taskDigests digests: [UInt64]) {
         guard !digests.isEmpty else { return }
         known.withLock { known in
-            // Clear the set when it is full. At worst, a discarded suspect crashes one more process.
+            // Clear the set of suspected tasks when it is full. At worst, a discarded task runs without isolation and
+            // crashes one more process.
             if known.count + digests.count > Limits.suspects { known = [] }
             known.formUnion(digests.prefix(Limits.suspects))
             isEmpty.store(known.isEmpty, ordering: .relaxed)

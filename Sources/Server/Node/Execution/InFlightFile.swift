@@ -92,7 +92,7 @@ final class InFlightFile: @unchecked Sendable {
     }
 
     private func writeDigest(_ digest: UInt64, atWordIndex index: Int) {
-        // Dropped: the write error. The journal reports disk failures, and owners still count interruptions.
+        // Dropped: the write error. The journal reports disk failures, and task owners also track crashed attempts.
         _ = withUnsafeBytes(of: digest) { pwrite(descriptor, $0.baseAddress, $0.count, index * $0.count) }
     }
 }

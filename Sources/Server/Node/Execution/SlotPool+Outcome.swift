@@ -35,8 +35,8 @@ extension SlotPool {
                         "no node has enough disk space for a result of \(result.count) bytes; see `apus status`",
                     isRetryable: true))
         } catch let suspended as AttemptSuspended {
-            // Retry until the awaited tasks can be looked up or the attempt times out. The attempt keeps its slot in
-            // the meantime.
+            // The handler suspended the attempt to wait for other tasks, which must be looked up first. Retry that
+            // lookup until it succeeds or the attempt times out. The attempt keeps its execution slot in the meantime.
             let resolver = DependencyResolver(node: node)
             while !Task.isCancelled {
                 if let outcome = await resolver.attemptOutcome(for: suspended.suspension) { return outcome }

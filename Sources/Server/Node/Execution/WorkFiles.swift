@@ -30,8 +30,9 @@ final class WorkFiles: Sendable {
     private let logger: Logger
     private let queue = DispatchQueue(label: "apus.work-files", qos: .utility)
     private let lastSizes = Mutex(Sizes())
-    /// The offset in seconds between the wall clock and the monotonic clock, and the time at which that offset last
-    /// jumped. Nil before the first scan.
+    /// State for detecting jumps of the wall clock. `offset` is the difference between the wall clock and the monotonic
+    /// clock, in seconds. `since` is the time at which that difference last jumped. Nil before the first scan of the
+    /// directory.
     private let clock = Mutex<(offset: Double, since: Instant)?>(nil)
 
     init(directory path: String, retention: Duration?, logger: Logger) {
@@ -102,7 +103,8 @@ final class WorkFiles: Sendable {
         let file = "\(path)/\(Self.removalStartFile)"
         var status = stat()
         if stat(file, &status) == 0 { return Date(timeIntervalSince1970: Double(status.st_mtim.tv_sec)) }
-        // If the marker cannot be created, the retention period restarts on every scan, and files are kept.
+        // Ignore a failure to create the file that records the start of the retention period. The period then restarts
+        // on every scan, so files are merely kept for longer.
         _ = FileManager.default.createFile(atPath: file, contents: nil)
         return now
     }

@@ -22,9 +22,10 @@ actor GossipActor {
     private let contacts: [Address]
     private var leaveWaiters: [CheckedContinuation<Void, Never>] = []
     private var isStopped = false
-    /// Whether this node is postponing its join. A new node first reads the cluster ID from Redis, if configured,
-    /// because a seed's address may now belong to another cluster. A restarted node first waits for a voter, because
-    /// another machine may have taken its name.
+    /// Whether this node is waiting before it joins the cluster. There are two reasons to wait:
+    /// - A new node first reads the cluster ID from Redis, if configured, because a seed's address may now belong to
+    ///   another cluster.
+    /// - A restarted node first waits for a response from a voter, because another machine may have taken its name.
     private var isJoinDeferred: Bool
     /// Nodes that use an incompatible gossip version. Each is logged once a day.
     private var incompatibleNodes = Table<Address, Void>(
@@ -33,7 +34,7 @@ actor GossipActor {
     init(_ node: NodeContext, storedView view: View?, seed: UInt64) {
         self.node = node
         alarm = Alarm(on: node.scheduler)
-        // The seeds come last so that they are kept if the list is truncated.
+        // Put the seeds at the end of `contacts`, so that they are kept if that list is truncated.
         let seeds = node.configuration.seeds.flatMap(\.addresses)
         let known = (view?.members ?? []).map(\.profile.gossip).filter {
             $0 != node.profile.gossip && !seeds.contains($0)
@@ -75,8 +76,10 @@ actor GossipActor {
         handle(.join(seeds: contacts))
     }
 
-    /// Joins the cluster whose ID is stored in Redis; `cluster` is nil if Redis has none. Does nothing if this node
-    /// already has a view. Knowing the ID prevents joining another cluster that now uses a former member's address.
+    /// Joins the cluster whose ID is stored in Redis. Does nothing if this node already has a view. The ID keeps this
+    /// node from joining a different cluster that now uses a former member's address.
+    ///
+    /// - Parameter cluster: The cluster ID from Redis, or nil if Redis has none.
     func joinCluster(registeredAs cluster: ClusterID?) {
         guard node.view == nil else { return }
         if let cluster { handle(.viewChanged(number: 0, of: cluster)) }
@@ -122,8 +125,8 @@ actor GossipActor {
     }
 
     private func handleGossipPacket(_ bytes: ArraySlice<UInt8>, from address: Address) {
-        // Ignore gossip while the join is deferred, because a reply would announce this node before it knows that its
-        // name is free.
+        // A restarted node ignores gossip until it has checked that no other machine has taken its name. Replying
+        // earlier would announce this node under a name that may be in use.
         if isJoinDeferred, node.view != nil { return }
         do throws(GossipDecodingError) {
             let message = try codec.decode(bytes)
@@ -146,8 +149,8 @@ actor GossipActor {
 
     func handle(_ event: GossipProtocol.Event) {
         guard !isStopped else { return }
-        // Ignore join requests, such as those triggered by Redis discovery, while another node holds this node's name.
-        // Gossiping now would take the name back from that node.
+        // Do not join while another node holds this node's name, even if Redis discovery requests a join. Gossiping now
+        // would take the name away from that node.
         if case .join = event, isJoinDeferred, node.views.replacement != nil { return }
         var effects: [GossipProtocol.Effect] = []
         machine.handle(event, at: node.now, into: &effects)
@@ -193,8 +196,9 @@ actor GossipActor {
             node.logger.warning(
                 "the system clock moved backward: a previous process of this node has a later start time",
                 metadata: ["earlier": "\(former)"])
-            // The previous process may still be alive behind a partition, and would rejoin with its next generation
-            // number. Skip several numbers, so that the two processes never share one.
+            // The earlier process with this node's name may still be alive behind a partition, and would rejoin by
+            // incrementing its generation number. Skip several numbers ahead, so that the two processes never have the
+            // same generation.
             node.views.rejoinWithNewGeneration(above: Generation(former.generation.rawValue + Limits.generationLead))
         case .nameTaken(let other):
             let address = node.view?.member(other)?.profile.peer
@@ -235,8 +239,8 @@ extension Limits {
     static let contacts = 32
     /// How long a starting node waits for a response from Redis or a voter before it joins the cluster anyway.
     static let deferredJoinTimeout = Duration.seconds(2)
-    /// The number of generations that a node skips when an earlier process with its name may still be alive. That
-    /// process can then rejoin several times without reaching the same generation.
+    /// How far a node advances its generation number when an earlier process with the same name may still be alive. The
+    /// earlier process increments its own number on each rejoin, and the gap keeps the two numbers from colliding.
     static let generationLead: UInt64 = 16
     /// How long a node of another cluster appears in warnings after its last message.
     static let foreignNodeRetention = Duration.seconds(60)

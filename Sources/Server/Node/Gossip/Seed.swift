@@ -36,8 +36,9 @@ extension NodeContext {
             ?? seeds.firstIndex { $0.isHostName && $0.addresses.contains(where: isLocal) }
     }
 
-    /// Whether this node is the first seed, which bootstraps the cluster if there is no registry. If the first seed's
-    /// name resolves to several nodes, as a service name does, the node with the lowest address is first.
+    /// Whether this node is the first configured seed. Without a Redis registry, the first seed bootstraps the cluster.
+    /// If that seed's host name resolves to several nodes, as a DNS service name does, only the node with the lowest
+    /// address counts as first.
     var isFirstSeed: Bool {
         guard ownSeedIndex == 0, let addresses = seeds.first?.addresses else { return false }
         let me = profile.gossip

@@ -44,8 +44,9 @@ extension Call {
         }
     }
 
-    /// Queries or extends the set of task runs that a node omits from archive searches. A query returns the given runs
-    /// that are hidden, and a purge hides the given runs.
+    /// Reads or adds to a node's set of hidden task runs, which the node omits from archive searches. If `isPurge` is
+    /// true, the node hides the runs in the request. Otherwise, the node replies with the subset of those runs that it
+    /// already hides.
     static var hiddenRuns: Call<HiddenRunsRequest, HiddenRuns> {
         .init(.hidden, from: .members, .hiddenRunsRequest, .packableCodec(), deferredIn: \.history) {
             recorder, hiddenRunsRequest, _, reply in

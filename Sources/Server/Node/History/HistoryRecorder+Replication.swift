@@ -101,8 +101,8 @@ extension HistoryRecorder {
 
     private static let replicationRetryEffect = "replication of the metrics history will be retried in a minute"
 
-    /// Notifies all peers that these task runs were purged, so that they hide them from the archive. Lost messages are
-    /// harmless, because a query omits a task if any one node hides it.
+    /// Notifies all peers that these task runs were purged, so that the peers hide the runs in their archives. A lost
+    /// message is harmless, because an archive search omits a task if at least one node hides it.
     func broadcastPurge(_ purgedRuns: HiddenRuns) {
         for peer in node.links.peers.values.sorted() {
             node.featureLevels.queryWhetherPeer(peer.name, supportsFeatureLevel: Limits.historyFeatureLevel) {

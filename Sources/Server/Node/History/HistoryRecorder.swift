@@ -33,7 +33,8 @@ final class HistoryRecorder: @unchecked Sendable {
     private let writer: Mutex<ArchiveWriter>
     private let platform: HistoryPlatform
 
-    private var uncommitted: [LedgerID: Deque<Uncommitted>] = [:]  // Bound: at most `Limits.uncommittedEntries` per ledger.
+    /// Bound: at most `Limits.uncommittedEntries` per ledger.
+    private var uncommitted: [LedgerID: Deque<Uncommitted>] = [:]
     /// Whether a purge of dead letters is in progress. Tasks that are removed while this is true are also hidden from
     /// the archive.
     var isPurging = false
@@ -52,8 +53,8 @@ final class HistoryRecorder: @unchecked Sendable {
 
     /// Creates the recorder.
     ///
-    /// - Parameter recovered: The replicas recovered from the journal. Their uncommitted entries are archived once they
-    ///   commit, because the previous process did not archive them.
+    /// - Parameter recovered: The ledger replicas that were loaded from the journal at startup. The previous process
+    ///   did not archive their uncommitted entries, so this recorder archives those entries once they commit.
     init(_ node: NodeContext, on platform: HistoryPlatform, recovered: [LedgerCopy]) {
         self.node = node
         self.platform = platform
@@ -138,8 +139,9 @@ final class HistoryRecorder: @unchecked Sendable {
             uncommitted[ledger]?.removeFirst()
             for event in pending.events { countEvent(event) }
             if !pending.archiveBatch.isEmpty { addToArchive(pending.archiveBatch) }
-            // Notify all peers of a purge. Backup replicas cannot distinguish a purge from an ordinary eviction, and
-            // former backup replicas may have archived the task as well.
+            // Notify all peers of purged tasks, so that they hide those tasks in their archives. The ledger entry is
+            // not enough: a backup replica cannot distinguish a purge from an ordinary eviction, and a former backup
+            // replica may also have archived the task.
             let purged = pending.archiveBatch.hidden.entries.filter { $0.run == .max }
             if !purged.isEmpty { broadcastPurge(HiddenRuns(purged)) }
         }
@@ -203,8 +205,8 @@ final class HistoryRecorder: @unchecked Sendable {
 
     /// Adds a failover annotation. All ledgers taken over from one node in one view count as one failover.
     func addFailoverAnnotation(from previousOwner: NodeName, inView view: UInt64) {
-        // Do not change this text. It is part of the stored key, which is used to merge the annotations of different
-        // nodes and releases.
+        // Do not reword the annotation text below. The text is part of the annotation's stored key, and annotations
+        // from different nodes and releases are merged by that key.
         let text = "\(node.name) took over tasks of \(previousOwner)"
         addAnnotations([HistoryAnnotation(.failover, key: "\(view) \(text)", text: text, at: node.timestamp)])
     }
@@ -252,7 +254,8 @@ final class HistoryRecorder: @unchecked Sendable {
         guard !node.ledgerWriter.isFull else {
             return node.ignore("the disk is full", at: .history, effect: failureEffect, raisesWarning: false)
         }
-        runJob(in: lane, maxQueuedJobs: Limits.pendingHistoryWrites, failureEffect: failureEffect, job) { _ in }  // Dropped: the job's error, which `runJob` has logged.
+        // Dropped: the job's error, which `runJob` has logged.
+        runJob(in: lane, maxQueuedJobs: Limits.pendingHistoryWrites, failureEffect: failureEffect, job) { _ in }
     }
 
     /// Runs `job` on a serial background queue, and passes its result to `completion` on the event loop. The result is

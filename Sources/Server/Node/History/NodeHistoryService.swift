@@ -19,7 +19,8 @@ struct NodeHistoryService: HistoryService {
         var report = HistoryReport()
         for (_, sums) in responses { report.sums.add(sums) }
         report.annotations = HistoryAnnotations(inventories.flatMap(\.1.annotations.all)).all.filter(query.covers)
-        // Include the current minute, because a cluster has stored no history during its first minute.
+        // Report the history as available from the start of the current minute at the latest. During a cluster's first
+        // minute, no node has stored any history yet.
         report.availableSince =
             (inventories.compactMap(\.1.knownSince) + [HistoryStep.minute.start(of: node.timestamp)]).min()
         report.grafana = node.configuration.grafana
@@ -27,8 +28,9 @@ struct NodeHistoryService: HistoryService {
         return report
     }
 
-    /// Returns a page of archived tasks from all nodes. A second round of requests removes the tasks that any node
-    /// knows to be purged or retried, because the node that archived a task may have missed that event.
+    /// Returns a page of archived tasks from all nodes. The node that archived a task may not know that the task was
+    /// later purged or retried. A second round of requests therefore checks the page with all responding nodes, and
+    /// removes such tasks.
     func archivedTasks(matching query: ArchiveQuery) async -> ArchiveReport {
         let names = historyNodes
         let pages = await callEachNode(.archivedTasks, with: names.map { ($0, query) })

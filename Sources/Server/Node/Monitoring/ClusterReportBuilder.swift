@@ -64,7 +64,8 @@ struct ClusterReportBuilder: Sendable {
             ($0.at, $0.ledger, $0.term) < ($1.at, $1.ledger, $1.term)
         }
         let losses = (view?.losses ?? []).map { loss in
-            // The number of lost tasks is unknown, because only the ledger's lost replicas knew it.
+            // `tasks` is nil because the number of lost tasks is unknown. That number was stored only in the ledger's
+            // replicas, which are lost.
             ClusterReport.Loss(ledger: loss.ledger, primary: loss.primary, view: loss.view, tasks: nil)
         }
         let members =

@@ -39,8 +39,8 @@ struct ClusterWarningBuilder: Sendable {
         warning.hasPrefix("tasks of the type \"") || warning.hasPrefix("tasks of the queue \"")
     }
 
-    /// Returns a warning for each node that does not accept tasks. Without a quorum, all nodes have the same reason, so
-    /// there is only one warning.
+    /// Returns a warning for each node that does not accept tasks. If the cluster has no quorum, returns a single
+    /// warning instead, because that cause affects all nodes.
     private func quorumWarnings(for members: [ClusterReport.MemberReport], in view: View) -> [String] {
         let living = view.voters.count { voter in members.contains { $0.name == voter.name && $0.state == .alive } }
         let localReadiness = members.first { $0.name == node.name }?.status?.readiness

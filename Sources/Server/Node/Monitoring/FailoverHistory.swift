@@ -4,8 +4,8 @@ import ApusTaskLedger
 import ApusViews
 import ApusWire
 
-/// The recent failovers in which this node became the owner of a ledger, their progress, and the ledgers that
-/// the cluster recently gave up.
+/// Tracks the recent failovers in which this node became the owner of a ledger, and their progress. Also tracks the
+/// ledgers that the cluster recently declared lost.
 ///
 /// `@unchecked`: accessed only on the event loop.
 final class FailoverHistory: @unchecked Sendable {
@@ -35,8 +35,9 @@ final class FailoverHistory: @unchecked Sendable {
                 ledger: record.ledger, term: record.term, from: previousOwner, to: node.name, at: node.timestamp,
                 recovered: UInt64(record.recovered),
                 progress: Failover.Progress(
-                    // A lost connection counts as contact. The kernel closes the connections of a killed process, so
-                    // the process was alive until that moment.
+                    // The time at which the connection to the previous owner was lost also counts as a sign of life.
+                    // The kernel closes the connections of a killed process, so the process was alive until that
+                    // moment.
                     lastContact: [member?.reportedAt, node.links.lastLinkLossTime(to: previousOwner)].compactMap(\.self)
                         .max()
                         .map(wallClockTime),
@@ -74,7 +75,8 @@ final class FailoverHistory: @unchecked Sendable {
 
     // MARK: Lost ledgers
 
-    /// Records the ledgers that `view` newly declares lost. The metric omits losses from before this process started.
+    /// Records the ledgers that `view` declares lost and `previousView` did not. Losses from before this process
+    /// started are not added to the lost-ledgers metric.
     func recordLostLedgers(in view: View, after previousView: View?) {
         if let previousView {
             node.meters.onLoop.lostLedgers += UInt64(view.losses.count { !previousView.losses.contains($0) })
@@ -93,6 +95,7 @@ final class FailoverHistory: @unchecked Sendable {
 }
 
 extension Limits {
-    /// How long after a ledger is declared lost a surviving replica is still expected to start recovering its tasks.
+    /// The grace period after a ledger is declared lost. During this period, a surviving replica may still appear and
+    /// recover the ledger's tasks.
     static let lostLedgerGrace = Duration.seconds(15)
 }

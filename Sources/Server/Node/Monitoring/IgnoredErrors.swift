@@ -26,8 +26,8 @@ final class IgnoredErrors: Sendable {
         var loggedAt: Instant?
         /// The number of errors since the last log line.
         var unlogged = 0
-        /// The text and time of the latest error that can raise a warning, and the time at which the current series of
-        /// such errors began. Nil if there has been none.
+        /// The latest error that can raise a warning, or nil if there has been none. `text` is its message, `at` is its
+        /// time, and `since` is the time at which the current series of such errors began.
         var last: (text: String, at: Instant, since: Instant)?
     }
 

@@ -55,7 +55,7 @@ final class NodeMeters: Sendable {
         case .unknownTaskType, .unknownNestedType, .unknownParents, .keyConflict, .late, .callbackUnsigned,
             .olderMember:
             reason = .invalid
-        // Unconfirmed tasks may have been accepted, so they do not count as rejected.
+        // A submission whose commit is unconfirmed may still have been accepted, so it does not count as rejected.
         case .unconfirmed: return
         }
         countRejection(reason, count: count)

@@ -129,7 +129,8 @@ extension NodeContext {
         case .alive: view?.member(record.id) != nil ? .alive : .joining
         case .suspect: .suspect
         case .dead:
-            // A node that died before this process started is not expected to return.
+            // Report a dead node as `left` if it is out of the view and not expected to return: it has been dead for a
+            // long time, it died before this process started, or an operator declared it gone.
             view?.member(record.id.name) == nil
                 && (now - record.since > Limits.deadNodeGracePeriod || record.reportedAt.map { $0 < startedAt } ?? true
                     || isMarkedPermanentlyGone(record.id))

@@ -29,7 +29,7 @@ struct NodeStats: Sendable {
     struct Storage: Sendable {
         var journal: JournalStatus
         var syncTimes: Histogram
-        /// The number of under-replicated large results of owned tasks.
+        /// The number of large task results that have too few copies. Counts only the tasks that this node owns.
         var underReplicatedResults: Int
         var resultCapacity: ResultCapacity
     }
@@ -45,7 +45,8 @@ struct NodeStats: Sendable {
     var counted: NodeMeters.LoopMeters
     /// The queue states, in the same order as the queues of `counted.tasks`.
     var queues: [Queue]
-    /// The number of queues that share the label `other`, capped at `Limits.queuesSampledForAge`.
+    /// The number of queues that have no metrics of their own and are combined under the label `other`. Capped at
+    /// `Limits.queuesSampledForAge`.
     var aggregatedQueueCount: Int
     var tables: [TableStats]
     var counters: TaskOwner.Counters
@@ -128,14 +129,15 @@ extension OwnedQueue {
                 updateQueueStats(at: index) { $0.oldestAge = max($0.oldestAge, age) }
             }
         }
-        // Add configured queues that have no tasks yet. Do this last, because the loop above may reassign an idle
-        // queue's counters to a queue with tasks.
+        // Add the configured queues that have no tasks yet. This must follow the loop over the queues with tasks,
+        // because that loop may take the metric counters of an idle queue and give them to a queue with tasks.
         for queue in settings {
             let index = node.meters.onLoop.tasks.counterIndex(ofQueue: queue.name, hasTasks: false)
             if index > 0 { updateQueueStats(at: index) { $0.isPaused = queue.isPaused } }
         }
         updateQueueStats(at: 0) { $0.isPaused = ready.paused > 0 && ready.others == 0 }
-        updateQueueStats(at: node.meters.onLoop.tasks.queues.count - 1) { _ in }  // Dropped: no error; this only pads the array.
+        // Dropped: no error; this only pads the array.
+        updateQueueStats(at: node.meters.onLoop.tasks.queues.count - 1) { _ in }
         return (queues, together.count)
     }
 }

@@ -23,7 +23,8 @@ struct NodeStatuses: Sendable {
             reports[snapshot.name] = WorkerSummary(snapshot, at: reporter)
         }
         for share in responses.sorted(by: { $0.key < $1.key }).flatMap(\.value.workerLeases) {
-            // A worker that holds leases may be unlisted, because the node that it polled is down.
+            // A worker can hold leases and yet be missing from `reports`, if the node that the worker polled is down.
+            // Report such a worker as unresponsive.
             var report = reports[share.worker] ?? WorkerSummary(name: share.worker, state: .unresponsive)
             report.busy += Int(share.count)
             report.runningTasks += share.runs.map {
@@ -82,9 +83,10 @@ struct NodeStatuses: Sendable {
 }
 
 extension WorkerSnapshot {
-    /// Returns whether two snapshots with the same worker name, taken at different nodes, belong to separate processes.
-    /// Both must have a poll open. In addition, their process details must differ, or the polls must have overlapped
-    /// for longer than one worker needs to switch nodes.
+    /// Returns whether two different worker processes use the same name, given two snapshots from different nodes. That
+    /// is assumed if both snapshots show an open poll, and either of these holds:
+    /// - The process details differ.
+    /// - Both polls have been open for longer than a single worker needs to switch nodes.
     fileprivate func isDistinctProcess(from other: WorkerSnapshot) -> Bool {
         guard let pollingFor, let others = other.pollingFor else { return false }
         return info.isDifferentProcess(from: other.info) || min(pollingFor, others) > Limits.workerNodeSwitchTime

@@ -121,7 +121,8 @@ extension OwnedQueue {
         var runs: [NodeName: [WorkerLeaseSummary.Run]] = [:]
         for ledger in owner.ownedLedgers {
             for id in owner.ledgerCopy(of: ledger)?.state.leased ?? [] {
-                // Only workers' leases have a duration, so this skips tasks that are leased to nodes.
+                // Skip tasks that are leased to nodes instead of to external workers. Only a worker's lease has
+                // `workerLeaseMilliseconds`.
                 guard let record = owner.task(id), let lease = record.lease, lease.workerLeaseMilliseconds != nil else {
                     continue
                 }
@@ -170,8 +171,9 @@ extension OwnedQueue {
         return row
     }
 
-    /// Returns the node's load, with `oldestAge` covering all waiting tasks. The load sent in gossip covers only tasks
-    /// that may start now, because peers use that value to find work.
+    /// Returns the node's load for monitoring. Here, `oldestAge` is the longest wait of any ready task. In the load
+    /// that is sent through gossip, `oldestAge` covers only tasks that may start right now, because peers use it to
+    /// find work to steal.
     func loadDigestForMonitoring() -> LoadDigest {
         var load = currentLoadDigest()
         load.oldestAge = UInt32(clamping: owner.longestReadyTaskWait(at: node.now).milliseconds / 100)

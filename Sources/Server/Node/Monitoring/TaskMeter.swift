@@ -45,8 +45,8 @@ struct TaskMeter: Sendable {
     private var indexByName = [Self.other: 0]  // Bound: at most `limit` entries, plus one for `other`.
     private let limit: Int
     private var now = Instant.zero
-    /// The earliest time at which a queue can have been idle long enough to lose its counters. The search for an idle
-    /// queue is skipped until then.
+    /// The earliest time at which any queue could have been idle long enough for its counters to be given to another
+    /// queue. Until then, there is no need to search for an idle queue.
     private var nextIdleCheck = Instant.zero
     /// The most recently looked up queue and its index. Cached because consecutive entries usually belong to the same
     /// queue.
@@ -69,8 +69,8 @@ struct TaskMeter: Sendable {
     /// - Parameter hasTasks: Whether the queue has tasks. Only such a queue may take over the counters of an idle
     ///   queue.
     mutating func counterIndex(ofQueue queue: String, hasTasks: Bool = true) -> Int {
-        // Do not trust a cached index of 0, because a queue that used the shared counters may be able to get its own
-        // now.
+        // Bypass the cached lookup if it yielded index 0, the shared counters. Dedicated counters may have become
+        // available for this queue since then.
         if queue != last.name || last.place == 0 {
             let index = indexByName[queue] ?? allocateCounterIndex(mayEvictIdleQueue: hasTasks)
             if let index, indexByName[queue] == nil {
@@ -104,7 +104,8 @@ struct TaskMeter: Sendable {
         in records: some Sequence<JournalRecord>, at now: Instant, lookUpTask: (TaskID) -> TaskRecord?
     ) {
         advance(to: now)
-        // Two dependencies of one task may end in the same batch, but the task must count as finished only once.
+        // The tasks that were already counted as finished because one of their dependencies ended. Two dependencies of
+        // a task may end in the same batch of records, and the task must be counted only once.
         var endedByParents: Set<TaskID> = []
         for case .entries(_, _, let entries, _) in records {
             for entry in entries {
@@ -145,7 +146,7 @@ struct TaskMeter: Sendable {
                     }
                 case .cancelled(let id, let end):
                     guard let record = lookUpTask(id) else { continue }
-                    // Count the attempt that the cancellation stopped, if there was one.
+                    // If the task was running when it was cancelled, count that attempt as interrupted.
                     if let token = record.finalToken {
                         countAttemptEnd(of: record, token: token, outcome: .interrupted, at: end)
                     }
@@ -185,8 +186,8 @@ struct TaskMeter: Sendable {
     private mutating func countAttemptStart(of record: TaskRecord, token: FencingToken, at now: Instant) {
         let index = counterIndex(ofQueue: record.spec.queue)
         queues[index].started += 1
-        // Measure the wait only for the first attempt of an unchanged task without dependencies. For other tasks, the
-        // time at which they became ready is unknown.
+        // Measure the wait time only on the first attempt of a task that has no dependencies and was not modified after
+        // submission. For any other attempt, the time at which the task became ready is unknown.
         guard token.run == 1, token.attempt == record.unstartedLeases + 1, record.changes == 0,
             record.spec.dependencies.isEmpty
         else { return historyEvents.append(HistoryEvent(.started(wait: nil), of: record.spec)) }
@@ -200,7 +201,7 @@ struct TaskMeter: Sendable {
         of record: TaskRecord, token: FencingToken, outcome end: AttemptEnd, at time: Timestamp
     ) {
         let begin = Self.attemptStartTime(token: token, in: record)
-        // A lease that ends before its handler starts is not an attempt.
+        // Do not count an attempt if the lease was interrupted before the handler started.
         if begin == nil, end == .interrupted { return }
         let index = counterIndex(ofQueue: record.spec.queue)
         queues[index].attempts[end.rawValue] += 1
@@ -208,7 +209,8 @@ struct TaskMeter: Sendable {
         let failure = end == .failed || end == .timedOut ? record.failure : nil
         historyEvents.append(HistoryEvent(.attemptEnded(end, run: run, failure), of: record.spec))
         if begin == nil {
-            // The start notification was lost, so count the start now.
+            // The attempt has ended without a recorded start, because the start notification was lost. Count the start
+            // now.
             queues[index].started += 1
             historyEvents.append(HistoryEvent(.started(wait: nil), of: record.spec))
         }
@@ -220,7 +222,7 @@ struct TaskMeter: Sendable {
     /// Returns the attempt's start time, or nil if the owner does not know that it started.
     private static func attemptStartTime(token: FencingToken, in record: TaskRecord) -> Timestamp? {
         if token.run == record.run, token.attempt == record.attempts { return record.startedAt }
-        // A later attempt has already been leased, so the requested attempt has moved to the task's history.
+        // The requested attempt is not the task's latest one, so its start time is in the task's attempt history.
         return record.history.steps.last { $0.token == token }?.startedAt
     }
 }

@@ -6,7 +6,8 @@ import DequeModule
 ///
 /// This type is a class because a callback may register another waiter while it runs.
 final class CommitWaiters {
-    private var waiting: [UInt64: (Bool) -> Void] = [:]  // Bound: at most one entry per request that waits for a commit.
+    /// Bound: at most one entry per request that waits for a commit.
+    private var waiting: [UInt64: (Bool) -> Void] = [:]
     private var deadlines: Deque<(request: UInt64, at: Instant)> = []
     private var lastRequest: UInt64 = 0
 

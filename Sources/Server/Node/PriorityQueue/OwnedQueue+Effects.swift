@@ -46,8 +46,8 @@ extension OwnedQueue {
             if failovers.awaitsFirstStart {
                 failovers.recordTaskStarts(in: starts.lazy.map(\.ledger), at: node.timestamp)
             }
-            // Send the leases now, so that peers have a record of a task that crashes this process before its lease
-            // commits.
+            // Flush the outgoing messages, which include the new leases, before the tasks start. If a task crashes this
+            // process before its lease commits, peers then still know that the task was running.
             if node.platform.suspects != nil,
                 starts.contains(where: { node.components.slots.isolableTypes.contains($0.spec.type) })
             {
@@ -61,8 +61,9 @@ extension OwnedQueue {
         }
     }
 
-    /// Turns the ledgers that this node no longer owns into backup replicas. This happens immediately instead of at the
-    /// end of the event loop turn, because the next view may assign the ledgers to this node again.
+    /// Keeps the data of each ledger that this node no longer owns as a backup replica. This is done immediately
+    /// instead of with the other effects at the end of the event loop turn, because the very next view may assign the
+    /// ledger to this node again.
     func convertDeposedLedgersToReplicas() {
         guard effects.contains(where: { if case .deposed = $0 { true } else { false } }) else { return }
         writePendingRecordsToJournal()

@@ -12,9 +12,9 @@ extension OwnedQueue {
     /// Whether a majority of the voters has recently granted this node permission to start tasks.
     private var hasPermit: Bool { node.fence.isValid }
 
-    /// Whether this node's state is known to be current, because a majority of the voters has recently confirmed it. A
-    /// node that takes over from this one waits until that confirmation expires, so it cannot have served anything
-    /// newer.
+    /// Whether this node's state is known to be current, because a majority of the voters has recently confirmed the
+    /// node. No other node can have newer state, because a successor must wait for that confirmation to expire before
+    /// it serves anything.
     var isAuthoritative: Bool { node.views.isConfirmed && hasPermit }
 
     /// The cluster settings, or nil if this node cannot be sure that its settings are current.

@@ -24,7 +24,8 @@ extension OwnedQueue {
         guard !isDraining, !owner.isPaused, placement.hasMinimumReplicas(owner.home, on: self) else {
             return completion(.failure(.notAnOwner))
         }
-        // The remaining disk space is reserved for the outcomes of running tasks.
+        // Reject new tasks when the disk is nearly full, because the remaining space is reserved for the outcomes of
+        // running tasks.
         guard !node.ledgerWriter.isFull else { return completion(.failure(.diskFull)) }
         guard !node.ledgerWriter.isCongested else {
             logDiskCongestion()
@@ -73,9 +74,9 @@ extension OwnedQueue {
         }
     }
 
-    /// Returns the status to report in a submission response. A very short task can complete in the same commit that
-    /// accepts it. Such a task is reported as unfinished, because the response has no result and the client must still
-    /// fetch it.
+    /// Returns the task status to report in the response to a submission. A very short task may already be completed
+    /// when its submission commits. Such a task is still reported as unfinished, because the response carries no result
+    /// and the client must fetch the task to get it.
     private func statusOnReceipt(_ record: TaskRecord) -> TaskStatus {
         (record.status == .completed ? record.withoutOutcome : recordVisibleToClients(record)).status
     }
@@ -94,8 +95,8 @@ extension OwnedQueue {
                 reply(.queueFull(fitting: UInt32(clamping: owner.prefixLengthWithinQueueLimits(of: specs))))
             case .failure(.diskFull): reply(.diskFull(directory: node.configuration.dataDirectory))
             case .failure(.notAnOwner): reply(.unavailable)
-            // The commit is uncertain, and the tasks may still survive on a replica. Send no reply, which the caller
-            // treats as an unknown outcome.
+            // Whether the tasks were committed is unknown, because they may survive on a replica. Passing nil sends no
+            // reply, which the forwarding node treats as an unknown outcome.
             case .failure(.unconfirmed): reply(nil)
             }
         }
@@ -122,8 +123,8 @@ extension OwnedQueue {
             if node.replicas.isRecoveringTask(id) { return reply(.unsettled) }
             return reply(.unknown(viewNumber: servesAllAssignedLedgers ? view?.number ?? 0 : 0))
         }
-        // Report no state without a recent quorum. This node may have been replaced, and the new owner may already have
-        // served a later state of the task.
+        // Do not report the task's state unless a majority of the voters has recently confirmed this node. Another node
+        // may have taken over the task, and may already have reported a later state to clients.
         guard isAuthoritative else { return reply(.unsettled) }
         if record.spec.workflow != nil, owner.isKeptOnlyForWorkflow(record, at: maintenance.wallClock) {
             return reply(.evicted)
@@ -138,8 +139,8 @@ extension OwnedQueue {
         }
     }
 
-    /// Whether this node serves every ledger that the view assigns to its name. False if, for example, the node lost
-    /// its disk. In that case, not finding a task here does not prove that the task does not exist.
+    /// Whether this node actually holds every ledger that the view assigns to its name. False if, for example, the node
+    /// lost its disk. A task that is not found on this node may then still exist.
     private var servesAllAssignedLedgers: Bool {
         view?.ledgers.allSatisfy { $0.primary.name != node.name || owner.term(of: $0.id) != nil } ?? false
     }
@@ -162,7 +163,8 @@ extension OwnedQueue {
         let sendReply = { @Sendable (record: TaskRecord?) in reply(CancelReply(decision: decision, record: record)) }
         switch decision {
         case .cancelled, .requested:
-            // If the commit fails, the task has another owner now, so the reply omits the record.
+            // Reply once the cancellation is committed. If the commit fails, another node owns the task now, so the
+            // reply contains no task record.
             whenCommitted(requestNumber: number) { isCommitted in
                 if isCommitted { self.replyOnceOutcomeIsCommitted(of: id, sendReply) } else { sendReply(nil) }
             }

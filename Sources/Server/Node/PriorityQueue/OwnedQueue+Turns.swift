@@ -21,8 +21,8 @@ extension OwnedQueue {
         node.scheduler.execute(in: .decide) { [self] in onLoop { $0.runDecidePhase() } }
     }
 
-    /// Schedules the dispatch phase if there are effects to perform or entries to send. Called after an acknowledgement
-    /// from the disk or a backup replica.
+    /// Schedules the dispatch phase, which sends new ledger entries and performs the effects of committed ones, if
+    /// there is any such work. Called after an acknowledgement from the disk or a backup replica.
     func scheduleDispatchIfWorkIsPending() {
         if !effects.isEmpty || owner.hasPendingWork { scheduleDispatchPhase() }
     }
@@ -30,10 +30,12 @@ extension OwnedQueue {
     private func runDecidePhase() {
         guard !isStopped else { return }
         let slots = node.components.slots
-        // Collect outcomes first, so that they share a journal record with the leases that follow.
+        // Collect the outcomes of finished attempts before leasing new tasks, so that the outcomes and the new leases
+        // are written in one journal record.
         slots.onLoop { $0.reportStartsAndOutcomes() }
         isDecisionDue = false
-        // Recheck whether tasks may start, because this node's permit may have expired since the last notification.
+        // Recheck whether this node may start tasks. Its permit (the voters' time-limited permission) may have expired
+        // since `PermitManager` last reported a change.
         pauseOrResumeTaskStarts()
         batches.acceptNextPart(on: self)
         if owner.isRecovering { owner.continueRecoveryScan(at: node.now) }
@@ -46,7 +48,8 @@ extension OwnedQueue {
         var starts: [OwnerEffect] = []
         owner.startReadyTasks(at: node.now, timestamp: node.timestamp, into: &starts)
         for case .start(let assignment) in starts where !slots.runsInline(assignment.spec) {
-            // The task may crash this process, so send its lease to the backup replicas before it starts.
+            // This task does not run inline and might crash the process. Run the dispatch phase now, which sends the
+            // task's lease to the backup replicas before starting the task.
             effects += starts
             return runDispatchPhase()
         }
@@ -67,12 +70,13 @@ extension OwnedQueue {
         if owner.readyCount > 0 { pauseOrResumeTaskStarts() }
         thieves.grantTasksToWaitingThieves(on: self)
         workers.notifyWorkers(on: self)
-        // Request more credits, because a task that just started may have used the last credit of its rate-limited or
-        // concurrency-limited queue.
+        // Request more credits (permissions to start one task of a rate-limited or concurrency-limited queue), because
+        // the tasks that just started may have used up a queue's credits.
         sendCreditRequests(startCapacity: startCapacity)
         let ready = owner.readyCount
         flushNewEntries(includingFullCopies: true)
-        // A ledger without backup replicas can commit immediately, so repeat until no effects remain.
+        // Performing effects can append new entries. In a ledger without backup replicas, those entries can commit
+        // immediately and produce further effects, so repeat until none remain.
         while !effects.isEmpty {
             perform(exchange(&effects, with: []))
             if owner.hasPendingWork { flushNewEntries(includingFullCopies: false) }

@@ -27,8 +27,8 @@ actor OwnedQueue {
     var isDispatchDue = false
     /// Effects that events have produced and that the dispatch phase will perform.
     var effects: [OwnerEffect] = []
-    /// The ledger positions that this queue last waited on to become durable. Stored to avoid registering the same wait
-    /// with the journal twice.
+    /// The ledger positions for which this actor last requested a notification from the journal once they are on disk.
+    /// Kept so that the same notification is not requested twice.
     var durabilityMarks: [DurabilityMark] = []
     /// Fires at the earliest deadline of `owner`.
     let alarm: Alarm<Instant>
@@ -152,7 +152,8 @@ actor OwnedQueue {
             || !node.fence.isValid
     }
 
-    /// Ends the post-failover waits (fencing delays) early, once the replaced node is known to start no more tasks.
+    /// Lets tasks start earlier after a failover. A new owner normally waits until the replaced node can no longer
+    /// start tasks (the fencing delay). Called when that node is already known to have stopped starting tasks.
     func applyShortenedFencingDelays() {
         owner.shortenFencingDelays(to: { node.fence.fencingDeadline(ofLedger: $0) }, at: node.now)
         scheduleTurn()
@@ -162,8 +163,8 @@ actor OwnedQueue {
     /// replicas.
     func drain() {
         isDraining = true
-        // Stop starting tasks before any peer learns of the drain, because the next primary of a draining node's ledger
-        // starts tasks without waiting.
+        // Stop starting tasks before any peer learns of the drain. A node that takes over a ledger from a draining node
+        // starts its tasks at once, without the usual failover wait.
         node.fence.stopTaskStartsForDrain()
         node.components.slots.onLoop { $0.drain() }
         maintenance.publishLoadToGossip(from: self)
@@ -204,8 +205,8 @@ actor OwnedQueue {
     // MARK: Messages from executors and replicas
 
     func handleAttemptReports(_ reports: [AttemptReport], from executor: NodeID) {
-        // The node that ran a task repeats its report if the outcome has not committed within a second. Acknowledge a
-        // repeated report, so that the node keeps waiting for the commit.
+        // The node that ran a task resends its outcome if the outcome has not committed within a second. Acknowledge
+        // such repeated reports, so that the sender knows that they arrived and keeps waiting for the commit.
         let uncommitted = reports.map(\.attempt).filter { owner.isOutcomeUncommitted($0) }
         if !uncommitted.isEmpty { node.rpc.notify(.outcomesReceived, uncommitted, to: executor) }
         for report in reports {
@@ -222,8 +223,8 @@ actor OwnedQueue {
         scheduleTurn()
     }
 
-    /// Adds entries that another node has sent from its replica, and that this node's ledger may lack. Replies with
-    /// true only after they are committed, because the sender may hold the only other copy.
+    /// Merges entries from another node's replica into a ledger that this node owns and that may lack them. Replies
+    /// with true only after the entries are committed, because the sender may hold the only other copy.
     func adoptEntriesFromReplica(_ request: OfferRequest, reply: @escaping @Sendable (Bool) -> Void) {
         guard owner.term(of: request.ledger) != nil else { return reply(false) }
         let number = commits.nextRequestNumber()
@@ -237,8 +238,8 @@ actor OwnedQueue {
 
     func markOutcomesStoredInRegistry(_ outcomes: [(id: TaskID, token: FencingToken)]) {
         for outcome in outcomes { owner.markOutcomeStoredInRegistry(of: outcome.id, token: outcome.token) }
-        // Stored outcomes may now be evicted. Make sure that a turn or a maintenance run follows soon to write the
-        // eviction entries.
+        // Now that Redis stores these outcomes, the ledger may evict the finished tasks. Make sure that a scheduling
+        // pass or a maintenance run follows soon to perform the eviction.
         if hasMoreToDecide { scheduleTurn() } else { maintenance.shortenIntervalIfBusy(on: self) }
     }
 

@@ -18,7 +18,8 @@ final class QueueMaintenance: @unchecked Sendable {
 
     init(_ node: NodeContext) { self.node = node }
 
-    /// The wall clock used for deleting data. It ignores recent forward jumps.
+    /// The wall-clock time that is used to decide when data has expired. Recent forward jumps of the system clock are
+    /// ignored, so that they do not delete data early.
     var wallClock: Timestamp { stableClock.stabilizedTimestamp(node.timestamp, boottime: node.scheduler.boottime) }
 
     func stop() { timer?.cancel() }
@@ -78,8 +79,8 @@ final class QueueMaintenance: @unchecked Sendable {
         }
     }
 
-    /// Returns whether no work is in progress on this node. Any event that creates work also schedules a queue turn,
-    /// which restores the short maintenance interval.
+    /// Returns whether no work is in progress on this node, so that maintenance can use the long interval. New work is
+    /// not delayed by that: it schedules a pass of `OwnedQueue`, which restores the short interval.
     private func isIdle(_ queue: isolated OwnedQueue) -> Bool {
         queue.commits.isEmpty && queue.effects.isEmpty && !queue.isDraining
             && queue.owner.isIdle { node.links.isLinked($0) }

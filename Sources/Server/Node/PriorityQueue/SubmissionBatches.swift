@@ -34,8 +34,9 @@ final class SubmissionBatches: @unchecked Sendable {
     func acceptNextPart(on queue: isolated OwnedQueue) {
         guard var batch = batches.popFirst() else { return }
         guard queue.owner.home == batch.home, !queue.owner.isPaused else {
-            // Report the batch as unconfirmed instead of rejected, because its earlier parts may survive in a ledger
-            // that another node now owns.
+            // This node can no longer accept the rest of the batch. Report the batch as unconfirmed instead of
+            // rejected, because the parts that were already accepted may survive in a ledger that another node now
+            // owns.
             queue.owner.releaseReservedCapacity(for: batch.specs)
             return batch.done(.failure(.unconfirmed(batch.accepted + batch.ids)))
         }

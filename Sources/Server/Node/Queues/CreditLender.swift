@@ -18,9 +18,11 @@ final class CreditLender: @unchecked Sendable {
     private let node: NodeContext
     private let alarm: Alarm<Instant>
     private var home = QueueHome()
-    /// The current term of each ledger through which this node coordinates the limits of a queue.
+    /// The current term of each ledger that makes this node a queue's coordinator. Each limited queue maps to one
+    /// ledger, and the primary of that ledger coordinates the queue's limits.
     private var homeTerms: [LedgerID: Term] = [:]  // Bound: at most one entry per ledger of the view.
-    private var claimants: [Claimant: (number: UInt64, reply: Reply)] = [:]  // Bound: at most one entry per limited queue and node.
+    /// Bound: at most one entry per limited queue and node.
+    private var claimants: [Claimant: (number: UInt64, reply: Reply)] = [:]
 
     init(_ node: NodeContext) {
         self.node = node
@@ -40,8 +42,9 @@ final class CreditLender: @unchecked Sendable {
         sendCreditGrants(responses)
     }
 
-    /// Returns the rate and concurrency limits of the queues that this node coordinates in `view`. Resets all credit
-    /// state if the term of one of their ledgers changed, because state from an earlier term is invalid.
+    /// Returns the rate and concurrency limits of the queues that this node coordinates in `view`. Each such queue maps
+    /// to a ledger of which this node is the primary. If one of those ledgers has a new term, all credit state is
+    /// reset, because state from an earlier term is invalid.
     private func refreshCoordinatedQueueLimits(for view: View) -> [String: QueueHome.Rules] {
         let me = StoreHolder(name: node.name, store: node.profile.store)
         var rules: [String: QueueHome.Rules] = [:]

@@ -12,9 +12,11 @@ extension OwnedQueue {
         node.lender.install(view)
     }
 
-    /// Returns this node's rules for each configured queue. Length and size limits are split evenly among the members
-    /// that are not draining, so a node can accept tasks without coordination, and forwards them once its share is used
-    /// up. Tasks inherited in a failover count toward the share, so a queue may temporarily hold less than its limit.
+    /// Returns the rules that this node enforces for each configured queue.
+    ///
+    /// A queue's length and size limits are split evenly among the members that are not draining. Each node can thus
+    /// accept tasks up to its share without coordination, and forwards further tasks to other nodes. Tasks that a node
+    /// takes over in a failover count toward its share, so a queue may temporarily hold less than its limit.
     private func queueRules(in view: View) -> [String: QueueRules] {
         let members = view.members.filter { !$0.isDraining }
         let rank = members.firstIndex { $0.id.name == node.name }
@@ -97,8 +99,8 @@ extension OwnedQueue {
                     }
                 }
             }
-            // If this node is the recipient, defer the request, because the reply would otherwise arrive in the middle
-            // of this turn.
+            // If this node itself coordinates the queue's limits, send the credit request later. A local call could
+            // reply immediately, in the middle of the current scheduling pass.
             if home == node.identity { node.scheduler.execute(sendClaim) } else { sendClaim() }
         }
     }

@@ -4,8 +4,8 @@ import ApusTaskLedger
 import ApusViews
 import ApusWire
 
-/// Determines why tasks are waiting. Each owner counts its own tasks, but only the statuses of all nodes together show
-/// whether a task type is served.
+/// Determines why tasks are waiting. Each node reports a reason for the tasks that it owns, but cannot know on its own
+/// whether any node or worker can run their task type. This type combines the statuses of all nodes to find that out.
 struct WaitReasonResolver: Sendable {
     let node: NodeContext
 
@@ -45,8 +45,9 @@ struct WaitReasonResolver: Sendable {
         }
     }
 
-    /// Builds the list request for a query. If the query filters by a wait reason that depends on whether a worker
-    /// exists, the request also lists the combinations of queue and task type that nothing serves.
+    /// Builds the request that lists the tasks matching `query`. Some wait reasons depend on whether any node or worker
+    /// can run a task. If `query` filters by such a reason, the request also names the combinations of queue and task
+    /// type that no node or worker serves.
     ///
     /// - Returns: The request, and the nodes whose served task types are unknown.
     func makeListRequest(for query: TaskQuery, limit: Int) async -> (request: ListRequest, uncertainNodes: [NodeName]) {
@@ -95,8 +96,8 @@ extension NodeStatuses {
 }
 
 extension [WaitingTasks] {
-    /// The combinations of queue and task type whose tasks appear to wait only for a free slot. The nodes that reported
-    /// them do not know whether any node or worker serves them.
+    /// The combinations of queue and task type whose tasks are reported as waiting only for a free slot. That reason is
+    /// an assumption, because the reporting nodes do not know whether any node or worker can run those tasks.
     var presumedServed: Set<TaskKind> { Set(filter(\.reason.mayBeUnserved).compactMap(\.kind)) }
 
     func markingUnserved(_ unserved: Set<TaskKind>) -> [WaitingTasks] {

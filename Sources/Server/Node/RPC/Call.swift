@@ -41,8 +41,8 @@ struct Call<Request: Sendable, Reply: Sendable>: Sendable {
         self.init(tag, from: senderPolicy, request, reply, deferredBy: actor) { $3(handler($0, $1, $2)) }
     }
 
-    /// Defines a call to which `actor` replies asynchronously. The handler must always call its completion if this node
-    /// can make the call to itself, because only remote calls have a timeout.
+    /// Defines a call to which `actor` replies asynchronously. If a node can send this call to itself, the handler must
+    /// always call its completion. A local call has no timeout, so its caller would otherwise wait forever.
     init<Target: Actor>(
         _ tag: MessageTag, from senderPolicy: SenderPolicy, _ request: Codec<Request>, _ reply: Codec<Reply>,
         deferredBy actor: @escaping @Sendable (NodeComponents) -> Target,

@@ -39,7 +39,8 @@ struct ClusterFanOut: Sendable {
             let (responses, missing) = await callAllNodes(
                 call, request, within: timeout, requiredFeatureLevel: requiredFeatureLevel)
             let moved = await ownersOfLedgersMissing(from: responses)
-            // Nodes that did not respond are reported as missing and do not cause a retry.
+            // Retry only if a ledger was missed although its owner responded, which means that the ledger is moving.
+            // Nodes that did not respond are just reported as missing.
             if Set(missing).isSuperset(of: moved) || node.now - startedAt > Limits.ledgerMoveTimeout {
                 return (responses, Set(missing + moved).sorted())
             }
@@ -52,16 +53,19 @@ struct ClusterFanOut: Sendable {
     private func ownersOfLedgersMissing<Reply: LedgerCoveringReply>(from responses: [NodeName: Reply]) async
         -> [NodeName]
     {
-        // Without a view, this node does not know the owners.
+        // Without a view, this node does not know which ledgers exist or who owns them. Return its own name to mark the
+        // result as incomplete.
         guard let view = node.view else { return [node.name] }
         let covered = responses.values.reduce(into: Set<LedgerID>()) { $0.formUnion($1.covered ?? []) }
         let owners = view.ledgers.filter { ledger in
-            // Older versions do not report which ledgers they covered, so their responses count as complete.
+            // Nodes of older versions do not report which ledgers their response covers. Assume that such a response
+            // covers all ledgers of its sender.
             !covered.contains(ledger.id) && responses[ledger.primary.name].map { $0.covered != nil } ?? true
         }.map(\.primary.name)
         guard owners.isEmpty else { return owners }
-        // Report the result as complete only if a majority has recently confirmed this node's view. Otherwise, a node
-        // that this node does not know may own ledgers by now.
+        // All ledgers in this node's view are covered, but the view may be outdated, and unknown nodes may own ledgers
+        // by now. Unless a majority has recently confirmed the view, return this node's name to mark the result as
+        // incomplete.
         return await components.queue.isAuthoritative ? [] : [node.name]
     }
 

@@ -59,14 +59,14 @@ final class RPCDispatcher: PeerDelegate {
         }
     }
 
-    /// Returns whether `peer` is one of the processes that this node connects to. A node without a view has no other
-    /// way to check a sender.
+    /// Returns whether `peer` is this node or one of the processes that this node connects to. Used to check a
+    /// message's sender while this node has no view, and therefore no member list.
     private func isKnownPeer(_ peer: NodeID) -> Bool { node.nodeID(named: peer.name) == peer }
 
     private func rejectMessage(from peer: NodeID, tag: MessageTag, reply: PeerReply?) {
         reply?(RemoteError.notMember(peer.name, rejectedBy: node.name).frame)
-        // Log only at debug level, because a joining node may send too early, and a removed node may not know of its
-        // removal yet.
+        // If gossip knows the sender, log the rejection only at debug level. Such messages are normal: a joining node
+        // may send too early, and a removed node may not know of its removal yet.
         guard !components.membership.onLoop({ $0.members }).contains(where: { $0.id.name == peer.name }) else {
             return node.logger.debug(
                 "rejected a message from a node that is not currently a member",
@@ -110,7 +110,8 @@ final class RPCDispatcher: PeerDelegate {
         node.logger.info("peer disconnected", metadata: ["peer": "\(peer)", "reason": "\(reason)"])
         node.links.recordLinkDown(to: peer, wasUnexpected: reason == .lost)
         node.links.missing.recordLinkDown(to: peer.name, reason: reason, at: node.now)
-        // Mark the peer's tasks as crash suspects first, because the steps below may start the same tasks on this node.
+        // After an unexpected disconnect, first report the peer's running tasks as possible causes of a crash. The
+        // calls below may start those tasks on this node, which must know by then to isolate them.
         if reason != .goodbye, reason != .closed {
             node.reportCrashSuspects(of: peer, wasClosedByPeer: reason == .lost)
         }

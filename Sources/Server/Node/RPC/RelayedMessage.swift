@@ -2,11 +2,11 @@ import ApusPeers
 import ApusPrimitives
 import ApusWire
 
-/// A message that a third node relays between two nodes that exchange gossip but have had no TCP connection for 1 s,
-/// for example because of a firewall. Without the relay, tasks that one of the nodes runs for the other would stay
-/// `processing` until the connection returns.
+/// A message that is forwarded through a third node. Relaying is used when two nodes still exchange gossip but have had
+/// no TCP connection for 1 s, for example because of a firewall. Without relaying, a task that one of the two nodes
+/// runs for the other would stay `processing` until the connection returns.
 ///
-/// Replication is never relayed. A new view assigns another backup replica instead.
+/// Replication messages are never relayed. Instead, a new view assigns another backup replica.
 struct RelayedMessage: Hashable, Sendable {
     var origin: NodeID
     var target: NodeID

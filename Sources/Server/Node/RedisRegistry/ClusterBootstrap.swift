@@ -15,15 +15,16 @@ final class ClusterBootstrap: @unchecked Sendable {
     let candidate: ClusterID
     private let startedAt: Instant
     private var hasSeenCluster = false
-    /// The time at which this node first requested its current claim in Redis to bootstrap the cluster. The claim
-    /// cannot have been granted earlier. Nil if the node has no claim.
+    /// The time at which this node first requested the Redis lock that allows it to bootstrap the cluster. This is a
+    /// lower bound for the time at which the lock was granted. Nil if the node neither holds nor is requesting the
+    /// lock.
     private var claimedAt: Instant?
     /// The existing cluster that the registry lists and that this node is waiting to join. Nil if there is none or the
     /// node has joined.
     private var awaitedCluster: ClusterID?
     private(set) var hasLoggedAwaitedCluster = false
-    /// The earliest time at which this node may claim the right to bootstrap a cluster. The registry may have been
-    /// emptied while a cluster is running, and that cluster's members need time to register again.
+    /// The earliest time at which this node may request the Redis lock for bootstrapping a cluster. The delay matters
+    /// if Redis lost its data while a cluster is running, because that cluster's members need time to register again.
     private var earliestClaim = Instant.distantFuture
 
     init(_ node: NodeContext, candidate: ClusterID) {
@@ -71,8 +72,8 @@ final class ClusterBootstrap: @unchecked Sendable {
         }
     }
 
-    /// Whether any node has been seen in a cluster, however long ago. If so, this node waits to be added to that
-    /// cluster.
+    /// Whether this node has ever seen another node that belongs to a cluster. If so, this node waits to be added to
+    /// that cluster instead of bootstrapping a new one.
     private var knowsCluster: Bool {
         if !hasSeenCluster {
             hasSeenCluster = node.components.membership.onLoop { $0.members }.contains {
@@ -85,16 +86,18 @@ final class ClusterBootstrap: @unchecked Sendable {
     private func bootstrapIfClaimWasWon(_ result: Result<FounderClaim, RegistryError>) {
         switch result {
         case .success(let claim) where claim.id == candidate:
-            // Bootstrap only if the claim is recent. If this process was paused, the claim may be about to expire.
+            // Bootstrap only if this node acquired the bootstrap lock in Redis recently. If this process was paused in
+            // the meantime, the lock may be about to expire.
             if !knowsCluster, let claimedAt, node.now - claimedAt < Limits.founderClaimValidity {
                 node.views.bootstrapCluster(candidate)
             }
         case .success(let claim):
             claimedAt = nil
-            // Another node holds the claim. Wait for its cluster only once that cluster is confirmed, because the node
-            // may exit before it bootstraps, and its claim then expires.
+            // Another node holds the bootstrap lock in Redis. Do not commit to joining its cluster until that cluster
+            // really exists. The other node may exit before it creates the cluster, and its lock then expires.
             guard claim.isConfirmed else { return }
-            // Remember the cluster even if the registry loses its data.
+            // Remember locally that a cluster exists, so that this node does not bootstrap another one if Redis loses
+            // its data.
             hasSeenCluster = true
             awaitedCluster = claim.id
         case .failure(let error):
@@ -117,8 +120,8 @@ final class ClusterBootstrap: @unchecked Sendable {
 extension Limits {
     /// How long a node's claim in Redis to bootstrap the cluster lasts. Another node may claim after that.
     static let founderTTL = Duration.seconds(10)
-    /// How long after requesting its claim a node may still bootstrap the cluster. Shorter than `founderTTL`, so that
-    /// the claim cannot expire during the bootstrap.
+    /// How long after requesting the bootstrap lock in Redis a node may still bootstrap the cluster. Shorter than the
+    /// lock's lifetime (`founderTTL`), so that the lock cannot expire during the bootstrap.
     static let founderClaimValidity = Duration.seconds(5)
     /// How long a cluster's members may need to reconnect to the registry, or to notice that it was emptied, and
     /// register again. See `RedisRegistry.Settings`.

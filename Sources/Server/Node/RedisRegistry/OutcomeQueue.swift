@@ -1,11 +1,12 @@
 import ApusPrimitives
 import DequeModule
 
-/// The IDs of the finished tasks whose outcomes have not been written to the registry yet, in order of completion.
+/// The IDs of the finished tasks whose outcomes have not been written to the Redis registry yet, in order of
+/// completion.
 ///
-/// If the registry is down for days, the ledgers evict their oldest outcomes, and this queue must drop those IDs. While
-/// the queue holds more than `limit` IDs, each append therefore checks two old IDs and drops the evicted ones. That
-/// keeps the queue within twice the number of outcomes in the ledgers.
+/// If the registry is down for days, the ledgers evict their oldest outcomes, and the IDs of those outcomes become
+/// useless. To remove such IDs, each append checks two old IDs whenever the queue holds more than `limit` IDs. This
+/// cleanup keeps the queue's length within twice the number of outcomes in the ledgers.
 struct OutcomeQueue {
     private var ids: Deque<TaskID> = []
     private let limit: Int

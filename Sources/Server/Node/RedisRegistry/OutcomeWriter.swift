@@ -19,8 +19,8 @@ final class OutcomeWriter: @unchecked Sendable {
     private var isBatching = false
     private var waiting: OutcomeQueue
     private(set) var writesInFlight = 0
-    /// Finished workflows that cannot be written yet, because their steps are not indexed. The next maintenance run
-    /// retries them.
+    /// Finished workflows whose outcomes cannot be written to the registry yet, because this node has not indexed their
+    /// steps. The next maintenance run retries the writes.
     private var incompleteWorkflows: [TaskID] = []
     /// Tasks whose large result could not be fetched. Retried in the next maintenance run.
     private var awaitingResult: [TaskID] = []
@@ -49,8 +49,8 @@ final class OutcomeWriter: @unchecked Sendable {
         scheduleWrite()
     }
 
-    /// Writes after a short delay, or immediately if a batch is full. No client waits for the registry, and batching
-    /// saves wakeups on both sides.
+    /// Writes the queued outcomes to the registry after a short delay, or immediately if they fill a batch. The delay
+    /// is harmless, because no client waits for these writes. Batching saves wakeups on both this node and Redis.
     private func scheduleWrite() {
         guard waiting.count < Limits.outcomeBatchSize else { return writeQueuedOutcomes() }
         guard !waiting.isEmpty, !isBatching else { return }
@@ -78,15 +78,16 @@ final class OutcomeWriter: @unchecked Sendable {
         }
     }
 
-    /// Returns false for a workflow whose steps are not indexed yet, which takes a while after a failover.
+    /// Returns whether this node has indexed the steps of workflow `id`. Indexing takes a while after a failover.
+    /// Returns true if the task is not a workflow.
     private func areWorkflowStepsIndexed(for id: TaskID) -> Bool {
         node.components.queue.onLoop { queue in
             queue.owner.task(id)?.spec.isWorkflow != true || queue.owner.workflowRecords(forRoot: id) != nil
         }
     }
 
-    /// Returns the task if it has finished and its outcome is committed, otherwise nil. A task that is skipped for this
-    /// reason is enqueued again when its outcome commits.
+    /// Returns the task's record if the task has finished and its outcome is committed. Returns nil otherwise. The
+    /// caller can then skip the task, because the task is queued for writing again when its outcome commits.
     private func committedRecord(of id: TaskID) -> TaskRecord? {
         node.components.queue.onLoop { queue in
             guard let record = queue.owner.task(id), record.status.isFinal else { return nil }
@@ -122,8 +123,8 @@ final class OutcomeWriter: @unchecked Sendable {
 
     private func writeOutcome(of record: TaskRecord, result: TaskResult?, clusterID cluster: ClusterID) {
         let (id, token) = (record.id, record.resultToken)
-        // Subtract the task's age from its TTL. The TTL counts from the task's end, even if the write is late or is
-        // repeated after a failover.
+        // The result's TTL counts from the time when the task finished, so subtract the time that has passed since
+        // then. A late write, or a write that is repeated after a failover, then does not extend the TTL.
         let now = node.components.queue.onLoop { $0.maintenance.wallClock }
         let age = max(0, record.finishedAt.map { (now - $0).milliseconds } ?? 0)
         let stored = StoredResult(
@@ -184,8 +185,8 @@ final class OutcomeWriter: @unchecked Sendable {
                 jsonPrefix(withClusterID: cluster)
                 + JSONWriter.encodedBytes(of: TaskDocument(snapshot), reserving: size).dropFirst()
             guard complete.count > Limits.registryDocumentBytes else { return complete }
-            // The document is too large, so omit the payload and keep the result. Earlier releases accepted payloads
-            // that leave no space for a result.
+            // The document exceeds the registry's size limit, so omit the payload and keep the result. This can happen
+            // because earlier releases accepted payloads so large that no result fits beside them.
             snapshot.spec.payload = Array("null".utf8)
             return jsonPrefix(withClusterID: cluster) + JSONWriter.encodedBytes(of: TaskDocument(snapshot)).dropFirst()
         }

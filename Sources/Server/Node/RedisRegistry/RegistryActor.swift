@@ -41,7 +41,8 @@ actor RegistryActor {
     /// The error that makes the registry unusable, or nil if there is none.
     var problem: String? { outage ?? Write.allCases.lazy.compactMap { self.rejections[$0] }.first?.description }
 
-    /// Why a node without a cluster cannot find one, or nil if no reason is known.
+    /// The reason why this node, which has not joined a cluster yet, cannot find a cluster to join. Nil if no reason is
+    /// known.
     var discoveryBlocker: String? {
         problem.map { "Redis is unavailable (\($0))" }
             ?? (bootstrap.hasLoggedAwaitedCluster
@@ -144,7 +145,8 @@ actor RegistryActor {
         case .success: rejections[write] = nil
         case .failure(let error):
             if case .refused = error { rejections[write] = error }
-            // No extra warning is needed, because `apus status` already reports the registry as disconnected.
+            // Record the error without raising a warning, because `apus status` already reports the registry as
+            // disconnected.
             node.ignore("\(error)", at: .registry, effect: write.effect, raisesWarning: false)
         }
     }
@@ -189,7 +191,8 @@ actor RegistryActor {
         node.registry.confirmClusterID(cluster) { [self] result in
             onLoop { link in
                 link.recordWriteResult(of: .cluster, result: result.map { _ in true })
-                guard case .success(let other) = result else { return }  // Dropped: the error, which `recordWriteResult` has logged.
+                // Dropped: the error, which `recordWriteResult` has logged.
+                guard case .success(let other) = result else { return }
                 let hasChanged = link.otherCluster != other
                 link.otherCluster = other == cluster ? nil : other
                 if other != cluster, hasChanged {

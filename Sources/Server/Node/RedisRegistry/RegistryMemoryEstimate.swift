@@ -19,6 +19,7 @@ struct RegistryMemoryEstimate: Sendable {
 }
 
 extension Limits {
-    /// The bytes that Redis needs for an outcome in addition to its document: two keys, a token and their expiry times.
+    /// The memory, in bytes, that Redis needs per task outcome in addition to the outcome's JSON document. It covers
+    /// two Redis keys, a fencing token and the keys' expiry times.
     static let registryOverhead = 500
 }

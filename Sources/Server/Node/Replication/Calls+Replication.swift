@@ -22,8 +22,8 @@ extension Call {
         }
     }
 
-    /// Sends a ledger's primary the entries that may exist only on the caller, such as those of a former primary. The
-    /// reply is true once the primary has committed them.
+    /// Sends log entries that may exist only on the calling node to the ledger's current primary. For example, a former
+    /// primary may have such entries. The reply is true once the current primary has committed the entries.
     static var offerEntries: Call<OfferRequest, Bool> {
         .init(.offer, from: .members, .offerRequest, .bool, deferredBy: \.queue) { queue, offer, _, reply in
             queue.adoptEntriesFromReplica(offer, reply: reply)

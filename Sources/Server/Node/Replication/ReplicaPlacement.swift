@@ -6,13 +6,14 @@ import ApusViews
 /// Determines which members can hold replicas of this node's ledgers, and whether a ledger has enough replicas.
 ///
 /// - A ledger with fewer than `minCopies` replicas accepts no tasks.
-/// - After a start, the node is not ready and holds its responses until its ledger has the replicas that its peers can
-///   provide. This does not apply later, because the loss of one node would otherwise make the remaining nodes unready.
+/// - A newly started node waits until its ledger has as many replicas as its peers can provide. During this wait, the
+///   node reports that it is not ready, and delays its responses to submissions. The node waits only at startup.
+///   Otherwise, the loss of one node would make all remaining nodes unready.
 ///
 /// `@unchecked`: accessed only on the event loop.
 final class ReplicaPlacement: @unchecked Sendable {
-    /// The members that can hold replicas. The lists are valid only for the recorded view number and membership
-    /// version.
+    /// The members that can hold replicas. The `alive` and `suspect` lists are cached, and become outdated when the
+    /// cluster view number (`view`) or the gossip membership version (`version`) changes.
     struct Candidates {
         fileprivate var view: UInt64
         fileprivate var version: UInt64
@@ -24,7 +25,8 @@ final class ReplicaPlacement: @unchecked Sendable {
     private var cached: Candidates?
     /// For each ledger of a departed node, the new node that the view has chosen to take it over.
     private(set) var successors: [LedgerID: StoreHolder] = [:]  // Bound: at most one entry per ledger of the view.
-    /// The time until which submissions wait for the first replicas of this node's ledger. Nil once the wait is over.
+    /// The deadline until which a newly started node delays submission responses while its ledger is still getting its
+    /// first backup replicas. Nil once this wait is over.
     private var startupDeadline: Instant?
 
     init(_ node: NodeContext) { self.node = node }
@@ -99,7 +101,7 @@ final class ReplicaPlacement: @unchecked Sendable {
         }
     }
 
-    /// A submission response that is held until the ledger has its first replicas.
+    /// A response to a submission that a newly started node delays until its ledger has its first backup replicas.
     ///
     /// `@unchecked`: accessed only on the event loop.
     private struct HeldResponse: @unchecked Sendable {

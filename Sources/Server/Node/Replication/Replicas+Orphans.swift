@@ -3,16 +3,17 @@ import ApusPrimitives
 import ApusTaskLedger
 import ApusViews
 
-/// Recovers orphaned replicas: replicas that no view lists, but that may hold the only copy of some tasks. All their
-/// tasks are sent to the existing ledgers, and a replica is dropped only after those ledgers have committed the tasks.
+/// Recovers the tasks of orphaned replicas. An orphaned replica is a local replica that the cluster view does not list,
+/// but that may hold the only copy of some tasks. This node sends all tasks of such a replica to the existing ledgers,
+/// and drops the replica only after those ledgers have committed the tasks.
 ///
-/// A replica is orphaned in two cases:
-/// - All listed replicas of its ledger were lost, so the view abandoned the ledger. This node's replica was unlisted
-///   earlier and is all that remains.
-/// - A view was forced by nodes that may have missed the latest decisions. They continued the ledger from their own
-///   replica, or did not know of the ledger.
+/// A replica becomes orphaned in two cases:
+/// - The cluster abandoned the ledger, because all replicas that the view listed were lost. This node's replica had
+///   been removed from the view earlier, and is now the only copy left.
+/// - Some nodes forced a new view without a quorum, and may have missed the cluster's latest decisions. Those nodes
+///   either continued the ledger from their own replica, or did not know that the ledger existed.
 ///
-/// Two nodes may send the same tasks. A ledger skips the tasks that it has or once had.
+/// Two nodes may send the same tasks. This is harmless, because a ledger skips the tasks that it has or once had.
 extension Replicas {
     func startRecoveringOrphanedReplicas(in view: View) {
         for id in replicas.keys.sorted() where orphans[id] == nil && isReplicaOrphaned(id, in: view) {
@@ -40,21 +41,27 @@ extension Replicas {
             && Self.wasViewForced(before: ledger.term, after: lastReconciledTerm(of: copy))
     }
 
-    /// Returns the last term in which the ledger's primary is known to have had all entries of the local replica.
+    /// Returns the latest term in which the ledger's primary is known to have held every entry of `copy`, which is this
+    /// node's replica.
     private func lastReconciledTerm(of copy: LedgerCopy) -> Term {
         return max(copy.last.term, reconciled[copy.id] ?? Term(0))
     }
 
-    /// Returns whether a view was forced between `earlierTerm` and `term`. Forcing a view makes the term jump, so a
-    /// large gap reveals it. The threshold is higher than any plausible number of failovers, but lower than a full
-    /// jump, so that two concurrently forced views are detected as well.
+    /// Returns whether a forced recovery (a view installed without a quorum) happened between `earlierTerm` and `term`.
+    ///
+    /// A forced recovery increases the term by a large amount, so a large gap between the two terms reveals it. The
+    /// threshold for the gap is higher than any plausible number of ordinary failovers. It is lower than the increase
+    /// of one forced recovery, so that two concurrent forced recoveries are detected as well.
     private static func wasViewForced(before term: Term, after earlierTerm: Term) -> Bool {
         term.rawValue >= earlierTerm.rawValue &+ Limits.forcedFailoverTermGap
     }
 
-    /// Marks the local replicas that a forced view omits as orphaned, so that their tasks are recovered. A forced view
-    /// omits any ledger that its creator did not know of. The mark is an artificially high term, which is journaled in
-    /// case this process exits before the recovery finishes.
+    /// Marks each local replica whose ledger is missing from a forced view as orphaned, so that the replica's tasks are
+    /// moved to other ledgers. A forced view is installed without a quorum, and omits any ledger that its creator did
+    /// not know of.
+    ///
+    /// A replica is marked by giving it an artificially high term. That term is written to the journal, in case this
+    /// process exits before all tasks are moved.
     func markUnlistedReplicasOrphaned(by view: View, after previousView: View?) {
         guard let previousView, view.number >= previousView.number &+ Limits.forcedFailoverTermGap else { return }
         var records: [JournalRecord] = []
@@ -65,9 +72,9 @@ extension Replicas {
         writeToJournal(records)
     }
 
-    /// Returns whether the local replica must ignore a primary of `term` until the view with that term arrives. This
-    /// applies after a forced view, because the replica's tasks must be recovered before the new primary overwrites
-    /// them.
+    /// Returns whether the local replica must ignore the primary of `term` until this node receives the cluster view
+    /// with that term. The wait is needed after a forced recovery: the new primary would overwrite the replica, so the
+    /// replica's tasks must be recovered first.
     func mustAwaitView(forLedger id: LedgerID, beforeFollowing term: Term) -> Bool {
         guard let copy = replicas[id]?.copy, !copy.state.tasks.isEmpty,
             Self.wasViewForced(before: term, after: lastReconciledTerm(of: copy))
@@ -93,8 +100,8 @@ extension Replicas {
             }
             parts[successor, default: []] += orphanedTask.events.map { LedgerEntry(position: copy.last, event: $0) }
         }
-        // Send the requests only once all target primaries are known. Otherwise, one part could schedule several
-        // retries at once.
+        // Look up the primaries of all target ledgers before sending any request. Otherwise, a failed lookup and a
+        // failed request could each schedule a retry of the same batch of tasks.
         var requests: [(primary: NodeID, request: OfferRequest)] = []
         for (successor, tail) in parts.sorted(by: { $0.key < $1.key }) {
             guard let primary = view.ledger(successor).flatMap({ node.nodeID(named: $0.primary.name) }) else {
@@ -135,8 +142,8 @@ extension Replicas {
         node.scheduler.execute { [self] in sendNextPart(ofOrphanedReplica: id) }
     }
 
-    /// Ends the recovery once other ledgers hold all tasks of the replica. The replica is then dropped, unless the
-    /// ledger's primary may still count it as a copy.
+    /// Ends the recovery of an orphaned replica (one that the view does not list) after other ledgers have stored all
+    /// of its tasks. Drops the replica, unless the ledger's primary may still count it as a copy.
     private func finishRecovery(ofOrphanedReplica id: LedgerID) {
         orphans[id] = nil
         pendingOffers.remove(id)
@@ -151,9 +158,12 @@ extension Replicas {
         _ = node.scheduler.schedule(after: .milliseconds(500)) { [self] in sendNextPart(ofOrphanedReplica: id) }
     }
 
-    /// Returns the ledger that should receive a recovered task, or nil if there is none. The ledger that originally
-    /// accepted the task is preferred, because that ledger may still hold the task. Otherwise, the task's shard
-    /// decides, so that all nodes choose the same ledger.
+    /// Returns the ledger that should receive a task from an orphaned replica (one that the view does not list).
+    /// Returns nil if no ledger can.
+    ///
+    /// The first choice is the ledger that originally accepted the task, because that ledger may still hold the task.
+    /// If that ledger is gone, the task goes to the ledger that is responsible for the task's shard, so that all nodes
+    /// make the same choice.
     private func adoptingLedger(for orphanedTask: OrphanedCopy.Item, in view: View) -> LedgerID? {
         view.ledgers.first { TaskID.tag(of: $0.id) == orphanedTask.id.ledgerTag }?.id
             ?? view.homeLedger(of: OrphanedCopy.adoptingShard(for: orphanedTask.id, spec: orphanedTask.spec))?.id

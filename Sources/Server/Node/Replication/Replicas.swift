@@ -3,7 +3,8 @@ import ApusPrimitives
 import ApusTaskLedger
 import ApusViews
 
-/// The backup replicas on this node, including the remaining data of ledgers that it used to own.
+/// Manages the backup replicas of ledgers that this node stores. These include the local copies of ledgers for which
+/// this node used to be the primary.
 ///
 /// `@unchecked`: accessed only on the event loop.
 final class Replicas: @unchecked Sendable {
@@ -20,7 +21,8 @@ final class Replicas: @unchecked Sendable {
     /// The recovery progress of the replicas that no view lists, whose tasks are being moved to other ledgers. See
     /// `Replicas+Orphans`.
     var orphans: [LedgerID: OrphanedCopy] = [:]  // Bound: at most one entry per key of `replicas`.
-    /// For each ledger, the last term in which its primary is known to have had all entries of the local replica.
+    /// For each ledger, the latest term in which the ledger's primary is known to have held every entry of this node's
+    /// replica.
     var reconciled: [LedgerID: Term] = [:]  // Bound: at most one entry per ledger of the view.
     /// The ledgers whose local replica has an unreadable journal record. Such a replica stays offline until a primary
     /// sends a full copy. See `StoredJournal`.
@@ -29,10 +31,10 @@ final class Replicas: @unchecked Sendable {
     /// For each ledger whose full copy is being received, the arrival time of the latest part.
     private var receivedAt: [LedgerID: Instant] = [:]  // Bound: at most one entry per key of `replicas`.
 
-    /// Creates the replicas.
+    /// Creates this node's set of backup replicas.
     ///
-    /// - Parameter recovered: The replicas recovered from the journal. This node may have been the primary of some, so
-    ///   their uncommitted entries are sent to the current primaries.
+    /// - Parameter recovered: The replicas recovered from the journal. This node may have been the primary of some of
+    ///   these ledgers before it restarted, so it sends their uncommitted entries to the current primaries.
     init(_ node: NodeContext, recovered: [LedgerCopy], closed: [StoredLedgers.Unreadable]) {
         self.node = node
         self.closed = Dictionary(closed.map { ($0.ledger, $0) }, uniquingKeysWith: { first, _ in first })
@@ -96,16 +98,17 @@ final class Replicas: @unchecked Sendable {
         replyWhenDurable(response, reply)
     }
 
-    /// Records that the local replica matches its primary's log. The replica then has no entries to send to the
-    /// primary, and must not be dropped, because the primary counts it as a copy.
+    /// Records that this node's replica of ledger `id` matches the primary's log. Such a replica has no entries that
+    /// the primary lacks. It must not be dropped, because the primary counts it as one of the ledger's copies.
     private func markReplicaInSync(_ id: LedgerID, in term: Term) {
         closed[id] = nil
         pendingOffers.remove(id)
         reconciled[id] = term
     }
 
-    /// Returns whether to process a primary's request. The request is ignored if the disk is congested, or if the local
-    /// replica's tasks must be recovered first. The primary then picks another backup replica.
+    /// Returns whether this node should process a replication request from a ledger's primary. Returns false if the
+    /// disk is congested, or if the tasks in the local replica must be recovered first. The request then gets no
+    /// response, so the primary picks another backup replica.
     private func mayAcceptPrimaryRequest(_ id: LedgerID, in term: Term) -> Bool {
         guard orphans[id] == nil, !mustAwaitView(forLedger: id, beforeFollowing: term) else { return false }
         guard node.ledgerWriter.isCongested else { return true }
@@ -120,9 +123,9 @@ final class Replicas: @unchecked Sendable {
         case .held, .sealed, .mismatch:
             node.ledgerWriter.whenDurable { reply(response) }
         case .copying:
-            // Only the last part of a full copy needs to be durable, but delay the reply while the disk is behind, to
-            // slow the sender down. A disk backlog would delay acknowledgements to other primaries, which would then
-            // replace this node.
+            // An intermediate part of a full copy does not need to be durable before the reply. If the disk has a write
+            // backlog, wait anyway, to slow the sender down. A growing backlog would delay this node's acknowledgements
+            // to other primaries, and they would move their replicas to another node.
             let isBehind = node.ledgerWriter.isBehind
             if isBehind { node.ledgerWriter.whenDurable { reply(response) } } else { reply(response) }
         }
@@ -134,12 +137,15 @@ final class Replicas: @unchecked Sendable {
     private func applyPrimaryRequest(
         toReplica id: LedgerID, term: Term, using applyRequest: (inout Replica, inout [JournalRecord]) -> ReplicaReply
     ) -> ReplicaReply {
-        // Reject the request if this node is itself the ledger's primary. Only a new view can remove that role.
+        // Reject the request if this node is itself the ledger's primary. A request from another node cannot make this
+        // node give up that role; only a new cluster view can.
         if let own = node.components.queue.onLoop({ $0.owner.term(of: id) }) { return .sealed(own) }
-        // A ledger that the view no longer lists is permanently gone, so a node that still serves it is outdated.
+        // Reject the request if the ledger has been removed from the cluster view. The removal is permanent, so the
+        // sender is an outdated primary.
         if let view, view.ledger(id) == nil, id < view.nextLedger { return .sealed(term.next) }
-        // Seal a new replica with the view's term, so that it rejects primaries of earlier terms. Mutate the replica in
-        // place, because a second reference would copy the whole ledger on every append.
+        // A newly created replica starts at the term that the view lists for the ledger, so that it rejects primaries
+        // of earlier terms. The replica is mutated in place, because a second reference to it would make every append
+        // copy the whole ledger.
         var records: [JournalRecord] = []
         defer { writeToJournal(records) }
         if replicas[id] == nil {
@@ -167,9 +173,9 @@ final class Replicas: @unchecked Sendable {
 
     // MARK: Views
 
-    /// Restores the view that the previous process stored. The view may be outdated, but its terms and ledger removals
-    /// still apply, so the local replicas reject replaced primaries. No replica is dropped until the current view
-    /// arrives.
+    /// Restores the cluster view that this node saved before it restarted. The view may be outdated, but the failovers
+    /// and ledger removals that it records are still valid. The local replicas use them to reject primaries that have
+    /// been replaced. No replica is dropped until the current view arrives.
     func restoreView(_ view: View) {
         self.view = view
         sealReplicas(withTermsOf: view)
@@ -222,13 +228,15 @@ final class Replicas: @unchecked Sendable {
     /// Returns whether the ledger's primary counts the local replica as a copy, or may soon do so.
     func mayPrimaryNeedReplica(of ledger: LedgerAssignment, in view: View) -> Bool {
         if ledger.hasReplica(on: node.name) || shouldKeepSpareReplica(of: ledger, in: view) { return true }
-        // The view does not list a replica that is still catching up (a learner). Keep the replica if it follows a
-        // primary of this term or a later one, because that primary may rely on its acknowledgements.
+        // The local replica may be a learner, which is still catching up and is therefore not listed in the view. Keep
+        // the replica if it follows a primary of the view's term or a later term, because that primary may rely on the
+        // replica's acknowledgements.
         return replicas[ledger.id].map { $0.followedTerm >= ledger.term } ?? false
     }
 
-    /// Returns whether to keep a local replica that the view does not list, which is the case while the ledger is
-    /// under-replicated. The replica may soon be the last copy, and it could catch up quickly if it is listed again.
+    /// Returns whether to keep a local replica that the view does not list. The replica is kept while its ledger has
+    /// too few replicas. It may soon be the ledger's last copy, and it could catch up quickly if the view lists it
+    /// again.
     private func shouldKeepSpareReplica(of ledger: LedgerAssignment, in view: View) -> Bool {
         ledger.replicas.count < Int(view.settings.copies)
     }
@@ -257,8 +265,8 @@ final class Replicas: @unchecked Sendable {
             ledger.primary.name != node.name
         else { return }
         if ledger.hasReplica(on: node.name) {
-            // Send nothing if the view lists this node as a backup replica. The primary then detects the extra entries
-            // during replication and fetches them.
+            // The view lists this node as a backup replica, so there is no need to send the entries. During normal
+            // replication, the primary notices any entries that it lacks and fetches them.
             pendingOffers.remove(id)
             return
         }

@@ -51,7 +51,8 @@ final class ReplicationSender: @unchecked Sendable {
     ) {
         let name = holder.name
         guard let id = node.links.peers[name], node.links.storeID(of: name) == holder.store else {
-            // Delay the failure, or the request would be repeated in the same turn.
+            // Report the failure after a delay. An immediate report would make `TaskOwner` repeat the request in the
+            // same turn of the event loop.
             _ = node.scheduler.schedule(after: Limits.maintenanceInterval) {
                 queue.onLoop {
                     $0.owner.handleReplicationRequestFailure(of: ledger, toReplica: name, epoch: epoch, at: $0.node.now)
@@ -69,7 +70,8 @@ final class ReplicationSender: @unchecked Sendable {
                     return handleReplicaReply(result, ledger: ledger, from: name, epoch: epoch, on: queue)
                 }
                 recordReplicaRejection(ofLedger: ledger, by: name, error: remoteError)
-                // Delay the failure, or the same request would be rejected again in the same turn.
+                // Report the rejection after a delay. Otherwise, the same request would be resent and rejected again in
+                // the same turn of the event loop.
                 _ = node.scheduler.schedule(after: Limits.maintenanceInterval) {
                     queue.onLoop { self.handleReplicaReply(result, ledger: ledger, from: name, epoch: epoch, on: $0) }
                 }
@@ -86,8 +88,8 @@ final class ReplicationSender: @unchecked Sendable {
                 reply, of: ledger, fromReplica: name, epoch: epoch, at: node.now, into: &queue.effects)
             queue.convertDeposedLedgersToReplicas()
         } else {
-            // There was no valid response, so it is unknown which entries arrived. The next query of the replica's log
-            // position resolves that.
+            // The replica sent no valid response, so this node does not know which entries the replica received. This
+            // node finds out when it next queries the replica's log position.
             queue.owner.handleReplicationRequestFailure(of: ledger, toReplica: name, epoch: epoch, at: node.now)
         }
         if case .success(.held) = result { queue.scheduleDispatchIfWorkIsPending() } else { queue.scheduleTurn() }

@@ -19,7 +19,7 @@ extension OwnedQueue {
     var resultPlacement: (alive: [StoreHolder], copies: Int) {
         let me = StoreHolder(name: node.name, store: node.profile.store)
         let alive = resultHolders?.alive ?? []
-        // If no node qualifies, storing the result locally is better than not storing it.
+        // If no live member is available to store the result, fall back to this node, so that the result is not lost.
         return (alive.isEmpty ? [me] : alive, desiredReplicaCount)
     }
 

@@ -1,18 +1,20 @@
 import ApusPrimitives
 import ApusTaskLedger
 
-/// The disk usage and the limit of the large results that a node stores as files.
+/// Tracks how much disk space this node's large result files use, and how much they may use.
 ///
-/// Results may use half of the space that would be free without them. The journal needs the rest, because a node with a
-/// full disk accepts no tasks. The limit does not cause lasting rejections: each owner evicts outcomes that are already
-/// in the registry before its results exceed its share of the cluster's disks.
+/// Result files may use half of the space that would be free if no result files existed. The other half is left for the
+/// journal, because a node with a full disk accepts no tasks.
+///
+/// The limit does not cause results to be rejected for long. Before a task owner's results exceed its share of the
+/// cluster's disk space, the owner evicts outcomes that are already in the registry.
 struct ResultCapacity: Sendable {
     var count = 0
     var bytes = 0
     /// The free disk space, or nil if the volume does not report it.
     private var freeBytes: Int?
-    /// The highest value of `limit` observed while there was space for more results. Nil if the disk has been nearly
-    /// full since this process started, so that its normal capacity is unknown.
+    /// The highest value that `limit` has had while the disk was not nearly full. It approximates the disk's normal
+    /// capacity for results. Nil if the disk has been nearly full ever since this process started.
     private var highestLimit: Int?
 
     mutating func recordFreeBytes(_ freeBytes: Int?) {
@@ -27,14 +29,14 @@ struct ResultCapacity: Sendable {
     /// Whether too little space remains to be sure that another result fits.
     var isNearlyFull: Bool { !hasSpace(forBytes: max(Limits.resultBytes, limit / 16)) }
 
-    /// Returns how many result files and bytes this node's tasks may use, if each result has `replicaCount` replicas.
-    /// Assumes that other nodes have the same capacity as this one.
+    /// Returns the maximum number and total size of the large results of this node's tasks, if each result has
+    /// `replicaCount` replicas. Assumes that other nodes have the same capacity as this node.
     ///
-    /// - Parameter isAlsoInRegistry: Whether the registry also stores the results. If not, the quota does not shrink
-    ///   when other data fills the disk, because evicting results would lose them.
+    /// - Parameter isAlsoInRegistry: Whether the Redis registry also stores the results. If false, an evicted result is
+    ///   lost, so the quota does not shrink when other data fills the disk.
     func fileQuota(replicaCount: Int, isAlsoInRegistry: Bool) -> TaskOwner.FileQuota {
-        // Leave a quarter as headroom, because the nodes that store a result learn only after a delay that it is no
-        // longer needed.
+        // Use only three quarters of the capacity. The rest is headroom for result files that are no longer needed,
+        // because the nodes that store such files delete them only after a delay.
         TaskOwner.FileQuota(
             count: Limits.storedResults / 4 * 3 / replicaCount,
             bytes: (isAlsoInRegistry ? limit : highestLimit ?? .max) / 4 * 3 / replicaCount)

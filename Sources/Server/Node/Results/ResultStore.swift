@@ -6,15 +6,15 @@ package import ApusTaskLedger
 import ApusWire
 import DequeModule
 
-/// Stores detached results on this node, each as a file in the data directory.
+/// Stores task results that are too large for a ledger. Each result is a file in this node's data directory.
 ///
-/// A file gets its final name once it is durable, and unfinished files are deleted at the next start. There is no
-/// delete request. Instead, the store periodically queries the tasks' owners, and deletes a result that its owner no
-/// longer needs or that no owner knows. A lost message, or an executor that dies between storing a result and reporting
-/// it, therefore only wastes disk space for a while.
+/// A file gets its final name once it is durable, and unfinished files are deleted at the next start. Nodes never send
+/// requests to delete a result. Instead, the store periodically queries the owners of the tasks, and deletes each
+/// result that its owner no longer needs or that no owner knows. A lost message therefore only wastes disk space for a
+/// while. The same is true if a node dies after storing a result but before reporting it to the owner.
 ///
-/// The same maintenance run repairs the results of this node's own tasks. If a holder has left, is draining or has
-/// restarted with an empty disk, the result is copied to another node and the ledger is updated
+/// The same periodic maintenance repairs the results of this node's own tasks. If a node that stores a result has left,
+/// is draining or has restarted with an empty disk, the result is copied to another node and the ledger is updated
 /// (`LargeResultClient.repairResult`). Replicas are also verified against their checksums periodically (`ScrubPlan`),
 /// and a corrupt or missing replica is replaced in the same way.
 ///
@@ -26,8 +26,9 @@ final class ResultStore: @unchecked Sendable {
         var byteCount: Int
         /// When this node next checks with the task's owner whether the result is still needed.
         var nextCheck: Instant
-        /// When this node last received the result, or the process start time if the result was already on disk. If no
-        /// owner knows the result `Limits.unknownResultRetention` after this time, the result is deleted.
+        /// The start of the result's retention period: the time when this node last received the result, or the process
+        /// start time if the result was already on disk. Once `Limits.unknownResultRetention` has passed since this
+        /// time, the result is deleted if no task owner knows it.
         var since: Instant
     }
 
@@ -38,15 +39,16 @@ final class ResultStore: @unchecked Sendable {
         var at: Instant
     }
 
-    /// The inputs that determine whether any result needs repair. As long as they stay unchanged, results that were
-    /// fully replicated need no new check.
+    /// The cluster state that determines whether any large result needs more replicas. While this state is unchanged,
+    /// results that were fully replicated do not need to be checked again.
     private struct RepairBasis: Equatable {
         var members: ResultHolders
         var copies: Int
         var changes: Int
     }
 
-    private var stored: [ResultID: StoredEntry] = [:] { didSet { capacity.count = stored.count } }  // Bound: at most `Limits.storedResults` entries.
+    /// Bound: at most `Limits.storedResults` entries.
+    private var stored: [ResultID: StoredEntry] = [:] { didSet { capacity.count = stored.count } }
     private var incoming: [ResultID: Incoming] = [:]  // Bound: at most `Limits.incomingResults` entries.
     /// The disk usage of results, including writes in progress.
     private(set) var capacity = ResultCapacity()
@@ -62,12 +64,15 @@ final class ResultStore: @unchecked Sendable {
     private(set) var repairing: Set<ResultID> = []  // Bound: at most one batch of results.
     /// The number of results of this node's tasks that have some, but too few, replicas.
     var underReplicatedCount = 0
-    /// The number of results that no current member stores, and the absent nodes that do store them.
-    var stranded: (count: Int, holders: Set<StoreHolder>) = (0, [])  // Bound: at most one entry per node that stores a retained result.
-    /// The stores that are no longer in the cluster view, each with the time at which this node noticed its absence.
+    /// The large results that are unavailable because every node that stores them has left the cluster. `count` is the
+    /// number of such results, and `holders` lists the departed nodes.
+    /// Bound: at most one entry per node that stores a retained result.
+    var stranded: (count: Int, holders: Set<StoreHolder>) = (0, [])
+    /// The nodes (each identified by name and disk) that stored large results but are no longer in the cluster view.
+    /// Each value is the time when this node noticed the absence.
     var absences: [StoreHolder: Instant] = [:]  // Bound: at most one entry per member.
-    /// The repair inputs at the last time when all results of this node's tasks were fully replicated. Nil until that
-    /// has happened.
+    /// The cluster state (members, replica count and number of result changes) when all large results of this node's
+    /// tasks were last found fully replicated. Nil if that has not happened yet.
     private var lastHealthyBasis: RepairBasis?
     /// The last result of the previous repair batch, or nil before the first batch. The next batch starts after this
     /// result, so that unrepairable results do not starve the others.
@@ -172,8 +177,9 @@ final class ResultStore: @unchecked Sendable {
         }
     }
 
-    /// Restarts a result's retention period because a sender now relies on this replica. Any earlier response from an
-    /// owner that the result is unneeded is then ignored.
+    /// Restarts the retention period of a result that has been sent to this node again, because the sender now relies
+    /// on this replica. If an earlier query to the task's owner finds the result unneeded, that response is then
+    /// ignored.
     private func renewRetention(of id: ResultID) {
         stored[id]?.since = node.now
         stored[id]?.nextCheck = node.now + Limits.resultCheckInterval
@@ -241,8 +247,8 @@ final class ResultStore: @unchecked Sendable {
         }
         measureDiskSpace()
         queryOwnersForUnneededResults()
-        // Scrubbing and repair exclude each other. Alternate which goes first, so that constant repairs cannot starve
-        // scrubbing.
+        // Checksum verification (scrubbing) and repair cannot run at the same time. Alternate which of them starts
+        // first, so that constant repairs cannot starve verification.
         scrubsFirst.toggle()
         if scrubsFirst { verifyNextResultBatch() }
         repairResults()
@@ -277,7 +283,8 @@ final class ResultStore: @unchecked Sendable {
 
     private func queryOwnersForUnneededResults() {
         let isLeaving = node.components.queue.onLoop { $0.isDraining }
-        // Check sooner when disk space is low, because the owners may have evicted results to free space.
+        // When disk space is low, query the task owners sooner. They may have evicted results to free space, and this
+        // node can then delete the files.
         let latest =
             node.now + (capacity.isNearlyFull ? Limits.resultCheckInterval - Limits.lowSpaceResultCheckInterval : .zero)
         let due = stored.filter { $0.value.nextCheck <= latest || isLeaving }.keys.sorted().prefix(
@@ -300,14 +307,16 @@ final class ResultStore: @unchecked Sendable {
                 guard let file = stored[id], file.since < queriedAt else { return false }
                 switch retentionDecisions[id] {
                 case .obsolete: return true
-                // An outcome that references the result may still be on its way to the task's next owner.
+                // No owner knows the result, but keep it for a while. The outcome that refers to the result may still
+                // be on its way to the task's next owner.
                 case .unknown: return node.now - file.since > Limits.unknownResultRetention
                 case .needed, nil: return false
                 }
             })
     }
 
-    /// The current repair inputs, if results may need repair. Nil if this node has no view, or if the inputs have not
+    /// The current cluster state (members, replica count and number of result changes) against which large results must
+    /// be checked for repair. Nil if no check is needed: either this node has no cluster view, or the state has not
     /// changed since all results were last fully replicated.
     private var basisToRepair: RepairBasis? {
         let now = node.components.queue.onLoop { queue in
@@ -324,7 +333,8 @@ final class ResultStore: @unchecked Sendable {
         }
     }
 
-    /// Returns the value that `underReplicatedCount` will have after the next maintenance run.
+    /// Counts the large results of this node's tasks that currently have some, but too few, replicas. The next
+    /// maintenance run stores the same count in `underReplicatedCount`.
     func countUnderReplicatedResults() -> Int {
         basisToRepair.map { now in
             underReplicatedResults(given: now).count { $0.result.holders.contains(where: now.members.contains) }
@@ -350,11 +360,11 @@ final class ResultStore: @unchecked Sendable {
         }
     }
 
-    /// Repairs the results one at a time. Until the batch is finished, its results are reported as needed, so that no
-    /// node deletes a new replica.
+    /// Repairs a batch of large results, one at a time. Until the whole batch is finished, this node reports every
+    /// result in it as still needed, so that no node deletes a newly created replica.
     ///
     /// - Parameter repairAndReturnHolders: Repairs one result. Returns the nodes that now store the result, or nil if
-    ///   they are unchanged.
+    ///   that list is unchanged.
     private func repairBatch(
         _ batch: [(id: ResultID, result: DetachedResult)],
         using repairAndReturnHolders: @escaping @Sendable (ResultID, DetachedResult) async -> [StoreHolder]?
@@ -509,8 +519,8 @@ extension Limits {
     static let resultCheckInterval = Duration.seconds(60)
     /// How often a node that is low on disk space checks with a task's owner whether a stored result is still needed.
     static let lowSpaceResultCheckInterval = Duration.seconds(5)
-    /// How long a node keeps a stored result that no task owner knows. This exceeds the time for which the outcome
-    /// report that references the result can be in transit.
+    /// How long a node keeps a stored result that no task owner knows. An owner learns of a result from the task's
+    /// outcome report, so this period is longer than such a report can be in transit.
     static let unknownResultRetention = Duration.seconds(180)
     /// The maximum number of results repaired in one maintenance run.
     static let repairedResults = 64

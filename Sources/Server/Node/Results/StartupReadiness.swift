@@ -2,9 +2,9 @@ import ApusPrimitives
 import ApusWire
 import Synchronization
 
-/// Makes a newly started node fail readiness probes while the cluster has under-replicated large results. Otherwise, a
-/// rolling replacement could remove the next node together with the last replica of a result. The node accepts tasks
-/// while it waits.
+/// Makes a newly started node fail its readiness probes until the cluster's large results are fully replicated again.
+/// Otherwise, a rolling replacement could go on to remove the next node, which might hold the last replica of a result.
+/// The new node still accepts tasks during this wait.
 ///
 /// The node does not wait if no other node is ready, because clients need at least one ready node. The wait happens
 /// only once, and lasts at most `Limits.startupRepairWait`.

@@ -6,12 +6,13 @@ import ApusTaskLedger
 import ApusViews
 import ApusWire
 
-/// Fires the schedules that this node is responsible for. A schedule's responsible node, called its home, is the
-/// primary of the ledger that holds the shard of the schedule's ordering key.
+/// Fires the schedules that this node is responsible for. Each schedule has one responsible node, called its home. To
+/// find the home, the schedule's ordering key is mapped to a shard, and the shard to a ledger. The home is that
+/// ledger's primary.
 ///
-/// `Timetable` determines the next firing, and `TaskOwner` records the decision as an entry of that ledger. Schedules
-/// follow this node's wall clock. The alarm fires when the next schedule is due, and at least every
-/// `Limits.scheduleAlarm` in case the clock was changed.
+/// `Timetable` determines the next firing, and `TaskOwner` records the decision about each firing as an entry in that
+/// ledger. Schedules follow this node's wall clock. A timer wakes this runner when the next schedule is due, and at
+/// least every `Limits.scheduleAlarm` in case the clock was changed.
 ///
 /// `@unchecked`: accessed only on the event loop.
 final class ScheduleRunner: @unchecked Sendable {
@@ -65,7 +66,8 @@ final class ScheduleRunner: @unchecked Sendable {
 
     private func fireDueSchedules(on queue: isolated OwnedQueue) {
         let now = node.timestamp
-        // Any remaining firings are handled in a later turn.
+        // Limit the number of firings per turn of the event loop. Schedules that are still due afterwards fire in a
+        // later turn.
         for _ in 0..<Limits.firingsPerTurn {
             guard let due = timetable.nextDueFiring(at: now) else { break }
             if let problem = fireScheduleReturningProblem(due, on: queue) {
@@ -121,7 +123,8 @@ final class ScheduleRunner: @unchecked Sendable {
         view.settings.queueSettings(named: spec.queue).applyDefaults(schedule.inherited, to: &spec)
         let jitter = DueFirings.jitterMilliseconds(
             forFiringAt: due.time, scheduleName: due.name, version: due.version, maximum: UInt64(schedule.jitter))
-        // A late firing waits only for the remainder of its jitter.
+        // The jitter delay counts from the scheduled time. If this firing is already late, subtract the lateness from
+        // the delay.
         let late = UInt64(max(0, node.timestamp.milliseconds - due.time.milliseconds))
         spec = spec.makeSpec(
             forFiring: Firing(schedule: due.name, version: due.version, time: due.time),

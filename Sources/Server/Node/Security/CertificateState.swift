@@ -26,11 +26,12 @@ public struct CertificateState: Sendable {
             if now < begins {
                 return "\(name) is not valid until \(begins.rfc3339), so clients reject it; check the system clock"
             }
-            // Do not warn about an intermediate certificate that expires after the node's own, because both are
-            // replaced together.
+            // Skip the expiry warning for an intermediate certificate that outlives the node's own certificate. The
+            // intermediate certificate is replaced anyway when the node's certificate is renewed.
             guard index == 0 || ends < chain[0].notAfter else { return nil }
-            // Renewal tools act when a third of the lifetime is left, even for one-day certificates, so warn only in
-            // the last quarter.
+            // Warn about the node's own certificate only in the last quarter of its lifetime. Automatic renewal tools
+            // replace a certificate when a third of its lifetime is left, even a one-day certificate, so an earlier
+            // warning would be a false alarm.
             let warning =
                 index == 0 ? min(Limits.certificateWarningPeriod, (ends - begins) / 4) : Limits.certificateWarningPeriod
             return ends - now <= warning ? "\(name) expires at \(ends.rfc3339); \(renew)" : nil

@@ -38,7 +38,8 @@ struct NodeSecurityService: SecurityService {
                 name: name, keys: responses[name]?.map { KeyID(rawValue: UInt32(truncatingIfNeeded: $0)).description })
         }
         var report = ClusterKeyReport(isRequired: view.settings.requiresClusterKey, members: members)
-        // A node that is down has left the view, but needs a valid key to come back.
+        // Also report the nodes that are down. They are no longer in the cluster view, but they need a valid cluster
+        // key to rejoin.
         let gone = await components.membership.members.filter {
             view.member($0.id.name) == nil && !node.isMarkedPermanentlyGone($0.id)
         }

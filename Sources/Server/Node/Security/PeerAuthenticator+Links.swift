@@ -20,8 +20,8 @@ extension PeerAuthenticator: LinkKeyPolicy {
         case .handshakeFailed(let id, let cause):
             onRejection?("\(other) rejected cluster key \(id) (\(cause))")
             fallthrough
-        // A peer that is exiting also closes its connection during the handshake. `PeerLinks` reports closed
-        // connections, so this case is not logged here.
+        // Do not report a connection that closed during the handshake as a rejection, because the peer may simply be
+        // exiting. `PeerLinks` already reports closed connections.
         case .closedInHandshake:
             if let peer { policy.switchKeyAfterDialFailure(to: peer, at: scheduler.now) }
         }
@@ -40,8 +40,8 @@ extension PeerAuthenticator: LinkKeyPolicy {
             if !acceptsPlain {
                 links.closeConnections { SecureNetwork.connectionInfo(of: $0).map { $0.key == nil } ?? false }
             }
-            // Commits stall while a link reconnects, so close only a few outdated links per call, but enough to renew
-            // all of them within 30 s.
+            // Close only a few of the links with outdated encryption per call, because commits stall while a link
+            // reconnects. The rate is still high enough to reconnect all links within 30 s.
             links.closeConnections(atMost: 1 + links.count / 60) {
                 SecureNetwork.connectionInfo(of: $0).map(self.hasOutdatedEncryption) ?? false
             }

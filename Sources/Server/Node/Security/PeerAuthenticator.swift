@@ -43,7 +43,8 @@ package final class PeerAuthenticator: @unchecked Sendable {
     /// - Parameter view: The cluster view stored on disk, or nil if the node has never joined a cluster.
     package init(_ configuration: NodeConfiguration, view: View?, scheduler: any Scheduler) throws(SetupError) {
         guard let policy = PeerAuthPolicy(configuration.keys) else { throw .noCipher }
-        // Omitting the key by mistake must not disable authentication.
+        // Fail to start if the cluster requires a key and none is configured. Otherwise, omitting the key by mistake
+        // would disable authentication.
         if configuration.keys == nil, view?.settings.requiresClusterKey == true, !configuration.isTrustedNetwork {
             throw .noKey
         }
@@ -76,7 +77,8 @@ extension NodeCore {
 }
 
 extension NodeContext {
-    /// Retires removed keys that no member needs any more, and renews outdated links. Called periodically.
+    /// Discards the cluster keys that were removed from the key file, once no member needs them. Also reconnects the
+    /// peer links whose encryption is outdated. Called periodically.
     func retireOldKeysAndRenewLinks() {
         if !authenticator.policy.removedKeys.isEmpty {
             authenticator.policy.discardUnneededKeys(for: otherMembers.map(\.address), at: now)

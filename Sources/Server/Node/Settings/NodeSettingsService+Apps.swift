@@ -35,8 +35,9 @@ extension NodeSettingsService {
         let declaration = AppDeclaration(
             name: draft.name, types: draft.types, queues: draft.queues, schedules: schedules)
         let outcome = await applyAppChange(.app(declaration), toAppNamed: draft.name, isDryRun: isDryRun)
-        // Declaring the types lets clients submit tasks before a worker has started. A failure at the type limit is
-        // ignored here, because later submissions of those types report it.
+        // Declare the app's task types, so that clients can submit tasks before any worker has started. Declaring fails
+        // if the cluster has reached its limit on task types. That failure is ignored here, because later submissions
+        // of those types report it.
         if case .applied = outcome, !isDryRun { _ = await typeService.declareTaskTypes(declaredTypes) }
         return outcome
     }

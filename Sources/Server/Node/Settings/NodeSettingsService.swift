@@ -3,12 +3,15 @@ import ApusService
 import ApusViews
 import ApusWire
 
-/// Reads and changes the cluster-wide settings.
+/// Reads and changes the cluster-wide settings, which are stored in the cluster view.
 ///
-/// A change is confirmed once no node uses the previous settings: every member has either installed a view with the
-/// change, or its permit to accept and start tasks has expired (rule R3). A voter that has installed the view denies
-/// permits to nodes that have not. All old permits have therefore expired once a quorum has had the view for the
-/// lifetime of a permit. From then on, `currentSettings()` returns either the new settings or nil on every node.
+/// A change is confirmed once no node can act on the previous settings. A node can accept and start tasks only while it
+/// holds a permit, which is a time-limited grant from a quorum of voters (rule R3). Every member must therefore either
+/// have installed a view with the change, or have an expired permit.
+///
+/// A voter that has installed the new view denies permits to nodes that have not. All old permits have therefore
+/// expired once a quorum has had the view for the lifetime of a permit. From then on, `currentSettings()` returns
+/// either the new settings or nil on every node.
 struct NodeSettingsService: SettingsService {
     let node: NodeContext
 
@@ -41,8 +44,9 @@ struct NodeSettingsService: SettingsService {
             )
     }
 
-    /// Returns the first member that does not confirm support for `featureLevel`, or nil if all members do. Only
-    /// current members need checking, because older nodes cannot join once a view contains settings of that level.
+    /// Returns the first member that does not confirm support for `featureLevel`, or nil if all members confirm it.
+    /// Checking the current members is enough: once the cluster view contains settings of that level, nodes that run an
+    /// older release cannot join.
     func upgradeBlocker(for featureLevel: UInt64, in view: View) async -> UpgradeBlocker? {
         let responses = await fanOut.collectStatuses(within: Limits.featureLevelCheckTimeout).responses
         for name in view.members.map(\.id.name).sorted() {
@@ -67,14 +71,15 @@ struct NodeSettingsService: SettingsService {
         case .unresponsive(let name):
             return isRaised ? nil : .unavailable("cannot check the version of \(name), because it is not responding")
         }
-        // There is no need to wait until all members have the view. They can already read the new entries, and the view
-        // only has to exclude older nodes that join later.
+        // Propose the new feature level, but do not wait until every member has received it. All current members can
+        // already read the new kinds of ledger entries. The recorded level only serves to keep older nodes from joining
+        // later.
         let outcome = await node.awaitCallbackOnLoop { [node] done in
             node.views.changeSettings(.featureLevel(Limits.waitsFeatureLevel), done)
         }
         if case .applied = outcome { return nil }
-        // Many requests may try to raise the level at once, and a node queues only a few changes. Another request may
-        // still succeed.
+        // This request did not raise the feature level, but a concurrent request may still do so, so wait briefly and
+        // check again. Many requests may try at once, and a node queues only a few settings changes.
         if !isRaised { await node.scheduler.sleep(for: Limits.changeInterval) }
         return isRaised ? nil : .unavailable("not all nodes have confirmed that they support this feature; try again")
     }

@@ -133,7 +133,8 @@ final class LedgerWriter: @unchecked Sendable {
         guard !journal.append(writer.bytes) else { return }
         hasDroppedRecord = true
         guard journal.status.failure == nil else { return }
-        // Stop, because memory and the journal would diverge. All committed entries are on disk.
+        // The journal rejected the record, so stop the node before its in-memory state diverges from the journal. No
+        // committed entry is lost, because all committed entries are already on disk.
         node.components.node.requestStop(
             reason: writer.bytes.count > Limits.journalRecordBytes
                 ? "a record of \(writer.bytes.count) bytes exceeds the journal's record size limit"
@@ -167,12 +168,13 @@ final class LedgerWriter: @unchecked Sendable {
     }
 
     private func isSnapshotDue() -> Bool {
-        // Unreadable records exist only in old segments, which a snapshot would delete. A later release may be able to
-        // read them.
+        // Take no snapshot while a replica has unreadable journal records. A snapshot would delete the old journal
+        // segments that hold those records, and a later release may be able to read them.
         guard node.replicas.warnings.isEmpty else { return false }
         let live =
             node.components.queue.onLoop { $0.owner.liveCost } + node.replicas.liveCost
-        // A replica that is still being received has its first parts in old segments, which a snapshot would delete.
+        // Take no snapshot while this node is receiving a full copy of a ledger. A snapshot would delete the old
+        // journal segments that hold the first parts of that copy.
         return journal.needsSnapshot(liveBytes: live) && !node.replicas.isReceiving
     }
 
@@ -189,7 +191,7 @@ final class LedgerWriter: @unchecked Sendable {
     private func writeNextSnapshotPart() {
         guard !isClosed, snapshot != nil else { return }
         guard !journal.isFull else {
-            // The remaining disk space is reserved for the outcomes of running tasks.
+            // Abandon the snapshot, because the remaining disk space is reserved for the outcomes of running tasks.
             snapshot = nil
             return journal.abandonSnapshot()
         }
@@ -221,8 +223,8 @@ extension Bound {
 }
 
 extension Limits {
-    /// The write backlog, in bytes, above which the parts of incoming replicas wait for the disk. A slow disk writes
-    /// this amount in about 0.1 s.
+    /// The journal's write backlog, in bytes, above which this node slows down incoming ledger copies by acknowledging
+    /// each part only once it is on disk. A slow disk writes this amount in about 0.1 s.
     static let journalBacklogBytes = 4 << 20
     /// The interval at which the writer checks whether a snapshot is due.
     static let snapshotInterval = Duration.seconds(1)

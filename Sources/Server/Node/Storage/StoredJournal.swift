@@ -6,9 +6,9 @@ import ApusWire
 
 /// Rebuilds the ledgers from the records of a journal. Node startup and `apus journal inspect` share this code.
 ///
-/// An unreadable record takes only its own ledger offline. The node then neither serves that ledger nor counts as its
-/// replica. A peer sends a new copy if it has one. Otherwise, an operator can skip the record with `apus journal
-/// repair`, which lists it in the file `left-out`.
+/// An unreadable record takes only its own ledger offline: the node neither serves that ledger nor counts as one of its
+/// replicas. If a peer has a copy of the ledger, the peer sends that copy to this node. Otherwise, an operator can skip
+/// the record with `apus journal repair`, which adds the record's position to the file `left-out`.
 struct StoredJournal {
     /// The file that lists the skipped records, each as a line with a segment number and an offset.
     static let leftOutFile = "left-out"
@@ -45,17 +45,19 @@ struct StoredJournal {
         case .snapshotBegan: ledgers.handleSnapshotStart()
         case .snapshotEnded: ledgers.handleSnapshotEnd()
         case .record(let bytes, let format, let writtenAt, let position):
-            // Ages in the record are relative to the time when it was written, so convert that time to this process's
-            // monotonic clock.
+            // The record stores times as ages relative to the moment when it was written. To decode them, convert that
+            // moment from wall-clock time to this process's monotonic clock.
             let age = Int64(clamping: wallClock).subtractingReportingOverflow(Int64(clamping: writtenAt))
             let then = now - .microseconds(max(0, age.partialValue))
             var reader = ByteReader(bytes, now: then, format: format)
             func decodeLedgerID() -> LedgerID? {
                 var head = ByteReader(bytes, now: then, format: format)
-                return try? head.readJournalRecordLedgerID()  // Dropped: a decoding error, because decoding the full record reports the same error.
+                // Dropped: a decoding error, because decoding the full record reports the same error.
+                return try? head.readJournalRecordLedgerID()
             }
-            // Allow the gap before decoding, so that a skipped record keeps its entries if its only problem is that
-            // earlier entries are missing.
+            // If an operator marked this record to be skipped, first allow a gap in its ledger's log, and then try to
+            // apply the record anyway. The record's entries are then kept if the only problem was that earlier entries
+            // are missing.
             let isLeftOut = leftOut.contains(position)
             if isLeftOut, let id = decodeLedgerID() { ledgers.allowGap(in: id) }
             do {
@@ -90,8 +92,9 @@ extension StoredNode {
 
     /// Marks journal records to be skipped at the next start.
     ///
-    /// The store gets a new ID, so that the cluster stops counting its now incomplete replicas; other nodes may hold
-    /// the missing data. Tasks that exist only in these replicas are later offered to the cluster's existing ledgers.
+    /// Skipping records leaves this node's replicas incomplete, and other nodes may hold the missing data. The node's
+    /// data store therefore gets a new ID, so that the cluster stops counting these replicas. Tasks that exist only in
+    /// these replicas are later sent to the cluster's existing ledgers.
     package static func markRecordsSkipped(
         _ records: [StoredLedgers.Unreadable], in volume: any Volume, storeIDSeed: UInt64
     )
@@ -102,7 +105,8 @@ extension StoredNode {
         identity.journal = identity.journal ?? identity.store
         var random = SeededGenerator(seed: storeIDSeed)
         identity.store = StoreID(random.next())
-        // Write the identity first, so that an incomplete replica never counts under the old store ID.
+        // Write the new store ID before the list of skipped records. Otherwise, a crash between the two writes could
+        // leave an incomplete replica that the cluster still counts under the old store ID.
         try volume.replaceBlocking(identityFile, with: identity.fileBytes())
         try StoredJournal.markRecordsSkipped(records, in: volume)
     }

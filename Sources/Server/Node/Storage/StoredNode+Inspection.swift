@@ -29,8 +29,8 @@ extension StoredNode {
         return (identity.name, identity.cluster, record?.view?.number ?? 0)
     }
 
-    /// Returns the names of the files `node` and `view` if the directory is an outdated copy of a node's data, because
-    /// a repair must move them away with the journal. Otherwise, returns an empty list.
+    /// Returns the names of the additional files that a repair must move away together with the journal. These are
+    /// `node` and `view` if the directory is an outdated copy of a node's data. Otherwise, the list is empty.
     package static func outdatedFileNames(in volume: any Volume) throws -> [String] {
         guard let bytes = try volume.read(identityFile, upTo: Limits.identityBytes),
             try DiskIdentity(fileBytes: bytes).isOutdated

@@ -30,7 +30,8 @@ package struct StoredNode: Sendable {
     package let store: StoreID
     /// This node's persistent voting state, already updated with the generation number of this process start.
     package let record: VoterRecord
-    /// The last generation stored before this start, or nil if the directory was new.
+    /// The generation (a number that identifies one process start) that the node stored before this start. Nil if the
+    /// data directory was new.
     let previousGeneration: Generation?
     /// The replicas recovered from the journal.
     package let ledgers: [LedgerCopy]
@@ -93,12 +94,13 @@ package struct StoredNode: Sendable {
         }
         var recovered = try recoverJournal()
         if recovered.isNew, record.view != nil {
-            // The node has been a member, but its journal was removed or lost. The replicas listed under the old store
-            // ID no longer exist.
+            // The node was a cluster member before, but its journal was removed or lost, and its replicas with it.
+            // Generate a new store ID, so that the cluster stops counting the replicas that are listed under the old
+            // ID.
             identity.store = StoreID(random.next())
             identity.journal = nil
             try Journal.removePreparedSegments(volume, recovered)
-            // The positions in this file refer to the old journal.
+            // Delete the list of journal records to skip, because its positions refer to the lost journal.
             if try volume.listFileNames().contains(StoredJournal.leftOutFile) {
                 try volume.performBlocking([.remove(StoredJournal.leftOutFile), .syncDirectory])
             }

@@ -9,8 +9,9 @@ import ApusWire
 /// home, is the only node that may accept the task.
 ///
 /// If the home changes or dies, the submission is retried at the new home, which knows everything that the previous
-/// home committed. A request that got no response may have been accepted, so it is resent only if it cannot create a
-/// duplicate: either the task has an idempotency key, or it goes to the same ledger, which recognizes its ID.
+/// home committed. A request that got no response may have been accepted, so resending it could create a duplicate.
+/// Such a request is resent only in two safe cases: the task has an idempotency key, or the request goes to the same
+/// ledger as before, which recognizes the task's ID.
 ///
 /// A workflow with a key is routed in the same way, as a single unit.
 struct KeyedSubmissionRouter: Sendable {
@@ -158,7 +159,8 @@ struct KeyedSubmissionRouter: Sendable {
                     }
                 }
             }
-            // Sorting preserves the order of tasks that have the same ordering key.
+            // Restore the original submission order before retrying, so that tasks with the same ordering key stay in
+            // order.
             next.sort { $0.position < $1.position }
             waiting = next
             guard !waiting.isEmpty, node.now < deadline, !Task.isCancelled else { break }

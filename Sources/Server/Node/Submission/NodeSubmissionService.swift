@@ -54,7 +54,8 @@ struct NodeSubmissionService: SubmissionService {
         let validationFailures = zip(specs, required).map { spec, types -> SubmissionRejection? in
             if let nearest = nearest[spec.type] { return .unknownTaskType(nearest: nearest) }
             for type in types { if let nearest = nearest[type] { return .unknownNestedType(type, nearest: nearest) } }
-            // Webhooks are never sent unsigned.
+            // Reject a task with a callback URL if this node cannot sign webhooks, because webhooks are never sent
+            // unsigned.
             return spec.callbackURL != nil && !node.configuration.signsCallbacks ? .callbackUnsigned : nil
         }
         let parents = await dependencyResolver.resolveDependencies(of: &specs) { validationFailures[$0] == nil }
@@ -73,8 +74,8 @@ struct NodeSubmissionService: SubmissionService {
                 || node.capabilities.taskTypesOfWorkers.contains(spec.type))
     }
 
-    /// Interleaves the outcomes of two parts of a submission to restore the original order. Each Boolean in the last
-    /// argument is true if the outcome at its position comes from `first`.
+    /// Merges two lists of outcomes back into the order in which the tasks were submitted. `takingFromFirstWhere` has
+    /// one element per task: true if the task's outcome is in `first`, and false if it is in `second`.
     private func interleaveOutcomes(
         _ first: [SubmissionOutcome], _ second: [SubmissionOutcome], takingFromFirstWhere: [Bool]
     ) -> [SubmissionOutcome] {
@@ -129,8 +130,8 @@ struct NodeSubmissionService: SubmissionService {
         return interleaveOutcomes(await keyedOutcomes, others, takingFromFirstWhere: specs.map { $0.homeShard != nil })
     }
 
-    /// Accepts up to `localCapacity` tasks of `queue` on this node, and forwards the remainder to nodes that have their
-    /// own share of the queue's limit.
+    /// Accepts up to `localCapacity` tasks of `queue` on this node, and forwards the queue's remaining tasks to other
+    /// nodes. The queue's size limit is divided among the nodes, so other nodes may still have capacity.
     private func acceptAndForwardOverflow(_ specs: [TaskSpec], localCapacity: Int, inQueue queue: String) async
         -> [SubmissionOutcome]
     {
@@ -142,8 +143,8 @@ struct NodeSubmissionService: SubmissionService {
         }
         let localSpecs = zip(specs, isOverflow).filter { !$0.1 }.map(\.0)
         let others = zip(specs, isOverflow).filter(\.1).map(\.0)
-        // A concurrent submission may have used up the capacity, in which case this function is called again. The
-        // recursion terminates, because the local capacity is smaller each time.
+        // If a concurrent submission has used up the local capacity in the meantime, `validateAndSubmit` calls this
+        // function again. The recursion terminates, because `localCapacity` is smaller each time.
         let localOutcomes = localSpecs.isEmpty ? [] : await validateAndSubmit(localSpecs)
         return interleaveOutcomes(
             await forwarder.forwardSubmission(others, after: .queueFull(queue, in: node.settings)), localOutcomes,

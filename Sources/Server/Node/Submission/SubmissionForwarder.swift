@@ -43,7 +43,8 @@ struct SubmissionForwarder: Sendable {
         while true {
             let outcomes = await forwardToLeastLoadedPeers(
                 taskCount: count, isAtomic: isAtomic, after: rejection, makeSpecs: makeSpecs)
-            // Retry while this node hands over its ledgers, because the other nodes may briefly be between two views.
+            // If no peer was available and this node is handing its ledgers over to other nodes, retry until the
+            // deadline. The handover changes the cluster view, so the peers may be unavailable only briefly.
             guard case .rejected(.unavailable)? = outcomes.first, node.now < deadline, !Task.isCancelled,
                 await components.queue.isHandingOver
             else { return outcomes }
@@ -74,8 +75,8 @@ struct SubmissionForwarder: Sendable {
                     rejection = rejection.combined(with: .full(retryAfter: retryAfter))
                     if isFirst { tries += 1 }
                     guard isFirst, !isAtomic, fitting > 0, fitting < portion.count else { break forwarding }
-                    // Resend the tasks that would fit, but only once, because the capacity may be gone by the time they
-                    // arrive.
+                    // The target has capacity for only some of the tasks, so resend just those. Resend only once,
+                    // because that capacity may be gone by the time the tasks arrive.
                     isFirst = false
                     portion = portion.prefix(fitting)
                 case .queueFull(let fitting, let queue):
@@ -179,8 +180,8 @@ extension Limits {
 }
 
 extension TaskSpec {
-    /// The status that the owner reports for a newly accepted task. This value does not reflect whether earlier tasks
-    /// with the same ordering key block the task.
+    /// The status that a task has right after its owner accepts it. The value is derived from the spec alone, so it
+    /// ignores whether earlier tasks with the same ordering key block the task.
     var initialStatus: TaskStatus {
         !dependencies.isEmpty || startsBlocked && !isWorkflow ? .blocked : delay > 0 ? .scheduled : .pending
     }

@@ -1,9 +1,10 @@
 import ApusEventLoop
 
-/// A timer for the earliest deadline of a state machine, on any clock.
+/// A single timer that tracks the earliest deadline of a state machine. `Time` can be the time type of any clock.
 ///
-/// Setting a pending alarm can only make it fire earlier. If the alarm fires before the current deadline, the caller
-/// sets it again, which is cheaper than creating a timer for each event.
+/// While the alarm is pending, `set` can move it to an earlier time, but never to a later time. If the deadline is
+/// postponed, the alarm therefore fires too early, and the caller sets it again. This is cheaper than creating a timer
+/// for each event.
 ///
 /// `@unchecked`: accessed only on the event loop.
 final class Alarm<Time: Comparable & Sendable>: @unchecked Sendable {

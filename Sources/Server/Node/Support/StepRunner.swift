@@ -14,8 +14,9 @@ final class StepRunner: @unchecked Sendable {
     /// Calls `step` repeatedly until it returns true. Concurrent jobs run round-robin, so other work waits for only
     /// one step, however many jobs are active.
     func runUntilTrue(_ step: @escaping () -> Bool) {
-        // Most searches finish in their first step, so run that step now if no other job is queued. Otherwise, queue
-        // the job, so that a burst of requests cannot block the event loop with one step each.
+        // If no other job is queued, run the first step immediately, because most jobs (such as searches) finish in one
+        // step. Otherwise, only queue the job. If every request ran its first step immediately, a burst of requests
+        // could block the event loop.
         if jobs.isEmpty, step() { return }
         jobs.append(step)
         if jobs.count == 1 { scheduleNextStep() }

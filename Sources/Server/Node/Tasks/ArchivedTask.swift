@@ -2,8 +2,9 @@ import ApusPrimitives
 import ApusTaskLedger
 import Foundation
 
-/// The fields of a task's registry document that dependent tasks need. Data from the registry is untrusted, so the
-/// initializer returns nil for a malformed document.
+/// The status, result and failure of a finished task, parsed from its JSON document in the Redis registry. Tasks that
+/// depend on the finished task need these fields. Data from the registry is untrusted, so the initializer returns nil
+/// for a malformed document.
 struct ArchivedTask {
     let status: TaskStatus
     /// The result's JSON, exactly as stored. Nil if the result is absent or `null`.
@@ -18,7 +19,8 @@ struct ArchivedTask {
         self.status = known
         result = members["result"].flatMap { $0.elementsEqual("null".utf8) ? nil : Array($0) }
         failure = members["error"].flatMap { error in
-            (try? JSONDecoder().decode(Failure.self, from: Data(error)))  // Dropped: a JSON decoding error; the task's status is usable without its failure details.
+            // Dropped: a JSON decoding error; the task's status is usable without its failure details.
+            (try? JSONDecoder().decode(Failure.self, from: Data(error)))
                 .map { TaskFailure(type: $0.type, message: $0.message, isRetryable: $0.retryable) }
         }
     }
@@ -37,10 +39,11 @@ struct ArchivedTask {
         return String(validating: value.dropFirst().dropLast(), as: UTF8.self)
     }
 
-    /// Splits a JSON object into the raw bytes of its members, or returns nil if its structure is malformed.
+    /// Splits a JSON object into the raw bytes of its members. Returns nil if the object's structure is malformed.
     ///
-    /// The values are not validated. `JSONPullParser` would reject the whole document because of a malformed payload or
-    /// result, and dependent tasks would then keep waiting.
+    /// This function deliberately does not validate the values, unlike `JSONPullParser`. With that parser, a malformed
+    /// payload or result would make the whole document unreadable, and the tasks that depend on the archived task would
+    /// keep waiting.
     static func rawJSONMembers(of json: [UInt8]) -> [String: ArraySlice<UInt8>]? {
         guard json.first == UInt8(ascii: "{"), json.last == UInt8(ascii: "}") else { return nil }
         var members: [String: ArraySlice<UInt8>] = [:]

@@ -15,7 +15,8 @@ struct BlockerFinder: Sendable {
     func explainOrderingKeyWait(_ inspection: TaskInspection, earlierTaskCount count: Int, at owner: NodeName) async
         -> Explanation
     {
-        // After a failover, the first task can stay blocked until the new owner has scanned it.
+        // A task can be blocked by its ordering key even though no earlier task is ahead of it. This happens after a
+        // failover, until the new owner has scanned the task.
         guard count > 0 else {
             return Explanation(
                 reason: .order, detail: "No earlier task is ahead of this one, so it will be unblocked shortly.",
@@ -48,8 +49,8 @@ struct BlockerFinder: Sendable {
     /// that runs Apus 1.2 does not report that task. Returns nil if the search fails.
     private func findFirstTaskOfOrderingKey(of spec: TaskSpec, at owner: NodeName) async -> TaskID? {
         guard await node.rpc.peerSupports(owner) else { return nil }
-        // The key's first task is usually its only task that is not blocked, so search the long list of blocked tasks
-        // last.
+        // Search the tasks that are not blocked first. The first task of an ordering key is usually among them, whereas
+        // the key's later tasks are all blocked and can form a long list.
         let passes: [Set<TaskStatus>] = [[.scheduled, .pending, .processing], [.blocked]]
         for statuses in passes {
             var request = ListRequest(TaskQuery(statuses: statuses), limit: Limits.pageTasks)
@@ -118,7 +119,8 @@ struct BlockerFinder: Sendable {
         let workflowBlockers = await workflowService.workflowProgress(of: [workflow])[workflow.id]?.blockers ?? []
         return await concurrentMap(Array(workflowBlockers.prefix(Limits.blockers))) { [self] workflowBlocker in
             var step = await fetchBlockerDetails(Blocker(.task, id: workflowBlocker.task))
-            // The workflow's owner knows why a ready step has not started.
+            // For a step that is ready but has not started, use the description from the workflow's owner, which knows
+            // why the step is waiting.
             if step.status == .pending, workflowBlocker.reason != .retrying { step.activity = workflowBlocker.text }
             return step
         }

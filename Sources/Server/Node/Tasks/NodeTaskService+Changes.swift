@@ -37,7 +37,8 @@ extension NodeTaskService {
             task.status.isFinal, task.status != .completed
         {
             if let reason = await settingsService.enableWorkflowRetriesReturningProblem() { throw .unavailable(reason) }
-            // An owner that runs Apus 1.2 would retry the step alone, so try to retry the whole workflow first.
+            // An owner that runs Apus 1.2 would retry only this step, without the rest of its workflow. For such an
+            // owner, first request a retry of the whole workflow.
             if await settingsService.hasLowerFeatureLevel(owner, than: Limits.retryRulesFeatureLevel),
                 case .applied = try await applyChange(
                     .retryWithPayloads(payloads.map { NewPayload(ref: part.ref, payload: $0.payload) }),
@@ -56,13 +57,14 @@ extension NodeTaskService {
             }
             switch reply.decision {
             case .done where snapshot != nil || change == .purge: return .applied(change == .purge ? nil : snapshot)
-            // The step no longer exists: retrying the workflow undid the step that had added it, which also removed
-            // this step.
+            // The retry succeeded, but removed this task. Another step had added this task to the workflow, and the
+            // retry undid that step.
             case .done where task.spec.addedBy != nil && change.newPayloads != nil: return .applied(task)
             case .done, .unsettled:
                 throw .unavailable(
                     "\(owner) has not confirmed the change; check the task, and try again if it is unchanged")
-            // The lookup just found the task on this owner, so the task must be moving.
+            // The lookup above found the task on this owner, but the owner no longer has it. The task must be moving to
+            // another node.
             case .unknown: throw .unavailable("the task is moving to another node; try again")
             case .running, .ended, .notEnded, .completed, .notDeadLetter, .wouldExpire, .full, .inWorkflow,
                 .notExternallyCompletable,
@@ -78,7 +80,8 @@ extension NodeTaskService {
 
     func cancelAll(_ query: TaskQuery, isDryRun: Bool) async -> CancelAllOutcome {
         let (filter, uncertainNodes) = await waitReasons.makeListRequest(for: query, limit: 0)
-        // Without knowing which task types these nodes serve, the filter cannot be evaluated, so cancel nothing.
+        // Cancel nothing if the task types that some nodes serve (`uncertainNodes`) are unknown, because the filter
+        // cannot be evaluated without them.
         guard uncertainNodes.isEmpty else {
             return CancelAllOutcome(cancelled: 0, requested: 0, next: nil, missing: uncertainNodes)
         }
@@ -88,7 +91,8 @@ extension NodeTaskService {
         return CancelAllOutcome(
             cancelled: responses.reduce(0) { $0 + Int(clamping: $1.cancelled) },
             requested: responses.reduce(0) { $0 + Int(clamping: $1.requested) },
-            // Resume from the newest cursor. Older tasks that other owners have already cancelled are not counted
+            // Each owner may stop scanning at a different task. Return the newest of these cursors, so that the next
+            // request skips no task. That request may rescan tasks that are already cancelled, but does not count them
             // again.
             next: responses.compactMap(\.stoppedAt).max(), missing: missing)
     }

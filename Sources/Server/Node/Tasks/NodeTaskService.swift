@@ -30,8 +30,8 @@ struct NodeTaskService: TaskService {
             switch response {
             case .found(let snapshot) where snapshot.status.isFinal: return response
             case .archived, .expired: return response
-            // A recently created task may be unknown only because it is changing owners. Stop waiting if the ID's
-            // timestamp is more than a minute from now.
+            // Keep waiting for an unknown task only if its ID was created within a minute of now. Such a recent task
+            // may be unknown merely because it is moving to another owner.
             case .unknown where abs(id.createdAt.milliseconds - node.timestamp.milliseconds) > 60_000: return response
             case .found, .unknown, .unavailable: break
             }
@@ -73,8 +73,8 @@ struct NodeTaskService: TaskService {
         let request = await waitReasons.makeListRequest(for: query, limit: query.limit + 1).request
         let (responses, missing) = await fanOut.queryAllLedgers(
             .list, request, within: .seconds(2), requiredFeatureLevel: request.requiredFeatureLevel)
-        // Drop tasks older than the newest point at which an owner stopped scanning, because that owner's older tasks
-        // are unknown.
+        // An owner may have stopped scanning early, so its older tasks are missing from the responses. To avoid gaps in
+        // the page, drop all tasks that are older than the newest of these stopping points.
         let end = responses.values.compactMap(\.stoppedAt).max()
         let found = Self.deduplicatedTasks(in: responses)
             .filter { found in end.map { $0 <= found.record.id } ?? true }.sorted { $0.record.id > $1.record.id }

@@ -27,7 +27,8 @@ extension OwnedQueue {
             if let retry = request.retry { startTrackingRetry(number: retry, of: tasks) }
             return sendPage(Array(tasks.prefix(limit)))
         }
-        // The dead letter index is incomplete during the recovery scan that follows a failover.
+        // Use the dead letter index unless this node is still scanning a ledger after a failover. The index is
+        // incomplete until that scan ends.
         if request.isDeadLetterQuery, !owner.isRecovering {
             var search = DeadLetterSearch(before: request.before, since: request.since, limit: limit)
             return node.steps.runUntilTrue { [self] in
@@ -63,8 +64,8 @@ extension OwnedQueue {
         }
     }
 
-    /// Returns the ledgers that this node still owns in the term listed in `terms`, and has therefore owned without
-    /// interruption.
+    /// Returns the ledgers in `terms` that this node still owns in the same term. An unchanged term proves that this
+    /// node has owned the ledger without interruption.
     func ledgersStillOwned(inTerms terms: [LedgerID: Term]) -> Set<LedgerID> {
         Set(terms.filter { owner.term(of: $0.key) == $0.value }.keys)
     }
@@ -96,8 +97,8 @@ extension OwnedQueue {
         }
     }
 
-    /// Starts counting the outcomes of individually retried tasks under one retry number. Tasks that have already
-    /// finished are counted immediately.
+    /// Groups tasks that were retried one by one under the retry ID `number`, so that their outcomes are counted like
+    /// those of a bulk retry. Tasks that have already finished are counted immediately.
     private func startTrackingRetry(number: UInt64, of tasks: [TaskRecord]) {
         node.meters.onLoop.retries.trackTasks(tasks.map(\.id), inBulkRetry: number)
         for task in tasks.compactMap({ owner.task($0.id) }) where task.status.isFinal {

@@ -14,9 +14,9 @@ struct TaskFinder: Sendable {
 
     /// Looks up a task once in the ledgers and the registry, without fetching a large result.
     ///
-    /// - Parameter needsCurrentRun: whether to guard against a stale failure in the registry, which remains there after
-    ///   a manual retry. If true, an archived task that did not complete is returned only after every node that could
-    ///   own a newer run has responded.
+    /// - Parameter needsCurrentRun: whether the lookup must not return a failure from before a manual retry. Such a
+    ///   failure stays in the registry after the retry. If true, an unsuccessful outcome from the registry is returned
+    ///   only after every node that could own the retried task has responded.
     func findTask(_ id: TaskID, wait: Duration, needsCurrentRun: Bool = false) async -> TaskLookup {
         let view = node.view
         var queried: Set<NodeName> = []
@@ -44,8 +44,8 @@ struct TaskFinder: Sendable {
         }
         // The owner has evicted the task, so no other node can have it.
         if isEvicted { return await lookUpInRegistry(id, view: view, lookupProblems: problems, isEvicted: true) }
-        // Include all owners in the view. An owner that gossip has declared dead must be reported as unreachable, not
-        // skipped.
+        // Query every owner that the cluster view lists, not only the connected peers. An owner that gossip has
+        // declared dead may still have the task, so it must be reported as unreachable instead of being skipped.
         let others = Set([node.name] + node.links.peers.keys + (view?.ledgers.map(\.primary.name) ?? []))
         for name in others.subtracting(queried).sorted() {
             if let found = await queryNode(name, wait: .zero) { return .found(found) }
@@ -72,7 +72,8 @@ struct TaskFinder: Sendable {
             return .unavailable(
                 "cannot look up the task in Redis, which stores finished tasks and is unavailable: \(error)")
         }
-        // Only a node with a current view and a permit may report that a task does not exist.
+        // Report that the task does not exist only if this node is known to be up to date. That requires a current
+        // cluster view and a valid permit from a quorum of voters.
         if let reason = await components.queue.notAuthoritativeReason { return .unavailable(reason) }
         if await components.queue.isTaskInRecentlyLostLedger(id) {
             return .unavailable(

@@ -8,8 +8,8 @@ extension TaskSnapshot {
     ///
     /// - Parameters:
     ///   - owner: the node whose ledger holds the task.
-    ///   - view: identifies the node for which the task's ledger was created. An attempt that ran on that node does not
-    ///     count as stolen, even if the ledger has since moved.
+    ///   - view: the cluster view, used to find the original owner of the task's ledger. An attempt that ran on the
+    ///     original owner does not count as stolen, even if the ledger has since moved to another node.
     ///   - now: the monotonic time that corresponds to `timestamp`, used to convert the due time to wall-clock time.
     init(_ record: TaskRecord, owner: NodeName, in view: View?, at now: Instant, timestamp: Timestamp) {
         let worker = record.worker

@@ -15,7 +15,8 @@ actor SlotPool {
     private var thief: Thief
     private nonisolated let handlers: [String: any TaskHandler]
     private(set) var view: View?
-    /// The number of the view in which this node last released all unstarted leases.
+    /// The number of the cluster view in which this node last returned all of its unstarted tasks to their owners.
+    /// Stolen tasks that were granted in an earlier view are declined when they arrive.
     private var lastReleaseView: UInt64 = 0
     /// The names of the paused queues, whose tasks must not start.
     private var pausedQueues: Set<String> = []  // Bound: at most one entry per configured queue.
@@ -105,8 +106,9 @@ actor SlotPool {
         reportAttemptsAndStealWork()
     }
 
-    /// Resumes starting tasks when this node's permit becomes valid, and stops when the permit expires. On expiry,
-    /// unstarted leases are released so that their tasks can run elsewhere.
+    /// Handles a change of this node's permit, the time-limited permission from the voters to start tasks. While the
+    /// permit is valid, the pool starts tasks. When the permit expires, the pool stops starting tasks and releases its
+    /// unstarted leases, so that those tasks can run elsewhere.
     func handlePermitChange(isValid: Bool) {
         var effects: [LeaseEffect] = []
         holder.setFenced(!isValid, timestamp: node.timestamp, into: &effects)
@@ -130,13 +132,15 @@ actor SlotPool {
         reportAttemptsAndStealWork()
     }
 
-    /// Releases the unstarted leases that a view change may have invalidated.
+    /// Releases the leases of unstarted tasks that a change of the cluster view may have invalidated. There are two
+    /// cases.
     ///
-    /// If this node skipped a view, all unstarted leases are released. The skipped view may have removed this node, in
-    /// which case the owners have reassigned its leases, including grants that are still in transit.
+    /// If this node missed a view, it releases all unstarted leases. The missed view may have removed this node from
+    /// the cluster. The owners would then have reassigned all of this node's leases, including those that are still in
+    /// transit to this node.
     ///
-    /// If this node is no longer the primary of a ledger, its local leases from that ledger are released. The new
-    /// primary may not know of them, and may start those tasks itself.
+    /// If this node is no longer the primary of a ledger, it releases the leases that it granted to itself from that
+    /// ledger. The new primary may not know of those leases, and may start the same tasks.
     private func releaseStaleLeases(previousView: View?, newView: View) {
         var effects: [LeaseEffect] = []
         if newView.number > (previousView?.number ?? 0) &+ 1 {
@@ -172,8 +176,8 @@ actor SlotPool {
         perform(effects)
     }
 
-    /// Accepts assignments, but declines those whose queue is paused. Such an assignment arrives if its owner granted
-    /// it before seeing the pause, or was waiting for a commit.
+    /// Accepts the assigned tasks, except those whose queue is paused, which are declined. A task of a paused queue can
+    /// still arrive if its owner granted it before learning of the pause, or if the grant was waiting for a commit.
     private func acceptAssignments(_ assignments: [Assignment], into effects: inout [LeaseEffect]) {
         guard !pausedQueues.isEmpty else {
             return holder.receive(assignments, timestamp: node.timestamp, into: &effects)
@@ -183,8 +187,10 @@ actor SlotPool {
         holder.receive(remaining, timestamp: node.timestamp, into: &effects)
     }
 
-    /// Accepts tasks stolen from another owner. If this node is draining, has no permit, or has released all leases
-    /// since the grant's view, it declines the tasks immediately so that none is lost.
+    /// Accepts the tasks that another owner granted in response to a steal request.
+    ///
+    /// The tasks are declined immediately, so that none is lost, in three cases: this node is draining, it has no
+    /// permit to start tasks, or it has released all of its leases since the view in which the tasks were granted.
     func acceptStolenTasks(_ grant: Grant, from victim: NodeID) {
         stolenCount += UInt64(grant.assignments.count)
         thief.recordGrant(taskCount: grant.assignments.count, from: victim, load: grant.load)
@@ -217,7 +223,8 @@ actor SlotPool {
             mayCrashProcess = mayCrashProcess || isolableTypes.contains(assignment.spec.type)
         }
         if mayCrashProcess, node.platform.suspects != nil {
-            // Report the starts first, because an owner blames a crash only on attempts that it knows to have started.
+            // Notify the owners that the stolen attempts are starting before running any handler that might crash this
+            // process. After a crash, an owner suspects only the attempts that it knows to have started.
             reportStartedAttempts()
             node.transport.flush()
         }
@@ -235,8 +242,8 @@ actor SlotPool {
     private func startAttempt(_ assignment: Assignment) {
         let attempt = assignment.attempt
         guard let handler = handlers[assignment.spec.type] else {
-            // The owner did not know that this node lacks the handler, so release the task. Defer the release, because
-            // `LeaseHolder` is still assigning slots.
+            // This node has no handler for the task's type, which the owner did not know, so return the task to the
+            // owner. Do so asynchronously, because `LeaseHolder` is still in the middle of assigning slots.
             return node.scheduler.execute { [self] in onLoop { $0.releaseAttempt(attempt) } }
         }
         var prepared = TaskAttempt(
@@ -255,7 +262,8 @@ actor SlotPool {
         let attemptStart = AttemptStart()
         let executor = handler.runsInline(assignment.spec) ? scheduler.taskExecutor : node.handlerExecutor
         let task = Task.detached(executorPreference: executor) { [self] in
-            // The event loop checked the permit, but this thread may have been delayed since.
+            // Check again that this node is still permitted to start tasks. The event loop has already checked, but the
+            // permit may have expired while this thread was delayed.
             let mayStart =
                 gate.isOpen(for: pass, at: scheduler.boottime) && attemptStart.tryMarkStarted(at: scheduler.now)
             let outcome =
@@ -300,7 +308,8 @@ actor SlotPool {
             node.logger.warning(
                 "no thread was available for a handler, because other handlers are blocking all threads",
                 metadata: ["task": "\(attempt.id)", "type": "\(spec.type)"])
-            // The slot stays occupied until a thread picks up the attempt and sees the release.
+            // Return the task to its owner now. Its slot stays occupied until a thread finally picks up the attempt and
+            // finds that it was released.
             var effects: [LeaseEffect] = []
             holder.abandonAttempt(attempt, reporting: .released, into: &effects)
             return perform(effects)
@@ -342,13 +351,14 @@ actor SlotPool {
         var outcome = outcome
         if let run = runs.removeValue(forKey: attempt) {
             run.timer.cancel()
-            // The handler was never called, so there is no duration to measure and no timeout.
+            // A released attempt never called its handler, so skip the run time statistics and the timeout handling.
             if case .released = outcome { return releaseAttempt(attempt) }
             let elapsed = node.now - run.startedAt
             thief.recordTaskDuration(elapsed)
             durations.record(elapsed, forTaskType: run.taskType)
             if run.isTimedOut, let spec = running.first(where: { $0.assignment.attempt == attempt })?.assignment.spec {
-                // A success after the timeout still counts, because no other attempt has started yet.
+                // Report a timeout, unless the handler succeeded. A late success is still accepted, because no other
+                // attempt of the task has started yet.
                 if case .completed = outcome {} else { outcome = timeoutOutcome(for: spec) }
             }
         }
@@ -401,7 +411,8 @@ actor SlotPool {
 
     func reportStartsAndOutcomes() {
         guard !isStopped else { return }
-        // Report starts first, so that the owner records the start of an attempt that has already ended.
+        // Report starts before outcomes, so that the owner also records the start of an attempt that has already
+        // finished.
         reportStartedAttempts()
         reportOutcomes()
     }
@@ -435,7 +446,8 @@ actor SlotPool {
         }
         for (name, batch) in due.sorted(by: { $0.key < $1.key }) {
             let isSent = trySendReports(batch, toOwner: name)
-            // The reporting timeout restarts once the owner is reachable again.
+            // Record when each outcome was first sent. If sending failed, clear that time, so that
+            // `Limits.outcomeReportTimeout` starts over once the owner is reachable again.
             for report in batch { firstReported[report.attempt] = isSent ? firstReported[report.attempt] ?? now : nil }
         }
         if !undeliverable.isEmpty {

@@ -34,8 +34,8 @@ final class StealRequestServer: @unchecked Sendable {
     func grantTasksToWaitingThieves(on queue: isolated OwnedQueue) {
         var unserved: [StealRequestQueue.Request] = []
         while let (request, limit) = parked.nextRequest(readyTaskCount: queue.owner.readyCount, at: node.now) {
-            // Grant nothing to a node that is not a member yet, because its leases would not be revoked if it died.
-            // Keep its request, because the node sends it only once.
+            // Grant no tasks to a node that is not a cluster member yet, because its leases would not be revoked if it
+            // died. Keep its steal request queued, because the node sends that request only once.
             guard let member = queue.view?.member(request.thief) else {
                 parked.removeRequest(from: request.thief)
                 unserved.append(request)
@@ -52,7 +52,7 @@ final class StealRequestServer: @unchecked Sendable {
                 canRunType: types.contains)
             parked.recordGrant(taskCount: count, remainingReadyTasks: queue.owner.readyCount)
             if count == 0 {
-                // This thief can run none of the ready tasks, so its request keeps waiting.
+                // The requesting node cannot run any of the ready tasks, so keep its steal request queued for later.
                 parked.removeRequest(from: request.thief)
                 unserved.append(request)
             }

@@ -13,8 +13,8 @@ struct LeaseAcquirer: Sendable {
     struct LeaseRound {
         let request: LeaseRequest
         let held: [WorkerLease]
-        /// Whether `held` lists all of the worker's leases. If so, every owner must be contacted, so that it can revoke
-        /// the leases that are not listed.
+        /// Whether `held` lists all of the worker's leases. If true, every task owner must be contacted, so that each
+        /// owner can revoke any of the worker's leases that `held` does not list.
         let isFullReport: Bool
         let view: View
         var tasks: [LeasedTask] = []
@@ -94,7 +94,8 @@ struct LeaseAcquirer: Sendable {
             }
             await requestLeases(selections, for: interest, renewingAtOwners: ownersToContact, into: &round)
             ownersToContact = []
-            // Try again, because the selected tasks may be gone or may not fit in one response.
+            // Run another round if the worker still needs tasks. Some selected tasks may no longer have been available,
+            // or may not have fit in one response.
             needsMore =
                 needsMore && round.tasks.count < wantedCount && requests < Limits.leaseRounds && !Task.isCancelled
         }
@@ -165,6 +166,7 @@ extension Limits {
     /// The maximum number of rounds of lease requests that a node sends to task owners while it serves one worker
     /// request.
     static let leaseRounds = 8
-    /// How long a worker's poll with little or no wait time waits for an owner to list its ready tasks.
+    /// The timeout for fetching an owner's current list of ready tasks. It applies to worker polls with little or no
+    /// wait time, which bypass this node's cached lists.
     static let freshOfferTimeout = Duration.milliseconds(500)
 }

@@ -11,11 +11,13 @@ struct NodeTaskTypeService: TaskTypeService {
     private var fanOut: ClusterFanOut { ClusterFanOut(node: node) }
     private var taskService: NodeTaskService { NodeTaskService(node: node) }
 
-    /// The task types that any node or worker can run. The cluster's reserved types are excluded, because a client that
-    /// could submit them could make the cluster sign arbitrary content.
+    /// The task types that any node or worker can run, which clients may submit. Types that are reserved for the
+    /// cluster's internal use are excluded. Otherwise, a client could submit such a task to make the cluster sign
+    /// arbitrary content.
     var names: [String] {
         let localTypes = components.slots.taskTypes
-        // Types with an endpoint are served as soon as the setting takes effect, which happens on all nodes at once.
+        // Include the task types that are configured with an HTTP endpoint. They can run as soon as that setting takes
+        // effect, which happens on all nodes at once.
         let endpointTypes = (node.settings?.types ?? []).filter { $0.endpoint != nil }.map(\.name)
         let others = node.capabilities.taskTypesOfOthers.union(node.capabilities.taskTypesOfWorkers).union(
             endpointTypes

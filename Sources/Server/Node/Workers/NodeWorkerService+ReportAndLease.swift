@@ -3,17 +3,18 @@ import ApusService
 import ApusTaskLedger
 import ApusViews
 
-/// Reports a busy worker's outcomes and leases its next tasks in one request. If the same owner handles both
-/// operations, they share a commit, which halves the worker's wait.
+/// Reports a busy worker's outcomes and leases its next tasks in one request. The new tasks come from the same owner
+/// that records the outcomes, so both operations share one commit. This halves the time that the worker waits.
 ///
-/// Tasks of other owners are not leased in this request, because their lease time would run out while a slow owner
-/// delays the response.
+/// This request leases no tasks from other owners. If one owner were slow, it would delay the response, and the leases
+/// from the other owners would be running out in the meantime.
 extension NodeWorkerService {
     func reportOutcomes(
         _ outcomes: [(lease: WorkerLease, outcome: LeaseOutcome)], andLease request: LeaseRequest
     ) async -> (verdicts: [LeaseVerdict], tasks: [LeasedTask]) {
-        // Require a fresh lease cache. Otherwise, the owner would get a full lease report and revoke the leases whose
-        // outcomes it has not received yet.
+        // Combine the two operations only if this node's cache of the worker's leases is fresh. With a stale cache, the
+        // owner would be sent the full list of the worker's leases. That list omits the just finished tasks, so the
+        // owner would revoke their leases before it received their outcomes.
         guard let held = request.heldLeases, request.limit > held.count, let view = node.view,
             let owner = singleOwner(of: outcomes, in: view), await healthService.notReadyReason() == nil,
             await components.workerRequests.hasFreshLeaseCache(

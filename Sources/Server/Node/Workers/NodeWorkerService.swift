@@ -48,12 +48,14 @@ struct NodeWorkerService: WorkerService {
     private func pollForTasks(_ request: LeaseRequest, for poll: WorkerRequests.Poll) async -> LeaseResponse {
         let deadline = node.now + request.wait
         var held = request.heldLeases ?? []
-        // Skip contacting the owners if the leases of a busy worker have not changed since its last request.
+        // The task owners need not be contacted about the worker's leases if those leases were renewed recently and
+        // have not changed since the worker's last request.
         var mustContactOwners = await !components.workerRequests.hasFreshLeaseCache(
             forWorker: request.worker, matching: held)
         var isFullReport = request.heldLeases != nil && mustContactOwners
-        // If the worker has polled another node since its last request here, the owners send their notifications to
-        // that node until this node renews the leases.
+        // Even with a fresh cache, the held leases still need a renewal through this node. The worker may have polled
+        // another node in the meantime. The owners would then keep sending the worker's notifications to that node
+        // until this node renews the leases.
         var needsRenewal = !mustContactOwners && !held.isEmpty
         /// The number of consecutive rounds in which no task was leased. A wakeup can yield no task, for example if the
         /// ready tasks are in a queue that this worker does not serve.
@@ -64,8 +66,9 @@ struct NodeWorkerService: WorkerService {
                 request, heldLeases: held, wantedCount: wanted, renewsLeases: mustContactOwners,
                 listsAllHeldLeases: isFullReport,
                 hasWaitedForTasks: misses > 0)
-            // A short poll bypasses the cached ready tasks. A longer poll need not, because the owners wake it when
-            // they have tasks.
+            // If a poll with a short wait time got too few tasks, query the owners directly, because this node's cache
+            // of their ready tasks may be outdated. A longer poll can skip this, because the owners wake it when they
+            // have tasks.
             if misses == 0, tasks.count < wanted, request.wait < Limits.demandRenewalInterval,
                 tasks.isEmpty || request.wait == .zero
             {
@@ -164,7 +167,9 @@ struct NodeWorkerService: WorkerService {
         guard let view = node.view else { return reports }
         var remaining: [(position: Int, report: WorkerReport)] = []
         let owners = Dictionary(grouping: reports) { view.ledger($0.report.report.attempt.ledger)?.primary.name }
-        // A ledger is deleted only when it has no unfinished tasks, so these outcomes are obsolete.
+        // Handle the reports whose ledger is not in the view. If the ledger was deleted, the outcomes are obsolete,
+        // because a ledger is deleted only when it has no unfinished tasks. Otherwise, the ledger is newer than this
+        // node's view, so the reports remain unsettled.
         for (position, report) in owners[nil] ?? [] {
             if report.report.attempt.ledger < view.nextLedger {
                 verdicts[position] = .settled(isRecorded: false, status: nil, next: nil)
@@ -256,8 +261,8 @@ struct NodeWorkerService: WorkerService {
 }
 
 extension Limits {
-    /// The number of lease rounds without a task after which a waiting worker is notified of ready tasks only once a
-    /// second instead of immediately.
+    /// The number of consecutive lease attempts without a task after which a worker's poll is throttled. The waiting
+    /// worker is then notified of ready tasks only once a second instead of immediately.
     static let eagerPollMisses = 2
     /// The timeout of a lease request to an owner.
     static let ownerLeaseTimeout = Duration.seconds(3)

@@ -1,11 +1,11 @@
 import ApusPrimitives
 import ApusTaskLedger
 
-/// The nodes at which workers wait, and the task types that they wait for. A node is notified when a matching task is
-/// ready, and then requests a lease.
+/// Tracks, on a task owner, which nodes have workers that are waiting for tasks, and for which task types. When a
+/// matching task is ready, the owner notifies such a node, and the node then requests a lease.
 ///
-/// A notification grants nothing, so losing one is harmless: each node renews its interest every few seconds. A
-/// notification consumes the node's registered interest.
+/// A notification removes the node's registration. A lost notification is harmless, because it grants no task, and each
+/// node registers again every few seconds.
 struct WaitingWorkerNodes {
     private struct Waiting {
         let node: NodeID

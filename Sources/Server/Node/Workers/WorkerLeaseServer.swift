@@ -7,7 +7,7 @@ import ApusTaskLedger
 final class WorkerLeaseServer: @unchecked Sendable {
     private let node: NodeContext
     private var waitingNodes = WaitingWorkerNodes()
-    /// Generates the random holder IDs of worker leases.
+    /// Generates the random IDs that identify a worker as the holder of a lease.
     private var leaseSecrets: SeededGenerator
 
     init(_ node: NodeContext, seed: UInt64) {
@@ -67,9 +67,9 @@ final class WorkerLeaseServer: @unchecked Sendable {
         }
     }
 
-    /// Returns the ready tasks that this node could lease to the worker, or nil if the request does not need them. They
-    /// are always returned if some of the tasks that the request selected are gone, so that the worker's node can
-    /// select again.
+    /// Returns the list of ready tasks (offers) to include in the response to a lease request, or nil if no list is
+    /// needed. A list is included if the request wants one. A list is also included if some of the tasks that the
+    /// request selected are no longer available, so that the worker's node can select others.
     private func readyTaskOffers(
         for leaseRequest: WorkerLeaseRequest, grantedCount: Int = 0, on queue: isolated OwnedQueue
     ) -> Offers? {

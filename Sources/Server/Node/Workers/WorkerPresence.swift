@@ -5,9 +5,9 @@ import Synchronization
 
 /// Tracks the workers that poll this node or did so in the last minutes. The data is used only for monitoring.
 ///
-/// A worker is present while one of its requests is waiting, and for `Limits.workerPresenceTimeout` afterwards. A
-/// worker that announces its shutdown with an empty request is removed immediately. Any other worker is then reported
-/// as unresponsive for `Limits.workerPresenceRetention`.
+/// A worker counts as present while one of its requests is waiting, and for `Limits.workerPresenceTimeout` afterwards.
+/// After that timeout, the worker is reported as unresponsive for `Limits.workerPresenceRetention`. A worker that
+/// announces its shutdown with an empty request is removed immediately instead.
 final class WorkerPresence: Sendable {
     struct RequestID: Hashable, Sendable {
         fileprivate let worker: NodeName
@@ -56,7 +56,9 @@ final class WorkerPresence: Sendable {
                     snapshot: WorkerSnapshot(name: request.worker, taskTypes: [], limit: 0), number: 0, lastSeenAt: now,
                     overlapsSince: now)
             if request.info.isDifferentProcess(from: entry.snapshot.info) {
-                // A replaced process never returns, so if the previous process is back, two processes share the name.
+                // The request comes from a different process than the last one did, which is normal after a restart.
+                // But if it comes from the process that was replaced earlier, then two running processes are using the
+                // same worker name.
                 if let previousProcess = entry.previousProcess, !request.info.isDifferentProcess(from: previousProcess)
                 {
                     entry.sharedAt = now
@@ -70,7 +72,8 @@ final class WorkerPresence: Sendable {
             entry.snapshot.taskTypes = Array(request.taskTypes.prefix(Limits.reportedWorkerTypes))
             entry.snapshot.queues = Array(request.queues.prefix(Limits.reportedWorkerTypes))
             entry.snapshot.isStopping = request.limit == 0
-            // A stopping worker sends a limit of 0, but still has its slots.
+            // A worker that is shutting down sends a limit of 0. Keep the previous limit in that case, because it
+            // reflects how many slots the worker has.
             if request.limit > 0 { entry.snapshot.limit = UInt32(clamping: request.limit) }
             state.entries.set(request.worker, to: entry, at: now)
             return requestID

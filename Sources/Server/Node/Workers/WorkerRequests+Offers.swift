@@ -126,7 +126,8 @@ extension WorkerRequests {
                 onLoop { $0.recordOffersAndWakeWaiters(response, from: name, for: interest) }
             }
         }
-        // The call to this node itself has already completed, so do not wait for it.
+        // Wait only for the owners whose requests are still in flight. If this node is one of the owners, its request
+        // has already completed synchronously.
         offerBooks.modifyValue(of: interest) { book in awaited = awaited.filter(book.isPollInFlight) }
         guard let longest = awaited.map(offerTimeout(for:)).max(), !isStopped else { return }
         await withCheckedContinuation { continuation in
@@ -154,7 +155,8 @@ extension WorkerRequests {
             isAwaited = offerWaits[number]?.awaited.remove(owner) != nil || isAwaited
             if offerWaits[number]?.awaited.isEmpty == true { resumeRequestWaitingForOffers(waitNumber: number) }
         }
-        // No request was waiting for these offers, but a worker may be waiting for a wakeup.
+        // The owner has new ready tasks, and no lease request was waiting for this response. Wake an idle worker, so
+        // that it leases the tasks.
         if hasNewOffers, !isAwaited { wakeLongestWaitingWorker(forTaskTypes: Set(interest.types)) }
     }
 

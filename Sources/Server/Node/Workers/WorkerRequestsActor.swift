@@ -161,8 +161,8 @@ actor WorkerRequests {
     private func wakeWorker(_ worker: NodeName, needsOwnerContact: Bool = false) {
         if needsOwnerContact {
             polls[worker]?.needsOwnerContact = true
-            // Clear the cache so that the worker's next request also contacts the owners, in case no poll is active or
-            // the current poll ends first.
+            // Also clear the worker's cached leases, which forces its next request to contact the task owners. This
+            // covers the cases where the worker has no active poll, or its poll ends before contacting the owners.
             leaseCache.remove(worker)
         }
         guard let continuation = polls[worker]?.continuation else {
@@ -194,8 +194,9 @@ actor WorkerRequests {
         }
     }
 
-    /// Schedules the next periodic announcement of waiting workers to the task owners. An owner discards an
-    /// announcement when it sends a wakeup, so a lost wakeup would otherwise leave the workers waiting.
+    /// Schedules the next periodic message that notifies the task owners of the workers waiting at this node. The
+    /// message must be repeated, because an owner removes this node from its waiting list when it sends a wakeup. If
+    /// that wakeup were lost, the workers would otherwise keep waiting.
     private func scheduleNextWaitingWorkerAnnouncement() {
         guard demandRenewalTimer == nil, !isStopped, interest.wanted > 0 else { return }
         demandRenewalTimer = node.scheduler.schedule(after: Limits.demandRenewalInterval) { [self] in
@@ -224,8 +225,8 @@ actor WorkerRequests {
         for worker in wakeup.workers { wakeWorker(worker, needsOwnerContact: true) }
         guard !wakeup.taskTypes.isEmpty else { return }
         wakeLongestWaitingWorker(forTaskTypes: Set(wakeup.taskTypes))
-        // The owner discarded this node's announcement when it sent the wakeup, so announce the workers that are still
-        // waiting.
+        // The owner removed this node from its waiting list when it sent the wakeup. If other workers are still waiting
+        // here, register with the owner again.
         let remainder = interest
         if remainder.wanted > 0 { node.rpc.notify(.workerDemand, remainder, to: owner) }
     }
@@ -239,10 +240,12 @@ actor WorkerRequests {
         if let first { wakeWorker(first.poll.worker) }
     }
 
-    /// Returns whether `held` equals the worker's cached leases, and those leases were renewed so recently that the
-    /// owners need not be contacted.
+    /// Returns whether this node can skip contacting the task owners about a worker's leases. This is true if the
+    /// leases that the worker reports (`held`) equal the cached leases, and they were renewed within
+    /// `Limits.leaseCacheTTL`.
     ///
-    /// The lists can differ because the worker may have received more leases from another node.
+    /// The reported leases can differ from the cached leases, because the worker may have leased more tasks through
+    /// another node.
     func hasFreshLeaseCache(forWorker worker: NodeName, matching held: [WorkerLease]) -> Bool {
         guard let cached = leaseCache.value(of: worker, at: node.now) else { return false }
         return node.now - cached.renewedAt < Limits.leaseCacheTTL && cached.held == Set(held)
@@ -253,7 +256,8 @@ actor WorkerRequests {
     func cacheLeases(for poll: Poll, heldLeases held: [WorkerLease], wereJustRenewed: Bool) {
         guard isCurrent(poll), polls[poll.worker]?.needsOwnerContact == false else { return }
         let now = node.now
-        // If the cache entry has expired, the leases have not been renewed since, so mark the new entry as stale.
+        // Unless the leases were just renewed, keep the cached renewal time. If the cache entry has expired, the leases
+        // have not been renewed recently, so use a time that is old enough to count as stale.
         let renewedAt =
             wereJustRenewed ? now : leaseCache.value(of: poll.worker, at: now)?.renewedAt ?? now - Limits.leaseCacheTTL
         leaseCache.set(poll.worker, to: CachedLeases(held: Set(held), renewedAt: renewedAt), at: now)

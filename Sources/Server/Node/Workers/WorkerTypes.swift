@@ -34,7 +34,7 @@ struct WorkerTypes: Hashable, Sendable {
     /// - Returns: the new entries, and the types that were rejected because of the type limit.
     mutating func declareTypes(_ typeNames: [String], at now: Timestamp) -> (added: [Entry], refused: [String]) {
         let unknown = Set(typeNames).filter { entries[$0]?.isDeleted ?? true }.sorted()
-        let capacity = unknown.isEmpty ? 0 : max(0, Limits.workerTypes - served.count)  // Holds: both are small, non-negative counts.
+        let capacity = unknown.isEmpty ? 0 : max(0, Limits.workerTypes - served.count)  // Holds: both are small.
         let updates = unknown.prefix(capacity).map {
             Entry(name: $0, at: nextTimestamp(forType: $0, now: now), isDeleted: false, isDeclared: true)
         }
@@ -49,7 +49,7 @@ struct WorkerTypes: Hashable, Sendable {
         _ typeNames: [String], at now: Timestamp, renewingAfter age: Duration?
     ) -> (added: [Entry], refused: [String]) {
         let unknown = Set(typeNames).filter { entries[$0]?.isDeleted ?? true }.sorted()
-        let capacity = unknown.isEmpty ? 0 : max(0, Limits.workerTypes - served.count)  // Holds: both are small, non-negative counts.
+        let capacity = unknown.isEmpty ? 0 : max(0, Limits.workerTypes - served.count)  // Holds: both are small.
         let old = Set(typeNames).filter { name in
             guard let entry = entries[name], !entry.isDeleted else { return false }
             return entry.isDeclared || age.map { now - entry.at > $0 } ?? false
@@ -90,7 +90,7 @@ struct WorkerTypes: Hashable, Sendable {
             return (known.at, known.isDeleted ? 1 : 0) < (other.at, other.isDeleted ? 1 : 0)
         }
         for entry in updates { entries[entry.name] = entry }
-        let surplus = entries.count - 2 * Limits.workerTypes  // Holds: both are small, non-negative counts.
+        let surplus = entries.count - 2 * Limits.workerTypes  // Holds: both are small.
         guard surplus > 0 else { return updates }
         // Evict the oldest tombstones first, because all nodes have received them by now.
         let oldest = entries.values.sorted { ($0.isDeleted ? 0 : 1, $0.at) < ($1.isDeleted ? 0 : 1, $1.at) }

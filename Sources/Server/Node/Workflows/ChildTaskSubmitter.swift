@@ -20,7 +20,8 @@ struct ChildTaskSubmitter: Sendable {
     private func addChildTasks(
         _ tasks: [ChildTask], to workflow: TaskID, by parentAttempt: Assignment
     ) async throws(HandlerError) -> [TaskID] {
-        // Retry, because another request may add steps with the same names concurrently, or a new owner may lack
+        // The list of existing steps can become outdated before the new steps are added, so try several times. Another
+        // request may add steps with the same names concurrently. After a failover, the new owner may also lack
         // uncommitted steps that the previous owner reported.
         for _ in 0..<4 {
             let known = try await existingStepIDs(for: tasks, inWorkflow: workflow)
@@ -32,8 +33,8 @@ struct ChildTaskSubmitter: Sendable {
             if let violation = draft.limitViolation {
                 throw HandlerError(type: "added_tasks_refused", message: violation, isRetryable: false)
             }
-            // Send the request even if no task is missing. The existing steps may be uncommitted, and the response
-            // confirms their commit.
+            // Send the request even if all tasks already exist as steps. Those steps may not be committed yet, and a
+            // successful response confirms that they are.
             let outcome: WorkflowExtensionOutcome
             do { outcome = try await workflowService.extendWorkflow(workflow, with: draft) } catch {
                 throw Self.handlerError(for: error, workflowID: workflow)

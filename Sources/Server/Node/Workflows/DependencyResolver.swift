@@ -94,7 +94,8 @@ struct DependencyResolver: Sendable {
         }
         guard !waiting.isEmpty else { return rejections }
         let wanted = waiting.flatMap { index in
-            // The expiry of an externally completed task has not started yet, so it does not limit the signal.
+            // Wait for each signal only until the waiting task expires. A task that a client completes externally sets
+            // no such limit, because its expiry period has not started yet.
             let time = specs[index].isExternalWait ? nil : specs[index].expiry
             return specs[index].signals.map { TaskSpec.signalTaskSpec(named: $0.name, waitMilliseconds: time) }
         }
@@ -160,9 +161,11 @@ struct DependencyResolver: Sendable {
         return rejections
     }
 
-    /// Converts a suspension into the outcome to report to the owner, after creating a task for each awaited signal.
+    /// Converts a handler's request to suspend its task into the attempt outcome that is reported to the task's owner.
+    /// First creates a task to represent each signal that the handler waits for.
     ///
-    /// - Returns: nil if the feature level cannot be raised or the signal tasks cannot be created now.
+    /// - Returns: nil if the suspension cannot be reported now, because the cluster's feature level cannot be raised or
+    ///   the signal tasks cannot be created.
     func attemptOutcome(for suspension: Suspension) async -> AttemptOutcome? {
         if let violation = suspension.limitViolation {
             return .failed(TaskFailure(type: "cannot_wait", message: violation, isRetryable: false))

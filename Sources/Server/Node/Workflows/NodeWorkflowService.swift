@@ -44,8 +44,9 @@ struct NodeWorkflowService: WorkflowService {
         }
         let view = node.view
         let ledgers = view?.ledgers.filter { $0.primary.name == owner } ?? []
-        // Fall back to the owner's first ledger, because a restored or adopted workflow is not in the ledger that its
-        // ID refers to.
+        // Generate the new task IDs for the ledger that the workflow's ID refers to. If the owner does not have that
+        // ledger, use the owner's first ledger. This happens if the workflow was restored from a backup or was moved
+        // from another ledger.
         guard let ledger = (ledgers.first { TaskID.tag(of: $0.id) == id.ledgerTag } ?? ledgers.first)?.id else {
             throw .unavailable("the workflow is moving to another node; try again")
         }

@@ -55,8 +55,8 @@ extension OwnedQueue {
         var causes: [WorkflowAnalysis.Lane: WaitCause] = [:]
         var unexplained: [TaskRecord] = []
         node.steps.runUntilTrue { [self] in
-            // Explain only one pair of queue and task type per step, because the explanation counts the tasks ahead,
-            // which may be many.
+            // Determine the wait reason for only one pair of queue and task type, and then yield to the event loop.
+            // Finding a reason is slow, because it counts the tasks that are ahead in the queue.
             while let task = unexplained.popLast() {
                 guard causes[WorkflowAnalysis.Lane(task)] == nil else { continue }
                 causes[WorkflowAnalysis.Lane(task)] = owner.waitCause(of: task, at: node.now)

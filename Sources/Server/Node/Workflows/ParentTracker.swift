@@ -3,8 +3,10 @@ import ApusPrimitives
 import ApusTaskLedger
 import ApusWire
 
-/// Exchanges the outcomes of parent tasks with other owners: polls the remote parents of owned tasks, and notifies the
-/// nodes that watch owned tasks. See `TaskOwner+Dependencies`.
+/// Tracks dependencies between tasks that have different owners. A parent is a task that another task depends on.
+///
+/// This class polls other owners for the outcomes of the parents of this node's tasks. It also notifies other nodes
+/// when a task of this node that they wait for finishes. See `TaskOwner+Dependencies`.
 ///
 /// `@unchecked`: accessed only on the event loop.
 final class ParentTracker: @unchecked Sendable {
@@ -35,8 +37,8 @@ final class ParentTracker: @unchecked Sendable {
         }
     }
 
-    /// Looks up the task that currently represents each signal that a retried task waits for, creating that task if
-    /// needed.
+    /// Resolves the signals that retried tasks wait for. Each signal is represented by a task, so this function looks
+    /// up the signal's current task, and creates one if there is none.
     func lookUpSignalsOfRetriedTasks(on queue: isolated OwnedQueue) {
         guard queue.owner.hasSignalLookups, case let lookups = queue.owner.takeSignalLookups(at: node.now),
             !lookups.isEmpty

@@ -2,10 +2,11 @@ import ApusPrimitives
 import ApusService
 import ApusTaskLedger
 
-/// Analyzes a workflow in one pass over its tasks: counts the steps, and selects the few tasks that may be blocking it.
+/// Analyzes a workflow in one pass over its tasks. Counts the steps, and selects the few tasks that may be blocking the
+/// workflow.
 ///
-/// Compensations and callbacks are not steps, but can also block a workflow. A completed or cancelled workflow has no
-/// blockers.
+/// Compensations (tasks that undo steps) and callbacks are not counted as steps, but they can block a workflow too. A
+/// completed or cancelled workflow has no blockers.
 struct WorkflowAnalysis {
     /// A pair of queue and task type. Ready tasks that share both are assumed to wait for the same reason.
     struct Lane: Hashable {
@@ -20,9 +21,9 @@ struct WorkflowAnalysis {
     private var failed: TaskRecord?
     /// The retrying task with the most failures. Nil if no task is retrying.
     private var retrying: TaskRecord?
-    /// The running task that started first, not counting retries. Nil if there is none.
+    /// The running task that started first, excluding tasks that are being retried. Nil if there is none.
     private var running: TaskRecord?
-    /// The delayed task that is due first, not counting retries. Nil if there is none.
+    /// The delayed task that is due first, excluding tasks that are waiting for a retry. Nil if there is none.
     private var delayed: TaskRecord?
     private var blocked: TaskRecord?
     /// The first ready task for each pair of queue and task type, for at most `Limits.workflowLanes` pairs.
@@ -37,7 +38,8 @@ struct WorkflowAnalysis {
             guard root.status != .completed, root.status != .cancelled else { continue }
             if task.id == root.failedBy { failed = task } else { recordIfPossibleBlocker(task, isStep: isStep) }
         }
-        // All steps are over, so the workflow waits only for compensations or callbacks, not for the failed step.
+        // Do not report the failed step as a blocker once all steps have finished, unless the failure has paused the
+        // workflow. The workflow is then waiting only for its compensation tasks or callbacks.
         let isPaused = root.spec.plan?.pausesOnFailure == true && !root.isCancelRequested
         if !root.status.isFinal, !isPaused, steps.running + steps.waiting == 0 { failed = nil }
     }
@@ -47,7 +49,8 @@ struct WorkflowAnalysis {
         case .completed, .cancelled: break
         case .failed, .expired: if isStep, failed == nil { failed = task }
         case .blocked:
-            // A task that waits for an external event is more informative than the tasks that depend on it.
+            // Only one blocked task is reported. Prefer a task that waits for an external event, such as a signal,
+            // because it explains the delay better than the tasks that merely depend on it.
             if blocked == nil || waitsForExternalEvent(task) && blocked.map(waitsForExternalEvent) == false {
                 blocked = task
             }

@@ -20,8 +20,8 @@ public struct RestoreOptions: Sendable, Hashable {
     public var pausesQueues = false
     /// Whether to skip the settings in the backup and keep the cluster's current settings.
     public var keepsSettings = false
-    /// Whether to treat the backup as if another cluster had made it. If true, tasks that this cluster has already
-    /// finished and evicted are restored again.
+    /// Whether to treat the backup as if another cluster had made it. If true, the restore does not skip tasks that
+    /// this cluster has already finished and evicted.
     public var isForeign = false
 
     public init() {}

@@ -15,8 +15,9 @@ public struct ErrorOverview: Sendable, Hashable {
     }
 }
 
-/// Identifies a bulk retry of dead letters, for example `5f3a9c01d2e4b778-37`. The ID includes the number of retried
-/// tasks, so that any node can compute how many of them are missing from the status counts.
+/// Identifies a bulk retry of dead letters, for example `5f3a9c01d2e4b778-37`. The part after the hyphen is the number
+/// of retried tasks. Any node can compare that number with the retry's status counts to find how many tasks are
+/// unaccounted for.
 public struct RetryID: Sendable, Hashable, CustomStringConvertible {
     public var number: UInt64
     public var count: UInt32

@@ -18,7 +18,7 @@ public struct ClusterAlert: Sendable, Hashable {
         case cluster
     }
 
-    /// The area in which the problem has to be fixed.
+    /// The category of an alert's cause, which shows the operator where to fix the problem.
     public enum Cause: String, Sendable, CaseIterable {
         case code, external = "outside", setting, capacity, cluster
     }
@@ -227,7 +227,8 @@ public struct AlertEvaluator: Sendable {
                 return
                     "no worker for \(kinds.count == 1 ? "type" : "types") \(MessageText.formatList(names)) in queue \(queue.name)"
             },
-            // The oldest task may be waiting for a different reason, so free slots and short waits suppress this alert.
+            // Suppress the "too few slots" alert if slots are free and the median wait is short. In that case, the
+            // oldest task may be waiting for some other reason.
             makeAlert(.tooFewSlots, cause: .capacity, for: .free, ifWaitingLongerThan: Limits.slotAlertDelay) { kinds in
                 kinds.allSatisfy(hasFreeSlot) && (queue.statistics.waits.quantile(0.5) ?? .zero) < Limits.slotAlertDelay
                     ? nil : "queue \(queue.name) has too few slots\(busiestTypeSuffix)"

@@ -8,8 +8,8 @@ public protocol HealthService: Sendable {
     /// Returns the reason why the node does not accept submissions, or nil if it does.
     func notReadyReason() async -> String?
 
-    /// Describes why new tasks would be stored with too few replicas: fewer than configured, or fewer than the cluster
-    /// is about to provide. Returns nil if there is no shortage.
+    /// Returns a message if new tasks would be stored with too few replicas, or nil if there are enough. There are too
+    /// few if the count is below the configured number, or below the number that the cluster is about to provide.
     func replicaShortage() async -> String?
 
     /// Returns the reason why a rolling restart must not stop the next node yet, or nil if the restart can continue.

@@ -76,8 +76,9 @@ extension ScalingReport.Queue {
         let needed =
             (arrivalRate + Double(ready) / Limits.backlogDrainTime.secondsValue) * runSeconds
             / Limits.targetSlotUtilization
-        // The last minute's statistics cover only finished tasks, so count the tasks that have run for longer
-        // separately. If no run time is known, count all running tasks.
+        // The last minute's statistics cover only finished tasks, so they miss tasks that have been running for over a
+        // minute. Count one slot for each such task, as a lower bound on the load. If no run time is known, count all
+        // running tasks.
         let longRunning = meanRunTime == nil ? running : runningTaskAges.count { $0 > Limits.statsWindow }
         load = max(needed, Double(longRunning))
         let settings = summary.settings

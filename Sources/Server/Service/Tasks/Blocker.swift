@@ -10,8 +10,8 @@ public struct Blocker: Sendable, Hashable {
     public var kind: Kind
     /// The blocking task, or the task that represents the signal.
     public var id: TaskID?
-    /// The name of the signal or workflow step, or the raw `Explanation.Reason` of the limit. Nil for a task outside a
-    /// workflow.
+    /// The name of the blocking signal or workflow step. For a limit, the raw value of its `Explanation.Reason`. Nil if
+    /// the blocker is a task that belongs to no workflow.
     public var name: String?
     public var taskType: String?
     public var queue: String?
@@ -76,17 +76,21 @@ extension Explanation {
         self.sentence = sentence
     }
 
-    /// Returns the explanation without the details of blocking tasks that the caller is not allowed to read. The ID of
-    /// a dependency is kept, because the waiting task's own document shows it.
+    /// Returns a copy of the explanation that hides the blocking tasks that the caller is not allowed to read. If such
+    /// a task is a dependency of the explained task, its ID is kept, because the explained task's own JSON document
+    /// already shows that ID.
     ///
-    /// - Parameter mayListTasks: if false, only dependencies and signals are named. Otherwise, a caller that cannot
-    ///   list tasks could learn the ID of another client's task, and that ID is enough to read or cancel the task.
+    /// - Parameter mayListTasks: whether the caller is allowed to list tasks. If false, only dependencies and signals
+    ///   are named. Naming other blockers could reveal the ID of another client's task, and that ID is enough to read
+    ///   or cancel the task.
     public func redacted(mayListTasks: Bool, mayReadKind mayRead: (TaskKind) -> Bool) -> Explanation {
         var copy = self
         copy.blockers = blockers.map { blocker in
             guard blocker.kind != .limit else { return blocker }
             let isDependency = blocker.id.map { waitsFor.contains($0) } ?? false
-            // A signal without a task type is the explained task itself, or one that it waits for.
+            // A blocker without a task type cannot be checked against the caller's permissions. Show it if it is a
+            // dependency or a signal. Such a signal is either the explained task itself, or a signal that the explained
+            // task waits for.
             var isReadable = isDependency || blocker.kind == .signal
             if let queue = blocker.queue, let type = blocker.taskType {
                 isReadable =

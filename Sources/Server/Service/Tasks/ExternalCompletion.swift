@@ -45,15 +45,15 @@ extension ClusterService {
         spec.resultTTL = milliseconds
         for _ in 0..<2 {
             let outcome = await storeValue(value, asResultOf: spec)
-            // If the signal's task expired or was cancelled between the two steps, the next submission creates a new
-            // task.
+            // `.late` means that the signal's task expired or was cancelled after it was submitted, but before it was
+            // completed. Retry in that case, because the next submission creates a new task.
             guard case .rejected(.late)? = outcome else {
                 if let outcome { return outcome }
                 break
             }
         }
-        // The signal's name still refers to an old task whose value was lost. Deduplicating only until `.start` makes
-        // the next submission create a new task.
+        // The signal's name still refers to an old task whose value was lost. Setting `until` to `.start` stops the
+        // submission from being deduplicated against that task, so a new task is created.
         spec.unique?.until = .start
         return await storeValue(value, asResultOf: spec) ?? .rejected(.late)
     }
@@ -88,7 +88,7 @@ extension ClusterService {
             switch try await tasks.completeExternally(id, with: .value(value)) {
             case .finished(.completed, let isRecorded): return .stored(id, isRecorded: isRecorded)
             case .storageFull:
-                // Dropped: a cancellation error; the rejected file's task expires anyway, only later.
+                // Dropped: the error from `cancel`, because the rejected file's task expires later anyway.
                 if !spec.isSignal { _ = try? await tasks.cancel(id) }
                 return .storageFull
             case .finished, .completedByHandler, .dependenciesUnfinished: return .rejected(.late)

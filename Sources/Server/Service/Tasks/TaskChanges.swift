@@ -133,7 +133,7 @@ public struct Explanation: Sendable, Hashable {
         case breakerOpen = "breaker_open"
         /// The task's type has reached its concurrency limit on the owner.
         case typeLimit = "type_limit"
-        /// The task's owner is draining, or is not permitted to start tasks.
+        /// The task's owner is draining, or currently lacks the cluster's permission to start tasks.
         case ownerPaused = "owner_paused"
         /// The task was interrupted so often that it may be crashing its nodes, so it is waiting to run alone on a
         /// node.

@@ -80,7 +80,8 @@ public struct PayloadTemplate: Sendable {
                         if byte == UInt8(ascii: "\"") || byte == UInt8(ascii: "\\") {
                             output.append(UInt8(ascii: "\\"))
                         }
-                        // A JSON value may span several lines, but a JSON string may not contain control characters.
+                        // Replace control characters with spaces. The inserted JSON value may contain line breaks,
+                        // which are not allowed inside a JSON string.
                         output.append(max(byte, UInt8(ascii: " ")))
                     }
                 }

@@ -17,8 +17,9 @@ public struct LeaseRequest: Sendable, Hashable {
     /// The leases that the worker currently holds. Nil if the worker does not report them.
     public var heldLeases: [WorkerLease]?
     public var info = WorkerInfo()
-    /// Whether the request comes from a node's `EndpointWorker`, which posts tasks to HTTP endpoints. That worker polls
-    /// continuously, so its task types count as served only when it actually leases a task.
+    /// Whether the request comes from a node's built-in `EndpointWorker`, which posts tasks to HTTP endpoints. A task
+    /// type normally counts as served whenever a worker polls for it. `EndpointWorker` polls continuously, so its types
+    /// count as served only when it actually leases a task.
     public var isForEndpoints = false
 
     public init(

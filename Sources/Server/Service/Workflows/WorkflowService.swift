@@ -15,8 +15,8 @@ public protocol WorkflowService: Sendable {
     func idsOfGroupedSteps(named refs: [String], inWorkflow workflow: TaskID) async throws(TaskLookupError) -> [String:
         TaskID]
 
-    /// Returns one page of a task's dependencies. A task with `TaskSpec.hasPagedParents` can have several pages, which
-    /// are available until its workflow finishes. `cursor` is nil for the first page.
+    /// Returns one page of a task's dependencies. `cursor` is nil for the first page. Only a task with
+    /// `TaskSpec.hasPagedParents` can have several pages. Those pages are available until the task's workflow finishes.
     func parents(of task: TaskID, after cursor: TaskID?) async throws(TaskLookupError) -> ParentPage
 
     /// Returns the progress of these workflows, omitting workflows whose owners do not respond.

@@ -68,8 +68,8 @@ struct UploadBackupSink: BackupSink {
         let (request, mask) = try makeRequest()
         var headers = request.headers
         if !headers.contains(.contentType) { headers[.contentType] = "application/x-ndjson" }
-        // Omit the idempotency key. It is the task's ID for every part, so a server could mistake the second part for a
-        // retry of the first.
+        // Remove the idempotency key header. Its value is the task's ID, which is the same for every part, so a server
+        // could mistake the second part for a retry of the first.
         headers[.idempotencyKey] = nil
         let limit = Duration.milliseconds(Int64(attempt.spec.timeout))
         let response = try await client.send(.put, request.address, headers, body, within: limit)

@@ -64,7 +64,8 @@ struct ForEachHandler: TaskHandler {
                 attempt.reportProgress(
                     Double(ids.count) / Double(tasks.count), "\(ids.count) of \(tasks.count) tasks added")
             }
-            // Add the `then` task last. Otherwise, it could start as soon as the batches added so far had finished.
+            // Add the `then` task only after all batches. It waits for the tasks of the group, so if it were added
+            // earlier, it could start before the later batches had joined the group.
             then?.afterGroup = group
             if let then { ids += try await addBatch([then], to: workflow) }
         } else {

@@ -15,7 +15,8 @@ enum BodyEncoding {
             return ("7bit", joined.isEmpty || joined.hasSuffix("\r\n") ? joined : joined + "\r\n")
         }
         let bytes = Array(normal.joined(separator: [0x0D, 0x0A]))
-        // Quoted-printable needs three bytes per escaped byte, and base64 needs four bytes for every three.
+        // Choose the shorter encoding. Quoted-printable adds two bytes per escaped byte, and base64 adds a third to the
+        // total size. Quoted-printable is therefore shorter if fewer than one in six bytes is escaped.
         let escapes = bytes.count { $0 > 0x7E || $0 == UInt8(ascii: "=") }
         return escapes * 6 < bytes.count
             ? ("quoted-printable", quotedPrintable(normal)) : ("base64", base64Lines(of: bytes))

@@ -27,7 +27,8 @@ struct EmailPayload: Sendable {
     var attachments: [Attachment]
     var headers: [Header]
 
-    /// Resolves a secret reference in a header value. Receives the reference and its location in the payload.
+    /// A function that returns the secret for a reference such as `{"secret": NAME}` in an email header. Its arguments
+    /// are the reference and the reference's location in the payload.
     typealias SecretResolver = (OrderedJSON, String) throws(HandlerError) -> String
 
     /// Decodes and validates an email payload.
@@ -112,7 +113,8 @@ struct EmailPayload: Sendable {
             throw fields.fieldError(
                 "filename", "must be 1 to \(HandlerLimits.displayNameBytes) bytes long and must not contain / or \\")
         }
-        // A stored file's content type may have parameters, or be a type that is not allowed for a single part.
+        // Derive the default content type from the stored file. Strip parameters such as `; charset=utf-8`, and use
+        // `application/octet-stream` if the type is not allowed for a single MIME part.
         let storedType = file.map { $0.contentType.prefix { $0 != ";" && $0 != " " }.lowercased() }
         let fallback = storedType.flatMap { isSinglePartType($0) ? $0 : nil } ?? "application/octet-stream"
         let contentType = try fields.string("content_type")?.lowercased() ?? fallback
@@ -177,7 +179,8 @@ struct EmailPayload: Sendable {
         return headers
     }
 
-    /// The headers that cannot be set, because they are structured or affect delivery.
+    /// The email headers that a payload cannot set as custom headers, because they have a structured format or affect
+    /// delivery.
     private static let reserved: Set<String> = [
         "from", "sender", "to", "cc", "bcc", "reply-to", "subject", "date", "message-id", "mime-version", "received",
         "return-path",

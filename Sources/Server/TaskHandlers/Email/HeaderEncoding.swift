@@ -22,7 +22,8 @@ enum HeaderEncoding {
         var lines = ["\(name):"]
         var length = name.utf8.count + 1
         for (index, word) in words.enumerated() {
-            // Fold at the space before a word, but not before an empty word, which would produce a blank line.
+            // Start a new line if this word does not fit. An empty word, which comes from consecutive spaces, never
+            // starts a new line, because that line would be blank.
             if index > 0, !word.isEmpty, length + 1 + word.utf8.count > lineLength {
                 lines.append("")
                 length = 0

@@ -86,7 +86,8 @@ public struct MailServer: Sendable, Equatable, CustomStringConvertible, CustomRe
         case .accepted: return
         // 4xx replies are temporary, and 5xx replies are permanent (RFC 5321, section 4.2.1).
         case .rejected(let code, let text): throw mailServerError(text, isRetryable: code < 500)
-        // The error is retryable, because the operator can still correct the settings.
+        // A rejected session is a retryable error, because the operator can still correct the credentials or the EHLO
+        // name.
         case .sessionRejected(let text):
             throw mailServerError("\(text); check the credentials and the EHLO name in --smtp")
         case .untrustedCertificate(let reason):

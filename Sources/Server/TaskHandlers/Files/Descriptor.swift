@@ -6,9 +6,11 @@ import Foundation
 final class Descriptor: Sendable {
     let number: Int32
 
-    /// Takes ownership of the file descriptor that `openChild` returned, or throws if `openChild` failed. Must be called
-    /// immediately after `openChild`, while `errno` is valid. `action` and `errorLocation` are used only in the error
-    /// message.
+    /// Takes ownership of the file descriptor that a system call such as `open` returned. Throws if `number` is
+    /// negative, which means that the call failed.
+    ///
+    /// Call this initializer immediately after the system call, while `errno` is still valid. `action` and
+    /// `errorLocation` are used only in the error message.
     init(_ number: Int32, action: String, errorLocation: String) throws(HandlerError) {
         guard number >= 0 else { throw Self.errnoError(failedAction: action, errorLocation: errorLocation) }
         self.number = number

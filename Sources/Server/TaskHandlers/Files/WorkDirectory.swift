@@ -41,8 +41,8 @@ struct WorkDirectory: Sendable {
     /// Opens a regular file for reading.
     func openFile(_ relativePath: String, errorLocation: String) throws -> Descriptor {
         let components = try Self.validatedComponents(ofPath: relativePath, errorLocation: errorLocation)
-        // Tasks must not read the outbox, because it contains the email of all queues, including queues that the
-        // submitter's API token cannot access.
+        // Forbid tasks to read files in the `outbox` directory. That directory contains the email of all queues,
+        // including queues that the submitter's API token cannot access.
         guard components.count == 1 || components[0] != "outbox" else {
             throw HandlerError.invalidPayload(
                 "\(errorLocation) is \"\(relativePath)\": tasks are not allowed to read the email outbox directory")

@@ -25,15 +25,17 @@ public actor EndpointWorker {
     private let service: any ClusterService
     private let client: OutboundHTTP
     private let secrets: WebhookSecrets?
-    /// The worker name used for lease requests. Tasks that an endpoint accepted with HTTP 202 keep their leases, so
-    /// this worker switches to a new name before those leases reach `Limits.leasesPerWorker`.
+    /// The worker name used for lease requests. The name changes over time: tasks that an endpoint accepted with HTTP
+    /// 202 keep their leases, and one name may hold only `Limits.leasesPerWorker` leases. This worker switches to a new
+    /// name before it reaches that limit.
     private var name: NodeName
     private let logger: Logger
     /// The most recently logged reason why no tasks can be delivered. Nil if there is none.
     private var blocker: String?
     /// The HTTP request in progress for each held lease. The value is nil if the endpoint responded with 202 and will
     /// report the outcome later.
-    private var held: [WorkerLease: Task<Void, Never>?] = [:]  // Bound: at most one entry per unfinished task in the cluster.
+    /// Bound: at most one entry per unfinished task in the cluster.
+    private var held: [WorkerLease: Task<Void, Never>?] = [:]
 
     public init(at service: any ClusterService, client: OutboundHTTP, secrets: WebhookSecrets?, logger: Logger) {
         self.logger = logger
@@ -120,7 +122,8 @@ public actor EndpointWorker {
     private func awaitOrReleaseOutstandingRequests() async {
         let deadline = ContinuousClock.now + HandlerLimits.endpointShutdownTimeout
         while held.contains(where: { $0.value != nil }), .now < deadline {
-            // Sleep in a new task, because this task is cancelled and would return immediately.
+            // Sleep in a new Swift task. The current Swift task is already cancelled, so a sleep in it would return
+            // immediately.
             _ = await Task { await Task.sleepUntilElapsedOrCancelled(for: .milliseconds(20)) }.value
         }
         let unfinished = held.filter { $0.value != nil }
@@ -157,8 +160,8 @@ public actor EndpointWorker {
     /// report the outcome later.
     private func postToEndpoint(_ task: LeasedTask, signingWith secrets: WebhookSecrets) async throws -> [UInt8]? {
         let (id, token) = ("\(task.lease.attempt.id)", task.lease.attempt.token)
-        // Dropped: a URL parsing error; the lease is released, as for a type without an endpoint.
         guard let text = service.settings.lastSeen?.typeSettings(named: task.spec.type).endpoint,
+            // Dropped: a URL parsing error, because an invalid endpoint counts as missing and the lease is released.
             let address = try? WebAddress(text)
         else {
             throw CancellationError()

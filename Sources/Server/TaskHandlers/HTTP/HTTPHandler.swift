@@ -151,6 +151,7 @@ struct HTTPHandler: TaskHandler {
         guard !response.isTruncated, let type = response.headers[.contentType] else { return false }
         let name = type.prefix { $0 != ";" }.lowercased()
         guard name.hasPrefix("application/json") || name.hasSuffix("+json") else { return false }
-        return (try? JSONParser.parse(response.body)) != nil  // Dropped: a JSON parsing error, which only means that the body is not JSON.
+        // Dropped: a JSON parsing error, which only means that the body is not JSON.
+        return (try? JSONParser.parse(response.body)) != nil
     }
 }

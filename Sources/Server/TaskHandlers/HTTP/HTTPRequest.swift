@@ -30,7 +30,8 @@ struct HTTPRequest {
         let fields = try Fields(
             try JSONParser.parse(payload, verbatimMember: "json"), at: "payload",
             known: ["url", "method", "headers", "body", "json", "timeout", "expect", "fill"])
-        // `fill` has already been applied, so only validate its type.
+        // Only check that the `fill` field is a Boolean. The placeholder substitution that it requests has already been
+        // done.
         _ = try fields.boolean("fill")
         let url = try fields.requireValue("url", try fields.string("url"))
         do throws(WebAddress.Invalid) {

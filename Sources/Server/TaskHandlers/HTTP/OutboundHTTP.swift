@@ -30,8 +30,9 @@ public final class OutboundHTTP: Sendable {
         within timeout: Duration
     ) async throws -> OutboundResponse {
         do throws(TransferError) {
-            // Check a literal IP address before sending. This avoids a connection attempt, and also covers a reused
-            // connection, which skips the address filter.
+            // If the host is a literal IP address, check it against the outbound policy now. This avoids a connection
+            // attempt to a forbidden address. It also covers a reused connection, whose address the HTTP client does
+            // not check again.
             if let numeric = SocketIP(address.host), let reason = policy.rejectionReason(of: numeric) {
                 throw .refused(address: address.host, reason: reason)
             }

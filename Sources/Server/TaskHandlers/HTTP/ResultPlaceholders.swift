@@ -65,7 +65,7 @@ enum ResultPlaceholders {
 
     private static func percentEncoded(_ value: ArraySlice<UInt8>) -> ArraySlice<UInt8> {
         var text = String(decoding: value, as: UTF8.self)
-        // Dropped: a JSON parsing error; the value is then used verbatim, like any value that is not a string.
+        // Dropped: a JSON parsing error, because a value that is not a JSON string is used verbatim.
         if case .string(let content)? = try? JSONParser.parse(Array(value)) { text = content }
         return OrderedJSON.string(text.urlEscaped).bytes[...]
     }

@@ -33,11 +33,11 @@ struct JSONParser {
         }
     }
 
-    /// Converts the output of a program or server to a task result: valid JSON verbatim, and anything else as a JSON
-    /// string.
+    /// Converts the output of a program or server to a task result. Valid JSON is used verbatim, and any other output
+    /// becomes a JSON string.
     ///
-    /// Removes whitespace around the JSON, and also a byte order mark, which is not allowed inside the enclosing
-    /// document.
+    /// Whitespace around the JSON is removed. A byte order mark is removed too, because the result is later embedded in
+    /// another JSON document, where the mark would be invalid.
     static func taskResultJSON(fromOutput bytes: [UInt8]) -> [UInt8] {
         var parser = JSONParser(bytes)
         parser.isVerbatim = true

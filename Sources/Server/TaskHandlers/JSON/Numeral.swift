@@ -63,7 +63,7 @@ enum Numeral {
                 default:
                     let isLeading = digits.isEmpty && byte == UInt8(ascii: "0")
                     if !isLeading { digits.append(byte) }
-                    if isLeading == isFraction { exponent += isFraction ? -1 : 1 }  // Holds: the exponent changes by at most one per digit, so it cannot overflow.
+                    if isLeading == isFraction { exponent += isFraction ? -1 : 1 }  // Holds: one step per digit.
                 }
             }
             while digits.last == UInt8(ascii: "0") { digits.removeLast() }

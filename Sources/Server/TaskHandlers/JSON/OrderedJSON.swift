@@ -9,7 +9,8 @@ enum OrderedJSON: Hashable, Sendable, JSONWritable {
     case boolean(Bool)
     /// A 64-bit integer that was written without a fraction or an exponent.
     case integer(Int64)
-    /// A finite number, other than a 64-bit integer, whose text is exactly how Swift formats the double.
+    /// A finite number that is not a 64-bit integer. Used only if formatting the `Double` reproduces the number's
+    /// original text exactly.
     case number(Double)
     /// A number kept as text because neither `integer` nor `number` would reproduce its spelling, such as `1.10` or a
     /// number with more digits than a double can hold.

@@ -28,7 +28,8 @@ struct ChildProgram: Sendable {
     let onLine: @Sendable ([UInt8]) -> Void
 
     private static let runSlots = DispatchSemaphore(value: max(1, OpenFileLimit.current.maxPrograms))
-    /// Serializes spawning, so that only one program at a time needs descriptors for both ends of its pipes.
+    /// The lock that lets only one program be spawned at a time. This saves file descriptors, because a spawn briefly
+    /// keeps both ends of each pipe open.
     private static let spawnLock = Mutex(())
 
     struct Termination {
@@ -103,8 +104,9 @@ struct ChildProgram: Sendable {
     }
 
     private func spawnWithRetry(cancellationFlag flag: CancellationFlag) throws -> ProcessMonitor {
-        // Retry on ETXTBSY. The file's writer may be about to finish, or another starting program may briefly hold a
-        // copy of the writer's descriptor.
+        // Retry while the executable is still open for writing (ETXTBSY), which is often temporary. The writer may be
+        // about to finish, or another program that is being spawned may briefly hold a copy of the writer's file
+        // descriptor.
         let deadline = ContinuousClock.now + HandlerLimits.programBusyTimeout
         while true {
             if let monitor = try Self.spawnLock.withLock({ _ in
@@ -117,8 +119,8 @@ struct ChildProgram: Sendable {
         }
     }
 
-    /// Spawns the program, and closes the child's pipe ends in this process so that the program can see the end of its
-    /// input.
+    /// Spawns the program. Then closes this process's copies of the pipe ends that belong to the program, so that the
+    /// program can detect the end of its input.
     ///
     /// - Returns: Nil if `returnsNilIfBusy` is true and the executable is still open for writing (ETXTBSY).
     private func spawn(cancellationFlag flag: CancellationFlag, returnsNilIfBusy: Bool) throws -> ProcessMonitor? {
@@ -158,7 +160,8 @@ struct ChildProgram: Sendable {
                 writeInput(&remainingInput)
                 try readAvailableOutput(of: program)
             }
-            // Do not wait for the program's children. Kill them, and read the output that is already available.
+            // The program has exited. Kill its remaining child processes instead of waiting for them, and then read the
+            // output that is still in the pipes.
             let end = killGroupAndReap()
             status = end
             while try readAvailableOutput(of: program) {}

@@ -37,10 +37,11 @@ final class ProgramGroups: Sendable {
         state.withLock { state in
             state.groups.insert(group)
             guard !Self.trySendToWatchdog("+ \(group)\n", over: state.pipe) else { return }
-            // The write failed because this is the first program or the watchdog was killed, so start a new watchdog.
+            // The write to the watchdog process failed, so start a new watchdog. Either none has been started yet, or
+            // the previous watchdog was killed.
             if state.watchdog > 0 { _ = child_end(state.watchdog) }
             (state.watchdog, state.pipe) = Self.startWatchdog()
-            // Dropped: a failed write is safe, because programs still run; only their children could outlive the node.
+            // Dropped: the write error, because the only effect is that a program's children may outlive the node.
             _ = Self.trySendToWatchdog(state.groups.map { "+ \($0)\n" }.joined(), over: state.pipe)
         }
     }
@@ -50,7 +51,7 @@ final class ProgramGroups: Sendable {
     func remove(processGroup group: pid_t) {
         state.withLock { state in
             state.groups.remove(group)
-            // Dropped: a failed write is safe, because a dead watchdog cannot kill the unregistered group.
+            // Dropped: the write error, because a watchdog process that has died cannot wrongly kill this group.
             _ = Self.trySendToWatchdog("- \(group)\n", over: state.pipe)
         }
     }
@@ -66,9 +67,10 @@ final class ProgramGroups: Sendable {
         defer { if devNull >= 0 { close(devNull) } }
         guard devNull >= 0, child_pipe(&ends) == 0 else { return (0, nil) }
         defer { close(ends[0]) }
-        // Dropped: a descriptor error only disables the watchdog, and programs can run without it.
+        // Dropped: the descriptor error, because programs can run without the watchdog process.
         let pipe = try? Descriptor(ends[1], action: "create", errorLocation: "a pipe")
-        // Make the pipe non-blocking, so that a stopped watchdog cannot block any program.
+        // Make the pipe non-blocking. Otherwise, if the watchdog process were stopped, a write to its full pipe would
+        // block the threads that run programs.
         _ = fcntl(ends[1], F_SETFL, O_NONBLOCK)
         let words: [String] = ["sh", "-c", script]
         var arguments = words.map { strdup($0) } + [nil]

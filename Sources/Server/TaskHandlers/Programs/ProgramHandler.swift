@@ -77,7 +77,8 @@ struct ProgramHandler: TaskHandler {
             guard !inheritedVariables.contains(name), !name.hasPrefix("TASK_"), !name.hasPrefix("LD_") else {
                 throw fields.fieldError(location, "is reserved by the node or the operating system")
             }
-            // Reject `prefix`, which would let the submitter inject a literal value.
+            // Accept only `{"secret": NAME}`. The usual optional `prefix` field is rejected, because it would let the
+            // submitter put arbitrary text into an environment variable.
             guard case .object(let parts) = member.value, parts.map(\.name) == ["secret"] else {
                 throw fields.fieldError(location, "must be {\"secret\": NAME}; pass other values in input or arguments")
             }

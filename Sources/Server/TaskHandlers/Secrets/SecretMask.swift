@@ -26,8 +26,8 @@ struct SecretMask: Sendable, CustomReflectable {
         for text in [secret] + (words.count == 2 ? [String(words[1])] : [])
         where text.utf8.count >= HandlerLimits.minMaskedSecretBytes {
             let escaped = text.unicodeScalars.map(Self.possibleEncodings)
-            // Also add a pattern without escapes, because otherwise two literal backslashes in a secret would be
-            // matched as one escaped backslash.
+            // Add two patterns: one for the literal text only, and one that also accepts escapes. The second alone
+            // would miss a secret with two consecutive backslashes, because it reads them as one escaped backslash.
             patterns += [text.unicodeScalars.map { [Array(String($0).utf8)] }, escaped]
             if isStart.isEmpty { isStart = Array(repeating: false, count: 256) }
             for spelling in escaped[0] { isStart[Int(spelling[0])] = true }
@@ -35,8 +35,8 @@ struct SecretMask: Sendable, CustomReflectable {
         }
     }
 
-    /// Returns the possible encodings of a character. The literal form is last, because `\` and `%` are prefixes of
-    /// their own escapes.
+    /// Returns the byte sequences that can encode a character, in the order in which to try them. The literal form is
+    /// last, because a literal `\` or `%` would otherwise match the first byte of an escape sequence.
     private static func possibleEncodings(of scalar: Unicode.Scalar) -> [[UInt8]] {
         func hexEscapes(of codeUnits: [Int], prefix mark: String, digits: Int) -> [String] {
             [false, true].map { isUpper in

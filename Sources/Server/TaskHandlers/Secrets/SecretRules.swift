@@ -21,7 +21,8 @@ struct SecretRules: Hashable, Sendable, CustomStringConvertible {
             switch (self, other) {
             case (.http(let site), .http(let address)): site.isSameOrigin(as: address)
             case (.exec(let program, let variable), .exec(let requestedProgram, let name)):
-                // Compare bytes, because canonically equivalent strings can name different files.
+                // Compare the program names byte by byte. Swift's `==` treats Unicode-equivalent strings as equal,
+                // although they can name different files.
                 program.utf8.elementsEqual(requestedProgram.utf8) && (variable == nil || variable == name)
             case (.email, .email): true
             default: false

@@ -14,7 +14,8 @@ final class SubprocessClusterAccess: ClusterAccess {
 
     init(responses: [[UInt8]]) { state = Mutex((responses[...], nil)) }
 
-    /// The request that had no recorded response and ended the attempt. Nil if there is none.
+    /// The cluster request that ended this subprocess's attempt, because no response to it was recorded yet. Nil if
+    /// there is no such request.
     var pendingRequest: SubprocessClusterRequest? { state.withLock { $0.open } }
 
     func add(_ tasks: [ChildTask]) throws(HandlerError) -> [TaskID] {
@@ -24,7 +25,7 @@ final class SubprocessClusterAccess: ClusterAccess {
     }
 
     func result(of task: TaskID) -> [UInt8]? {
-        // Dropped: the "no response yet" error is safe to lose, because `pendingRequest` keeps the request.
+        // Dropped: the "no response yet" error, because the request is saved in `pendingRequest` for the node.
         try? replayResponse(to: .result(task)) { reader throws(WireError) in
             try reader.readByteString(upTo: .max, "result")
         }

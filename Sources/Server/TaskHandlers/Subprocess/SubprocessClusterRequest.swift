@@ -9,8 +9,8 @@ enum SubprocessClusterRequest: Hashable, Sendable {
     case file(TaskID)
     case store(StoredFile, milliseconds: UInt64)
     case parents(of: TaskID, after: TaskID?)
-    /// A request for the result of a dependency, used when the result was too large to be included in a page of
-    /// dependencies.
+    /// A request for the result of a task that the running task depends on. Used when that result was too large to be
+    /// included in the list of dependencies.
     case result(TaskID)
 
     /// Performs the request, and returns the encoded response that `SubprocessClusterAccess` decodes.

@@ -33,7 +33,7 @@ struct SubprocessHandler: TaskHandler {
                 path: "/proc/self/exe", arguments: program.arguments, environment: ProcessInfo.processInfo.environment,
                 directory: FileManager.default.currentDirectoryPath, input: message.bytes,
                 outputBytes: 2 * Limits.resultBytes,
-                onLine: { _ in })  // Dropped: no error, only unused progress lines.
+                onLine: { _ in })  // Dropped: progress lines, which are unused.
             let termination = try await process.run()
             try Task.checkCancellation()
             switch try SubprocessOutput(termination) {
@@ -68,7 +68,8 @@ extension SubprocessOutput {
                 message: (message + reason).truncatedPrefix(maxBytes: Limits.errorBytes),
                 isRetryable: true)
         }
-        // The subprocess may fail to start, for example if the settings have changed since the node read them.
+        // An unknown exit code means that the subprocess did not run the attempt. For example, it can fail to start if
+        // the settings have changed since the node read them.
         guard let kind = Kind(rawValue: code) else {
             throw Self.attemptNotRunError("the task's subprocess exited with code \(code)" + reason)
         }

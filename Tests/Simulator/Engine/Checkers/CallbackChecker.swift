@@ -65,8 +65,9 @@ struct CallbackChecker {
             }
             let content = message.message.data
             guard let subject = callbackSubject(for: content.id, record: records[content.id]) else {
-                // Skip a callback whose subject cannot be verified: a workflow step that only the registry stores has
-                // no known callback URL, and a missing task may have been a purged dead letter.
+                // The task that this callback reports on was not found, which is not always a violation. The task may
+                // be a workflow step that only the registry stores, so its callback URL is unknown. It may also be a
+                // dead letter that was purged.
                 if submissions.isBulkPurgeRequested(forQueue: nil) || submissions.firstSendTime(of: content.id) != nil
                     || world.redis?.results[content.id] != nil
                     || inspector.isExemptFromChecks(content.id, sentAt: nil) || hasRedisLostData
@@ -118,8 +119,8 @@ struct CallbackChecker {
         return nil
     }
 
-    /// Returns whether the task finished so recently that the task that delivers its callback may not exist yet. The
-    /// observed handler runs are consulted as well as `end`, because `end` may come from a clock that is behind.
+    /// Returns whether the task finished so recently that its callback delivery task may not exist yet. The finish time
+    /// `end` may come from a clock that is behind, so the end times of the observed handler runs are checked too.
     private func mayHaveJustEnded(_ id: TaskID, finishedAtMilliseconds end: Int64) -> Bool {
         VirtualClock.trueTimestamp(at: world.now).milliseconds - end < Self.maxDelay.milliseconds
             || world.observations.runs(of: id).contains { world.now - ($0.ended ?? world.now) < Self.maxDelay }

@@ -93,8 +93,8 @@ final class ClusterInspector: @unchecked Sendable {
         return nil
     }
 
-    /// Makes each owner recompute the state that it derives from its tasks, and reports a mismatch. This is slower than
-    /// `inspectAllNodes`, so it runs less often.
+    /// Makes each node recompute the state that it derives from its tasks, and returns a violation if the result
+    /// differs from the node's current state. This check is slower than `inspectAllNodes`, so it runs less often.
     func checkDerivedStateMatchesTasks() -> Violation? {
         for node in world.nodes {
             guard let fault = StepMeter.withoutCounting({ node.inspect(\.derivedFault) ?? nil }) else { continue }
@@ -134,7 +134,9 @@ final class ClusterInspector: @unchecked Sendable {
                 return Violation(.unbounded, "\(id) at node \(node) has \(tasks) tasks", at: world.now)
             }
             if let violation = checkRetentionLimits(of: served, onNode: node) { return violation }
-            // After a failover, tasks wait until the previous primary's permit has expired (rule R3).
+            // Add the ledger's ready tasks to the snapshot. Mark them as held back (`isFenced`) just after a failover,
+            // because the new primary starts no task until the previous primary's permit to start tasks has expired
+            // (rule R3).
             if isListed {
                 list.addReadyTasks(
                     of: served.copy,
@@ -149,8 +151,8 @@ final class ClusterInspector: @unchecked Sendable {
     /// Checks the ledger's limits on idempotency keys and archived outcomes, in runs that configure small limits.
     private func checkRetentionLimits(of served: ServedLedger, onNode node: Int) -> Violation? {
         let id = served.copy.id
-        // Scale the limit by the number of ledgers, because a ledger that takes over a key shard also receives the keys
-        // that another ledger has accepted.
+        // Multiply the memory limit for idempotency keys by the number of ledgers. A ledger that takes over a shard of
+        // keys also receives the keys that another ledger has accepted, so it can exceed its own limit.
         if let limit = world.settings.maxKeyBytes, let view = groundTruth.view,
             served.copy.state.keys.cost > limit * max(1, keyHoldingLedgerCount(in: view))
         {
@@ -167,14 +169,14 @@ final class ClusterInspector: @unchecked Sendable {
             at: world.now)
     }
 
-    /// Returns the number of ledgers that could each have stored idempotency keys up to the size limit. If the run has
-    /// tasks from `ScenarioClients`, which fill a ledger quickly, deleted ledgers are included.
+    /// Returns the number of ledgers that may each have stored idempotency keys up to the memory limit. Deleted ledgers
+    /// are counted too if the simulation has tasks from `ScenarioClients`, because those tasks fill a ledger quickly.
     private func keyHoldingLedgerCount(in view: View) -> Int {
         histories.values.allSatisfy(\.scenarioEntries.isEmpty) ? view.ledgers.count : Int(view.nextLedger.rawValue) - 1
     }
 
-    /// The number of archived outcomes by which a ledger may exceed its limit. The tolerance is needed because all
-    /// steps of a workflow become evictable at once when the workflow ends.
+    /// How many more archived outcomes a ledger may hold than its limit allows. A ledger can exceed the limit when a
+    /// workflow ends, because all the workflow's steps become evictable at once.
     private static let archivedSlack = 50
 
     private func inspectBackupReplicas(of core: NodeCore, onNode node: Int) -> Violation? {
@@ -197,7 +199,8 @@ final class ClusterInspector: @unchecked Sendable {
 
     private func recordAndVerifyCommits(of served: ServedLedger, onNode node: Int) -> (Invariant, String)? {
         let id = served.copy.id
-        // After data loss, ignore a deposed primary, because it still has entries that the new primary has lost.
+        // If the ledger has lost data, skip a primary from an earlier term. That former primary still has entries that
+        // the current primary has lost.
         if groundTruth.exemptLedgers[id] != nil, groundTruth.view?.ledger(id).map({ served.term < $0.term }) ?? true {
             return nil
         }
@@ -208,8 +211,9 @@ final class ClusterInspector: @unchecked Sendable {
             history.reset()
         }
         if let problem = history.appendCommittedEntries(of: served, onNode: node) { return problem }
-        // Skip this check after a disk fault. The only node with the view that raised the feature level may have exited
-        // before any inspection saw that view.
+        // Check that no entry in a newer format was committed before a view raised the cluster's feature level to allow
+        // that format. Skip the check after a disk fault, because the only node with that view may have exited before
+        // it was inspected.
         guard let place = history.firstExtendedEntry, featureLevel < Limits.waitsFeatureLevel,
             !world.nodes.indices.contains(where: { groundTruth.mayExitOnDiskFault($0, since: .zero) })
         else { return nil }
@@ -226,9 +230,11 @@ final class ClusterInspector: @unchecked Sendable {
         replicaCheckCount += 1
         switch history.isContained(in: copy) {
         case true?:
-            // Mark a damaged replica as intact only if all its entries are on disk, because the process may exit. The
-            // replica must also have the primary's uncommitted entries, which it may have acknowledged before the data
-            // loss. Those entries are known only if the primary was inspected after the data loss.
+            // Mark a damaged replica as intact again only if three conditions hold:
+            // - All its entries are on disk, because the process may exit.
+            // - It also has the primary's uncommitted entries, because it may have acknowledged them before it lost
+            //   data.
+            // - The primary was inspected after the data loss, because otherwise those uncommitted entries are unknown.
             let isSeen = lastServed[copy.id].map { $0 > groundTruth.machines[node].lastLoss ?? .zero } ?? false
             if core.unwrittenBytes == 0, copy.last == history.newest, isSeen {
                 groundTruth.markReplicaIntact(of: copy.id, onNode: node)
@@ -250,16 +256,18 @@ final class ClusterInspector: @unchecked Sendable {
     private func checkNewTasksMatchSubmissions(in copy: LedgerCopy) -> Violation? {
         guard copy.state.tasks.count != checkedTaskCounts[copy.id] else { return nil }
         checkedTaskCounts[copy.id] = copy.state.tasks.count
-        // The order must be deterministic, because clients query the tasks that became known most recently.
+        // Visit the tasks in a deterministic order. Simulated clients query the most recently recorded tasks, so this
+        // order affects the rest of the simulation.
         for record in copy.state.tasks where !seenTasks.contains(record.id) {
             let id = record.id
             seenTasks.insert(id)
-            // An uncommitted task may be discarded and accepted again under its key. The final check detects
-            // duplicates.
+            // Do not report duplicates here, because an uncommitted task may be discarded and then accepted again under
+            // the same idempotency key. The check at the end of the simulation detects real duplicates.
             let violation = submissions.checkTaskMatchesSubmission(
                 id, spec: record.spec, at: world.now, isCommitted: false)
             if let violation { return violation }
-            // Other ledgers adopt the remaining tasks of a ledger whose replicas were destroyed.
+            // A task must not appear in two ledgers. The exception is a ledger whose replicas were destroyed, because
+            // other ledgers take over its remaining tasks.
             if let other = ledgerOfTask[id], other != copy.id, groundTruth.exemptLedgers[other] == nil {
                 return Violation(.resurrected, "\(id) is in both \(other) and \(copy.id)", at: world.now)
             }
@@ -277,9 +285,9 @@ final class ClusterInspector: @unchecked Sendable {
 
     /// Returns whether a ledger's primary has evicted the task.
     ///
-    /// This method reads the nodes' state, because `LedgerHistory` does not know of evictions before its last reset. A
-    /// replica that was created from a snapshot knows only the highest evicted ID, so a missing task with an ID up to
-    /// that ID also counts as evicted.
+    /// This method reads the nodes' state instead of `LedgerHistory`, because the history forgets earlier evictions
+    /// when it is reset. A replica that was created from a snapshot knows only the highest evicted task ID. A missing
+    /// task therefore also counts as evicted if its ID is not above that ID.
     func isEvicted(_ id: TaskID) -> Bool {
         let isPast = history(of: id)?.end == nil
         return world.nodes.contains { node in
@@ -301,14 +309,14 @@ final class ClusterInspector: @unchecked Sendable {
     /// Returns whether the task is exempt from checks, because its ledger may have lost committed entries after the
     /// task was sent. If the send time is nil, such a loss at any time counts.
     func isExemptFromChecks(_ id: TaskID, sentAt: Instant?) -> Bool {
-        // Consider both the ledger that accepted the task and any ledger that has adopted it since.
+        // Consider both the ledger that first accepted the task and any ledger that has since taken the task over.
         let owners = [ledgerOfTask[id]] + groundTruth.exemptLedgers.keys.filter { TaskID.tag(of: $0) == id.ledgerTag }
         guard let at = owners.compactMap({ $0.flatMap { groundTruth.exemptLedgers[$0] } }).max() else { return false }
         return sentAt.map { $0 <= at + .seconds(1) } ?? true
     }
 
-    /// Returns whether the task's idempotency key is exempt from checks. Data loss in any ledger counts, because the
-    /// key's shard may have moved.
+    /// Returns whether the checks on the task's idempotency key must be skipped because of data loss. A loss in any
+    /// ledger counts, because the shard that stores the key may have moved between ledgers.
     func isIdempotencyKeyExempt(of id: TaskID, sentAt: Instant?) -> Bool {
         isExemptFromChecks(id, sentAt: sentAt)
             || (Array(groundTruth.exemptLedgers.values) + Array(groundTruth.damagedLedgers.values)).contains { at in
@@ -353,7 +361,8 @@ struct ReadyList {
     let at: Instant
     /// The IDs of all ready tasks.
     private(set) var pending: Set<TaskID> = []
-    /// Up to `length` ready tasks that the node was free to start, in the order in which they should start.
+    /// The first ready tasks in the order in which they should start, up to `length` tasks. Includes only tasks that
+    /// the node was allowed to start.
     private(set) var best: [Item] = []
 
     init(at: Instant) { self.at = at }
@@ -380,8 +389,8 @@ struct ReadyList {
         for record in copy.state.tasks where record.status == .pending {
             let id = record.id
             pending.insert(id)
-            // Exclude tasks that were leased before, because they may be held back until the previous lease has
-            // certainly expired.
+            // Leave a task out of `best` if it was leased before, because the node may hold it back until the previous
+            // lease has certainly expired.
             if !isFenced, record.attempts == 0, record.spec.type != type, record.spec.type != SimulatedWorkers.taskType
             {
                 best.append(

@@ -10,8 +10,8 @@ import ApusViews
 ///
 /// `@unchecked`: used only on the simulation thread.
 final class ConnectivityTracker: @unchecked Sendable {
-    /// How long a node may start tasks after it sent a request that a quorum acknowledged. This is the lifetime of the
-    /// node's permit (rule R3).
+    /// The lifetime of a node's permit to start tasks (rule R3). The lifetime is measured from the time at which the
+    /// node sent a request that a quorum then acknowledged.
     static let fence = Duration.seconds(2)
     /// Tolerance for clock drift and for the interval between two samples.
     static let slack = Duration.milliseconds(250)
@@ -73,7 +73,9 @@ final class ConnectivityTracker: @unchecked Sendable {
         var silences: [Duration] = []
         for voter in view.voters {
             guard let other = groundTruth.nodeIndex(named: voter.name), other < nodeCount else { continue }
-            // A permit can also be relayed by a third node, which must have been connected to both nodes.
+            // Compute the time since the node last had contact with this voter, directly or through a third node.
+            // Indirect contact counts, because a third node that is connected to both can relay the permit to start
+            // tasks.
             let silence =
                 (0..<nodeCount).map {
                     max(self.timeSinceContact(between: node, and: $0), self.timeSinceContact(between: $0, and: other))

@@ -88,9 +88,9 @@ struct EarlierStateChecker {
         return nil
     }
 
-    /// Returns whether the outcome of a run may have been recorded late, because the ledger failed over after an
-    /// attempt of that run began. The new primary may have revoked the lease before it learned of the outcome, and the
-    /// task counts as unfinished in between.
+    /// Returns whether the run's outcome may have been recorded late, because the task's ledger failed over after an
+    /// attempt began. The new primary may have revoked the attempt's lease before learning the outcome. The task then
+    /// appears unfinished until the outcome arrives.
     private func mayHaveRecordedOutcomeLate(ofRun run: UInt32) -> Bool {
         let ledger = groundTruth.view?.ledgers.first { TaskID.tag(of: $0.id) == id.ledgerTag }
         return world.observations.runs(of: id).contains {
@@ -113,12 +113,13 @@ struct EarlierStateChecker {
     private func attemptProblem(in state: TaskSnapshot) -> String? {
         guard isFaultFree, state.interruptions == 0 else { return nil }
         let runs = world.observations.runs(of: id).filter { $0.token.run == state.run }
-        // Use the highest attempt number as the upper bound, because an attempt that was released also uses a number,
-        // and is counted if the owner learned of its start.
+        // Use the highest observed attempt number, not the number of handler runs, as the upper bound for the reported
+        // attempt count. An attempt whose lease was released also has a number, and the task's owner counts that
+        // attempt if it learned of the start.
         let most = runs.filter { $0.began < certainlyAfter }.map(\.token.attempt).max() ?? 0
         let least = UInt32(runs.count { $0.began + Self.lag < certainlyBefore })
-        // The last attempt may be about to start, or be waiting for its commit on a slow disk. The attempt may also
-        // have been cancelled or released before it started.
+        // In these states, allow one more attempt than was observed. That attempt may be about to start, or its lease
+        // may be waiting for a commit on a slow disk. It may also have been cancelled or released before it started.
         let isBeginning = [.processing, .cancelled, .pending].contains(state.status)
         // Skip tasks for external workers. Their attempts never start if a lease response is lost, and some workers do
         // not report which attempts they have started.

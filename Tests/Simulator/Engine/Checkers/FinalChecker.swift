@@ -66,7 +66,7 @@ struct FinalChecker {
             return "\(ledger.id) is committed up to \(served.committed) of \(served.copy.last)"
         }
         let wanted = min(Int(view.settings.copies), view.members.count)
-        // A drained ledger is about to be deleted, so it needs no more replicas.
+        // A ledger without tasks may have too few replicas, because it has been drained and is about to be deleted.
         guard ledger.replicas.count >= wanted || served.copy.state.tasks.isEmpty else {
             return "\(ledger.id) has \(ledger.replicas.count) of \(wanted) replicas"
         }
@@ -100,7 +100,8 @@ struct FinalChecker {
     func firstViolation() -> Violation? {
         let now = world.now
         if let call = clients.describeOverdueCall() { return Violation(.noResponse, call, at: now) }
-        // Every disk that knew the cluster was destroyed, so the cluster cannot recover.
+        // Skip all checks if every disk that stored the cluster's state was destroyed, because the cluster cannot
+        // recover from that.
         if allowsDataLoss,
             world.nodes.allSatisfy({ $0.inspect { $0.view } ?? nil == nil }) || groundTruth.hasLostAllMembers
         {
@@ -124,7 +125,8 @@ struct FinalChecker {
             {
                 return violation
             }
-            // Two tasks under one idempotency key are a violation if both still exist and neither is exempt.
+            // Report two tasks with the same idempotency key only if both tasks still exist, and no data loss explains
+            // the duplicate.
             guard known.task.spec.idempotency != nil, let first = submissions.taskID(forSerial: known.serial),
                 first != id,
                 !inspector.isIdempotencyKeyExempt(of: first, sentAt: known.sentAt),
@@ -210,7 +212,8 @@ struct FinalChecker {
             if responseChecker.mayBePurged(id) || responseChecker.mayBeLostWithRegistry(id) { return nil }
             return Violation(.lost, "\(id) (\(known.serial)) was accepted, but no longer exists", at: now)
         }
-        // The registry keeps the outcome of an earlier run when a later run is purged.
+        // The outcome must not be from an earlier run than clients have seen. The exception is a task that may have
+        // been purged, because purging a later run leaves the earlier run's outcome in the registry.
         if let reported = known.runReportedAt, outcome.run < known.run,
             recorded != nil || !responseChecker.mayBePurged(id)
         {

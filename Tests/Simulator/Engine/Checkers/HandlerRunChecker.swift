@@ -174,8 +174,8 @@ final class HandlerRunChecker: @unchecked Sendable {
     private func checkpointProblem(_ run: Observations.HandlerRun, after earlier: [Observations.HandlerRun]) -> String?
     {
         let before = earlier.filter { $0.token < run.token }
-        // Ignore checkpoints up to the last completed run, because completion clears the checkpoint and a compensated
-        // step runs again without it.
+        // Ignore the checkpoints of the task's last completed run and of all runs before it. Completion clears the
+        // checkpoint, so a workflow step that is compensated and then rerun starts without one.
         let cleared = before.filter { $0.end == .completed && $0.token.run < run.token.run }.map(\.token.run).max() ?? 0
         let saved = before.lazy.filter { $0.hasSaved && $0.token.run > cleared }.map { $0.checkpoint + 1 }.max() ?? 0
         let sent = before.lazy.filter(\.hasRequestedSave).map { $0.checkpoint + 1 }.max() ?? 0
@@ -262,13 +262,15 @@ final class HandlerRunChecker: @unchecked Sendable {
     private func causeForRepeating(_ run: Observations.HandlerRun, since: Instant) -> DuplicateCause? {
         if run.end == .interrupted { return .interrupted }
         if run.wasPaused { return .fault }
-        // A fault on any node counts, because a worker may contact any node and any node may own its leases.
+        // For a run on an external worker, a fault on any node justifies a repeat. The worker may contact any node, and
+        // any node may own the tasks that it leases.
         if run.worker != nil, world.nodes.indices.contains(where: { groundTruth.wasAffectedByFault($0, since: since) })
         {
             return .fault
         }
         if groundTruth.wasAffectedByFault(run.node, since: since) { return .fault }
-        // If a disk rejects writes, the result may not be stored anywhere, and the attempt then fails.
+        // A disk fault justifies repeating a completed attempt. If the disk rejects writes, the result may not be
+        // stored anywhere, and the attempt then fails.
         if run.end == .completed, groundTruth.mayExitOnDiskFault(run.node, since: since) { return .fault }
         if let identity = identities[AttemptKey(task: run.task, token: run.token)],
             groundTruth.removedMembers.contains(identity)
@@ -290,25 +292,26 @@ final class HandlerRunChecker: @unchecked Sendable {
         guard known.changesRequested == 0, run.token.run == 1 else {
             guard let notBefore = known.notBefore, run.token.run == 1,
                 !plan.faults.contains(where: { $0.kind == .clockJump }),
-                // Clocks differ by at most 2%.
+                // Tolerate a start that is early by 3% plus 50 ms, because clock rates differ by up to 2%.
                 world.now < notBefore - (notBefore - known.sentAt) * 3 / 100 - .milliseconds(50)
             else { return nil }
             return Violation(
                 .tooEarly, "\(run.task) started at \(world.now), although it was rescheduled to \(notBefore)",
                 at: world.now)
         }
-        // The delay and the expiry use the same clock and shift together, so a task that expires within its delay never
-        // starts.
+        // A task whose expiry is shorter than its delay must never start. Clock errors cannot change this, because both
+        // durations are measured on the same clock.
         if let expiry = known.task.spec.expiry, known.task.spec.delay > expiry {
             return Violation(
                 .tooLate,
                 "\(run.task) started, although it expires after \(expiry) ms of its \(known.task.spec.delay) ms delay",
                 at: world.now)
         }
-        // A clock jump unavoidably changes the age of the entries that a restarted node reads.
+        // Skip the delay check if the plan has a clock jump. After a jump, a restarted node unavoidably miscalculates
+        // the age of its stored entries, and thus the remaining delay.
         guard known.task.spec.delay > 0, !plan.faults.contains(where: { $0.kind == .clockJump }) else { return nil }
         let waited = world.now - known.sentAt
-        // Clocks differ by at most 2%.
+        // Tolerate a start that is early by 3% plus 50 ms, because clock rates differ by up to 2%.
         guard waited < .milliseconds(Int64(known.task.spec.delay) * 97 / 100 - 50) else { return nil }
         return Violation(
             .tooEarly, "\(run.task) started after \(waited.milliseconds) ms of its \(known.task.spec.delay) ms delay",
@@ -367,9 +370,9 @@ final class HandlerRunChecker: @unchecked Sendable {
                 + "node has had for \((world.now - since).milliseconds) ms", at: world.now)
     }
 
-    /// Checks that the owner runs no more tasks of the started type than the type's limit allows. Leases granted before
-    /// the owner's current view are excluded, because they may wait for a slot elsewhere and start later. Must be
-    /// called from outside any node's process.
+    /// Checks that the owner of the task that has just started respects the concurrency limit of the task's type.
+    /// Leases granted before the owner's current view are not counted, because they may wait for a slot on another node
+    /// and start later. Must be called from outside any node's process.
     func checkTypeConcurrencyLimit(forRunAt index: Int) -> Violation? {
         let run = world.observations.runs[index]
         for node in world.nodes where node.isUp && !node.isPaused {
@@ -423,9 +426,11 @@ final class HandlerRunChecker: @unchecked Sendable {
     /// Returns true at random for one call in eight, to select the handler starts whose priority order is checked.
     func shouldCheckPriority() -> Bool { random.next() & 7 == 0 }
 
-    /// Returns whether the task may have started early because an older task has the same priority. The older task can
-    /// make that priority the most urgent one, after which fair scheduling may choose this task instead. The ledgers
-    /// are searched, because the older task may have arrived after the snapshot of ready tasks was taken.
+    /// Returns whether an older task of the same priority explains why `record` started ahead of its turn.
+    ///
+    /// An old task can make its whole priority level the most urgent one. Fair scheduling may then choose `record` from
+    /// that level instead of the old task. This method searches the ledgers, because the older task may have arrived
+    /// after the snapshot of ready tasks was taken.
     private func wasPromotedByOlderTask(
         _ record: TaskRecord, aheadOfSortKey key: Instant, since: Instant, in served: [ServedLedger]
     ) -> Bool {
@@ -444,9 +449,9 @@ final class HandlerRunChecker: @unchecked Sendable {
         }
     }
 
-    /// Returns whether a client has changed the task's priority from `priority`, and the task's sort key at the old
-    /// priority was at most `key`. Such a task still affects the order, because its stale entry stays in the old
-    /// priority's queue until it is dequeued.
+    /// Returns whether the task previously had `priority`, with a sort key of at most `key`, until a client changed its
+    /// priority. Such a task still affects the start order, because a stale entry for it stays in the old priority's
+    /// queue until that entry is dequeued.
     private func wasReprioritized(_ task: TaskRecord, from priority: Priority, maxSortKey key: Instant) -> Bool {
         guard task.changes > 0, task.enqueuedAt - Limits.agingWeight * Int(priority.rawValue - 1) <= key else {
             return false
@@ -467,8 +472,8 @@ final class HandlerRunChecker: @unchecked Sendable {
         else { return nil }
         return node.inspect { [self] core in
             let served = core.servedLedgers
-            // Skip the check if the view changed after the snapshot, because the start may have been decided under the
-            // previous view's settings.
+            // Skip the priority check if the view changed after the snapshot of ready tasks was taken. The node may
+            // have chosen this task under the previous view's settings.
             let machine = groundTruth.machines[run.node]
             guard let view = core.view, machine.installedView?.number == view.number, machine.installedAt < list.at
             else {

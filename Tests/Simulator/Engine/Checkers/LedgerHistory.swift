@@ -37,15 +37,15 @@ struct LedgerHistory {
         var dependencies = TaskDependencies.none
         var isFailing = false
         var isScenarioTask = false
-        /// The step's name within its workflow if another step added it, and otherwise nil. A retry of the workflow may
-        /// remove an added step, which frees the name.
+        /// The step's name within its workflow, if another step added this step. Nil for all other tasks. A retry of
+        /// the workflow may remove such a step, after which the name can be used again.
         var removableRef: String?
         var isWorkflow = false
         /// Whether a client or the owner may fail the task although no attempt holds a lease.
         var canFailWithoutLease = false
         /// The tasks that this suspended task is waiting for, and whose outcomes are not yet recorded.
         var awaited: Set<TaskID> = []
-        /// The number of completed runs that were followed by another run.
+        /// The number of times that the task completed and was then run again.
         var undoneRuns = 0
         /// The latest run for which a callback was created, or 0 if there is none.
         var calledBackRun: UInt32 = 0
@@ -99,14 +99,16 @@ struct LedgerHistory {
     }
 
     private var workflowMembers: [TaskID: WorkflowMembers] = [:]
-    /// Tasks that already existed when the history was reset. Which of their entries were committed is unknown.
+    /// The tasks that already existed when this history was last reset. The history does not know which of their ledger
+    /// entries were committed.
     private var preexisting: Set<TaskID> = []
     /// The tasks that this ledger took over from a ledger that no longer exists. Their earlier leases are not in this
     /// history.
     private var adopted: Set<TaskID> = []
     private(set) var entryCount = 0
-    /// Whether the history has every committed entry. False after a reset, which happens for example when a primary
-    /// starts from a snapshot and no longer has entries that the history has not seen.
+    /// Whether this history contains every committed entry of the ledger. False after a reset. For example, a reset
+    /// happens when a primary starts from a snapshot, and the history has missed some of the entries that the snapshot
+    /// replaced.
     private(set) var isComplete = true
 
     init(id: LedgerID) { self.id = id }
@@ -151,7 +153,8 @@ struct LedgerHistory {
         }
         guard served.committed > known else { return nil }
         guard let new = copy.entries(afterSequence: known) else {
-            // The entries were trimmed before they were seen, so restart from the replica's current state.
+            // The replica trimmed these entries from its log before this history recorded them. Restart the history
+            // from the replica's current state.
             reset()
             return appendCommittedEntries(of: served, onNode: node)
         }
@@ -240,7 +243,8 @@ struct LedgerHistory {
                 return addTaskToWorkflow(part: part, history: &history, id: id)
             }
         case .leased(_, let lease):
-            // An outcome that existed when the history was reset may never have been committed.
+            // Discard an outcome of the kind "earlier". Such an outcome predates the last reset of this history, and
+            // may never have been committed.
             if history.end?.kind == "earlier" { history.end = nil }
             guard history.end == nil else { return (.tokenTwice, "\(id) was leased after it finished") }
             guard !history.isCancelRequested else {
@@ -310,7 +314,8 @@ struct LedgerHistory {
                 workflowMembers[workflow]?.refs.remove(ref)
             }
         case .changed:
-            // If the task existed when the history was reset, its outcome may never have been committed.
+            // A running or finished task must not be changed. Tolerate a finished task that predates the last reset of
+            // this history, because its outcome may never have been committed.
             guard history.lease == nil, history.end == nil || preexisting.contains(id) else {
                 return (
                     .impossibleChange,
@@ -388,7 +393,8 @@ struct LedgerHistory {
     private mutating func recordTaskOutcome(
         in history: inout History, of id: TaskID, token: FencingToken?, statusName kind: String
     ) -> (Invariant, String)? {
-        // An outcome that existed when the history was reset may never have been committed.
+        // A run must not have two outcomes. Tolerate a first outcome of the kind "earlier", because it predates the
+        // last reset of this history and may never have been committed.
         if let before = history.end, before.kind != "earlier" {
             return (.twoOutcomes, "\(id) is recorded as \(kind), after \(before.kind)")
         }

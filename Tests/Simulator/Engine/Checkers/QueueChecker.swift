@@ -32,8 +32,8 @@ final class QueueChecker: @unchecked Sendable {
     private struct ActiveLimits {
         var rate: UInt32?
         var concurrency: UInt32?
-        /// The number of the view in which these limits were seen. The rate check restarts with each view, because a
-        /// view in between that was never inspected may have had other settings.
+        /// The number of the cluster view in which these limits were seen. The rate limit check restarts whenever this
+        /// number changes, because the checker may have missed an intermediate view with different settings.
         var view: UInt64
         var since: Instant
         /// The time since which the concurrency limit has applied. A view change does not reset this time, because the
@@ -42,7 +42,8 @@ final class QueueChecker: @unchecked Sendable {
         /// The settings changes that the view has applied. If two inspected views have the same list, all views between
         /// them had the same settings.
         var changes: [AppliedChange]
-        /// The leases that existed when the limit had taken full effect. Nil until then.
+        /// The leases that already existed at the time when the concurrency limit took full effect. Nil before that
+        /// time.
         var olderLeases: Set<Leased>?
 
         var settled: Instant { limitedSince + QueueChecker.settlingTime }

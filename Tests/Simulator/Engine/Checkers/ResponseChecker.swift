@@ -165,7 +165,8 @@ final class ResponseChecker: @unchecked Sendable {
                 submissions.recordConfirmedChange(
                     to: id, priority: priority, delayMilliseconds: delay, requestedAt: requestedAt, at: world.now)
             }
-            // The task may have finished again since the change.
+            // Check the snapshot like any other response, including its outcome, because the task may have finished
+            // again since the change was applied.
             return checkSnapshot(
                 of: id, snapshot: snapshot, fromNode: node, requestedAt: requestedAt, confirmsChange: true)
         case .success(.rejected(_, let snapshot?)):
@@ -184,7 +185,8 @@ final class ResponseChecker: @unchecked Sendable {
         guard let known = submissions[id] else { return submissions.isBulkPurgeRequested(forQueue: nil) }
         if known.isPurgeRequested { return true }
         guard submissions.isBulkPurgeRequested(forQueue: known.task.spec.queue) else { return false }
-        // Always include dependent tasks, which can fail through a parent without a failed handler run of their own.
+        // A bulk purge removes only dead letters, so the task must have been able to fail. A task with dependencies
+        // always qualifies, because it can fail without running when a dependency fails.
         return known.task.style == .dependent
             || world.observations.runs(of: id).contains { if case .failed? = $0.end { true } else { false } }
     }
@@ -258,8 +260,9 @@ final class ResponseChecker: @unchecked Sendable {
             requestedAt: requestedAt, at: world.now)
     }
 
-    /// Returns a problem with the blockers that a diagnosis gives for a waiting task, or nil if they are valid. A
-    /// blocker must appear in both `blockers` and `detail`, and must be related to the task.
+    /// Checks the tasks that a diagnosis names as blocking a waiting task. Each blocking task must appear in both
+    /// `blockers` and `detail`, and must be related to the waiting task. Returns a description of the problem, or nil
+    /// if there is none.
     private func problemWithReportedBlockers(in diagnosis: TaskDiagnosis) -> String? {
         let (task, explanation) = (diagnosis.task, diagnosis.explanation)
         switch explanation.reason {
@@ -303,12 +306,13 @@ final class ResponseChecker: @unchecked Sendable {
             }
     }
 
-    /// Checks that every node which a submission's receipt names as a holder has the task. Only the last task is
-    /// checked, because a batch consists of adjacent entries in one ledger.
+    /// Checks that a submitted task is really stored on every node that the submission response lists for it. Only the
+    /// last task of a batch is checked, because a batch consists of adjacent entries in one ledger.
     private func checkReceiptHolders(of tasks: [AcceptedTask]) -> Violation? {
         guard let task = tasks.last else { return nil }
         receiptCount += 1
-        // A paused or partitioned owner may respond late, with holders that were correct at commit time.
+        // If the task's owner was paused or partitioned, its response may be late. The listed replicas were then
+        // correct at commit time, but may have changed since.
         let isLate =
             groundTruth.nodeIndex(named: task.owner).map { groundTruth.wasAffectedByFault($0, since: world.now) }
             ?? true
@@ -321,15 +325,16 @@ final class ResponseChecker: @unchecked Sendable {
                 core.servedLedgers.contains { $0.copy.state[task.id] != nil }
                     || core.copies.contains { $0.state[task.id] != nil }
             }
-            // A new view may have removed this replica between the commit and the response, or the disk may have been
-            // lost.
+            // Tolerate a missing task after a recent view change or data loss. A new view may have removed this replica
+            // between the commit and the response, or the node may have lost its disk.
             guard hasTask == false, !isLate, !isExemptFromChecks(task.id), groundTruth.damagedLedgers.isEmpty,
                 world.now - groundTruth.viewSince > .seconds(1), !groundTruth.hasRecentDataLoss(onNodeNamed: name)
             else { continue }
             // A view that removes this replica may have been installed since the last inspection.
             if let violation = inspector.inspectAllNodes() { return violation }
             guard world.now - groundTruth.viewSince > .seconds(1) else { continue }
-            // A draining ledger evicts every task that is stored in the registry.
+            // Tolerate a missing task that was evicted or is in the registry. A ledger that is being drained for
+            // deletion evicts every task that the registry stores.
             if inspector.history(of: task.id)?.isEvicted == true || world.redis?.results[task.id] != nil { continue }
             return Violation(
                 .falseReceipt, "the receipt of \(task.id) lists node \(node.index), which does not have the task",
@@ -371,7 +376,8 @@ final class ResponseChecker: @unchecked Sendable {
     private func checkSnapshot(
         of id: TaskID, snapshot: TaskSnapshot, fromNode node: Int, requestedAt: Instant, confirmsChange: Bool = false
     ) -> Violation? {
-        // Simulated clients also know IDs that no response has returned, so they may see a task that is not committed.
+        // Treat the task as possibly uncommitted. Unlike real clients, simulated clients can look up task IDs that no
+        // response has returned yet.
         if let violation = submissions.checkTaskMatchesSubmission(
             id, spec: snapshot.spec, at: world.now, isCommitted: false)
         {
@@ -435,15 +441,17 @@ final class ResponseChecker: @unchecked Sendable {
                         || mayHaveNoRetryLeft(known.task.spec, attemptCount: runs.count))
             case "timeout": isPossible = mayHaveNoRetryLeft(known.task.spec, attemptCount: runs.count)
             case "interrupted": isPossible = known.task.spec.delivery == .atMostOnce
-            // This failure occurs while a disk rejects writes and no other node is reachable.
+            // This failure means that the result could not be stored. It occurs only while a disk rejects writes and no
+            // other node is reachable.
             case "result_not_kept":
                 isPossible =
                     runs.contains { $0.end == .completed }
                     && mayHaveNoRetryLeft(known.task.spec, attemptCount: runs.count)
                     && groundTruth.machines.contains { $0.activeDiskFaults > 0 || $0.lastDiskFaultEnd != nil }
             case "dependency_failed": isPossible = runs.isEmpty && known.task.spec.dependencies.onFailure == .fail
-            // Require only three runs, because an attempt that starts or ends just before its process exits also counts
-            // as interrupted.
+            // Require only three observed handler runs, although a task needs `Limits.poisonInterruptions`
+            // interruptions to fail as poison. The cluster also counts an attempt as interrupted if the process exits
+            // just as that attempt starts or ends.
             case "poison": isPossible = runs.count >= 3
             default: isPossible = false
             }
@@ -485,10 +493,12 @@ final class ResponseChecker: @unchecked Sendable {
                 + (known.reportedOutcomes[known.run].map { ", and reported as \($0.outcome)" } ?? ""), at: world.now)
     }
 
-    /// Returns whether the task may have been lost because only Redis stored it. Ledgers normally retain finished
-    /// tasks, even across a failover, unless there are too many.
+    /// Returns whether the task may have been lost when Redis lost its data, because no ledger held the task any
+    /// longer. A ledger normally keeps finished tasks, even across a failover, and evicts them only when it has too
+    /// many.
     func mayBeLostWithRegistry(_ id: TaskID) -> Bool {
-        // A node with a full disk had to evict the outcomes that have result files.
+        // After a disk fault, a ledger may have evicted the task early, because a node with a full disk evicts the
+        // outcomes that have result files.
         let hadDiskSpace = groundTruth.machines.allSatisfy { $0.activeDiskFaults == 0 && $0.lastDiskFaultEnd == nil }
         let isKept =
             hadDiskSpace && !world.settings.hasShortRetention

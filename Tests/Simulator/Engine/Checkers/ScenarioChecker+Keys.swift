@@ -11,8 +11,8 @@ import ApusTaskLedger
 ///   value as recorded.
 /// - A signal has one task, unless that task expires. No signal or file is evicted before its lifetime ends.
 extension ScenarioChecker {
-    /// The period within which a resent request is certainly recognized as a duplicate without an idempotency key.
-    /// Nodes remember such requests for longer than this period.
+    /// The period within which nodes are guaranteed to recognize a resent request as a duplicate, even if the request
+    /// has no idempotency key. Nodes remember such requests for longer than this period.
     private static let repeatWindow = Duration.seconds(20)
 
     func checkUniqueKey(of acceptance: Acceptance, in ledger: LedgerID) throws(Violation) {
@@ -94,8 +94,9 @@ extension ScenarioChecker {
                 throw makeViolation(.falseSignal, "the \(name) exists as both \(other) and \(id)")
             }
             let target: SubmittedScenarios.Target = name.map { .signal($0) } ?? .task(id)
-            // A step's completion may be recorded in one run of the workflow, while the client's response describes the
-            // next run.
+            // Collect the client requests that could have completed this task. If the task ran more than once, include
+            // requests that were reported as not recorded. Such a request may have taken effect in one run of the
+            // workflow, while its response describes the next run.
             let possible = sent.completions.filter {
                 $0.target == target && ($0.isRecorded != false || state.ends.count > 1)
             }

@@ -21,9 +21,10 @@ struct ScenarioChecker {
     struct CommittedTask {
         let spec: TaskSpec
         let ledger: LedgerID
-        /// The `ScenarioTask.number` of each request that the task's current payload contains.
+        /// The numbers (`ScenarioTask.number`) of the client requests in the task's current payload. There can be
+        /// several, because requests with the same unique key are merged into one task.
         var payload: [Int]
-        /// The `ScenarioTask.number` of each request that the task's payload has ever contained.
+        /// The numbers (`ScenarioTask.number`) of all client requests that were ever part of the task's payload.
         var allRequests: [Int]
         var wasLeased = false
         /// The outcome of the current run and the position of its entry. Nil while the run is unfinished.

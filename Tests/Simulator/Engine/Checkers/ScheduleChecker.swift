@@ -59,8 +59,8 @@ final class ScheduleChecker: @unchecked Sendable {
                 groundTruth.exemptLedgers[ledger.id] == nil,
                 let home = groundTruth.nodeIndex(named: ledger.primary.name), home < baseline.clocks.count,
                 let timing = timing(of: schedule),
-                // Skip a schedule whose key shard is moving to another ledger, because the schedule cannot fire during
-                // the move.
+                // Skip a schedule while the shard that contains its ordering key is moving to another ledger, because
+                // the schedule cannot fire during the move.
                 view.moves.allSatisfy({ $0.shard != shard })
             else { continue }
             var time = max(baseline.clocks[home], schedule.since)
@@ -105,7 +105,8 @@ final class ScheduleChecker: @unchecked Sendable {
             return .interval(milliseconds: Int64(milliseconds), from: schedule.since)
         case .cron(let text, _):
             // The cron expressions that the simulated clients use are independent of the time zone.
-            guard let expression = try? CronExpression(text) else { return nil }  // Dropped: no parse error, as clients send valid text.
+            // Dropped: a parse error, as the text is valid.
+            guard let expression = try? CronExpression(text) else { return nil }
             return .cron(CronTimes(expression, in: .utc))
         }
     }

@@ -43,7 +43,8 @@ struct TaskArchiveChecker: Sendable {
             let (id, status) = (line.key.id, TaskStatus(rawValue: line.status)?.name ?? "nothing")
             guard seen.insert(.init(id, upTo: line.run)).inserted else { return "the archive has \(id) twice" }
             let known = ledgers.compactMap { $0.tasks[id] }
-            // Accept any line of an earlier run, because a power loss may have discarded the record of the retry.
+            // The archived status must match the ledger only for the task's latest run. Accept any status for an
+            // earlier run, because a power loss may have discarded the record of the retry.
             guard known.contains(where: { $0.run > line.run || $0.run == line.run && $0.end?.kind == status }) else {
                 return
                     "the archive has run \(line.run) of \(id) as \(status), but it is \(known.first?.end?.kind ?? "open")"

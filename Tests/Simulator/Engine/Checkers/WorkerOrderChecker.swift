@@ -49,7 +49,8 @@ final class WorkerOrderChecker: @unchecked Sendable {
                         isReadySinceAcceptance(other), let readyAt = other.acceptedAt
                     else { return false }
                     checkCount += 1
-                    // Each owner measures the age of its tasks on its own clock.
+                    // Allow for clock drift on two nodes, because each task's age is measured on the clock of the node
+                    // that owns the task.
                     let drift = (world.now - readyAt) * (2 * world.settings.drift)
                     return readyAt < since && readyAt + Self.tolerance + drift < known.sentAt
                 }?.id

@@ -92,7 +92,8 @@ struct WorkflowChecker {
     private func unexpectedStepProblem(in steps: [TaskRecord], submission known: SubmittedWorkflows.KnownWorkflow)
         -> String?
     {
-        // Derive the refs from the submission, because a step that added other steps may be evicted before them.
+        // Compute the allowed step names (refs) from the submitted workflow, not from the steps in the ledger. The
+        // ledger may evict a step before it evicts the steps that this step added.
         let addable = known.addable.union(
             known.draft.steps.flatMap {
                 Self.stepRefsIncludingDescendants(of: $0.ref, script: HandlerScript($0.spec.payload))
@@ -168,7 +169,8 @@ struct WorkflowChecker {
                 return
                     "started the compensation \(record.id) at \(first.began), before the previous one finished at \(before)"
             }
-            // Use the first completion, because an abandoned attempt may keep running.
+            // Take the compensation's earliest completion as its finish time, because an abandoned attempt may keep
+            // running and complete later.
             before = runs.filter { $0.end == .completed }.compactMap(\.ended).min() ?? before
         }
         return nil

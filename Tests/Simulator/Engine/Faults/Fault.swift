@@ -108,8 +108,8 @@ package enum FaultKind: String, CaseIterable, Sendable {
         case .refusing: 6
         case .killAll, .blackout, .rollingRestart, .leave, .join, .diskLoss, .tornTail, .dropping, .reset, .foreignNode:
             5
-        // These kinds have no weight because `drawRareFaults` draws them from a separate random generator, which leaves
-        // the other faults of a seed unchanged.
+        // These kinds have weight 0, because `drawRareFaults` draws them with a separate random generator. That way,
+        // they do not change which other faults a seed produces.
         case .machineReplacement, .redisFlushWithNewNode, .intruder: 0
         case .sleep, .bitFlip, .bitRot, .slowDisk, .fullDisk, .diskError, .flapping, .delaying: 4
         case .duplicating, .reordering, .clockJump, .clockDrift: 3

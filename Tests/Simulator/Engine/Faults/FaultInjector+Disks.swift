@@ -85,7 +85,8 @@ extension FaultInjector {
             switch fault.kind {
             case .slowDisk: disk.settings.jitter = diskSettings.jitter
             case .fullDisk: disk.settings.capacity = diskSettings.capacity
-            // Keep the disk fault active, because the scheduled I/O error may still occur later and make the node exit.
+            // Undo the decrement above, so that the disk still counts as faulty. The scheduled I/O error may still
+            // occur later and make the node exit.
             default: groundTruth.machines[victim].activeDiskFaults += 1
             }
         }
@@ -100,7 +101,7 @@ extension FaultInjector {
             }
             try node.disk.apply(.syncDirectory)
         } catch {
-            // The disk has a fault. The next call of `restartStoppedNodes` tries again.
+            // The repair failed because of a disk fault. The next call of `restartStoppedNodes` retries the repair.
             return eventLog.record(world.now, "node \(node.index): \(error)")
         }
         groundTruth.machines[node.index].hasCorruptJournal = false

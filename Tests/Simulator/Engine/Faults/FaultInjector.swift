@@ -102,7 +102,8 @@ final class FaultInjector: @unchecked Sendable {
         let length = Duration.milliseconds(Int64(fault.length))
         // Let the checkers sample the connectivity before the fault changes it.
         beforeConnectivityChange()
-        // Update the ground truth first, because it determines how much damage the fault may do.
+        // Inspect the nodes before a disk fault, to update `groundTruth`. The injector uses that state to decide how
+        // much data the fault may destroy.
         if fault.kind.damagesDisks { beforeCrash() }
         injectedCounts[fault.kind, default: 0] += 1
         eventLog.record(world.now, "fault \(fault.description)" + (fault.trigger == .none ? "" : " (node \(victim))"))
@@ -166,7 +167,8 @@ final class FaultInjector: @unchecked Sendable {
 
     func takeNodeDown(_ node: Int, for length: Duration, fault: Fault, _ action: () -> Void) {
         trackNewNodes()
-        // Inspect first, because this node may be the only one that knows which entries are committed.
+        // Let the checkers inspect the nodes before this node goes down, because it may be the only node that knows
+        // which ledger entries are committed.
         beforeCrash()
         downCounts[node] += 1
         groundTruth.recordFaultStart(onNodes: [node])
@@ -213,8 +215,8 @@ final class FaultInjector: @unchecked Sendable {
             !node.isPaused,
             !groundTruth.machines[victim].isOutOfService, world.nodes.count < 8,
             canRunAllTaskTypes(withoutNode: victim),
-            // Skip a node that has never been a member. On its return it would count as the newer of the two nodes, and
-            // would keep the name.
+            // Do not replace a node that has never been a cluster member. When that node returned, it would count as
+            // newer than its replacement, and would keep the node name.
             node.inspect({ $0.view != nil }) == true
         else { return weakenedCounts[fault.kind, default: 0] += 1 }
         groundTruth.recordFaultStart(onNodes: [victim])
@@ -285,7 +287,7 @@ final class FaultInjector: @unchecked Sendable {
         world.nodes[victim].pause(kind)
         scheduleUnlessHealed(after: length) { [self] in
             groundTruth.recordFaultEnd(onNodes: [victim])
-            // A restart in the meantime resets the count, because the new process was never paused.
+            // Clamp the pause count at zero, because the count is reset if the node restarts during the pause.
             pauseCounts[victim] = max(0, pauseCounts[victim] - 1)
             guard pauseCounts[victim] == 0 else { return }
             eventLog.record(world.now, "node \(victim) resumes")
@@ -331,7 +333,7 @@ final class FaultInjector: @unchecked Sendable {
     }
 
     private func addJoiningNode() {
-        // Prefer seeds that have not left the cluster permanently.
+        // As seed nodes for the new node, prefer nodes that have not left the cluster permanently.
         let others = world.nodes.map(\.index).filter { !groundTruth.machines[$0].isOutOfService }
         guard plan.hasRedis ? groundTruth.isClusterRegistered : !others.isEmpty else { return }
         let away = world.nodes.map(\.index).filter { groundTruth.machines[$0].isOutOfService }
@@ -480,7 +482,8 @@ final class FaultInjector: @unchecked Sendable {
             node.disk.cancelPendingFailure()
             downCounts[index] = 0
             if node.isPaused { node.resume() }
-            // An operator would bring back a departed node that is still needed.
+            // Bring back a node that has left if the cluster still needs it, as an operator would. A node is needed if
+            // it is a replica or a voter, or if a task type cannot run without it.
             let isCountedOn = groundTruth.view.map { view in
                 (view.ledgers.flatMap(\.replicas) + view.voters).contains { $0.name == node.name }
             }

@@ -28,8 +28,8 @@ final class SimulatedOperator: @unchecked Sendable {
 
     /// Simulates `apus recover`, which is the only remedy when a majority of the voters have lost their disks.
     func recoverLostQuorum(healedAt: Instant?) {
-        // With two voters, one may lose its disk just as it becomes a voter. The fault injector cannot foresee that
-        // case.
+        // Also recover a stuck cluster with two voters, even if the plan allows no data loss. A node may lose its disk
+        // just as it becomes the second voter, which the fault injector cannot foresee.
         let isStuckPair =
             groundTruth.view?.voters.count == 2 && healedAt.map { world.now - $0 > Self.stuckPairTimeout } ?? false
         guard groundTruth.hasLostQuorum, allowsDataLoss || isStuckPair else { return }
@@ -60,8 +60,8 @@ final class SimulatedOperator: @unchecked Sendable {
             view.voters.count(where: isRunning) >= view.majority,
             let node = world.nodes.first(where: { $0.isUp && $0.inspect { $0.view } == view })
         else { return }
-        // Assume that the node gives up every ledger it does not hold, because it may not know yet which peers are
-        // running.
+        // Assume that the node abandons every ledger of which it has no replica, because the node may not know yet
+        // which of its peers are running.
         groundTruth.recordAbandonedLedgers(view.ledgers.filter { !$0.hasReplica(on: node.name) }.map(\.id))
         node.callService {
             await $0.admin.forceRecovery(abandoningLedgers: true)

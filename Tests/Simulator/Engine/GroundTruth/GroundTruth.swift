@@ -95,8 +95,8 @@ final class GroundTruth: @unchecked Sendable {
         machines[node].replacedAt = world.now
     }
 
-    /// Records that `node` loses its name to the machine that it had replaced earlier. The transfer is rejected if
-    /// `node` is the newer of the two and has been running without faults since the replacement.
+    /// Records that a replaced machine has returned and taken its node name back from `node`. The transfer is invalid
+    /// if `node` is the newer of the two machines and has run without faults since the replacement.
     ///
     /// - Parameter successor: The machine that takes the name, or nil to use another running machine with the same
     ///   name.
@@ -108,8 +108,8 @@ final class GroundTruth: @unchecked Sendable {
         guard let successor = successor ?? namesake?.index, let since = machines[successor].replacedAt else {
             return false
         }
-        // A machine that returns with an empty disk counts as the newer one, because it has no record of its earlier
-        // start.
+        // Determine whether `successor` is the newer of the two machines with this name. A machine that returns with an
+        // empty disk counts as newer, because it has no record of its earlier start.
         let isLater = successor > node || machines[successor].lastLoss.map { $0 > since } ?? false
         let wasAbsent =
             machines[node].isOutOfService || machines[node].installedView == nil
@@ -153,8 +153,9 @@ final class GroundTruth: @unchecked Sendable {
         }
         digests[view.number] = view.digest
         if let newest = self.view, newest.number >= view.number + Limits.forcedJump {
-            // The cluster is divided: nodes that a forced view excluded have returned and chosen a view of their own.
-            // The entries that the two sides commit are merged when the sides meet (`ForcedViews`).
+            // The cluster has split in two. An operator forced a view that excluded some nodes, and those nodes have
+            // returned and chosen their own view. Exempt all ledgers from checks, because the two sides commit
+            // different entries, which are merged only when the sides reconnect (`ForcedViews`).
             for ledger in newest.ledgers + view.ledgers { exemptFromChecks(ledger.id) }
             isDivided = true
         }
@@ -163,7 +164,8 @@ final class GroundTruth: @unchecked Sendable {
         recordNodeNameTransfers(in: view)
         if let old = self.view {
             for member in old.members where view.member(member.id) == nil { removedMembers.insert(member.id) }
-            // Between two inspections, a damaged replica may have become the primary and drained the ledger.
+            // Exempt a deleted ledger from checks if one of its replicas was damaged. Between two inspections, that
+            // replica may have become the primary and drained the ledger.
             for ledger in old.ledgers where view.ledger(ledger.id) == nil {
                 if ledger.replicas.contains(where: { !isIntact($0, of: ledger.id) }) { exemptFromChecks(ledger.id) }
             }
@@ -171,14 +173,16 @@ final class GroundTruth: @unchecked Sendable {
                 guard let before = old.ledger(ledger.id), before.term != ledger.term else { continue }
                 failoverCount += 1
                 if !isIntact(ledger.primary, of: ledger.id) { exemptFromChecks(ledger.id) }
-                // Another replica was the primary between two inspections, and may have been damaged.
+                // If the ledger's term rose by more than one, another replica was the primary between two inspections.
+                // Exempt the ledger from checks if that replica may have been damaged.
                 if ledger.term.rawValue > before.term.rawValue + 1,
                     !before.replicas.allSatisfy({ isIntact($0, of: ledger.id) })
                 {
                     exemptFromChecks(ledger.id)
                 }
-                // A forced view may be based on an outdated view, and may therefore list replicas that have missed
-                // committed entries. The cluster recovers those entries only later.
+                // Exempt the ledger from checks if a view forced by an operator gave it new replicas. A forced view may
+                // be based on an outdated view, so those replicas may lack committed entries, which the cluster
+                // recovers only later.
                 let isForced = view.number - old.number >= Limits.forcedJump
                 if isForced, !ledger.replicas.allSatisfy(before.replicas.contains) { exemptFromChecks(ledger.id) }
             }
@@ -210,7 +214,8 @@ final class GroundTruth: @unchecked Sendable {
 
     func isIntact(_ replica: StoreHolder, of ledger: LedgerID) -> Bool {
         guard let index = names[replica.name] else { return false }
-        // A machine that was never inspected has not lost its store yet.
+        // The replica is lost if the machine now has a different data store. A machine that was never inspected has no
+        // `profile`, and is assumed to still have its store.
         if let profile = machines[index].profile, profile.store != replica.store { return false }
         return !machines[index].damagedLedgers.contains(ledger)
     }
@@ -229,16 +234,17 @@ final class GroundTruth: @unchecked Sendable {
     func hasQuorum(withoutNode node: Int) -> Bool {
         guard let view else { return false }
         let name = world.nodes[node].name
-        // Count only the voters that have installed the newest view, because the view may have been chosen by a
-        // different set of voters.
+        // Count only the voters that have installed the newest view. A voter does not necessarily know that view,
+        // because a different set of voters may have chosen it.
         let informed = view.voters.count { voter in
             voter.name != name && names[voter.name].flatMap { machines[$0].installedView?.number } ?? 0 >= view.number
         }
         guard informed >= view.majority else { return false }
         guard view.voters.contains(where: { $0.name == name }) else { return true }
         if view.voters.count(where: { hasVoterStateOnDisk($0) && $0.name != name }) >= view.majority { return true }
-        // In a two-node cluster, a node continues alone if it sees its peer exit. A node that returns later and finds
-        // its peer's disk wiped cannot know what was decided with the old disk, so an operator must intervene.
+        // Return false even for a two-node cluster. There, a node continues alone only if it sees its peer exit. If the
+        // node instead returns later and finds the peer's disk wiped, it cannot know what the peer had decided, and an
+        // operator must intervene.
         return false
     }
 
@@ -251,9 +257,10 @@ final class GroundTruth: @unchecked Sendable {
         return (0..<seeds).count { $0 == node || machines[$0].installedView == nil } <= seeds / 2
     }
 
-    /// Whether Redis stores the cluster's ID. Also true without Redis, and before the first view. While the ID is
-    /// missing, a node with an empty disk creates a second cluster of the same name, unless a member restores the ID
-    /// first.
+    /// Whether Redis stores the cluster's ID. Also true if the simulation has no Redis, or no view exists yet.
+    ///
+    /// While Redis lacks the ID, a node that starts with an empty disk creates a second cluster of the same name,
+    /// unless a member writes the ID back first.
     var isClusterRegistered: Bool { view == nil || world.redis.map { $0.cluster != nil } ?? true }
 
     /// Whether every node has seen a view, so that no node would create a new cluster if the registry lost its data.
@@ -264,7 +271,8 @@ final class GroundTruth: @unchecked Sendable {
         names[voter.name].map { machines[$0].profile?.disk ?? voter.store == voter.store } ?? false
     }
 
-    /// Whether every member has lost its disk. A non-member may still know the view, but cannot continue the cluster.
+    /// Whether every cluster member has lost its disk. The cluster is then lost, even if a node that is not a member
+    /// still knows the view.
     var hasLostAllMembers: Bool {
         view?.members.allSatisfy { !hasVoterStateOnDisk(StoreHolder(name: $0.id.name, store: $0.profile.disk)) }
             ?? false
@@ -335,17 +343,18 @@ final class GroundTruth: @unchecked Sendable {
 
     private func exemptFromChecks(_ ledger: LedgerID) {
         exemptLedgers[ledger] = world.now
-        // The next replica that serves the ledger defines its contents from now on.
+        // Stop counting the ledger's replicas as damaged. From now on, the contents of the ledger's next primary count
+        // as correct.
         for index in machines.indices { machines[index].damagedLedgers.remove(ledger) }
     }
 
     // MARK: Clocks
 
-    /// The time until which a firewall rejects packets sent to running processes. Nil if there has been no firewall
-    /// fault.
+    /// The time until which a firewall fault rejects packets sent to running processes. Nil if there has been no
+    /// firewall fault.
     ///
-    /// Nodes treat such a rejection as proof that the process has exited. This false proof is allowed to cause
-    /// duplicate starts, but only of tasks that permit duplicates (rule R3).
+    /// Nodes wrongly take such a rejection as proof that the target process has exited. A task may then start twice,
+    /// which is allowed only if the task permits duplicates (rule R3).
     var firewallRejectsUntil: Instant?
 
     /// Whether a firewall may have made a live primary appear to have exited.

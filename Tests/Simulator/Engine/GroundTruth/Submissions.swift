@@ -6,9 +6,9 @@ import ApusTaskLedger
 ///
 /// `@unchecked`: used only on the simulation thread.
 final class Submissions: @unchecked Sendable {
-    /// How long a settings change that was never confirmed may still take effect, possibly after a later change. The
-    /// window covers the 8 s for which the contacted node retries, and the time for which a voter keeps the proposal
-    /// until the next view.
+    /// How long after its request an unconfirmed settings change may still take effect, possibly even after a later
+    /// change. The contacted node retries the change for 8 s, and a voter may then keep the proposed change until the
+    /// next view.
     static let unconfirmedChangeWindow = Duration.seconds(20)
 
     /// The response that a client received for one task of a submission.
@@ -40,8 +40,8 @@ final class Submissions: @unchecked Sendable {
         /// The number of times that clients have requested to change the task's priority or start time.
         var changesRequested = 0
         var firstChangeRequestedAt: Instant?
-        /// The earliest allowed start time that a confirmed change has set. Nil unless exactly one change was
-        /// requested.
+        /// The task's earliest allowed start time, as set by a confirmed change request. Nil unless clients requested
+        /// exactly one change to the task.
         var notBefore: Instant?
         var isRetryRequested = false
         var isPurgeRequested = false
@@ -120,15 +120,16 @@ final class Submissions: @unchecked Sendable {
         if spec.isScenarioTask { return nil }
         if spec.workflow != nil {
             topics.recordLedgerTask(id, spec, at: now)
-            // A step cannot be matched with a submission here, because only the workflow's root has the name.
+            // Do not match a workflow step with a submission here. Only the workflow's root task carries the workflow
+            // name that identifies the submission.
             return nil
         }
         if let firing = spec.firing {
             return schedules.recordAndCheckFiredTask(
                 id, firing: firing, at: now, isCommitted: isCommitted, isExempt: isExempt)
         }
-        // `CallbackChecker` checks deliveries at the end, because the task that a delivery reports on may become known
-        // later.
+        // Skip tasks that deliver callbacks. `CallbackChecker` checks them at the end of the simulation, because the
+        // task that a callback reports on may not be known yet.
         if spec.isDelivery { return nil }
         guard let serial = PlannedTask.serialNumber(of: spec), let request = sent[serial] else {
             return Violation(.resurrected, "\(id) is in a ledger, but was never submitted", at: now)
@@ -238,9 +239,10 @@ final class Submissions: @unchecked Sendable {
     /// Records that the purge of a dead letter was confirmed.
     func recordPurge(_ id: TaskID, at now: Instant) { known[id]?.purgedAt = now }
 
-    /// Checks the run number and priority that a node reports from its ledger, and records a new committed run.
-    /// - Returns: A violation if the task was purged before the request, a confirmed change is missing, a later run was
-    ///   reported earlier, or no client requested this run.
+    /// Checks the run number and priority that a node reports for a task, and records the run number if it is new and
+    /// committed.
+    /// - Returns: A violation if the task was purged before the request, or a confirmed change is missing. Also a
+    ///   violation if the run number is lower than one reported before, or no client requested this run.
     func checkReportedState(
         _ id: TaskID, run: UInt32, isCommitted: Bool, priority: Priority, requestedAt: Instant, at now: Instant
     ) -> Violation? {

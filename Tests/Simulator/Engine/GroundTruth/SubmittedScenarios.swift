@@ -26,7 +26,8 @@ struct SubmittedScenarios {
         let bytes: Int?
         /// The task and final status that the response reported. Nil until such a response has arrived.
         var reportedEnd: (task: TaskID, status: TaskStatus)?
-        /// Whether this completion took effect, according to the response. Nil if no response has settled that.
+        /// Whether the cluster's response reported that this completion request took effect. Nil until there is a
+        /// conclusive response.
         var isRecorded: Bool?
     }
 

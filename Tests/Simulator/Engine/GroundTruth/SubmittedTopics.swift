@@ -161,8 +161,8 @@ final class SubmittedTopics: @unchecked Sendable {
         if spec.isWorkflow, seen[id] == nil { seen[id] = now }
     }
 
-    /// Returns the topic of the message that a task or workflow belongs to. For a workflow, this is its name. Returns
-    /// nil if the metadata has no such entry.
+    /// Returns the topic of the published message that created this task or workflow. A message's workflow is named
+    /// after its topic. Returns nil if the metadata has no topic or workflow name.
     static func topic(of spec: TaskSpec) -> String? {
         let key = spec.isWorkflow ? WorkflowDraft.nameLabel : TopicMessage.topicLabel
         return spec.metadata.first { $0.key == key }?.value

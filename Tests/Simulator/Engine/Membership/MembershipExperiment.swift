@@ -358,7 +358,8 @@ private struct DetectionCluster {
         report.events += 1
         nodes[index].machine.handle(event, at: now, into: &effects)
         deadlines[index] = nodes[index].machine.nextDeadline
-        // Pop the effects instead of iterating, because copying them would take a tenth of the run time.
+        // Move each effect out of the array instead of iterating. Iteration copies the effects, which would take a
+        // tenth of the experiment's run time.
         if effects.count > 1 { effects.reverse() }
         while let effect = effects.popLast() { apply(effect, ofNodeAt: index) }
     }

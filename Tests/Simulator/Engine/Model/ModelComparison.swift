@@ -28,7 +28,7 @@ final class ModelComparison {
         } catch {
             throw APICluster.Failure(difference ?? "\(error)")
         }
-        // Let the outcomes reach Redis, because until then the steps of a finished workflow cannot be retried
+        // Give the task outcomes time to reach Redis. Until they do, the steps of a finished workflow cannot be retried
         // individually.
         cluster.world.run(for: .milliseconds(60))
         let expected = model.leasable.map(\.name)
@@ -56,7 +56,8 @@ final class ModelComparison {
             + model.workflows.map({ ($0.name, $0.status) })
         {
             let status = actual.removeValue(forKey: name)
-            // A nested workflow whose task was cancelled at once may never have been submitted.
+            // A cancelled nested workflow may be missing from the cluster. The task that starts the workflow may have
+            // been cancelled before it submitted the workflow.
             if status == nil, expected == .cancelled, name.contains(".") {
                 ids[name] = nil
                 continue

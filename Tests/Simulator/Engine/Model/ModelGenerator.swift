@@ -43,8 +43,10 @@ struct ModelGenerator {
         }
     }
 
-    /// Draws a random workflow. A workflow with a deadline gets no automatic or nested steps, because nodes run those
-    /// steps on their own, and they would race with a step that expires at the moment of a retry.
+    /// Draws a random workflow.
+    ///
+    /// A workflow with a deadline gets no `.automatic` or `.nested` steps. Nodes run those steps without the test's
+    /// worker, so after a retry they would race with a step that expires at the same moment.
     mutating func drawWorkflow() -> ModelWorkflow {
         let workflow = ModelWorkflow(
             "w\(model.nextSequenceNumber())", random.pickWeighted([(.stop, 4), (.continue, 1), (.pause, 1)]))

@@ -62,7 +62,8 @@ package final class ModelRun {
 
     private func performRandomAction() throws {
         let began = cluster.world.now
-        // Let old timers fire first, because a timer must not fire in the middle of an action.
+        // If a short timer has been pending for more than 2 s, make the next action advance the time so that the timer
+        // fires. Otherwise, the timer could fire in the middle of another action.
         var action: Action? = timersSince.map { began - $0 > .seconds(2) } == true ? .advanceTime : nil
         repeat {
             action = action ?? generator.random.pickWeighted(Action.allCases.map { ($0, $0.weight) })
@@ -152,7 +153,8 @@ package final class ModelRun {
             // Wait until the new owner may start tasks, which is delayed after a failover.
             cluster.world.run(for: .seconds(3))
         case .restore:
-            // A task that loses its lease after its deadline may expire or be cancelled, whichever comes first.
+            // Do not restore while a running task is past its deadline. The restore drops that task's lease, and the
+            // model cannot predict whether the task then expires or is cancelled.
             guard !model.hasTimers, pickRandomTask(where: { $0.status == .running && $0.expiry == .elapsed }) == nil
             else {
                 return false
@@ -167,8 +169,8 @@ package final class ModelRun {
         return true
     }
 
-    /// Submits a nested workflow task and cancels it. The cancellation arrives before, during or after the attempt that
-    /// submits the workflow.
+    /// Submits a task that starts a nested workflow, and cancels the task after a random delay. The cancellation can
+    /// arrive before, during or after the attempt that submits the workflow.
     private func submitAndCancelNestedWorkflow() throws {
         let task = generator.drawNestedTask()
         let id = try sendRequest("POST", "/api/tasks", task.submissionJSON())["id"] ?? ""
@@ -177,7 +179,8 @@ package final class ModelRun {
         _ = model.submit(task)
         model.applyAutomaticTransitions()
         model.cancel(task)
-        // A workflow that is submitted late must show up in the comparison.
+        // Wait, so that the comparison with the model also sees a nested workflow that is submitted after the
+        // cancellation.
         cluster.world.run(for: .milliseconds(100))
     }
 
@@ -228,8 +231,8 @@ package final class ModelRun {
     private func performRetryIfPossible(_ action: Action) throws -> Bool {
         switch action {
         case .retryTask:
-            // Exclude steps of a cancelled nested workflow, because after such a retry the workflow may either restart
-            // or continue.
+            // Do not retry a step of a cancelled nested workflow, because the model cannot predict whether the workflow
+            // then restarts or continues.
             let task = pickRandomTask {
                 $0.status.isUnsuccessful && $0.kind != .compensation
                     && ($0.workflow?.startingTask == nil || $0.workflow?.status != .cancelled)

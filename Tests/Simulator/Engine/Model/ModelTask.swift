@@ -2,7 +2,8 @@
 /// `ReferenceModel.fireShortTimers`.
 enum ModelTimer: Equatable {
     case none
-    /// A timer of a few seconds. The value orders the timers by their start.
+    /// A timer of a few seconds. The associated value is a sequence number that gives the order in which the timers
+    /// started.
     case short(Int)
     case elapsed
     /// A timer of one day, which never fires during a test.
@@ -53,7 +54,8 @@ final class ModelTask {
     var hasUniqueKey = false
     var delay = ModelTimer.none
     var expiry = ModelTimer.none
-    /// Whether this approval expires a short time after it becomes ready.
+    /// Whether this approval task, which waits for a client to complete it, expires a short time after it becomes
+    /// ready.
     var hasResponseWindow = false
     weak var workflow: ModelWorkflow?
     weak var addedBy: ModelTask?

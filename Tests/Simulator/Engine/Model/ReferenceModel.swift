@@ -98,7 +98,8 @@ final class ReferenceModel {
         guard isRetryableEnd || workflow.acceptsSteps && workflow.hasFailure && workflow.compensations.isEmpty else {
             return false
         }
-        // One pass suffices, because each step is listed after its parents, its group and the step that added it.
+        // Collect the compensated steps and all steps that depend on them. One pass suffices, because each step is
+        // listed after its parents, the group that it joins, and the step that added it.
         var stale: [ModelTask] = []
         let isStale = { (step: ModelTask?) in stale.contains { $0 === step } }
         for step in workflow.steps

@@ -41,8 +41,9 @@ package struct PlanOption: Sendable {
         return Int(text).flatMap { range.contains($0) ? $0 : nil }
     }
 
-    /// The label that seeds an option's random generator, for the options whose label is not their name. Changing a
-    /// label would change the value that every seed draws, so a renamed option keeps its old label here.
+    /// The former names of renamed options, by current name. An option's random generator is seeded with the option's
+    /// name. A renamed option keeps using its former name for that purpose, so that existing seeds still draw the same
+    /// values.
     private static let seedLabels = [
         "fault-percent": "share",
         "early-faults": "early",

@@ -60,7 +60,7 @@ extension SimulationPlan {
             case .duplicating, .reordering: random.drawLogUniform(in: 20...600)
             case .redisSlow: random.drawLogUniform(in: 20...4000)
             case .slowDisk: random.drawLogUniform(in: 20...3000)
-            // The amount is offset by 10,000, which means no change.
+            // A clock fault stores its signed amount plus 10,000, so 10,000 means that the clock is unchanged.
             case .clockJump:
                 10_000 + random.drawLogUniform(in: 1...9000) * (random.drawBool(percent: 50) ? 1 : -1)
             case .clockDrift: Int.random(in: 0...20_000, using: &random)
@@ -137,7 +137,8 @@ extension SimulationPlan {
         operations.sort { ($0.at, $0.salt) < ($1.at, $1.salt) }
         for index in operations.indices { operations[index].number = index }
         drawScenarios(withinMilliseconds: time)
-        // Scale the work to a third of the cluster's capacity.
+        // Shorten the handler durations if necessary, so that the tasks use about a third of the cluster's slot time at
+        // most.
         let capacity = Double(nodes * options["slots"]) * Double(time) / 1000 / 3
         workPercent = min(100, max(1, Int(100 * capacity / max(work, 1))))
     }
@@ -223,7 +224,8 @@ extension SimulationPlan {
             operation.queue = Int.random(in: 0..<options["queues"], using: &random)
             operations.append(operation)
             guard operation.kind == .limit, random.drawBool(percent: 40) else { continue }
-            // Add a burst of long tasks, because the normal load rarely reaches the limit.
+            // Submit a burst of long tasks to the queue, because the normal load rarely reaches the limit that this
+            // operation sets.
             var burst = drawOperation(.submit, withinMilliseconds: faultMilliseconds, using: &random)
             burst.at = min(faultMilliseconds - 1, operation.at + random.drawLogUniform(in: 300...4000))
             burst.queue = operation.queue
@@ -241,8 +243,8 @@ extension SimulationPlan {
         }
     }
 
-    /// Adds the operations of `ScenarioClients`. Must be called after the other operations are numbered, so that adding
-    /// scenarios does not change the numbers from which tasks get their serial numbers.
+    /// Adds the operations of `ScenarioClients`. Must be called after the other operations are numbered. Task serial
+    /// numbers are derived from operation numbers, and must not change when scenarios are added.
     private mutating func drawScenarios(withinMilliseconds time: Int) {
         var random = SeededGenerator(seed: seed, for: "errands of the run")
         for _ in 0..<options["scenarios"] * time / 60_000 {

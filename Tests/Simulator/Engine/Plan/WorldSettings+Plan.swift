@@ -30,8 +30,8 @@ extension WorldSettings {
         yieldChance = Double(options["yield"]) / 1000
         usesSeparateMachines = options["separate-machines"] == 1
         hasClusterKey = options["cluster-key"] == 1
-        // A high step cost lets a few tasks simulate the load of thousands. A run that really has thousands of tasks
-        // needs no such cost.
+        // `stepCost` is the virtual time that a node spends per task, so a high value lets a few tasks simulate the
+        // load of thousands. A simulation that really has thousands of tasks uses zero.
         stepCost = options["tasks-per-step"] == Limits.tasksPerStep ? .zero : .microseconds(Int64(options["step-cost"]))
         nodeWithoutRareType = options["rare"] > 0 && nodes > 1 ? Int(seed % UInt64(nodes)) : nil
     }

@@ -41,8 +41,8 @@ package final class SimulationRun: @unchecked Sendable {
     private var hasCompleteView = false
     private var gaps = AcceptanceGaps()
     private var archiveChecker: TaskArchiveChecker?
-    /// The factor by which one event loop step may exceed `tasksPerStep`, because a step can run several jobs that each
-    /// visit that many tasks.
+    /// The factor by which the number of tasks visited in one event loop step may exceed `tasksPerStep`. One step can
+    /// run several jobs, and each job may visit `tasksPerStep` tasks.
     private static let stepFactor = 8
 
     /// Creates the world and the checkers for a plan.
@@ -113,7 +113,8 @@ package final class SimulationRun: @unchecked Sendable {
     }
 
     private func checkClientResponse(_ response: Clients.Response) {
-        // The task may have been destroyed, or handed over to Redis, since the last inspection.
+        // Inspect the nodes again before checking a "not found" response. Since the last inspection, the task may have
+        // been destroyed by a fault or moved to Redis.
         if response.isNotFound { recordViolation(checkers.inspector.inspectAllNodes()) }
         recordViolation(checkers.responses.checkResponse(response))
         guard case .accepted(let tasks, let node) = response else { return }
@@ -176,7 +177,8 @@ package final class SimulationRun: @unchecked Sendable {
         }
         guard submissions[run.task]?.task.style == .poison else { return }
         let crashCount = world.observations.runs(of: run.task).count { $0.end == .interrupted }
-        // Allow two extra crashes, because a crash before the start is recorded anywhere is not blamed on the task.
+        // Allow a poison task two crashes more than the limit. The cluster does not count a crash against the task if
+        // the crash happens before the task's start is recorded.
         if crashCount > Int(Limits.poisonInterruptions) + 2 {
             recordViolation(Violation(.endlessPoison, "\(run.task) has crashed \(crashCount) nodes", at: world.now))
         }
@@ -326,7 +328,8 @@ package final class SimulationRun: @unchecked Sendable {
         advanceTime(until: { archiveChecker != nil }, atMost: .seconds(60))
         recordViolation(checkers.inspector.inspectAllNodes())
         let ledgers = checkers.inspector.histories.sorted { $0.key < $1.key }.map(\.value)
-        // A ledger may commit its last outcomes and be deleted between two inspections.
+        // Detect a deleted ledger whose last outcomes were never seen. A ledger may commit those outcomes and be
+        // deleted between two inspections.
         func isIncomplete(_ ledger: LedgerHistory) -> Bool {
             groundTruth.view?.ledger(ledger.id) == nil && ledger.tasks.values.contains { $0.end == nil }
         }
@@ -336,7 +339,8 @@ package final class SimulationRun: @unchecked Sendable {
         }
     }
 
-    /// Schedules `ScheduleChecker` for a part of the healed phase, and deletes all schedules afterwards.
+    /// Arranges for `ScheduleChecker` to observe part of the phase after the faults are healed. Afterwards, deletes all
+    /// schedules of recurring tasks.
     private func scheduleCheckOfRecurringTasks() {
         guard plan.options["schedules"] > 0 else { return }
         world.schedule(after: .milliseconds(Int64(plan.healedMilliseconds) * 28 / 100)) { [self] in
@@ -347,7 +351,8 @@ package final class SimulationRun: @unchecked Sendable {
             recordViolation(checkers.inspector.inspectAllNodes())
             recordViolation(checkers.schedules.stopObservingAndCheckFirings())
             clients?.deleteAllSchedules()
-            // Repeat the deletion, because on a slow network an unconfirmed change may be applied much later.
+            // Keep deleting schedules periodically. On a slow network, an unconfirmed request may be applied much later
+            // and recreate a schedule.
             repeatEvery(.seconds(20)) { [self] in
                 if groundTruth.view?.settings.schedules.isEmpty == false { clients?.deleteAllSchedules() }
             }

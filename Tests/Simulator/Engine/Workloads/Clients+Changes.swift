@@ -101,8 +101,8 @@ extension Clients {
             guard let response else { return }
             if response.cancelled + response.requested > 0 { counters.taskChangesDone += 1 }
             guard let next = response.next else {
-                // Check only single-request cancellations, because the last of several responses covers only the oldest
-                // tasks.
+                // Report the response to the checkers only if the cancellation took a single request. With several
+                // pages, the last response covers only the oldest tasks.
                 if query.before == nil { report(.bulkCancel(customer, response, by: node, requestedAt: requestedAt)) }
                 return
             }

@@ -61,7 +61,8 @@ extension Clients {
         } _: { [self] outcome in
             switch outcome {
             case .applied: eventLog.record(world.now, "node \(node) deletes \(name)")
-            // Confirm against the newest view, because the responding node may have an older view.
+            // Trust "unknown schedule" only if the newest view also lacks the schedule, because the responding node may
+            // have an older view.
             case .rejected(.unknownSchedule) where groundTruth.view?.settings.schedule(named: name) == nil: break
             case .rejected, .unavailable, .unconfirmed, nil: retry()
             }

@@ -152,7 +152,8 @@ extension Clients {
             await $0.settings.changeSettings(.queue(queue, [field]))
         } _: { [self] outcome in
             pauseRequest(outcome)
-            // Verify the result, because the same view may also have applied an earlier, unconfirmed change.
+            // Check that the setting really has the reverted value, and retry otherwise. The view that applied the
+            // revert may also have applied an earlier, unconfirmed change.
             if case .applied(let settings)? = outcome,
                 settings.queueSettings(named: queue).withField(field) == settings.queueSettings(named: queue)
             {

@@ -24,7 +24,8 @@ extension Clients {
         if !generator.drawBool(percent: 25), let pattern = TopicPattern(Self.drawTopicPattern(using: &generator)) {
             subscribed = SubmittedTopics.Subscribed(pattern: pattern, version: version)
             let task = makeSubscriptionTask(subscriptionName: name, version: version, using: &generator)
-            // The view stores the task as opaque bytes, whose format only subscribers and publishers need to agree on.
+            // The cluster view stores the subscription's task template as opaque bytes. Any encoding works, provided
+            // that the subscribing and publishing code use the same one.
             change = .subscribe(Subscription(name: name, pattern: pattern, task: task.encoded))
         }
         submissions.topics.recordSubscriptionRequest(name: name, newState: subscribed, at: world.now)

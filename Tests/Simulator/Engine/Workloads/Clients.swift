@@ -68,7 +68,8 @@ final class Clients: @unchecked Sendable {
     enum Response {
         case accepted([AcceptedTask], by: Int)
         case task(TaskID, TaskLookup, by: Int, requestedAt: Instant)
-        /// A repeated request returned a task ID. The same idempotency key was accepted earlier as `first`.
+        /// The response to a request that repeated an idempotency key. `first` is the task that was originally accepted
+        /// under that key. The other values are the task ID in this response and the index of the responding node.
         case repeated(first: TaskID, TaskID, by: Int)
         /// A response named the task of a different idempotency key.
         case wrongTaskForKey(TaskID, by: Int)
@@ -161,7 +162,8 @@ final class Clients: @unchecked Sendable {
                 maybeCancelTask(id, at: operation.node)
             } else {
                 let wait: Duration? = operation.kind == .wait ? .seconds(Int64.random(in: 1...20, using: &draw)) : nil
-                // Send half of the long polls to the owner, because the waiters are registered there.
+                // Send half of the long polls to the node that owns the task, because waiting requests are registered
+                // on that node.
                 let owner = wait != nil && draw.drawBool(percent: 50) ? groundTruth.ownerNodeIndex(of: id) : nil
                 lookUpTask(id, wait: wait, at: owner ?? operation.node)
             }
@@ -226,8 +228,9 @@ final class Clients: @unchecked Sendable {
             }
             handleSubmissionOutcomes(
                 outcomes, serialNumbers: serials, operation: operation, node: node, attempt: attempt)
-            // Exclude tasks with a key, because only the node that is responsible for the key can accept them, and that
-            // node may be full.
+            // Count the tasks that this node rejected because it is full. Do not count tasks with an ordering or
+            // idempotency key, because only the node that is responsible for the key can accept them, and that other
+            // node may be the full one.
             let full = zip(tasks, outcomes).count { task, outcome in
                 guard case .rejected(.full) = outcome else { return false }
                 return task.spec.homeShard == nil

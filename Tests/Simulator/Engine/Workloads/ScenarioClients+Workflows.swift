@@ -123,7 +123,8 @@ extension ScenarioClients {
             queue: ScenarioTask.queue)
     }
 
-    /// Adds the second part of a workflow, and then completes the gate step to signal that no more steps follow.
+    /// Adds `steps` to a running workflow. Then completes the gate step `thenCompleting`, which signals to the workflow
+    /// that no more steps will be added.
     private func extendWorkflow(_ root: TaskID, with steps: [WorkflowDraft.Step], thenCompleting: TaskID) {
         callRandomNode("an extension of \(root)", withinMilliseconds: 3000) {
             await $0.captureResult { try await $0.workflows.extendWorkflow(root, with: WorkflowDraft(steps: steps)) }

@@ -126,8 +126,8 @@ final class ScenarioClients: @unchecked Sendable {
             }
             spec.orderingKey = Uniqueness.orderingKey(for: BodyDigest(high: plan.seed, low: UInt64(place)))
             if unique.onRepeat == .append { spec.payload = Array("[".utf8) + spec.payload + "]".utf8 }
-            // Always send an idempotency key if the run limits key memory. Without a key, the node stores a
-            // deduplication marker whose size it only estimates.
+            // Always send an idempotency key if the simulation limits the memory for such keys. For a request without a
+            // key, the node stores its own record to detect duplicates, and only estimates that record's size.
             if random.drawBool(percent: 50) || plan.options["key-bytes"] > 0 {
                 spec.idempotency = TaskSpec.Idempotency(
                     key: "errand \(scenarioTask.number)", body: BodyDigest(high: 1, low: 2))
@@ -184,9 +184,9 @@ final class ScenarioClients: @unchecked Sendable {
         }
     }
 
-    /// Records that a client will complete `target`. Returns the index in `sent.completions` and the value to send. The
-    /// value has about 1, 1,100 or 66,000 bytes, to test results below and above the size limit for storage in the
-    /// ledger.
+    /// Records that a client will send a completion request for `target`. Returns the request's index in
+    /// `sent.completions`, and the result value to send. The value has about 1, 1,100 or 66,000 bytes, to test both
+    /// results that fit in the ledger and results that are too large for it.
     private func recordExternalCompletion(for target: SubmittedScenarios.Target, isFailure: Bool = false) -> (
         place: Int, value: [UInt8]
     ) {
@@ -219,9 +219,10 @@ final class ScenarioClients: @unchecked Sendable {
     }
 
     /// Returns the name of a new or existing signal for a task to wait for. For a new signal, also schedules up to two
-    /// requests that send it.
+    /// requests that send the signal.
     ///
-    /// Returns nil if the run limits key memory, because a signal's value is stored even when that exceeds the limit.
+    /// Returns nil if the simulation limits the memory for idempotency keys, because a node stores a signal's value
+    /// even if that exceeds the limit.
     func scheduleSignal() -> String? {
         guard plan.options["key-bytes"] == 0 else { return nil }
         if random.drawBool(percent: 25),

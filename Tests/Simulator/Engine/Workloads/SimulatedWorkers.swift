@@ -255,8 +255,8 @@ final class SimulatedWorkers: @unchecked Sendable {
             world.observations.recordRunEnd(held.run, .failed(isRetryable: isRetryable))
         }
         let worker = workers[workerIndex]
-        // Combine the outcome with a lease request only before healing. The combined request abandons the pending lease
-        // request, whose response may be lost, so it counts as a fault.
+        // Sometimes send the outcome together with a new lease request, but only until faults are healed. Doing so
+        // counts as a fault, because the worker abandons its pending lease request and may lose the response.
         if !isHealed, worker.reportsHeldLeases, !worker.isDown, world.nodes[worker.node].state == .up,
             random.drawBool(percent: 50)
         {

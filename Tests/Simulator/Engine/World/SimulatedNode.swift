@@ -173,8 +173,8 @@ package final class SimulatedNode: @unchecked Sendable {
             }
         }
         switch recovered {
-        // Treat a ledger that was closed because of an unreadable format as a failed start, because simulated nodes
-        // never write such formats.
+        // Fail the startup if any stored ledger has a format that the node cannot read. Simulated nodes never write
+        // such a format.
         case .success((let stored, _)) where !stored.closed.isEmpty:
             abortStartup(reason: "\(stored.closed)", process: process)
         case .success((let stored, let authenticator)):
@@ -377,7 +377,8 @@ package final class SimulatedNode: @unchecked Sendable {
         running.volume.interruptPendingOperations(using: &random)
         running.results.interruptPendingOperations(using: &random)
         running.registry?.stopAfterProcessExit()
-        // Unwind the dying process without visible effects, by failing everything that its tasks wait for.
+        // Let the dying process's Swift tasks finish, by failing everything that they wait for. Their remaining work
+        // has no visible effect on the simulation.
         core.cancelWaitForStopReason()
         Task.detached(executorPreference: process.poolExecutor) { await core.stop() }
         process.drainJobs()

@@ -37,7 +37,7 @@ package final class VirtualDisk: @unchecked Sendable {
         var changes: [Change] = []
         /// Whether a sync has failed. The kernel then treats the pages as clean, and no later sync writes them.
         var isPoisoned = false
-        /// Whether reads return zero padding after the file's bytes.
+        /// Whether the file is padded with zeros, which reads return after `bytes`.
         var isPadded = false
 
         /// The length of the file's prefix that survives any power loss.
@@ -255,7 +255,8 @@ package final class VirtualDisk: @unchecked Sendable {
         case .append(let name, let bytes):
             let number = try fileNumber(ofFileNamed: name, forOperation: "write")
             let length = contents[number]?.bytes.count ?? 0
-            // The temporary file of an atomic replacement has space reserved for its next contents.
+            // The temporary file that is used to replace a file atomically has reserved disk space, which a write can
+            // use even if the disk is full.
             let kept = name.hasSuffix(DurableFile.temporarySuffix) ? DurableFile.reservedBytes : 0
             let reservedSpace = max(max(contents[number]?.reserved ?? 0, kept) - length, 0)
             let left = max(settings.capacity - usedBytes, 0)
@@ -268,11 +269,12 @@ package final class VirtualDisk: @unchecked Sendable {
         case .truncate(let name, let length):
             let number = try fileNumber(ofFileNamed: name, forOperation: "truncate")
             if contents[number]?.isPadded == true {
-                // Materialize the zero padding up to the new length. A torn write that lacked only trailing zeros was
-                // read as complete, so those zeros must stay.
+                // Turn the zero padding into real file bytes, up to the new length. If a partial write lacked only
+                // trailing zeros, the padding made it appear complete, so the truncation must keep those zeros.
                 let missing = length - (contents[number]?.bytes.count ?? 0)
                 append(Self.padding.prefix(max(missing, 0)), toFileNumber: number)
-                // The padding is truncated like other data, so a power loss may restore it.
+                // Record the removal of the padding as an unsynced truncation, so that a power loss can undo it like
+                // any other truncation.
                 contents[number]?.isPadded = false
                 contents[number]?.changes.append(.truncate(tail: Self.padding))
             }
@@ -349,7 +351,8 @@ package final class VirtualDisk: @unchecked Sendable {
             let allowed = min(reservedSpace + max(settings.capacity - usedBytes, 0), bytes.count)
             append(bytes.prefix(Int(random.next() % UInt64(allowed + 1))), toFileNumber: number)
         case .create, .truncate, .pad, .rewrite, .sync, .rename, .remove, .syncDirectory:
-            if random.next() & 1 == 0 { try? apply(operation) }  // Dropped: no process is left to receive the I/O error.
+            // Dropped: no process is left to receive the I/O error.
+            if random.next() & 1 == 0 { try? apply(operation) }
         }
     }
 

@@ -7,8 +7,8 @@ struct VirtualJobQueue {
     enum Job {
         case task(UnownedJob, VirtualProcess.ExecutorKind)
         case action(() -> Void)
-        /// A marker that runs all jobs deferred to this end-of-turn phase, including jobs added after the marker was
-        /// enqueued.
+        /// A queue entry that runs all jobs deferred to this phase at the end of the event loop turn. This includes
+        /// jobs that were deferred after the entry was enqueued.
         case turnEnd(TurnPhase)
     }
 
@@ -22,7 +22,8 @@ struct VirtualJobQueue {
     /// The number of jobs that will never run.
     private(set) var droppedCount = 0
 
-    /// Whether no job is ready to run. End-of-turn jobs count only once their phase is enqueued.
+    /// Whether no job is ready to run. Jobs deferred to the end of the event loop turn are not counted until they have
+    /// been moved to the run queue.
     var isEmpty: Bool { head >= jobs.count }
 
     mutating func append(_ job: Job) { jobs.append(job) }
@@ -62,8 +63,9 @@ struct VirtualJobQueue {
         turnEnd.add(job, to: phase)
     }
 
-    /// Enqueues the next phase of end-of-turn jobs if the queue is empty. If those jobs have waited for
-    /// `TurnEnd.maxDelay`, enqueues all phases even if the queue is not empty.
+    /// Enqueues jobs that were deferred to the end of the event loop turn. These jobs run in phases, and normally the
+    /// next phase is enqueued only when the run queue is empty. Once the jobs have waited for `TurnEnd.maxDelay`, all
+    /// phases are enqueued regardless.
     mutating func enqueueDueTurnEndPhases(at now: Instant) {
         guard let next = turnEnd.nextPhase else { return }
         let isOverdue = now - turnEndSince >= TurnEnd.maxDelay

@@ -8,7 +8,8 @@ extension VirtualProcess {
         timeline.assertOnSimulationThread()
         let key = sleepers.makeKey()
         let isDone = await withTaskCancellationHandler {
-            // Use an unsafe continuation, because some tasks of a killed process never resume, as in a real process.
+            // Use an unsafe continuation, because a checked continuation must be resumed. As in a real process, some
+            // Swift tasks of a killed process never resume.
             await withUnsafeContinuation { (continuation: UnsafeContinuation<Bool, Never>) in
                 guard state == .alive || state == .paused, !sleeper.isCancelled else {
                     return continuation.resume(returning: false)

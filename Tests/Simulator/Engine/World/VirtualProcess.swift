@@ -100,8 +100,8 @@ final class VirtualProcess: Scheduler, @unchecked Sendable {
     let index: Int
     private(set) var state = State.alive
     private var queue = VirtualJobQueue()
-    /// The job address that identifies the running Swift task, or 0 if no task is running. The `hop` property holds the
-    /// executor on which that task continues next.
+    /// The address of the runtime job of the Swift task that is running, or 0 if none is running. The address serves as
+    /// the task's identity. If the task switches executors, `hop` holds the executor on which it continues.
     private var running: UInt = 0
     private var hop: (job: UnownedJob, place: ExecutorKind)?
     /// Whether the loop has yielded, and has an event scheduled to continue.
@@ -221,7 +221,8 @@ final class VirtualProcess: Scheduler, @unchecked Sendable {
         timeline.assertOnSimulationThread()
         guard state != .dead else { return queue.recordDroppedJob() }
         queue.append(job)
-        // A job from outside the process, such as a client call or the node's startup, needs an event to start a turn.
+        // If the job comes from outside the process, such as a client call or the node's startup, schedule an event
+        // that makes the event loop run the job.
         if timeline.current !== self { yield(forNanoseconds: 1000) }
     }
 
@@ -374,7 +375,8 @@ final class VirtualProcess: Scheduler, @unchecked Sendable {
         timeline.trace.recordEvent(.resume, node: index, at: timeline.now)
         let length = timeline.now - since
         if kind == .asleep { suspendedFor += clock.resumeMachine() }
-        // Add up to 100 ms, because the loop's last heartbeat preceded the pause.
+        // Report a pause that is up to 100 ms longer than the actual pause. A real node measures the pause from its
+        // event loop's last heartbeat, which came before the pause began.
         let gap = length + .nanoseconds(Int64(timeline.random.next() % 100_000_000))
         if let pauseObserver, gap > pauseObserver.threshold {
             timeline.runInProcess(self, isOnLoop: true) { pauseObserver.report(gap) }

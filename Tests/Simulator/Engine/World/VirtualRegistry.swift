@@ -105,7 +105,8 @@ final class VirtualRegistry: Registry, @unchecked Sendable {
                 if connection == self.connection { backOff(after: .timedOut("Redis did not answer in time")) }
             }
         }
-        // The event belongs to the network, so the server is reached even if the process is paused.
+        // Schedule the event for the network rather than for this process, so that the connection attempt reaches Redis
+        // even while the process is paused.
         process.timeline.schedule(.registry, for: nil, node: node, at: process.timeline.now + greeting) { [self] in
             guard connection == self.connection, state == .connecting else { return }
             guard redis.isUp else {
@@ -288,7 +289,8 @@ final class VirtualRegistry: Registry, @unchecked Sendable {
             timeoutTimer = nil
             guard state == .open, let first = calls.first else { return }
             guard first.deadline <= process.now else { return scheduleTimeoutCheck() }
-            // Wait one more millisecond: if this process was paused, the replies have arrived and are handled first.
+            // Wait one more millisecond before timing out. If this process has just resumed from a pause, replies may
+            // already be waiting, and must be handled first.
             timeoutTimer = process.schedule(.timer, after: .milliseconds(1)) { [self] in
                 timeoutTimer = nil
                 guard state == .open, let first = calls.first else { return }

@@ -257,7 +257,8 @@ final class VirtualVolume: Volume, @unchecked Sendable {
         for (index, operation) in operations.enumerated().prefix(whole + 1) {
             if index == whole { return disk.applyInterruptedOperation(operation) }
             // An error stops the remaining operations.
-            guard (try? disk.apply(operation)) != nil else { return }  // Dropped: no process is left to receive the I/O error.
+            // Dropped: no process is left to receive the I/O error.
+            guard (try? disk.apply(operation)) != nil else { return }
         }
     }
 }

@@ -19,8 +19,8 @@ package struct WorldSettings: Sendable {
     package var maxKeyBytes: Int?
     /// Limits on the finished tasks that a ledger retains.
     package var retention = Retention()
-    /// The maximum number of ledgers left behind by departed nodes. Beyond this number, a joining node reuses the
-    /// oldest of these ledgers instead of creating one.
+    /// The maximum number of ledgers that departed nodes may leave behind. Once there are more, a joining node takes
+    /// over the oldest of them instead of creating a new ledger.
     package var spareLedgers = Limits.spareLedgers
     /// The number of tasks that a node processes in one event loop step. The default is very small, so that a failover
     /// takes many steps, as it would with a million tasks.
@@ -28,8 +28,8 @@ package struct WorldSettings: Sendable {
     /// Virtual time that the event loop spends on each task it visits. A high cost makes a thousand tasks as slow as a
     /// million.
     package var stepCost = Duration.zero
-    /// Whether each node has its own machine, so that a connection error from a peer's machine is not in itself proof
-    /// of an exit.
+    /// Whether each node runs on its own machine. If true, a connection error alone does not prove to a node that the
+    /// peer's process has exited.
     package var usesSeparateMachines = false
     package var hasClusterKey = false
     /// The index of the node that has no handler for `SimulatedHandler.rareType`. Nil if every node has that handler.

@@ -10,7 +10,8 @@ enum BackupDestination {
     private static let fatalSignals = [SIGINT, SIGTERM, SIGHUP, SIGQUIT]
     /// The maximum number of symbolic links to follow, as on Linux.
     private static let maxLinks = 40
-    // Signal handlers cannot take locks, so this variable is set before they are installed.
+    // The path of the temporary file, which the signal handlers delete. No lock protects it, because signal handlers
+    // cannot take locks. It is set before the handlers are installed.
     nonisolated(unsafe) private static var temporaryPath: UnsafeMutablePointer<CChar>?
 
     /// Calls `body` with a handle that writes to the destination.

@@ -3,7 +3,8 @@ import Foundation
 
 /// A backup file, which may be larger than memory. It is read twice: once to verify it, and once to upload it.
 struct BackupFile {
-    /// A line with metadata: the header of the file, or the last line of a page or of the file.
+    /// A line of the backup file that holds metadata instead of data: the file's header, the last line of a page of
+    /// records, or the file's last line.
     struct ControlLine: Decodable {
         var kind: String
         var after: String?
@@ -36,7 +37,7 @@ struct BackupFile {
         let input = FileHandle(fileDescriptor: descriptor, closeOnDealloc: path != "-")
         let contents: Data
         do {
-            // A pipe cannot be memory-mapped.
+            // Read standard input and pipes into memory, because they cannot be memory-mapped.
             contents =
                 path == "-" || status.st_mode & S_IFMT == S_IFIFO
                 ? try input.readToEnd() ?? Data()

@@ -92,7 +92,8 @@ struct ApplyCommand: AsyncParsableCommand {
         }
         while body.last == 0x0A { body.removeLast() }
         var report = try await importBackupParts([body], of: backup, queryParameters: [], to: options.cluster)
-        // An import never resumes a queue, but `apply` is meant to set everything that the file has.
+        // Resume the queues that the file lists as not paused. The import request never resumes a queue, but `apply`
+        // must make every setting match the file.
         var nodes = RetryingClient(try options.cluster.makeClient())
         let resumed = report.stillPaused ?? []
         for queue in resumed {

@@ -78,7 +78,8 @@ struct DrainCommand: AsyncParsableCommand {
         guard let member = cluster.members.first(where: { $0.name == name }),
             !["dead", "left", "absent"].contains(member.state)
         else { throw CommandFailure("\(name) stopped before it finished draining; see `apus status`") }
-        // `busy` is nil if the node itself did not respond. Its reported load may then be out of date, so keep waiting.
+        // `busy` is nil if the draining node did not respond. The load that the cluster reports for the node may then
+        // be out of date, so the node does not count as drained yet.
         guard let busy = member.busy else { return "no response" }
         if busy == 0, member.load.open == 0 { return nil }
         return "\(pluralize(busy, "running task")), \(pluralize(member.load.open, "unfinished task"))"

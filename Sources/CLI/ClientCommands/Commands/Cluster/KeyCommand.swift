@@ -81,8 +81,8 @@ struct KeyCommand: AsyncParsableCommand {
     private static func changeKeyPolicy(action: String, options: CommonOptions) async throws {
         let (document, response) = try await options.cluster.makeClient().request(
             .post, "/api/cluster/key/" + action, timeout: .seconds(30), as: ClusterKeyDocument.self)
-        // Once the key is required, also print the server's advice, which warns if the HTTP API still accepts
-        // unauthenticated requests.
+        // If the cluster now requires the cluster key, also print the server's advice. The advice warns if the HTTP API
+        // still accepts unauthenticated requests.
         options.printResponse(
             response,
             orLines: [keyPolicyLine(for: document)] + (document.required ? [KeyCommand.adviceLine(for: document)] : []))

@@ -36,8 +36,8 @@ struct NodesCommand: AsyncParsableCommand {
         }
     }
 
-    /// Wraps `DismissCommand` so that its aliases exist only under `nodes`. A top-level `apus delete` would be
-    /// ambiguous.
+    /// The `apus nodes dismiss` command. It wraps the top-level `DismissCommand` to add the aliases `delete` and
+    /// `remove`, which would be ambiguous at the top level (`apus delete`).
     struct DismissNodeCommand: AsyncParsableCommand {
         static let configuration = CommandConfiguration(
             commandName: "dismiss", abstract: DismissCommand.configuration.abstract,

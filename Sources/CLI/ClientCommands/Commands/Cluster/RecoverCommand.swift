@@ -58,8 +58,8 @@ struct RecoverCommand: AsyncParsableCommand {
                     .get, "/api/cluster/recovery", to: node, timeout: .seconds(5))
                 found.append((try response.decodeSuccessBody(as: RecoveryDocument.self), response.body, node))
             } catch let error as CommandFailure {
-                // Prefer an error response to a connection failure. The error is thrown only if no node returns a
-                // report.
+                // Remember the most useful error, to throw if no node returns a report. A connection failure (exit code
+                // 2) never replaces an error response from a node.
                 if error.code != 2 || failure.code == 2 { failure = error }
             }
         }

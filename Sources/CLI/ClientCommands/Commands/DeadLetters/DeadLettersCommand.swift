@@ -146,7 +146,7 @@ extension DeadLettersCommand {
 
         func run() async throws {
             let client = try bulk.options.cluster.makeClient()
-            // With `--json`, only the final document is printed.
+            // With `--wait` and `--json`, print only the final result, and omit the response to the retry request.
             let isSilent = wait && bulk.options.json
             switch try await bulk.resolveSelection(using: client) {
             case .task(let id):
@@ -172,8 +172,8 @@ extension DeadLettersCommand {
             while true {
                 let (outcome, response) = try await bulk.options.cluster.makeClient().request(
                     .get, "/api/dead-letters/retries/\(id)", as: RetryProgressDocument.self)
-                // If some nodes did not report their tasks, poll up to 25 more times. A slow node may respond to a
-                // later poll, but a node of an older version never will.
+                // Count the consecutive polls in which some nodes did not report their tasks. The loop gives up after
+                // 25 such polls: a slow node may respond to a later poll, but a node of an older version never will.
                 incompletePolls = outcome.unknown > 0 && !outcome.missing.isEmpty ? incompletePolls + 1 : 0
                 guard outcome.open == 0, incompletePolls == 0 || incompletePolls > 25 else {
                     try await Task.sleep(for: .milliseconds(200))
@@ -228,8 +228,9 @@ extension DeadLettersCommand {
             }
         }
 
-        /// Resolves the arguments to one task or a filter. Error groups and short task IDs both have 8 hexadecimal
-        /// digits, so only a search can distinguish them.
+        /// Determines whether the arguments select one task or all tasks that match a filter. An argument of 8
+        /// hexadecimal digits can be a short task ID or the ID of an error group, so this method searches the dead
+        /// letters to find out which.
         func resolveSelection(using client: ClusterClient) async throws -> Selection {
             guard let id else { return .matching(filter) }
             guard id.count == 8, id.allSatisfy(\.isHexDigit), let short = ShortID(id) else {

@@ -56,7 +56,7 @@ struct DrillCommand: AsyncParsableCommand {
         }
         try await runDrill(drill, for: length, showing: progress)
         try await drill.restoreNodes()
-        // Dropped: the number of ready nodes, because the drill shows no startup progress.
+        // Dropped: the ready-node count passed to the callback, because the drill shows no startup progress.
         try await LocalNodeLauncher(home: home).waitUntilReady(try home.requireState().nodes, within: Self.readyTimeout)
         { _ in }
         let report = try await drill.waitForTasksAndBuildReport(stallTimeout: Self.stallTimeout)
@@ -69,7 +69,8 @@ struct DrillCommand: AsyncParsableCommand {
         if report.exitCode != 0 { throw ExitCode(report.exitCode) }
     }
 
-    /// Runs the drill until its time is up or the user presses Ctrl-C. Restores the nodes if the drill throws.
+    /// Runs the fault-injection drill until `length` elapses or the user presses Ctrl-C. If the drill throws, restarts
+    /// or resumes the nodes that it had killed or paused.
     private func runDrill(_ drill: DrillRunner, for length: Duration, showing progress: ProgressLine) async throws {
         let signals = terminationSignals()
         let listener = Task {

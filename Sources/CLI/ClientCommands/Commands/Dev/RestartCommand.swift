@@ -38,7 +38,7 @@ struct RestartCommand: AsyncParsableCommand {
             do {
                 try await nodes.waitUntilReady(
                     [node], within: isMinority ? Self.minorityReadyTimeout : Self.readyTimeout
-                ) { _ in }  // Dropped: the ready count; no progress is shown.
+                ) { _ in }  // Dropped: the ready-node count; no progress is shown.
             } catch  where isMinority && node.processStatus == .running {
                 guard let reason = await ClusterClient.fetchNotReadyReason(from: node.url) else { throw error }
                 return try output.printNodeState(node, orMessage: "\(started), but it is not ready: \(reason)")

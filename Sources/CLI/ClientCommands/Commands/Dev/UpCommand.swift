@@ -91,10 +91,11 @@ struct UpCommand<Validator: NodeSettingsValidator>: AsyncParsableCommand {
         }
     }
 
-    /// The settings to save and pass to the nodes. They are validated here, so that a mistake is reported once instead of
-    /// in every node's log.
+    /// The node settings from the command line, which `up` saves and passes to each node. They are validated here, so
+    /// that a mistake is reported once instead of in every node's log.
     ///
-    /// Names and values are in the form that released versions accept, since one of those may start the nodes.
+    /// The names and values use the form that earlier releases accept, because an earlier release may later start the
+    /// nodes from the saved settings.
     var nodeSettings: [String: String] {
         get throws {
             let options: [String: String?] = [
@@ -120,8 +121,8 @@ struct UpCommand<Validator: NodeSettingsValidator>: AsyncParsableCommand {
             using: ClusterClient(nodes: state.nodes.map(\.url)), localCluster: state)
     }
 
-    /// Waits briefly for new nodes to get their backup replicas. After the timeout, the status is shown even if it is
-    /// degraded.
+    /// Waits briefly until the cluster is healthy, which requires that new nodes have their backup replicas. Returns
+    /// after the timeout even if the cluster is still degraded.
     private func waitUntilHealthy(_ state: LocalClusterState) async throws {
         let running = state.nodes.filter { $0.processStatus == .running }
         let client = ClusterClient(nodes: running.map(\.url))
@@ -195,7 +196,8 @@ struct UpCommand<Validator: NodeSettingsValidator>: AsyncParsableCommand {
             )
         }
 
-        // All ports are assigned before the first process starts, so that a port conflict starts nothing.
+        // Start Redis only now that every node has its ports, so that a port conflict fails the command before any
+        // process has started.
         output.printMessage(try await LocalRedis(home: home).startIfNeededAndDescribe(updating: &planned))
         if try home.createWebhookSecretIfMissing() {
             output.printMessage("Created a webhook signing secret in \(home.secretsFile).")
@@ -212,8 +214,9 @@ struct UpCommand<Validator: NodeSettingsValidator>: AsyncParsableCommand {
         return planned
     }
 
-    /// Generates a random cluster name. Different names keep two local clusters apart before they have cluster IDs,
-    /// which matters because a new cluster may reuse the ports of another cluster's dead nodes.
+    /// Generates a random cluster name. A new local cluster may reuse the ports of another cluster's dead nodes, and so
+    /// receive that cluster's messages. Until both clusters have cluster IDs, only their different names keep them
+    /// apart.
     private static func randomClusterName() -> String {
         let digits = String(UInt16.random(in: .min ... .max), radix: 16)
         return "local-" + String(repeating: "0", count: 4 - digits.count) + digits

@@ -69,8 +69,9 @@ struct EventsText {
     private func detailText(for event: TaskEventsDocument.Event) -> String {
         if let error = event.error {
             let parsed = ErrorCause(of: TaskFailure(type: error.type, message: error.message, isRetryable: false))
-            // Show only the cause and location of an error with a stack trace, which would otherwise bury the events.
-            // The history stores only the start of a trace, so the line with the cause may be missing.
+            // If the error has a stack trace, show only its cause and source location, because the full trace would
+            // hide the other events. The cause may be missing, because the task's event history stores only the start
+            // of a trace.
             guard let location = parsed.location, !parsed.cause.isEmpty || parsed.trace != error.message else {
                 return "\(error.type): \(error.message)"
             }

@@ -58,7 +58,8 @@ extension ClusterClient {
             let outcome = task.status == "cancelled" ? "was cancelled" : task.status
             throw CommandFailure("task \(id) \(outcome)" + (task.error.map { ": \($0.summaryLine)" } ?? ""))
         }
-        // The API reports an unavailable result as null. A result that really is `null` has a size of exactly 4 bytes.
+        // The API returns null for a result that is unavailable, and also for a result that really is `null`. The size
+        // distinguishes them, because the JSON text `null` is exactly 4 bytes.
         if task.result == nil, let bytes = task.resultBytes, bytes != 4 {
             throw CommandFailure("task \(id) completed, but its result is unavailable; see `\(programName) get \(id)`")
         }

@@ -94,8 +94,9 @@ struct SubmitCommand: AsyncParsableCommand {
         var ids: [TaskID] = []
         var rejected: [String: Int] = [:]
         var durabilityLevels: Set<String> = []
-        // Send many small batches round-robin, so that the tasks on all nodes are equally old and no node's tasks wait
-        // behind another's. The batch of a node that is not ready goes to another node.
+        // Send many small batches to the nodes in turn. Every node then holds tasks of about the same age, so no node's
+        // tasks have to wait until another node's older tasks have run. If a node is not ready, its batch goes to
+        // another node.
         let size = min(Self.maxBatchSize, max(25, count / 48))
         for (batchIndex, start) in stride(from: 0, to: count, by: size).enumerated() {
             let tasks = Array(repeating: task, count: min(size, count - start))
@@ -138,7 +139,7 @@ struct SubmitCommand: AsyncParsableCommand {
         var first: Timestamp?
         var last: Timestamp?
         for id in ids {
-            // Sequential polling is enough: the later tasks finish while the first ones are awaited.
+            // Waiting for one task at a time is fast enough, because the other tasks keep running in the meantime.
             let task = try await client.waitForOutcome(of: id).document
             outcomes[task.status, default: 0] += 1
             first = min(first ?? task.createdAt, task.createdAt)

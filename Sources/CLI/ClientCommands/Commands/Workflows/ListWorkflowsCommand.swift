@@ -47,8 +47,9 @@ struct ListWorkflowsCommand: AsyncParsableCommand {
         printOutput(Self.renderLines(of: page, at: .now, terminal: .output))
     }
 
-    /// Renders the list of workflows. On a terminal, the step that a workflow is waiting on is printed below its row,
-    /// because the ID column leaves too little width. In a pipe, each workflow has one line.
+    /// Renders the table of workflows. On a terminal, the step that a workflow is waiting on gets its own line below
+    /// the workflow's row, because the long IDs leave no space for another column. Piped output has exactly one line
+    /// per workflow.
     static func renderLines(of page: WorkflowListDocument, at now: Timestamp, terminal: Terminal) -> [String] {
         guard !page.workflows.isEmpty else {
             return ["No workflows found."] + page.footerLines(pluralNoun: "workflows")

@@ -38,7 +38,8 @@ struct AddWorkflowStepsCommand: AsyncParsableCommand {
         let (workflow, response) = try await options.cluster.makeClient().request(
             .post, "/api/workflows/\(id)/tasks", body: body, as: ExtendedWorkflowDocument.self)
         if options.json { return printJSON(response.body) }
-        // The response may omit the steps of a group: it lists them only if the request named them.
+        // This list of steps may be incomplete. The response includes steps that belong to a group only if the request
+        // named those steps.
         let refs = workflow.tasks.map(\.ref)
         guard refs.count <= 50 else {
             return printOutput("Steps added. Run `\(programName) workflows get \(id)` to see them.")
@@ -130,8 +131,8 @@ struct SubmitWorkflowCommand: AsyncParsableCommand {
 
     @OptionGroup var options: CommonOptions
 
-    /// The field that every successful submit response has, whether it describes a new workflow or one accepted earlier
-    /// under the same idempotency key.
+    /// The response to submitting a workflow, reduced to the ID. The ID is present both for a new workflow and for one
+    /// that was accepted earlier under the same idempotency key.
     private struct SubmitResponse: Decodable { var id: TaskID }
 
     func run() async throws {

@@ -10,7 +10,8 @@ public enum TaskChange: Hashable, Sendable {
     case retry
     /// Deletes a dead letter.
     case purge
-    /// Finishes a task that waits for a client. See `TaskOwner+ExternalCompletion.swift`.
+    /// Finishes a task whose outcome comes from a client instead of a handler. See
+    /// `TaskOwner+ExternalCompletion.swift`.
     case completeExternally(ExternalCompletion, FencingToken)
     /// Starts a new run with replacement payloads. For a workflow, each payload's `ref` names a step. For a single
     /// task, the `ref` is empty.
@@ -40,18 +41,18 @@ public enum TaskChangeDecision: UInt8, Hashable, Sendable, CaseIterable {
     case unsettled
     /// The task is a workflow, or belongs to an unfinished workflow.
     case inWorkflow
-    /// The task is completed by a handler, not by a client.
+    /// A client tried to complete the task, but only the task's handler can complete it.
     case notExternallyCompletable
     /// The task's dependencies have not finished.
     case dependenciesPending
     /// The workflow cannot be retried, because some of its steps were evicted or it has reached its retry limit.
     case notRetryable
-    /// A new payload names a step that does not exist or has not failed.
+    /// A replacement payload in the retry request names a workflow step that does not exist or has not failed.
     case noSuchFailedStep
     /// The step cannot be retried, because its workflow may already have run compensations that undid earlier steps.
     case compensated
-    /// The task cannot be retried, because it was replaced by a later `replace` submission, a later signal, or a later
-    /// run of its workflow.
+    /// The task cannot be retried, because it was replaced by a later submission with the deduplication policy
+    /// `replace`, by a later signal, or by a later run of its workflow.
     case superseded
     /// The capacity for signals and files is used up.
     case storageFull

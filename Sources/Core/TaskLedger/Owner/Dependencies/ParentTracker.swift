@@ -24,8 +24,8 @@ struct ParentTracker: Sendable {
     /// A pass that makes all scheduled polls due immediately after a view change, because the parents may have new
     /// owners.
     private struct Rescan: Sendable {
-        /// The latest poll time that the rescan covers. Polls that are scheduled after the rescan started fall after
-        /// this time.
+        /// The rescan covers only the polls that are scheduled at or before this time. Polls that are added during the
+        /// rescan get a later time.
         let end: Instant
         var last: Poll?
     }
@@ -74,7 +74,8 @@ struct ParentTracker: Sendable {
     }
 
     mutating func scheduleNextPoll(of parent: TaskID, at now: Instant) {
-        // Add a nanosecond during a rescan, so that the new poll falls after the rescan's end.
+        // During a rescan, add a nanosecond so that the new poll is later than `Rescan.end`. The rescan would otherwise
+        // make this poll due immediately again.
         schedulePoll(of: parent, at: now + Limits.parentPollInterval + .nanoseconds(isRescanning ? 1 : 0))
     }
 
@@ -94,7 +95,8 @@ struct ParentTracker: Sendable {
             }
             let poll = polls[position]
             rescan?.last = poll
-            // Do not hurry the poll of a parent that was not found, because it may be moving between owners.
+            // Skip polls that are already due or are stale. Also skip a parent that the last lookup did not find,
+            // because that parent may be moving between owners and needs time to arrive.
             guard poll.at > now, let waiting = awaited[poll.parent], waiting.pollAt == poll.at,
                 waiting.notFoundCount == 0
             else { continue }

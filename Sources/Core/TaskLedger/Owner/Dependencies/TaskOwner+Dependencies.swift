@@ -34,8 +34,9 @@ extension TaskOwner {
 
     private var isCongested: Bool { ledgers.contains(where: \.primary.isCongested) }
 
-    /// Updates the children of parents that have finished on this node, and returns the due parents that must be polled
-    /// on other nodes. Schedules the next poll of each returned parent.
+    /// Processes the parent tasks (dependencies) that are due for a check. If a parent has finished on this node,
+    /// updates the tasks that wait for it. Returns the parents that the caller must poll on other nodes, and schedules
+    /// their next poll.
     public mutating func takeParentsToPoll(at now: Instant, timestamp: Timestamp) -> [TaskID] {
         guard hasDueParentPolls(at: now) else { return [] }
         parents.continueRescan(at: now, upTo: settings.tasksPerStep)
@@ -76,10 +77,10 @@ extension TaskOwner {
         _ = tryRecordOutcomeInAllChildren(ofParent: parent, outcome: outcome, timestamp: timestamp, budget: &budget)
     }
 
-    /// Records a parent's outcome in as many children as the budget allows.
+    /// Records a parent task's outcome in the tasks that wait for it (its children), as many as `budget` allows.
     ///
-    /// Each child's entry contains the parent's result, and there may be thousands of children. The remaining children
-    /// are updated after the parent is polled again.
+    /// The budget is needed because there may be thousands of children, and the ledger entry for each child contains
+    /// the parent's result. The remaining children are updated after the parent is polled again.
     ///
     /// - Returns: Whether all children were updated.
     private mutating func tryRecordOutcomeInAllChildren(
@@ -94,8 +95,9 @@ extension TaskOwner {
             guard !ledgers[index].primary.isCongested, budget.tryReserve(bytes: outcome.cost) else { break }
             remaining.removeFirst()
             if let root = ledgers[index].primary.state[child], root.spec.isWorkflow {
-                // Do not cancel a retried nested workflow because its starting task failed: that failure may stem from
-                // the workflow's own earlier run.
+                // The child is a nested workflow, and the task that started it has ended, so the workflow is normally
+                // cancelled. The exception is a retried workflow whose starting task failed, because the workflow's own
+                // earlier run may have caused that failure.
                 let isOrphaned = root.run == 1 || outcome.end == .cancelled || outcome.end == .expired
                 if isOrphaned { cancelWorkflow(root, inLedgerAt: index, timestamp: timestamp) }
                 continue

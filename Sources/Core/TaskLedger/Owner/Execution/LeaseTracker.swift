@@ -8,8 +8,8 @@ struct LeaseTracker: Sendable {
     var workers = WorkerLeaseTracker()
     /// The latest progress of running attempts. See `TaskOwner+Progress.swift`.
     var progress: [TaskID: (attempt: AttemptID, progress: TaskProgress)] = [:]  // Bound: one entry per unfinished task.
-    /// The leases whose holders must be queried to confirm that they have the task. These leases were granted before a
-    /// failover, or their grant message may not have arrived.
+    /// The leases that the owner must verify by checking whether the holder really has the task. A lease needs this
+    /// check if it was granted before a failover, or if the message that granted it may have been lost.
     var unverified: [TaskID: AttemptID] = [:]  // Bound: one entry per unfinished task.
 
     func needsTimer(at time: Instant, for id: TaskID) -> Bool { revoked[id] == time || workers[id]?.timer == time }

@@ -10,9 +10,11 @@ extension TaskOwner {
 
     /// Starts the highest-ranked ready tasks while slots are free.
     ///
-    /// A local lease normally takes effect immediately. The start waits for the lease's commit if, for example, the
-    /// task is at-most-once, has a key or dependencies, was interrupted before, or was inherited. A task that was
-    /// interrupted twice starts only when nothing else runs on this node, and blocks other starts while it runs.
+    /// A task normally starts immediately. Some tasks start only after their lease is committed: for example, tasks
+    /// that are at-most-once, have a key or dependencies, were interrupted before, or were taken over in a failover.
+    ///
+    /// A task that was interrupted twice starts only when nothing else runs on this node, and no other task starts
+    /// while it runs.
     public mutating func startReadyTasks(at now: Instant, timestamp: Timestamp, into effects: inout [OwnerEffect]) {
         guard !isPaused, slots.isolatedTask == nil else { return }
         scheduler.expireCredits(at: now)
@@ -20,8 +22,8 @@ extension TaskOwner {
         while slots.free > 0, let taken = scheduler.ready.popNextLocalTask() {
             guard let (index, record) = readyTask(for: taken) else { continue }
             if let expires = record.expires, expires <= now {
-                // Put the item back before expiring the task, so that the expired task does not count against the fair
-                // share of its queue and fairness key.
+                // Popping the item charged its queue and fairness key for one task. Put the item back to undo that
+                // charge, because the expired task will not run.
                 scheduler.ready.putBack(CollectionOfOne(taken))
                 cancelOrExpire(record, as: .expired, inLedgerAt: index, timestamp: timestamp)
                 continue
@@ -33,8 +35,9 @@ extension TaskOwner {
             }
             let assignment = ledgers[index].makeAssignment(forNextAttemptOf: record)
             let lease = Lease(token: assignment.token, holder: me, at: timestamp, isStarted: true)
-            // A start that waits for the lease's commit also waits for all earlier entries, such as the binding of the
-            // task's key and the outcome of the previous task with the same ordering key.
+            // These tasks start only after their lease is committed. All earlier ledger entries are then committed too,
+            // such as the entry that binds the task's key, and the outcome of the previous task with the same ordering
+            // key.
             let waitsForCommit =
                 record.spec.delivery == .atMostOnce || record.interruptions > 0 || record.spec.homeShard != nil
                 || !record.spec.dependencies.isEmpty || record.spec.isDelivery

@@ -62,8 +62,9 @@ extension TaskOwner {
             discardReportForEvictedTask(report, from: executor, inLedgerAt: index)
             return
         }
-        // Ignore the report, which the executor will resend. A workflow step must get a later end time than the steps
-        // that finished before it, and those are not all known until the recovery scan completes.
+        // Ignore the report of a workflow step while the ledger is being scanned after a failover. The executor will
+        // resend it. The step must get a later end time than all steps that finished before it, and only the completed
+        // scan knows those steps.
         if ledgers[index].recovery.isScanning, record.spec.workflow != nil { return }
         if record.status.isFinal {
             discardLateReport(report, for: record, from: executor, inLedgerAt: index)
@@ -81,7 +82,8 @@ extension TaskOwner {
         let (queue, type) = (record.spec.queue, record.spec.type)
         let settle = CommitAction.settle(attempt, executor)
         guard attempt.token.run == record.run else {
-            // A report from an earlier run is late: that run already had an outcome when the task was retried.
+            // The report is from before the task was manually retried. That earlier run already has an outcome, so
+            // discard the report.
             if attempt.token.run < record.run {
                 return discardLateReport(report, for: record, from: executor, inLedgerAt: index)
             }
@@ -94,7 +96,8 @@ extension TaskOwner {
                     .stop(AttemptID(ledger: attempt.ledger, id: attempt.id, token: lease.token), at: lease.holder))
             }
             let end = ledgers[index].orderedEndTime(of: record, timestamp: timestamp)
-            // Release the copy, or the following mutation would trigger copy-on-write of the record's storage.
+            // Release the local copy of the record first. Otherwise, `appendEvent` would trigger copy-on-write when it
+            // changes the stored record.
             _ = consume record
             self.appendEvent(
                 .completed(attempt.id, attempt.token, result: result, by: executor.name, at: end), inLedgerAt: index,
@@ -110,13 +113,14 @@ extension TaskOwner {
             }
         }
         guard let lease = record.lease, lease.token == attempt.token else {
-            // The report is not for the current lease. Confirm it only if a later attempt is known. Otherwise the
-            // executor keeps resending it, because its attempt may still become the current one.
+            // The report is not for the task's current lease. Acknowledge the report only if its attempt is known to be
+            // over. Without an acknowledgement the executor keeps resending, which is needed because the attempt may
+            // still become the current one.
             let newest =
                 record.lease?.token ?? FencingToken(run: record.run, term: attempt.token.term, attempt: record.attempts)
             if newest > attempt.token || record.lease == nil && record.attempts >= attempt.token.attempt {
-                // Confirm the report only after the commit, because the uncommitted entry that ended the attempt may
-                // have been caused by an earlier copy of this report.
+                // Acknowledge the report only once the current entries are committed. An earlier copy of this report
+                // may have ended the attempt, and that entry may still be uncommitted.
                 ledgers[index].primary.whenCommitted(settle)
             }
             return
@@ -136,7 +140,7 @@ extension TaskOwner {
         case .released where !record.isCancelRequested:
             self.appendEvent(.interrupted(record.id, lease.token, isBlamed: false, at: timestamp), inLedgerAt: index)
         case .stopped, .released:
-            // The attempt may have started before a former owner stopped it. Treat it as an interruption, so that an
+            // A former owner may have stopped this attempt after it had started. Record an interruption, so that an
             // at-most-once task does not start again.
             interruptAttempt(
                 of: record, lease: lease, countsAgainstTask: false, inLedgerAt: index, timestamp: timestamp)
@@ -144,8 +148,8 @@ extension TaskOwner {
         ledgers[index].primary.whenCommitted(settle)
     }
 
-    /// Discards a report for a run that already has an outcome, and lets the executor drop the report. Counts the
-    /// report if it is a second outcome.
+    /// Discards a report that arrives after the task's run already has an outcome, and lets the executor drop the
+    /// report. If the report is a second outcome for that run, increments the count of discarded duplicates.
     private mutating func discardLateReport(
         _ report: AttemptReport, for record: TaskRecord, from executor: NodeID, inLedgerAt index: Int
     ) {

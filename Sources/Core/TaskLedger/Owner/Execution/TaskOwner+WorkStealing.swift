@@ -16,15 +16,17 @@ public struct StealRequest: Hashable, Sendable {
 /// Grants tasks to nodes that steal work. Only owners grant tasks, so a stolen task is never stolen again, and it stays
 /// in its ledger.
 extension TaskOwner {
-    /// Leases ready tasks to a node that is stealing work (the thief), and returns their number. The grant is sent once
-    /// its leases are committed. This node remains the owner of the tasks.
+    /// Leases ready tasks to a node that is stealing work (the thief), and returns their number. The tasks are sent to
+    /// the thief once their leases are committed. This node remains the owner of the tasks.
     ///
-    /// A grant has at most `maxTasks` tasks and `maxBytes` bytes. Beyond one task for each of the thief's slots, it has
-    /// at most `Limits.batchTime` of estimated work per slot. The thief gets every second task of the sorted backlog,
-    /// so that both nodes keep the same mix of priorities. This node keeps its next task unless that is its only one.
+    /// The thief gets at most `maxTasks` tasks and `maxBytes` bytes. Once it has one task per slot, it gets more only
+    /// up to `Limits.batchTime` of estimated work per slot.
     ///
-    /// The thief gets only tasks that satisfy `canRunType` and are in one of `queues` (empty means all queues). Tasks
-    /// that this node cannot run are all granted, up to the limits.
+    /// The thief gets every second task of the sorted backlog, so that both nodes have the same mix of priorities. This
+    /// node keeps the first task, unless that is its only ready task. Tasks that this node cannot run all go to the
+    /// thief, up to the limits.
+    ///
+    /// The thief gets only tasks that satisfy `canRunType` and are in one of `queues` (empty means all queues).
     public mutating func grantTasks(
         to thief: NodeID, thiefSlotCount: Int, maxTasks: Int, minimumPriority: Priority, maxBytes: Int, at now: Instant,
         timestamp: Timestamp, queues: [String] = [], canRunType: (String) -> Bool = { _ in true }
@@ -49,7 +51,7 @@ extension TaskOwner {
             granted.append((index, assignment))
             return Lease(token: assignment.token, holder: thief, at: timestamp, isStarted: false)
         }
-        // Keep the first task, unless it is the only ready task.
+        // This node keeps its highest-ranked task for itself, unless that is its only ready task.
         var keepsNextTask = ownReadyCount > 1
         var isFirst = true
         while grantNeedsMoreTasks(), let taken = scheduler.ready.popTaskOfLocalType(inQueues: queues) {
@@ -58,8 +60,9 @@ extension TaskOwner {
             let isSuitable =
                 !(runsHere && record.isSuspectedPoison) && canRunType(record.spec.type) && isEligibleForGrant(record)
             var isGrantable = isSuitable
-            // Keep every second task only if the thief serves all queues. If it serves only some queues, this node may
-            // not reach their tasks for a long time.
+            // If the stealing node serves all queues, split the tasks alternately between the two nodes. If it serves
+            // only some queues, give it every suitable task, because this node might not get to those queues for a long
+            // time.
             if runsHere, queues.isEmpty {
                 isGrantable = isSuitable && !keepsNextTask
                 if isSuitable || isFirst { keepsNextTask.toggle() }

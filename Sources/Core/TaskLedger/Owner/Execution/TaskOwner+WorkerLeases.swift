@@ -60,17 +60,18 @@ extension TaskOwner {
             let preferred = readyQueueItem(for: record, in: ledgers[index].primary.id)
             if !leaseIfReady(preferred) { unavailable.append(preferred) }
         }
-        // A preferred task is unavailable if another node requested it first. Substitute a task with the same fairness
-        // key, because that key is next in the cluster-wide order, even if it is not next on this node.
+        // A preferred task is unavailable if another node requested it first. Lease another task with the same fairness
+        // key instead. That key is next in the cluster-wide fair order, even if it is not next on this node.
         for preferred in unavailable where assignments.count < leaseRequest.wanted {
-            // Substitute only within the priority that is next on this node, because age, not fairness, decides between
-            // priorities.
+            // Use a replacement task only if it has the same priority as the task that this node would lease next.
+            // Between different priorities, the order depends on task age and not on fairness keys.
             guard let next = scheduler.ready.oldestItem(inSameFairnessFlowAs: preferred),
                 next.priority == scheduler.ready.nextItem(matching: wanted)?.priority
             else {
                 continue
             }
-            // Skip a substitute that is much newer, because another owner may have older tasks with this fairness key.
+            // Skip a replacement task that is much newer than the preferred task, because another owner may have older
+            // tasks with the same fairness key.
             if !exceedsSortKeyLimit(next) || next.enqueuedAt <= preferred.enqueuedAt + Limits.offerAge {
                 _ = leaseIfReady(next)
             }
@@ -78,8 +79,8 @@ extension TaskOwner {
         while assignments.count < leaseRequest.wanted, let item = scheduler.ready.popNextTask(matching: &wanted) {
             guard let (index, record) = readyTask(for: item) else { continue }
             if let expires = record.expires, expires <= now {
-                // Put the item back before expiring the task, so that the expired task does not count against the fair
-                // share of its queue and fairness key.
+                // Popping the item charged its queue and fairness key for one task. Put the item back to undo that
+                // charge, because the expired task will not run.
                 scheduler.ready.putBack(CollectionOfOne(item))
                 cancelOrExpire(record, as: .expired, inLedgerAt: index, timestamp: timestamp)
                 continue
@@ -166,7 +167,8 @@ extension TaskOwner {
         }
     }
 
-    /// Renews the leases that a worker lists, and revokes unlisted leases if the list is complete.
+    /// Renews the leases that a worker lists in its request. If the request declares that list complete, also revokes
+    /// the worker's leases that are missing from the list.
     ///
     /// - Returns: The leases whose attempts the worker should stop.
     public mutating func renewLeases(
@@ -240,8 +242,8 @@ extension TaskOwner {
                 let record = ledgers[index].primary.state[id],
                 let lease = record.lease, lease.token == tracked.lease.attempt.token
             else { continue }
-            // The worker's list may be older than this lease, or the grant may still be on its way to the worker. An
-            // at-most-once task therefore keeps its lease until the lease expires.
+            // The worker did not list this lease, but may still receive it or may have received it after sending the
+            // list. An at-most-once task must not run twice, so leave its lease in place until it expires.
             if record.spec.delivery == .atMostOnce { continue }
             stopTrackingLease(of: id, inLedgerAt: index)
             if lease.isStarted {
@@ -275,15 +277,16 @@ extension TaskOwner {
             lease.token == tracked.lease.attempt.token
         else { return }
         if isPaused {
-            // This node may be partitioned, and the worker may be renewing the lease with a new owner, so postpone the
-            // deadlines.
+            // This node is paused, possibly because of a network partition. The worker may be renewing the lease with a
+            // new owner, so postpone the deadlines instead of enforcing them.
             leases.workers.postponeDeadlines(of: record.id, to: now + Limits.pausedLeaseCheckInterval)
             updateLeaseTimer(for: tracked.lease.attempt)
         } else if now < tracked.nextDeadline {
             updateLeaseTimer(for: tracked.lease.attempt)
         } else if tracked.expiresAt <= now {
-            // A task that crashes its worker immediately never reports its start. The second lease that ends without a
-            // reported start therefore counts toward the task's crash limit.
+            // Count the expired lease as a crash caused by the task if the attempt had started, or if an earlier lease
+            // also ended without a reported start. The second case catches a task that crashes its worker before the
+            // start can be reported.
             let isBlamed = lease.isStarted || record.unstartedLeases > 0
             interruptAttempt(
                 of: record, lease: lease, countsAgainstTask: isBlamed, inLedgerAt: index, timestamp: timestamp)
@@ -315,11 +318,12 @@ extension TaskOwner {
             if ledgers[index].recovery.isScanning, record.spec.workflow != nil { return false }
             if let lease = record.lease, lease.token == attempt.token {
                 guard lease.holder == holder else {
-                    // Ignore the report, because the lease belongs to a different holder.
+                    // The lease belongs to a different holder, so acknowledge the request without applying the report.
                     acknowledgeAfterCommit(requestID: requestID, in: attempt.ledger)
                     return true
                 }
-                // A short attempt can finish before its start is reported.
+                // Record the attempt's start first, because a short attempt can finish before the worker has reported
+                // that start.
                 if report.outcome != .released { recordAttemptsStarted([attempt], at: now, timestamp: lease.at) }
                 stopTrackingLease(of: attempt.id, inLedgerAt: index)
             }
@@ -343,7 +347,7 @@ extension TaskOwner {
 }
 
 extension Limits {
-    /// How long a paused owner, which is draining or has lost its permit to start tasks, extends a worker's lease
-    /// before checking it again.
+    /// The time by which a paused owner postpones the deadlines of a worker's lease at each check. An owner is paused
+    /// while it is draining or has lost its permit to start tasks.
     static let pausedLeaseCheckInterval = Duration.seconds(1)
 }

@@ -56,7 +56,8 @@ struct TypeGate: Sendable {
         guard let breaker = rules.breaker else { return }
         failures = hasFailed ? failures + 1 : 0
         guard hasFailed else { return endCooldown(isHalfOpen: false) }
-        // An attempt that started before the breaker opened does not extend the cooldown.
+        // Open the breaker only if it is not open already. A failure while it is open comes from an attempt that
+        // started earlier, and must not extend the cooldown.
         if breakerOpenUntil == nil, isHalfOpen || failures >= breaker.failures {
             breakerOpenUntil = now + breaker.cooldown
         }

@@ -7,8 +7,8 @@ struct LedgerRecovery: Sendable {
     /// The scan that rebuilds the in-memory state of the tasks inherited from the previous primary. Nil once the scan
     /// is complete.
     private var scan: RecoveryScan?
-    /// Batches of entries that only other replicas had. They are adopted into the ledger once the recovery scan is
-    /// complete.
+    /// Batches of log entries that other replicas had and this primary lacks. The primary merges (adopts) them into the
+    /// ledger once its scan of the inherited tasks is complete.
     private var postponedTails: [[LedgerEntry]] = []
     private(set) var areInheritedEntriesCommitted = false
 
@@ -29,11 +29,12 @@ struct LedgerRecovery: Sendable {
     /// one node after another without being identified.
     func isInherited(_ id: TaskID) -> Bool { newestInheritedTask.map { id <= $0 } ?? false }
 
-    /// Returns whether the task is inherited and has not been recovered yet.
+    /// Returns whether the task was taken over from the previous primary, and its in-memory state has not been rebuilt
+    /// yet.
     func awaitsScan(_ record: TaskRecord) -> Bool { scan?.awaitsScan(record) ?? false }
 
-    /// Returns the time until which the named node may still start a task whose lease was revoked before the failover.
-    /// Returns nil if it no longer can, or if the recovery scan is complete.
+    /// Returns the time until which the node `holder` may still start a task whose lease was revoked before the
+    /// failover. Returns nil if that node can no longer start such a task, or if the recovery scan is complete.
     func latestPossibleStart(byFormerLeaseHolder holder: NodeName) -> Instant? { scan?.formerHolderDeadline(holder) }
 
     mutating func advanceScanTime(to now: Instant) { if let last = scan?.now { scan?.now = max(last, now) } }
@@ -52,8 +53,8 @@ struct LedgerRecovery: Sendable {
 
     mutating func postponeAdoption(ofDivergedEntries tail: [LedgerEntry]) { postponedTails.append(tail) }
 
-    /// Removes and returns the batches of entries from other replicas whose adoption was postponed. Returns an empty
-    /// array until the recovery scan is complete.
+    /// Removes and returns the batches of log entries from other replicas that are waiting to be merged into the
+    /// ledger. Returns an empty array until the recovery scan is complete.
     mutating func takePostponedDivergedEntries() -> [[LedgerEntry]] {
         guard !isScanning else { return [] }
         defer { postponedTails = [] }

@@ -7,8 +7,8 @@ public struct LedgerRole: Hashable, Sendable {
     public var backups: [StoreHolder]
     /// Whether the ledger was created for this node, as opposed to taken over from another node.
     public var isHome: Bool
-    /// Whether the ledger keeps finished tasks for their `resultTTL`, within the retention limits, even though it was
-    /// taken over from another node.
+    /// Whether the ledger keeps its finished tasks even though this node took the ledger over from another node. The
+    /// tasks are then kept for their `resultTTL`, within the retention limits.
     public var retainsOutcomes: Bool
     /// The time until which an earlier primary may still start the ledger's tasks. This node must start none of them
     /// before then (rule R3). Nil if no wait is needed.

@@ -1,34 +1,39 @@
 public import ApusPrimitives
 
-/// Adopts tasks and outcomes that exist only in a stale or orphaned replica.
+/// Adopts tasks and outcomes that exist only in an outdated replica, which means adding them to the current ledger.
+/// Such a replica is either stale or orphaned.
 ///
-/// A replica is *stale* if it belongs to a former primary or to a node that returns to the cluster. That node offers
-/// the current primary the entries that it does not know to be committed. The primary adopts accepted tasks that it
-/// never had, and outcomes of tasks that are still unfinished. The stale replica is then deleted, unless it can serve
-/// as the next learner. `OrphanedCopy` describes *orphaned* replicas, whose ledger was lost or has a different history
-/// by now.
+/// A replica is *stale* if it belongs to a former primary or to a node that returns to the cluster. That node sends the
+/// current primary the entries that may be uncommitted. The primary adopts the tasks that it never had, and the
+/// outcomes of tasks that are still unfinished. The stale replica is then deleted, unless it can be brought up to date
+/// as the ledger's next backup replica.
 ///
-/// A ledger does not adopt a task that is older than one it has purged, because it may have purged the offered task
+/// A replica is *orphaned* if its ledger was lost or now has a different history. See `OrphanedCopy`.
+///
+/// A ledger does not adopt a task that is older than a task it has purged, because it may have purged the older task
 /// too. `OwnedLedger+ForcedFailover.swift` describes the exception.
 ///
-/// An idempotency key must identify one task. A task of a lost ledger may return after its key was bound to another
-/// task, although both were confirmed to clients. If the returning task has finished, it is adopted with its outcome.
-/// If it is unfinished, it does not run again: a task fails with an error that names the other task, and a workflow is
-/// cancelled. A task that a schedule created is left out, because it was confirmed to no client.
+/// An idempotency key must identify one task. However, a task of a lost ledger may return after its key was given to
+/// another task, and both tasks were confirmed to clients. The returning task is then handled as follows:
+/// - A finished task is adopted with its outcome.
+/// - An unfinished task does not run again. It fails with an error that names the other task. A workflow is cancelled
+///   instead.
+/// - A task that a schedule created is dropped, because it was confirmed to no client.
 extension TaskOwner {
-    /// Adopts entries that only a diverged replica has: accepts unknown tasks, and applies the outcomes of unfinished
-    /// tasks. Leases and other events are ignored, because they were meaningful only to the primary that wrote them.
+    /// Merges into this ledger (adopts) log entries that only a diverged replica has. Adds unknown tasks, and applies
+    /// the outcomes of unfinished tasks. Ignores leases and other events, because they were meaningful only to the
+    /// primary that wrote them.
     ///
-    /// A task that was evicted, or may have been, is not adopted. Dropping a task that no primary knows is safe,
-    /// because no client got a 202 response for it, whereas running a task twice is not safe. A task whose key may now
-    /// belong to another task is adopted only from a lost ledger. A ledger that the next view may delete adopts
-    /// nothing, because the tasks would be deleted with it.
+    /// - A task that was evicted, or may have been, is not adopted, because it could run twice. Dropping a task that no
+    ///   primary knows is safe, because no client got a 202 response for it.
+    /// - A task whose key may now belong to another task is adopted only if it comes from a lost ledger.
+    /// - A ledger that the next view may delete adopts nothing, because the tasks would be deleted with the ledger.
     ///
     /// - Parameters:
-    ///   - origin: If the entries come from a replica of a lost ledger (an orphan), that ledger and the current
-    ///     wall-clock time. Outcomes from that ledger are final. Nil otherwise.
-    ///   - requestID: Identifies the `accepted` effect that is emitted once the adopted entries are committed, or the
-    ///     `unconfirmed` effect if they cannot be adopted or committed now. Nil emits neither effect.
+    ///   - origin: The lost ledger that the entries come from, and the current wall-clock time. Outcomes from a lost
+    ///     ledger are final. Nil if the entries do not come from a lost ledger.
+    ///   - requestID: Identifies the `accepted` effect that is emitted once the adopted entries are committed. If they
+    ///     cannot be adopted or committed now, an `unconfirmed` effect is emitted instead. Nil emits neither effect.
     public mutating func adoptDivergedEntries(
         _ divergedEntries: [LedgerEntry], into ledger: LedgerID,
         orphanOrigin origin: (ledger: LedgerID, timestamp: Timestamp)? = nil,
@@ -40,7 +45,8 @@ extension TaskOwner {
             if let requestID { effects.append(.unconfirmed(request: requestID)) }
             return
         }
-        // The outcomes of a workflow's tasks can be ordered only after the recovery scan has found all of them.
+        // Workflow entries must wait while the ledger is being scanned after a failover. The outcomes of a workflow's
+        // tasks can be put in order only after the scan has found all of those tasks.
         if ledgers[index].recovery.isScanning,
             divergedEntries.contains(where: { ledgers[index].isWorkflowEvent($0.event) })
         {
@@ -54,16 +60,16 @@ extension TaskOwner {
         if isFromOrphan, let requestID,
             !divergedEntries.allSatisfy({ ledgers[index].isResponsibleForAdopting($0.event) })
         {
-            // Another ledger must adopt some of these tasks. The sender retries, and a later view may direct it to that
-            // ledger.
+            // Reject the batch, because a different ledger is responsible for some of its tasks. The sender retries,
+            // and a later view may direct the sender to that ledger.
             return effects.append(.unconfirmed(request: requestID))
         }
         defer { if let requestID { ledgers[index].primary.whenCommitted(.accepted(request: requestID)) } }
         var adopted: Set<TaskID> = []
         var replaced: [(id: TaskID, by: TaskID)] = []
         defer {
-            // Fail the replaced tasks only at the end, because a later entry in this batch may contain their real
-            // outcome.
+            // `replaced` lists the tasks whose idempotency key now belongs to another task. Fail them only after the
+            // whole batch is processed, because a later entry may contain their real outcome.
             if let origin {
                 for (id, other) in replaced {
                     failOrCancelReplacedTask(
@@ -97,10 +103,11 @@ extension TaskOwner {
                 appendEvent(entry.event, inLedgerAt: index)
                 if isFromOrphan { ledgers[index].recordAdoptionMarker(for: acceptance, at: now) }
                 adopted.insert(acceptance.id)
-            // Restored tasks are not adopted, because the restoring client got no response and sends them again,
-            // possibly to another ledger.
+            // Skip tasks that were being restored from a backup. The restoring client got no response, so it sends them
+            // again, possibly to another ledger.
             case .restored: break
-            // A key binding is valid regardless of which primary recorded it.
+            // Always copy key bindings into this ledger, because a binding is valid regardless of which primary
+            // recorded it.
             case .keysBound: appendEvent(entry.event, inLedgerAt: index)
             case .acceptedTogether(let steps) where isFromOrphan && steps.first?.spec.group != nil:
                 adopted.formUnion(adoptGroupSteps(steps, inLedgerAt: index))
@@ -147,8 +154,8 @@ extension TaskOwner {
         }
     }
 
-    /// Adopts a batch of a workflow's grouped steps, which a replica of a lost ledger sends after the workflow itself
-    /// (see `OrphanedCopy`). Returns the IDs of the steps that were new.
+    /// Adds a batch of a workflow's grouped steps to this ledger, and returns the IDs of the steps that were new. The
+    /// steps come from a replica of a lost ledger, which sends them after the workflow itself (see `OrphanedCopy`).
     private mutating func adoptGroupSteps(_ steps: [Acceptance], inLedgerAt index: Int) -> [TaskID] {
         guard let root = steps.first?.spec.workflow?.workflow, ledgers[index].isUnfinishedWorkflow(root),
             let known = idsOfGroupedSteps(withRefs: steps.map { $0.spec.workflow?.ref ?? "" }, inWorkflow: root)
@@ -175,9 +182,10 @@ extension TaskOwner {
         return other
     }
 
-    /// Fails an adopted task, or cancels an adopted workflow, whose idempotency key belongs to another task by now.
+    /// Fails a task that was recovered from a lost ledger, because its idempotency key now belongs to another task. A
+    /// workflow is cancelled instead.
     ///
-    /// - Parameter other: The task that was accepted under the key instead.
+    /// - Parameter other: The task that now has the key.
     private mutating func failOrCancelReplacedTask(
         _ id: TaskID, replacedBy other: TaskID, inLedgerAt index: Int, timestamp: Timestamp,
         into effects: inout [OwnerEffect]
@@ -196,7 +204,8 @@ extension TaskOwner {
             .failed(id, .inLostLedger, failure, by: nil, at: timestamp), inLedgerAt: index, afterCommit: .ended(id))
     }
 
-    /// Adopts the entries from other replicas that had to wait for the recovery scan to complete.
+    /// Merges into the ledger the log entries that other replicas sent while the ledger was still being scanned after a
+    /// failover.
     mutating func adoptPostponedDivergedEntries(
         inLedgerAt index: Int, at now: Instant, into effects: inout [OwnerEffect]
     ) {

@@ -44,8 +44,8 @@ extension TaskOwner {
         takeReplica: (LedgerID) -> LedgerCopy, into effects: inout [OwnerEffect]
     ) -> [FailoverRecord] {
         var failovers: [FailoverRecord] = []
-        // If this node stays the primary of a ledger in a higher term, it has no separate replica to take, so the
-        // current copy must be carried over.
+        // The copies of the ledgers for which this node stays the primary in a higher term. `takeReplica` has no
+        // replica of such a ledger, so the current copy is reused.
         var kept: [LedgerID: LedgerCopy] = [:]
         let lost = ledgers.map { ($0.primary.id, $0.primary.term) }.filter { id, term in
             !roles.contains { $0.ledger == id && $0.term == term }
@@ -65,8 +65,9 @@ extension TaskOwner {
                 continue
             }
             let copy = kept[role.ledger] ?? takeReplica(role.ledger)
-            // If the copy has already seen entries of this term, or a higher term, the view is obsolete and this
-            // process must not become the primary. Return the copy as a replica, because a later view may rely on it.
+            // The view is obsolete if this node's copy already has entries of the view's term, or has seen a higher
+            // term. In that case, do not become the primary. Keep the copy as a replica, because a later view may rely
+            // on it.
             guard role.term > copy.last.term, role.term >= copy.highestTerm else {
                 effects.append(.deposed(copy))
                 continue
@@ -101,8 +102,9 @@ extension TaskOwner {
         return failovers
     }
 
-    /// Counts a new ledger's running tasks against their type limits, without waiting for the recovery scan. Otherwise
-    /// a task that is scanned early could exceed a limit.
+    /// Counts the running tasks of a ledger that this node just took over toward the concurrency limits of their types.
+    /// This cannot wait for the recovery scan: a ready task could otherwise start, and exceed a limit, before the
+    /// running tasks are scanned.
     private mutating func countRunningTasksTowardTypeLimits(inLedgerAt index: Int) {
         for id in scheduler.gates.isEmpty ? [] : ledgers[index].primary.state.leased {
             guard let record = ledgers[index].primary.state[id] else { continue }

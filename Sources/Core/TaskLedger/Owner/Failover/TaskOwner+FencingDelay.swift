@@ -47,13 +47,14 @@ extension TaskOwner {
         of record: TaskRecord, lease: Lease, holderMayStartUntil: Instant?, inLedgerAt index: Int, at now: Instant,
         timestamp: Timestamp
     ) {
-        // Set the delay even if the interruption finishes the task, because a client may retry the task while the
-        // former holder can still start it.
+        // Block new starts even if the interruption below finishes the task. A client may retry the task while the
+        // former lease holder can still start it.
         if let holderMayStartUntil, holderMayStartUntil > now {
             preventStart(of: record, until: holderMayStartUntil, inLedgerAt: index)
         }
-        // A task that crashes its process immediately never reports its start. The second lease that ends without a
-        // reported start therefore counts toward the task's crash limit.
+        // Count the revoked lease as a crash caused by the task if the attempt had started, or if an earlier lease also
+        // ended without a reported start. The second case catches a task that crashes its process before the start can
+        // be reported.
         interruptAttempt(
             of: record, lease: lease, countsAgainstTask: lease.isStarted || record.unstartedLeases > 0,
             inLedgerAt: index, timestamp: timestamp)

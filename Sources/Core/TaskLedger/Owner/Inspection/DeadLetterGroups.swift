@@ -60,7 +60,8 @@ public struct DeadLetterGroup: Hashable, Sendable {
 /// An owner keeps only as many groups as fit in a response. It merges further groups by error type alone, and finally
 /// into one group, so that every dead letter is counted.
 public struct DeadLetterGroups: Hashable, Sendable {
-    private var bySignature: [DeadLetterGroup.Signature: DeadLetterGroup] = [:]  // Bound: about twice `Limits.deadLetterGroups` entries per owner.
+    /// Bound: about twice `Limits.deadLetterGroups` entries per owner.
+    private var bySignature: [DeadLetterGroup.Signature: DeadLetterGroup] = [:]
     /// The number of dead letters that were scanned, whether or not they matched.
     public var searched = 0
 

@@ -37,7 +37,8 @@ public struct DeadLetterSearch: Sendable {
         if let since, record.id.createdAt < since { return }
         if tasks.count >= limit, tasks.last.map({ record.id < $0.id }) ?? true { return }
         guard matches(record) else { return }
-        // Search from the end: failure order mostly follows creation order, so the record usually belongs near the end.
+        // Find the insertion point by searching from the end of `tasks`. Tasks mostly fail in the order in which they
+        // were created, so the record usually belongs near the end.
         let cursor = tasks.lastIndex { record.id < $0.id }.map { $0 + 1 } ?? 0
         tasks.insert(record, at: cursor)
         if tasks.count > limit { tasks.removeLast() }

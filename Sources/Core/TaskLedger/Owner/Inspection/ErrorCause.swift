@@ -90,7 +90,8 @@ public struct ErrorCause: Hashable, Sendable {
     }
 
     private mutating func tryParseClientLibraryLocation(_ text: Substring) -> Bool {
-        // A directory name may contain " in ", so the search starts at the line number.
+        // Search for the " in " separator only after the first colon, because a directory name in the path may also
+        // contain " in ".
         guard let first = text.firstIndex(of: ":"), let (end, remainder) = text[first...].splitOnce(at: " in "),
             let colon = end.lastIndex(of: ":")
         else { return false }

@@ -95,7 +95,8 @@ private struct PatternReader {
         } else if digits == length || isMixed || isHexadecimal && length >= 6 {
             appendWildcard()
         } else {
-            // Keep the letters of a name that ends in a number, such as `http2`.
+            // The word is a name that ends in a number, such as `http2`. Keep the letters, and replace only the number
+            // with a wildcard.
             pattern += text[start..<position - digits]
             appendWildcard()
         }

@@ -42,7 +42,8 @@ struct OwnerMeters: Sendable {
     ///
     /// - Parameter attemptNumber: The number of the attempt that is starting.
     mutating func recordAttemptStart(of record: TaskRecord, attemptNumber: UInt32, at now: Instant) {
-        // Skip tasks with dependencies, because the time at which they became ready is unknown.
+        // Measure the queue wait only at a task's first start. Skip tasks with dependencies, because the time at which
+        // they became ready is unknown.
         let isFirst =
             record.run == 1 && attemptNumber == record.unstartedLeases + 1 && record.changes == 0
             && record.spec.dependencies.parents.isEmpty
@@ -59,7 +60,7 @@ struct OwnerMeters: Sendable {
         }
     }
 
-    /// Records that an attempt has finished a task.
+    /// Counts a task that reached a final status through the outcome of an attempt, in the statistics of its queue.
     mutating func recordCompletion(inQueue queue: String, at now: Instant) {
         updateStatistics(ofQueue: queue, at: now) { $0.completions += 1 }
     }

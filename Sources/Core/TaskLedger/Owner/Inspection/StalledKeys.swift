@@ -46,7 +46,8 @@ extension LedgerInspector {
             for owned in ledgers {
                 examined += owned.primary.state.forEachKeyWithWaitingTasks(inShard: scan.nextShard) {
                     key, first, count in
-                    // Schedules, signals and deduplication keys use reserved ordering keys, and queue up by design.
+                    // Skip the reserved ordering keys that schedules, signals and deduplication use, because tasks are
+                    // expected to wait behind those keys.
                     guard !TaskSpec.isReserved(key: key), let head = first.first.flatMap({ task($0) }),
                         let age = stallDuration(
                             behindFirstTask: head, waitingTasks: first.dropFirst().compactMap { task($0) },
@@ -75,8 +76,8 @@ extension LedgerInspector {
         guard head.failures > 0 || head.status == .scheduled || head.status == .blocked,
             let waitingSince = followers.map({ $0.due ?? $0.enqueuedAt }).min()
         else { return nil }
-        // The ledger does not record when a task became the first of its key, so use the time of its first attempt,
-        // when it must have been first.
+        // The ledger does not record when a task reached the front of its ordering key. Use the time of the task's
+        // first attempt instead, because only the front task can run.
         let steps = head.history.steps
         let isTruncated = head.history.truncatedCount > 0 && steps.first?.run == head.run
         guard !isTruncated, let firstAttempt = steps.first(where: { $0.run == head.run && $0.token != nil }) else {

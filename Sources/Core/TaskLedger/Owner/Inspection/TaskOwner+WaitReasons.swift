@@ -36,8 +36,8 @@ extension TaskOwner {
                 addWaitingCount(reason: .paused, count: pending)
                 continue
             }
-            // Cap the count, because the ready queue also holds tasks that must wait after a failover, which
-            // `readyCountByQueue` excludes.
+            // Limit the per-type counts below to the number of tasks that can start now. The ready queue also holds
+            // tasks that must wait after a failover, and `readyCountByQueue` excludes those tasks.
             var remaining = isPaused ? 0 : min(pending, scheduler.readyCountByQueue[queue] ?? 0)
             for (type, count) in remaining > 0 ? scheduler.ready.taskCountsByType(inQueue: queue) : [] {
                 let part = min(count, remaining)

@@ -31,8 +31,8 @@ public struct TaskSearch: Sendable {
     fileprivate private(set) var cursor: TaskID?
     /// The matching tasks, newest first.
     public private(set) var tasks: [TaskRecord] = []
-    /// The last task examined before the search ran out of budget, in which case older tasks may also match. Nil if the
-    /// search found `limit` tasks or examined all tasks.
+    /// The last task examined if the search stopped early because it ran out of budget. Older tasks may then also
+    /// match. Nil if the search found `limit` tasks or examined all tasks.
     public private(set) var stoppedAt: TaskID?
 
     /// Creates a search for at most `limit` tasks.
@@ -51,7 +51,8 @@ public struct TaskSearch: Sendable {
     /// Stops the search at its current position, as if the budget had run out.
     public mutating func stop() { stoppedAt = cursor }
 
-    /// Returns whether the search ends before this task, and sets `stoppedAt` if the budget is the reason.
+    /// Returns whether the search must end before examining the task `id`. If the search ends because its budget of
+    /// examined tasks is used up, also sets `stoppedAt`.
     fileprivate mutating func shouldStop(before id: TaskID) -> Bool {
         if tasks.count >= limit { return true }
         if let since, id.createdAt < since { return true }
@@ -77,7 +78,7 @@ extension LedgerInspector {
     public func advanceTaskSearch(_ search: inout TaskSearch, select: (TaskRecord) -> TaskRecord?) -> Bool {
         var remaining = min(settings.tasksPerStep, Limits.searchedPerStep)
         var isComplete = false
-        // The newest task of each ledger that has not been examined yet.
+        // For each ledger, the newest task that the search has not examined yet.
         var heads = ledgers.map { $0.primary.state.tasks.newestTaskID(before: search.cursor) }
         while !isComplete, let index = heads.indices.max(by: { (heads[$0] ?? .first) < (heads[$1] ?? .first) }),
             heads[index] != nil

@@ -92,7 +92,7 @@ extension Limits {
     public static let searchedTextBytes = 256
     /// The maximum number of task IDs in one list request.
     public static let listedIDs = 100
-    /// The maximum number of queue and task type combinations without an executor that a node sends to the owners when
-    /// it lists tasks by `WaitReason`.
+    /// The maximum number of (queue, task type) pairs that a node reports as having no executor. A node sends these
+    /// pairs to the task owners when it lists tasks by `WaitReason`.
     public static let unservedKinds = 10_000
 }

@@ -16,22 +16,24 @@ extension OwnedLedger {
     func mayAdopt(
         _ acceptance: Acceptance, orphanedFrom sourceLedger: LedgerID?, isKeyTakenByOtherTask: Bool, at now: Instant
     ) -> Bool {
-        // A task that a schedule created can be dropped, because no client received a confirmation for it.
+        // Drop a task that a schedule created if its key now belongs to another task. Dropping it is safe, because no
+        // client received a confirmation for it.
         if isKeyTakenByOtherTask, acceptance.spec.firing != nil { return false }
         let state = primary.state
         let isFromOrphan = sourceLedger != nil
-        // The highest evicted ID covers only tasks that this ledger accepted, so it reveals nothing about a task from
-        // another ledger.
+        // Whether a different ledger originally accepted the task. This ledger's highest evicted ID reveals nothing
+        // about such a task, because that ID covers only tasks that this ledger accepted.
         let isForeign = isFromOrphan && acceptance.id.ledgerTag != TaskID.tag(of: primary.id)
-        // Skip a task that was already adopted once. The exception is a task that comes from the ledger that adopted
-        // it, because that ledger has since been lost as well.
+        // Skip a task that a ledger has already taken over (adopted), as recorded in the task's marker key. The
+        // exception is a task that now comes from that adopting ledger, which means that the adopting ledger was lost
+        // too.
         if isForeign, let marker = state.keys[acceptance.adoptionMarker], marker.expiresAt > now,
             marker.adoptingLedger != sourceLedger
         {
             return false
         }
-        // A task that a forced failover missed is adopted only once. The first adoption leaves a marker, which stops a
-        // second replica from adding the task again.
+        // Whether the task may have been lost in a forced failover and has not been recovered yet. Recovering the task
+        // writes a marker key, so that a second replica cannot add the task again.
         let isMissed =
             isFromOrphan && state.mayHaveLostTask(acceptance.id, in: primary.id, at: now)
             && state.keys[acceptance.adoptionMarker].map { $0.expiresAt <= now } ?? true
@@ -39,17 +41,16 @@ extension OwnedLedger {
             isForeign || isMissed
                 ? !state.evictions.contains(acceptance.id) : !state.evictions.mayContain(acceptance.id)
         else { return false }
-        // The ledger that originally accepted a task must adopt it, even if the task's key now belongs to another
-        // ledger's shard.
+        // If this ledger originally accepted the task, take the task back without checking its key, even if the key's
+        // shard now belongs to another ledger.
         return isFromOrphan && !isForeign || isKeyTakenByOtherTask
             || isKeyFreeForAdoption(of: acceptance, isFromOrphanedReplica: isFromOrphan, at: now)
     }
 
-    /// Returns whether a task that only an earlier primary accepted can be adopted without conflicting with another use
-    /// of its key.
+    /// Returns whether this ledger can take over a task from an earlier primary without a conflict over the task's key.
     ///
-    /// The key must not be bound to another task, and no other ledger may have bound it since. If the task was never
-    /// committed, its key must also not have expired in the meantime.
+    /// The key must not be bound to another task, and no other ledger may have bound the key since. If the task was
+    /// never committed, the key must also not have expired.
     private func isKeyFreeForAdoption(
         of acceptance: Acceptance, isFromOrphanedReplica isFromOrphan: Bool, at now: Instant
     ) -> Bool {
@@ -59,8 +60,9 @@ extension OwnedLedger {
             return false
         }
         let bound = acceptance.spec.keyName.flatMap { primary.state.keys[$0] }
-        // For a task from a lost ledger, a binding to another task may be an earlier, legitimate use of the key.
-        // `conflictingKeyBinding` detects real conflicts.
+        // An existing binding normally decides: the key is free only if it is bound to this same task. A task from a
+        // lost ledger is the exception, because the binding may be an earlier, legitimate use of the key. For such a
+        // task, `conflictingKeyBinding` detects real conflicts.
         if let bound, !isFromOrphan || bound.task == acceptance.id { return bound.task == acceptance.id }
         if !isFromOrphan, let ownBinding = acceptance.binding, ownBinding.expiresAt <= now { return false }
         guard let firing = acceptance.spec.firing else { return true }
@@ -68,8 +70,8 @@ extension OwnedLedger {
         return last.map { $0 < firing.time } ?? true
     }
 
-    /// Returns whether this ledger is the designated one to adopt the event's task from a lost ledger. Only one ledger
-    /// may adopt each task, because a ledger knows only about its own adoptions.
+    /// Returns whether this ledger is responsible for taking over (adopting) the event's task from a lost ledger. Only
+    /// one ledger may be responsible for each task, because a ledger cannot see which tasks other ledgers have adopted.
     func isResponsibleForAdopting(_ event: LedgerEvent) -> Bool {
         if event.task?.ledgerTag == TaskID.tag(of: primary.id) { return true }
         let first: Acceptance? =
@@ -82,12 +84,13 @@ extension OwnedLedger {
         return shards.acceptsKeys(of: shard)
     }
 
-    /// Remembers that the ledger has adopted a task, so that the task does not run again if another replica offers it.
+    /// Records in a reserved key (the marker) that this ledger has taken over a task from a lost ledger. The marker
+    /// keeps the task from running again if another replica sends it too.
     mutating func recordAdoptionMarker(for acceptance: Acceptance, at now: Instant) {
         let name = acceptance.adoptionMarker
         let adoptingLedger = UInt64(primary.id.rawValue)
-        // Make the new marker expire after any previous one, whichever clock set that expiry, because the binding that
-        // expires later wins.
+        // Make the new marker key expire after any existing one, even if another node's clock set that expiry. Of two
+        // bindings of a key, the ledger keeps the one that expires later.
         let earlier = primary.state.keys[name].map { $0.expiresAt + .milliseconds(1) }
         let binding = KeyBinding(
             name: name, body: BodyDigest(high: adoptingLedger, low: 0), task: acceptance.id,

@@ -1,11 +1,13 @@
 public import ApusPrimitives
 
-/// Records which tasks a forced primary may have missed, because the nodes that held them were absent at the failover.
+/// Records which tasks may have been lost in a forced failover, because the nodes that held them were absent.
 ///
-/// A ledger does not adopt a task that is older than one it has purged. After purging any newer task, a forced primary
-/// would therefore reject the tasks that the absent nodes bring back. To prevent that, it records where its replica
-/// ended and when it became the primary. It keeps this record for 30 days, and adopts each task in that range once. The
-/// record is stored like an idempotency key, so that every replica and snapshot has it.
+/// Normally, a ledger does not take back a task that is older than a task it has purged. After purging any newer task,
+/// the new primary would therefore reject the tasks that the absent nodes bring back.
+///
+/// To prevent that, the new primary records a time range, from the end of its replica to the failover. For 30 days, it
+/// takes back each task from that range once. The range is stored like an idempotency key, so that every replica and
+/// snapshot has it.
 extension OwnedLedger {
     mutating func recordPossiblyLostTaskRange(at now: Instant, timestamp: Timestamp) {
         let ledger = primary.id

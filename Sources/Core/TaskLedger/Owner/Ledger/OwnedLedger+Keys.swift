@@ -18,7 +18,7 @@ extension OwnedLedger {
     /// the task is new.
     @inline(__always)
     func duplicateSubmissionDecision(for spec: TaskSpec, id: TaskID, at now: Instant) -> KeyedDecision? {
-        // Read in place, because copying the state would retain each of its parts.
+        // Access `primary.state` directly, because copying it to a local variable would retain each of its buffers.
         if let name = spec.keyName, let bound = primary.state.keys[name], bound.expiresAt > now {
             return bound.body == spec.idempotency?.body ? .repeated(bound.task) : .conflict(bound.task)
         }
@@ -40,8 +40,8 @@ extension OwnedLedger {
             rebindKey(held.name, to: record.id, body: .releasedPeriod, until: held.expiresAt)
         }
         let others = primary.state.unsuccessfulReplacements[lane, default: 0] - (record.status == .completed ? 0 : 1)
-        // Record only a task that has started as the key's newest task, because a task that never ran has not replaced
-        // an older task's work.
+        // With the `replace` policy, remember this task as the newest one for its deduplication key, but only if the
+        // task has started. A task that never ran has not replaced an older task's work.
         guard unique.onRepeat == .replace, others > 0, record.attempts > 0,
             primary.state.keys[Uniqueness.newestTaskKey(forOrderingKey: lane)].map({ $0.task < record.id }) ?? true
         else { return }
@@ -61,8 +61,8 @@ extension OwnedLedger {
 
     // MARK: Signals
 
-    /// Returns whether a task already exists for this signal. If so, the node accepts the signal's value even when it
-    /// has no capacity, because all of its tasks may be waiting for that value.
+    /// Returns whether a task already exists for this signal. If so, the node accepts the signal's value even when the
+    /// node is full, because the tasks that fill the node may all be waiting for that value.
     func hasTaskForSignal(_ spec: TaskSpec, at now: Instant) -> Bool {
         guard spec.isSignal, let lane = spec.orderingKey else { return false }
         if primary.state.lastTask(withOrderingKey: lane) != nil { return true }
@@ -72,8 +72,9 @@ extension OwnedLedger {
         return held.expiresAt > now && mayHaveSignalValue(of: held.task)
     }
 
-    /// Returns whether a signal's value may still be available, in a ledger or in the Redis registry. Apus 1.2 evicted
-    /// signals from their ledger. Without a registry, an evicted value is lost, and the signal's name can be reused.
+    /// Returns whether a signal's value may still be available, in a ledger or in the Redis registry. The value can be
+    /// missing because Apus 1.2 evicted signals from their ledger. Without a registry, such a value is lost, and the
+    /// signal's name can be reused.
     func mayHaveSignalValue(of signal: TaskID) -> Bool {
         hasRegistry || signal.ledgerTag != TaskID.tag(of: primary.id) || primary.state.contains(signal)
     }
@@ -104,8 +105,8 @@ extension OwnedLedger {
 }
 
 extension Uniqueness {
-    /// Returns the reserved key that records the newest task that has run for a deduplication key with the `replace`
-    /// policy.
+    /// Returns the name of a reserved key for a deduplication key with the `replace` policy. The reserved key is bound
+    /// to the newest task that has run under that deduplication key.
     fileprivate static func newestTaskKey(forOrderingKey lane: String) -> KeyName {
         KeyName(key: TaskSpec.reservedKeyPrefix + "newest/", orderingKey: lane)
     }

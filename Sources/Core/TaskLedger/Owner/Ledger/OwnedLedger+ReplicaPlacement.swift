@@ -39,7 +39,8 @@ extension OwnedLedger {
 
     private func nextReplicaCandidate(among eligible: [StoreHolder]) -> StoreHolder? {
         let failed = primary.failedLearners
-        // Prefer a recently removed replica, which has little to catch up on.
+        // Prefer nodes on which copying the ledger has not failed before. Among those, prefer a node that recently held
+        // a replica, because it has few entries to catch up on.
         let untried = eligible.filter { !failed.contains($0.name) }
         return untried.first { primary.removedBackups.contains($0) } ?? untried.first
             ?? eligible.min { failed.firstIndex(of: $0.name) ?? 0 < failed.firstIndex(of: $1.name) ?? 0 }

@@ -28,14 +28,16 @@ extension OwnedLedger {
         for id in retention.markAllNotInRegistry(in: primary.state) { primary.whenCommitted(.ended(id)) }
     }
 
-    /// Stops keeping the oldest failed workflows for a retry while the retention limits are exceeded. Also marks a
-    /// batch of steps that no workflow needs as evictable.
+    /// Makes the oldest failed workflows evictable while the retention limits are exceeded. Until then, failed
+    /// workflows are kept so that they can be retried. Also makes a batch of steps evictable that their workflows no
+    /// longer need.
     ///
-    /// - Parameter workflowBudget: The number of workflows that may still be given up in this turn of the event loop.
+    /// - Parameter workflowBudget: The number of workflows that may still be made evictable in this turn of the event
+    ///   loop.
     mutating func stopRetainingExcessFailedWorkflows(limits: Retention, workflowBudget: inout Int) {
         if retention.hasReleasedSteps { retention.markReleasedStepsEvictable(in: primary.state) }
-        // Over the byte limit, give up failed workflows until they hold no more tasks than there are other evictable
-        // outcomes.
+        // Make the oldest failed workflow evictable while failed workflows exceed their task limit. Also do so while
+        // outcomes exceed the byte limit and the tasks of failed workflows outnumber the evictable tasks.
         while workflowBudget > 0, let oldest = retention.oldestRetryableWorkflow,
             retention.retryableTaskCount > limits.retryableWorkflowTasks
                 || primary.state.usage.outcomeCost > limits.outcomeBytes

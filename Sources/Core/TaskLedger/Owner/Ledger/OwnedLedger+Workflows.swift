@@ -6,8 +6,8 @@ extension OwnedLedger {
         primary.state.status(of: root)?.isFinal == false
     }
 
-    /// Returns a workflow's tasks outside of groups, sorted by ID. Includes only the compensations and callbacks of the
-    /// current run.
+    /// Returns the workflow's tasks that belong to no step group, sorted by ID. Omits the compensations (undo steps)
+    /// and callbacks from earlier runs of the workflow.
     func ungroupedTasks(ofWorkflow root: TaskRecord) -> [TaskRecord] {
         (workflows[root.id]?.members ?? []).sorted().compactMap { primary.state[$0] }
             .filter { !$0.spec.isEnqueuedByWorkflow || $0.spec.round == root.run - 1 }
@@ -18,7 +18,8 @@ extension OwnedLedger {
         return UInt32(clamping: grouped + ungroupedTasks(ofWorkflow: root).count { $0.spec.workflow?.isStep == true })
     }
 
-    /// Returns one unsuccessful step from each group that has any.
+    /// Returns one unsuccessful step from each of the workflow's step groups. Groups without an unsuccessful step are
+    /// skipped.
     func oneUnsuccessfulStepPerGroup(ofWorkflow root: TaskID) -> [TaskRecord] {
         (workflows[root]?.groups ?? []).compactMap(\.failure).compactMap {
             primary.state[$0]
@@ -40,8 +41,9 @@ extension OwnedLedger {
         return [record] + (members + samples).sorted { $0.id < $1.id }
     }
 
-    /// Returns the IDs of the steps whose outcomes `task` receives, as several sorted lists. A step that waits for a
-    /// group receives that group. A workflow callback receives the steps on which no other step depends.
+    /// Returns the IDs of the steps whose outcomes are passed to `task`, as several sorted lists. If `task` waits for a
+    /// step group, these are the steps of that group. If `task` is a workflow callback, these are the steps on which no
+    /// other step depends.
     func parentStepIDLists(of task: TaskRecord, inWorkflow root: TaskRecord) -> [SortedChunks<TaskID>] {
         let groups = workflows[root.id]?.groups ?? []
         if let name = task.spec.join?.group { return groups.filter { $0.name == name }.map(\.members) }
@@ -70,13 +72,14 @@ extension OwnedLedger {
         guard step.status.isFinal, step.status != .completed, let part = step.spec.workflow, part.isStep,
             !step.spec.isSubscriptionTask, let root = primary.state[part.workflow]
         else { return nil }
-        // A failed nested workflow is not retried through its step if the outer workflow has compensations, because
-        // they may already have run.
+        // Retrying a step of a failed workflow retries the whole workflow. The exception is a nested workflow whose
+        // outer workflow has compensations (undo steps), because the compensations may already have run.
         if root.status == .failed { return step.spec.saga == .outerWorkflow ? nil : root }
         return !root.status.isFinal && root.spec.plan?.pausesOnFailure == true ? root : nil
     }
 
-    /// Returns whether a compensation may have undone the work that this step builds on.
+    /// Returns whether the workflow may already have run a compensation (an undo step) that reverted work on which this
+    /// step depends.
     func mayBeCompensated(_ step: TaskRecord, inWorkflow root: TaskRecord?) -> Bool {
         guard let root, step.spec.saga != .outerWorkflow else { return step.spec.saga != nil }
         guard root.status != .completed else { return false }

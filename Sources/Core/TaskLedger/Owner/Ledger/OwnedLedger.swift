@@ -25,14 +25,16 @@ struct OwnedLedger: Sendable {
     /// The time until which none of the ledger's tasks may start, because the previous primary may still start them
     /// (rule R3). Nil if the tasks may start now.
     private(set) var fencedUntil: Instant?
-    /// Actions that clients could observe, held back until `fencedUntil` has passed.
+    /// Actions whose effects clients could observe. They are held back until the safety wait after a failover ends at
+    /// `fencedUntil`.
     private(set) var withheldActions: [CommitAction] = []
     /// The timers of the ledger's tasks. See `TaskOwner+Timers.swift`.
     private(set) var timers = SortedChunks<TaskTimer>()  // Bound: one entry per unfinished task.
     /// The number of the ledger's tasks in the ready queue, by queue name. Includes tasks that cannot start before
     /// `fencedUntil`.
     private(set) var readyCountByQueue: [String: Int] = [:]  // Bound: one entry per queue with unfinished tasks.
-    /// Attempts whose duplicate outcome was already counted.
+    /// The attempts that reported a second outcome for an already finished task. The set ensures that each such
+    /// duplicate is counted only once.
     private var countedDuplicates: Set<AttemptID> = []  // Bound: at most `Limits.rememberedEvictions` entries.
     /// The number of the view in which the ledger was last reported as empty and ready for deletion. Nil if it has not
     /// been reported.
@@ -70,7 +72,8 @@ struct OwnedLedger: Sendable {
     /// must accept nothing more.
     var mayBeDeleted: Bool { drainedInView == primary.viewNumber }
 
-    /// Emits `drained` if the ledger was created for another node, and has neither tasks nor key shards left.
+    /// Emits the `drained` effect if the ledger can be deleted: it was taken over from another node, and has no tasks
+    /// or key shards left.
     mutating func reportIfDrained(into effects: inout [OwnerEffect]) {
         guard !isHome, primary.state.tasks.isEmpty, shards.isEmpty else { return }
         drainedInView = primary.viewNumber
@@ -97,7 +100,8 @@ struct OwnedLedger: Sendable {
     }
 
     mutating func finishKeyShipment(wasStored: Bool, viewNumber: UInt64, into effects: inout [OwnerEffect]) {
-        // If the batch of keys was not stored, the next maintenance tick sends it again.
+        // Continue the shard handover only if the destination stored the batch of keys. Otherwise, the next maintenance
+        // tick sends the batch again.
         if shards.finishShipmentIfDelivered(wasStored: wasStored, keys: primary.state.keys, viewNumber: viewNumber) {
             advanceShardHandover(into: &effects)
         }
@@ -105,9 +109,11 @@ struct OwnedLedger: Sendable {
 
     // MARK: Fencing delay
 
-    /// Queues an action until all current entries are committed. An action that clients or the Redis registry can
-    /// observe also waits until `fencedUntil` has passed. Actions for state inherited from the previous primary do not
-    /// wait for that time, because that state may already have been visible.
+    /// Queues an action until all current entries are committed. If clients or the Redis registry can observe the
+    /// action, it also waits until `fencedUntil`, the end of the safety wait after a failover.
+    ///
+    /// Actions for state inherited from the previous primary skip that safety wait, because clients may already have
+    /// seen that state.
     mutating func deferUntilVisibleToClients(_ action: CommitAction) {
         switch action {
         case .ended, .accepted, .markDirty:
@@ -159,11 +165,11 @@ struct OwnedLedger: Sendable {
         Assignment(nextAttemptOf: record, ledger: primary.id, term: primary.term)
     }
 
-    /// Returns whether a report for an already finished task is a duplicate outcome that has not been counted yet, and
-    /// remembers the report.
+    /// Remembers a report for an already finished task. Returns true if the report is a second outcome of the task and
+    /// has not been counted yet.
     ///
-    /// A resent copy of the report that finished the task is not a duplicate. Neither is the report of an attempt that
-    /// was stopped, released or suspended.
+    /// Returns false for a resent copy of the report that finished the task. Also returns false if the attempt was
+    /// stopped, released or suspended.
     mutating func recordIfNewDuplicateOutcome(_ report: AttemptReport, finalToken final: FencingToken?) -> Bool {
         switch report.outcome {
         case .stopped, .released, .suspended: return false

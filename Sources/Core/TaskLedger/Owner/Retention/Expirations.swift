@@ -15,7 +15,8 @@ struct Expirations: Sendable {
     /// Workflow steps whose `resultTTL` has expired, but that are kept until their workflow is evicted. Keyed by
     /// workflow.
     private var deferred: [TaskID: [TaskID]] = [:]  // Bound: one entry per task of the ledger.
-    /// Expired steps whose workflow has been evicted.
+    /// Workflow steps that can be evicted now, because their `resultTTL` has expired and their workflow has been
+    /// evicted.
     private var released: [TaskID] = []
 
     func hasExpiredTasks(by time: Timestamp) -> Bool {

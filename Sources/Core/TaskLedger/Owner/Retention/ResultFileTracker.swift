@@ -1,10 +1,10 @@
 import ApusPrimitives
 
-/// An owner's state about detached results, which nodes store as files outside the ledger (see `TaskResult`).
+/// An owner's state about task results that nodes store as files outside the ledger (see `TaskResult`).
 ///
-/// A node that stores a result checks with the owner whether the result is needed, and deletes it otherwise. An
-/// uncommitted entry must therefore never make a result obsolete: a failover could undo the entry, which would restore
-/// the task or its former holders.
+/// A node that stores a result file checks with the owner whether the file is still needed, and deletes it if not. The
+/// owner must therefore never declare a file obsolete because of an uncommitted entry. A failover could undo that
+/// entry, and the deleted file would be needed again.
 struct ResultFileTracker: Sendable {
     var quota = TaskOwner.FileQuota()
     private(set) var changeCount = 0

@@ -16,8 +16,8 @@ import DequeModule
 ///
 /// The index exists only in memory, and a new owner rebuilds it during the recovery scan.
 struct RetentionIndex: Sendable {
-    /// Finished tasks that may be evicted, oldest first, excluding dead letters. Tasks that are evicted for another
-    /// reason stay in this list, because finding them would be slow.
+    /// Finished tasks that may be evicted, oldest first, excluding dead letters. The list may contain tasks that were
+    /// already evicted for another reason, because searching the list to remove them would be slow.
     private var evictable: Deque<TaskID> = []
     /// The evictable tasks whose results are stored as files.
     private var evictableFiles = SortedChunks<TaskID>()  // Bound: one entry per task of the ledger.
@@ -67,8 +67,8 @@ struct RetentionIndex: Sendable {
         if record.isDeadLetter { unwrittenDeadLetters.insert(record.id) } else { unwritten.insert(record.id) }
     }
 
-    /// Removes a task from the lists of outcomes that the Redis registry lacks, and returns whether it was listed. If
-    /// it was, the caller must retain the task or mark it evictable.
+    /// Removes a task from the lists of outcomes that are not written to the Redis registry yet. Returns whether the
+    /// task was in such a list. If so, the caller must then retain the task or mark it evictable.
     mutating func removeFromUnwrittenIfListed(_ record: TaskRecord) -> Bool {
         record.isDeadLetter ? unwrittenDeadLetters.remove(record.id) != nil : unwritten.remove(record.id)
     }
@@ -130,7 +130,7 @@ struct RetentionIndex: Sendable {
     }
 
     /// Keeps a failed workflow so that it can be retried. Call this once the Redis registry has stored the workflow's
-    /// outcome. Returns false, and does nothing, if the outcome was not waiting to be written.
+    /// outcome. Returns false, and does nothing, if the workflow was not listed as waiting for that registry write.
     mutating func tryRetainForRetry(workflow: TaskRecord) -> Bool {
         guard unwritten.remove(workflow.id) else { return false }
         retryableWorkflows.add(workflow)
@@ -164,8 +164,8 @@ struct RetentionIndex: Sendable {
         markReleasedStepsEvictable(in: state)
     }
 
-    /// Marks a batch of the steps that their workflows no longer need as evictable. One batch is large enough for all
-    /// tasks of a workflow without step groups.
+    /// Makes a batch of workflow steps evictable, taken from the steps that their workflows no longer need. A workflow
+    /// without step groups always fits in one batch.
     mutating func markReleasedStepsEvictable(in state: LedgerState) {
         var remaining = 2 * Limits.workflowTasks + WorkflowPlan.Occasion.allCases.count
         while remaining > 0, let last = releasedSteps.indices.last {
@@ -222,7 +222,8 @@ struct RetentionIndex: Sendable {
         kept.formUnion(releasedSteps.joined())
         kept.formUnion(state.sortedIDs.filter(retryableWorkflows.contains))
         for (workflow, steps) in retainedSteps {
-            // Even without a registry, a workflow releases its steps only once its outcome is committed.
+            // A finished workflow may retain its steps until its outcome is committed, even if the cluster has no Redis
+            // registry.
             guard
                 isRetainedForRetry(workflow: workflow, in: state.tasks) || unwritten.position(of: workflow) != nil
                     || steps.allSatisfy({ state[$0].map { ledger.isRetainedByWorkflow($0) } == true })

@@ -1,14 +1,15 @@
 public import ApusPrimitives
 import DequeModule
 
-/// Chooses the next detached result of this node's tasks whose copies are read and verified against their checksum.
+/// Chooses which result file of this node's tasks to verify next. Verifying reads the file's copies and compares them
+/// with their checksum.
 ///
-/// Results for which a reader got a corrupt copy, or none, come first. All other results are verified once per pass, in
-/// ID order.
+/// A result comes first if a reader got a corrupt copy of it, or no copy. All other results are verified once per pass,
+/// in ID order.
 ///
 /// The first pass starts soon after the node starts. Each later pass starts one interval after the start of the
-/// previous pass, or when that pass ends if it takes longer. The plan is not persisted: a restarted node starts over,
-/// and after a failover a task may be verified twice, or only in the next pass.
+/// previous pass, or when that pass ends if it takes longer. The plan is not persisted, so a restarted node starts
+/// over. After a failover, a result may be verified twice, or only in the next pass.
 public struct ScrubPlan: Sendable {
     private let interval: Duration
     private var nextPass: Instant
@@ -20,8 +21,9 @@ public struct ScrubPlan: Sendable {
         nextPass = now + interval / 24
     }
 
-    /// Queues a result file for immediate verification. Does nothing if the queue is full, which can happen because a
-    /// lost disk affects all of its files. The next regular pass verifies the files that were not queued.
+    /// Queues a result file for immediate checksum verification. Does nothing if the verification queue is full, as can
+    /// happen when a lost disk affects many files at once. The next regular pass verifies the files that were not
+    /// queued.
     public mutating func markPossiblyCorrupt(_ id: ResultID) {
         guard suspectResults.count < Limits.suspectResults, !suspectResults.contains(id) else { return }
         suspectResults.append(id)

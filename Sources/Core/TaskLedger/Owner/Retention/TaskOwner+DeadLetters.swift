@@ -18,7 +18,8 @@ extension TaskOwner {
             var remaining = settings.tasksPerStep
             while remaining > 0, let deadLetter = ledgers[index].retention.oldestEvictableDeadLetter {
                 let age = wallClock.milliseconds - deadLetter.failedAt.milliseconds
-                // A dead letter whose webhook delivery does not exist yet is evicted by a later call.
+                // Stop at a dead letter whose webhook delivery task has not been created yet. A later call evicts that
+                // dead letter.
                 guard
                     ledgers[index].exceedsDeadLetterLimits(settings.retention)
                         || age > settings.retention.deadLetterMilliseconds,
@@ -47,8 +48,8 @@ extension TaskOwner {
         /// The workflows that this bulk change has retried through one of their steps.
         fileprivate var workflows: Set<TaskID> = []  // Bound: one entry per dead letter.
         fileprivate var last: DeadLetterKey?
-        /// The last dead letter to process in the current ledger, fixed when the scan reached that ledger. This
-        /// prevents a task that fails again from being retried twice.
+        /// The last dead letter to process in the current ledger, chosen when the scan reached that ledger. A retried
+        /// task that fails again sorts after this position, so it is not retried twice.
         fileprivate var end: DeadLetterKey?
 
         /// Whether the filter reads error messages, which may be long.
@@ -107,7 +108,8 @@ extension TaskOwner {
                 progress.restarted.append(record.id)
                 if let root, !isCovered, isInRetryingWorkflow(record) {
                     progress.workflows.insert(root)
-                    // Retrying the workflow read all of its steps, so count them toward this call's batch size.
+                    // Retrying the workflow had to read all of its steps, so subtract the steps from the work that
+                    // remains for this call.
                     remaining -= min(remaining, ledgers[index].workflows[root]?.members.count ?? 0)
                 }
             }

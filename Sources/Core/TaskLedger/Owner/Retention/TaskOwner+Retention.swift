@@ -43,12 +43,12 @@ extension TaskOwner {
     /// Records that the Redis registry has stored a task's outcome, which makes the task evictable unless a workflow
     /// needs it.
     ///
-    /// The newest stored outcomes stay in the ledger for fast lookups. Of the ledgers that were taken over from other
-    /// nodes, only the newest `Limits.rememberedLedgers` do this. The others keep only dead letters, signals, files and
-    /// failed workflows.
+    /// A ledger normally keeps its newest stored outcomes for fast lookups. Among the ledgers that were taken over from
+    /// other nodes, only the newest `Limits.rememberedLedgers` keep them. Older ones keep only dead letters, signals,
+    /// files and failed workflows.
     ///
-    /// - Parameter token: The fencing token of the stored outcome. The call is ignored if the task has a different
-    ///   outcome by now.
+    /// - Parameter token: The fencing token of the stored outcome. The call is ignored if the task now has a different
+    ///   outcome.
     public mutating func markOutcomeStoredInRegistry(of id: TaskID, token: FencingToken) {
         guard let (index, record) = ledgers.findTask(id, extracting: { $0 }), record.status.isFinal,
             record.resultToken == token
@@ -89,7 +89,8 @@ extension TaskOwner {
         }
         ledgers[index].retention.putBackEvictable(held)
         let hasMoreToRelease = retryableTaskCount > 0 || ledgers[index].retention.hasReleasedSteps
-        // Stop at a task whose webhook delivery does not exist yet. A later pass evicts it.
+        // Evict the oldest tasks with result files while the file quota is exceeded. Stop at a task whose webhook
+        // delivery task has not been created yet; a later pass evicts that task.
         while remaining > 0, let oldest = ledgers[index].retention.oldestEvictableFile, exceedsFileQuota,
             evictIfPossible(oldest, inLedgerAt: index)
         {
@@ -120,7 +121,7 @@ extension TaskOwner {
         let found = ledgers[index].primary.state.tasks.withRecord(id) {
             (isOutcome: $0.status.isFinal && !$0.isDeadLetter, isHeld: ledgers[index].mustRetain($0))
         }
-        // The task may have been evicted for another reason, or retried.
+        // The ID may be stale: the task may already have been evicted for another reason, or may have been retried.
         guard let found, found.isOutcome else {
             ledgers[index].retention.removeFromEvictableFiles(id)
             return true
@@ -146,7 +147,8 @@ extension TaskOwner {
             defer { for id in postponed { ledgers[index].retention.expirations.add(id, expiringAt: wallClock) } }
             while remaining > 0, let id = ledgers[index].retention.expirations.popExpiredTask(by: wallClock) {
                 remaining -= 1
-                // A postponed task may have been retried or evicted in the meantime.
+                // Check the expiry again, because a task whose eviction was postponed may have been retried or evicted
+                // since.
                 guard let record = ledgers[index].primary.state[id], let end = record.retainedUntil, end <= wallClock
                 else { continue }
                 if let root = record.spec.workflow?.workflow, root != id, ledgers[index].primary.state.contains(root) {
@@ -165,8 +167,8 @@ extension TaskOwner {
         ledgers.indices.contains { ledgers[$0].retention.expirations.hasExpiredTasks(by: time) }
     }
 
-    /// Returns whether a completed step's own `resultTTL`, counted from the end of its workflow, has expired. Such a
-    /// step is still stored only because its workflow is.
+    /// Returns whether a completed step is still stored only because its workflow is still stored. That is the case
+    /// once the step's own `resultTTL`, counted from the end of the workflow, has expired.
     public func isKeptOnlyForWorkflow(_ step: TaskRecord, at wallClock: Timestamp) -> Bool {
         guard step.status == .completed, let part = step.spec.workflow, part.isStep,
             let end = ledgers.findTask(part.workflow, extracting: { $0.finishedAt })?.value
@@ -229,8 +231,8 @@ extension Limits {
     /// The approximate bytes that the records of signals and files may occupy in one ledger. At this limit, the keys of
     /// those records use about two thirds of `maxKeyBytes`.
     public static let storedValueBytes = 512 << 20
-    /// The number of ledgers that still keep finished tasks after the node for which they were created is gone. The
-    /// newest such ledgers in the cluster are chosen. Each node restart leaves one such ledger.
+    /// The number of ledgers that keep their finished tasks although their original node is gone. Each node restart
+    /// leaves one ledger without its original node. The newest such ledgers in the cluster are chosen.
     public static let rememberedLedgers = 8
     /// The maximum number of a ledger's outcomes that may be waiting to be written to the Redis registry. Beyond this
     /// limit, the oldest are evicted.

@@ -19,8 +19,8 @@ extension TaskOwner {
         max(0, settings.maxQueuedBytes - usedCapacityBytes - reservedCapacity.cost)
     }
 
-    /// The approximate bytes that count against the capacity: unfinished tasks, plus outcomes and dead letters above
-    /// their limits.
+    /// The approximate number of bytes that count against the node's size limit. The total includes all unfinished
+    /// tasks, plus the bytes by which stored outcomes and dead letters exceed their retention limits.
     public var usedCapacityBytes: Int {
         ledgers.reduce(0) { total, owned in
             total + owned.primary.state.usage.unfinishedCost
@@ -42,8 +42,8 @@ extension TaskOwner {
         return count
     }
 
-    /// Returns the estimated number of seconds until the node has capacity for the first of these tasks, from 1 to
-    /// `Limits.retryAfterSeconds`.
+    /// Returns the estimated number of seconds until the node has capacity for the first task in `specs`. The result is
+    /// between 1 and `Limits.retryAfterSeconds`.
     public func secondsUntilCapacity(for specs: some Sequence<TaskSpec>) -> Int {
         guard let first = specs.first(where: { _ in true }), prefixLengthWithinCapacity(of: CollectionOfOne(first)) == 0
         else {

@@ -2,22 +2,22 @@ import ApusPrimitives
 
 /// Deduplication: merges later submissions with the same unique key into a task that has not started.
 ///
-/// A unique key forms a lane, as an ordering key does. The key's home therefore decides alone, and the tasks of the key
-/// run one after the other.
+/// A unique key also acts as an ordering key. One node therefore makes all decisions about the key, and the key's tasks
+/// run one after the other. The table shows what a new submission does to the key's latest task under each policy.
 ///
-/// | Last task of the lane | `keep` | `replace` | `append` |
+/// | Latest task with the key | `keep` | `replace` | `append` |
 /// | --- | --- | --- | --- |
 /// | was never leased | is unchanged | gets the new payload and delay | gets one more element, if it has capacity |
 /// | was leased | is unchanged; a new task waits behind it, unless the key is held until the task finishes | a new task waits behind it | a new task waits behind it |
 ///
-/// - An `amended` entry changes the payload or due time of a task without a lease. The response waits for its commit
-///   (R5).
-/// - A task with a key starts only when its lease is committed, so it starts with every submission that was
+/// - An `amended` entry changes the payload or due time of a task without a lease. The client gets its response only
+///   after that entry is committed (rule R5).
+/// - A task with a key starts only when its lease is committed, so its payload reflects every submission that was
 ///   acknowledged.
-/// - The entry that merges a submission also binds the request's idempotency key, or else the request's ID for 30 s. A
-///   repeated request therefore changes nothing.
-/// - A merge that a former primary could not commit is not adopted, because the request may have been merged into
-///   another task since.
+/// - The entry that merges a submission also records the request's idempotency key. If the request has no such key, the
+///   entry records the request's ID for 30 s. A repeated request therefore changes nothing.
+/// - After a failover, the new primary does not recover uncommitted merges from other replicas, because the request may
+///   have been merged into another task since.
 extension TaskOwner {
     /// Merges a submission into an existing task with the same unique key, if possible.
     ///
@@ -80,12 +80,13 @@ extension TaskOwner {
             {
                 change.expiry = expiry
             }
-            // Apply only an explicit lifetime, which comes from the signal's sender. Tasks that wait for the signal
-            // submit the default.
+            // Change how long the signal's value is kept only if the submission has a non-default lifetime. Only the
+            // signal's sender sets one; tasks that wait for the signal always submit the default.
             if spec.resultTTL != Limits.defaultSignalTTLMilliseconds { change.resultTTL = spec.resultTTL }
         }
-        // Bind the key in an amendment, not in a `keysBound` event. A new primary adopts uncommitted `keysBound` events
-        // from other replicas, so the key could end up naming a task that was not adopted.
+        // Store the idempotency key as part of a change to the task, not in a separate `keysBound` event. After a
+        // failover, the new primary recovers uncommitted `keysBound` events from other replicas, but may not recover
+        // the task. The key would then point to a missing task.
         if change != Amendment() { amendTask(kept, change, inLedgerAt: index) }
         return kept
     }
@@ -96,8 +97,8 @@ extension TaskOwner {
 }
 
 extension BodyDigest {
-    /// The body that marks a deduplication key with a fixed period (`until: SECONDS`) as free again, because its task
-    /// was cancelled or has expired.
+    /// A sentinel digest that marks a deduplication key as free before its fixed period (`until: SECONDS`) has ended.
+    /// The sentinel is stored when the key's task was cancelled or has expired.
     static let releasedPeriod = BodyDigest(high: 0, low: 1)
 }
 
@@ -110,9 +111,10 @@ extension TaskRecord {
 
     fileprivate func mayStillRun(at now: Instant) -> Bool { !isCancelRequested && expires.map { $0 > now } ?? true }
 
-    /// Returns the amendment that merges a submission into this task, or nil if it cannot be merged. If the amendment
-    /// has no payload, the submission was not merged: this task's payload is full, and the amendment only makes the
-    /// task start now.
+    /// Returns the change that merges the submission `request` into this task, or nil if the two cannot be merged.
+    ///
+    /// A returned change without a payload means that this task's payload is full. The submission is then not merged,
+    /// and the change only makes this task start now.
     fileprivate func amendment(merging request: TaskSpec, at now: Instant) -> Amendment? {
         guard let own = spec.unique, let wanted = request.unique, own.onRepeat == wanted.onRepeat, wasNeverLeased,
             mayStillRun(at: now)
@@ -128,8 +130,8 @@ extension TaskRecord {
             return change
         }
         let size = own.size ?? UInt32(Limits.appendedPayloads)
-        // Also accept a submission for an earlier time window, which comes from a node with a slow clock, so that the
-        // submission order is preserved.
+        // Merge a submission from an earlier time window too, so that payloads stay in submission order. Such a
+        // submission comes from a node whose clock is behind.
         guard own.count < size, wanted.window <= own.window else { return nil }
         let element = Array(request.payload.dropFirst().dropLast())
         guard spec.payload.count + element.count < Limits.payloadBytes else {
@@ -148,7 +150,8 @@ extension TaskRecord {
 }
 
 extension Acceptance {
-    /// The binding that holds the task's unique key for a fixed period, or nil if the key has no period.
+    /// The key record that reserves the task's deduplication key for a fixed period after acceptance. Nil if the task
+    /// does not deduplicate for a fixed period.
     var periodBinding: KeyBinding? {
         guard case .period(let milliseconds)? = spec.unique?.until, let lane = spec.orderingKey else { return nil }
         return KeyBinding(
@@ -159,7 +162,7 @@ extension Acceptance {
 }
 
 extension Limits {
-    /// How long a ledger remembers a submission without an idempotency key that was merged into another task, so that a
-    /// resend is not merged twice. Nodes stop resending long before this time.
+    /// How long a ledger remembers the ID of a merged (deduplicated) submission that has no idempotency key. The ID
+    /// prevents a resent request from being merged twice. Nodes stop resending long before this time has passed.
     static let coalescedRequestRetention = Duration.seconds(30)
 }

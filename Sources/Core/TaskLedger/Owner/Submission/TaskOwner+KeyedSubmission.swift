@@ -7,8 +7,8 @@ public enum KeyedDecision: Hashable, Sendable {
     case repeated(TaskID)
     /// The key was already used for a submission with a different body. The ID is that of the task accepted earlier.
     case conflict(TaskID)
-    /// The task has no idempotency key and may have been sent to this ledger before. The ledger cannot determine
-    /// whether it already accepted and evicted the task.
+    /// The ledger cannot determine whether the submission is a duplicate. The task was resent without an idempotency
+    /// key, and the ledger may already have accepted it and evicted its record.
     case unknown(TaskID)
     /// The task was rejected, because its queue is full on the node that is responsible for the task's key.
     case queueFull(TaskID)
@@ -29,10 +29,10 @@ public enum KeyedDecision: Hashable, Sendable {
 
 /// The reason why a whole batch of tasks with keys was rejected.
 public enum KeyedRejection: Error, Hashable, Sendable {
-    /// This node is not responsible for all of the batch's keys. The caller should look up the responsible node (the
-    /// keys' home) again.
+    /// This node is not responsible for at least one idempotency or ordering key in the batch. The caller should look
+    /// up the responsible node again.
     case notHome
-    /// The keys are being handed over to another ledger. The caller should retry shortly.
+    /// The batch's idempotency or ordering keys are being moved to another ledger. The caller should retry shortly.
     case moving
     /// The node has no capacity for more tasks.
     case full
@@ -58,8 +58,8 @@ public enum KeyedRejection: Error, Hashable, Sendable {
 ///
 /// A response is sent only when all earlier entries are committed, including the binding that it reports.
 extension TaskOwner {
-    /// Submits a batch of tasks with keys, and returns a decision for each task. Throws, and accepts no task, if there
-    /// is no capacity for the batch's new tasks.
+    /// Submits a batch of tasks that have idempotency or ordering keys, and returns a decision for each task. Throws,
+    /// and accepts no task, if there is no capacity for the batch's new tasks.
     ///
     /// If the first spec is a workflow, the others are its steps, and the result is a single decision.
     ///
@@ -82,8 +82,8 @@ extension TaskOwner {
             ledgers[index].primary.whenCommitted(.accepted(request: requestID))
             return [decision]
         }
-        // Repeated submissions need no capacity. Looking them up takes time, so do that only if the whole batch does
-        // not fit.
+        // Exclude duplicate submissions from the capacity check, because they create no task. Finding the duplicates
+        // takes time, so do that only if the whole batch does not fit.
         if capacityRejection(for: specs, inLedgerAt: index, at: now) != nil {
             let new = zip(specs, ids).filter {
                 ledgers[index].duplicateSubmissionDecision(for: $0, id: $1, at: now) == nil
@@ -110,7 +110,8 @@ extension TaskOwner {
         if spec.expiry != 0, let task = coalesceByUniqueKey(spec, submissionID: id, inLedgerAt: index, at: now) {
             return .coalesced(task)
         }
-        // Check only resent tasks: a new ID may look old because the node that generated it has a slow clock.
+        // Only a resent task can have been accepted and evicted before, so skip this check for other tasks. The check
+        // compares time-ordered IDs, and would mistake a new ID from a node with a slow clock for an evicted one.
         if isResend, spec.idempotency == nil, ledgers[index].primary.state.evictions.mayContain(id) {
             return .unknown(id)
         }
@@ -118,8 +119,8 @@ extension TaskOwner {
         guard prefixLengthWithinQueueLimits(of: [spec]) == 1 else { return .queueFull(id) }
         let acceptance = Acceptance(id: id, spec: spec, at: now)
         appendEvent(.accepted(acceptance), inLedgerAt: index)
-        // If a cancelled task's binding of the same key expires later, that binding has taken precedence over the new
-        // one, so replace it explicitly.
+        // Make sure that the deduplication key points to the new task. The ledger keeps whichever record of a key
+        // expires later, so the key may still point to an earlier, cancelled task.
         if let period = acceptance.periodBinding, ledgers[index].primary.state.keys[period.name]?.task != id {
             ledgers[index].rebindKey(period.name, to: id, until: period.expiresAt)
         }
@@ -142,17 +143,18 @@ extension TaskOwner {
         return .accepted(ids[0])
     }
 
-    /// Returns the rejection if there is no capacity for these tasks or keys, or nil if they fit.
+    /// Returns the reason to reject the batch if the tasks or their idempotency keys exceed the capacity. Returns nil
+    /// if they fit.
     ///
-    /// - Parameter keys: The idempotency keys to bind. Nil means the keys of `specs`.
+    /// - Parameter keys: The idempotency keys to store. Nil means the keys of `specs`.
     mutating func capacityRejection(
         for specs: [TaskSpec], keys: [KeyName]? = nil, inLedgerAt index: Int, at now: Instant
     ) -> KeyedRejection? {
         guard prefixLengthWithinCapacity(of: specs) == specs.count, !ledgers[index].primary.isCongested else {
             return .full
         }
-        // Also count the binding that a task with a deduplication key may create: either that key itself, or a record
-        // of a merged submission.
+        // Count one extra key for each task that has a deduplication key. Such a task may store either the
+        // deduplication key itself, or a key that records that the submission was merged.
         let unique = specs.compactMap {
             $0.unique == nil ? nil : $0.orderingKey.map(Uniqueness.uniqueKeyHolderBindingName)
         }
@@ -174,9 +176,10 @@ extension TaskOwner {
 }
 
 extension Acceptance {
-    /// Creates the acceptance of a task that is submitted at `now`.
+    /// Creates the ledger data that records a new task as accepted, with start and expiry times counted from `now`.
     init(id: TaskID, spec: TaskSpec, at now: Instant) {
-        // The expiry timer of an externally completed task starts only when its dependencies have finished.
+        // Set no expiry time yet for a task that a client completes and that has dependencies. The expiry of such a
+        // task counts from when its dependencies have finished.
         let expiry = spec.expiry.flatMap { spec.isExternalWait && !spec.dependencies.isEmpty ? nil : $0 }
         self.init(
             id: id, spec: spec, enqueuedAt: now,

@@ -18,12 +18,14 @@ public struct Firing: Hashable, Sendable {
 
 /// Encodes a schedule firing in the keys of its task, so that the rules for keys also apply to schedules:
 ///
-/// - The ordering key names the schedule. All its firings therefore have one home, and its tasks run one at a time.
+/// - The ordering key names the schedule. One node (the key's *home*) therefore decides all firings of the schedule,
+///   and the schedule's tasks run one at a time.
 /// - The idempotency key names the version and the time. A firing therefore creates one task, however often and on
 ///   whichever node it is evaluated. The key is bound for `Limits.firingKeyMilliseconds`.
-/// - Each firing also updates a **marker**: a binding named after the version alone, whose body holds the latest
-///   decided time. The marker lasts much longer than the firing keys, and a new home resumes after its time. A firing
-///   is therefore never decided twice, even if it was long ago or a node returns with a changed clock.
+/// - Each firing also updates a **marker**: a key that names only the version, and stores the time of the latest
+///   decided firing. The marker lasts much longer than the firing keys. When the home changes, the new home resumes
+///   after the stored time. A firing is therefore never decided twice, even if it was long ago or a node returns with a
+///   changed clock.
 ///
 /// These keys start with a character that clients may not use at the start of a key.
 extension TaskSpec {
@@ -68,8 +70,8 @@ extension TaskSpec {
     static let reservedKeyPrefix = "\u{0}"
     private static let scheduleKeyPrefix = reservedKeyPrefix + "schedule/"
 
-    /// Returns the long-lived binding that records a firing's time as its schedule's latest (the firing marker).
-    /// Returns nil if `binding` is not the idempotency key of a schedule firing.
+    /// Returns a long-lived key record that stores when a schedule last fired. The time is read from `binding`, the
+    /// idempotency key of one firing. Returns nil if `binding` does not belong to a schedule firing.
     static func lastFiringTimeBinding(for binding: KeyBinding) -> KeyBinding? {
         guard let lane = binding.name.orderingKey, lane.hasPrefix(scheduleKeyPrefix),
             let (version, time) = parseFiringKey(binding.name.key), let time
@@ -86,8 +88,8 @@ extension TaskSpec {
 }
 
 extension KeyBinding {
-    /// The time of the last handled firing of a schedule version, if this is the reserved binding that records that
-    /// time. Nil for any other binding.
+    /// The time at which a schedule last fired or was skipped, which the ledger stores under one reserved key per
+    /// schedule version. Nil if this binding is for any other key.
     var lastFiringTime: Timestamp? {
         guard name.orderingKey != nil, name.key.hasPrefix(TaskSpec.reservedKeyPrefix),
             !name.key.utf8.contains(UInt8(ascii: "/"))
@@ -97,10 +99,11 @@ extension KeyBinding {
 }
 
 extension BodyDigest {
-    /// The body stored with a schedule firing's idempotency key if the firing created a task.
+    /// A sentinel digest that is stored with a schedule firing's idempotency key to record that the firing created a
+    /// task.
     static let fired = BodyDigest(high: 0, low: 1)
-    /// The body stored with a schedule firing's idempotency key if the firing was skipped. The key is then bound to the
-    /// unfinished task that caused the skip.
+    /// A sentinel digest that is stored with a schedule firing's idempotency key to record that the firing was skipped.
+    /// The key then points to the unfinished task that caused the skip.
     static let skipped = BodyDigest(high: 0, low: 2)
 }
 
@@ -111,7 +114,8 @@ public enum FiringDecision: Hashable, Sendable {
     case queueFull
 }
 
-/// Decides schedule firings on the home node of the schedule.
+/// Decides schedule firings on the node that is responsible for the schedule. Each firing has an idempotency key, which
+/// is *bound* once the firing has been decided, and *free* before.
 ///
 /// | Firing key | Unfinished earlier task, and overlap policy | Result |
 /// | --- | --- | --- |
@@ -177,7 +181,7 @@ extension TaskOwner {
 
     // MARK: Backup schedules
 
-    /// Returns the recorded outcomes of a backup schedule, or nil if there are none.
+    /// Returns the recorded outcomes of a schedule that creates cluster backups, or nil if there are none.
     ///
     /// - Parameter createdAt: When the schedule was created. Older outcomes are ignored, because they belong to a
     ///   deleted schedule of the same name.

@@ -9,9 +9,10 @@ public enum OwnerRejection: Error, Hashable, Sendable {
     case queueFull(String, capacity: Int)
     /// This node's disk is full.
     case diskFull
-    /// This node has no ledger of its own in the current view.
+    /// The current cluster view assigns this node no ledger into which it can accept new tasks.
     case notAnOwner
-    /// The node stopped being the owner before the tasks were committed. The tasks may have been accepted.
+    /// The node lost ownership of its ledger before the submitted tasks were committed, so it is unknown whether they
+    /// were accepted.
     case unconfirmed([TaskID])
 }
 

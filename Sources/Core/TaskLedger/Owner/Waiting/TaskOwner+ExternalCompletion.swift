@@ -12,18 +12,18 @@ public enum ExternalCompletion: Hashable, Sendable {
 /// a token for the completion. A large value is stored under that token, and the node recognizes its own completion by
 /// the token if it has to repeat the request to the owner.
 ///
-/// - The first completion counts. None counts before the task's dependencies have finished.
+/// - Only the first completion takes effect. A completion is rejected until the task's dependencies have finished.
 /// - The expiry timer also starts when the dependencies have finished, and the owner then writes the expiry time.
-/// - A signal is such a task with a deduplication key. Its value binds the key for as long as the result is kept. The
-///   key is bound before the value is written, so every value has its key.
+/// - A signal is such a task with a deduplication key. Once the signal has a value, the key points to that task for as
+///   long as the result is kept. The key is stored before the value, so the ledger never holds a value without its key.
 extension TaskOwner {
     private func externalCompletionRejection(token: FencingToken, for record: TaskRecord, inLedgerAt index: Int)
         -> TaskChangeDecision?
     {
         guard record.spec.isExternalWait else { return .notExternallyCompletable }
         guard !record.status.isFinal else { return .ended }
-        // A workflow step must get a later end time than the steps that finished before it. After a failover, those
-        // times are known only once the recovery scan is complete.
+        // Reject a token from another run. Also reject a workflow step while the ledger is being scanned after a
+        // failover: the step's end time must follow those of earlier steps, which are unknown until the scan completes.
         guard token.run == record.run, !ledgers[index].recovery.isScanning || record.spec.workflow == nil else {
             return .unsettled
         }
@@ -54,9 +54,9 @@ extension TaskOwner {
         return .done
     }
 
-    /// Returns whether the value of a signal or file fits the storage limits. Such values are never evicted early, so
-    /// new ones are rejected at the limit. They may use three quarters of the file quota, which leaves the rest for
-    /// task results.
+    /// Returns whether the value of a signal or an uploaded file fits the storage limits. Such values are never evicted
+    /// early, so a new value is rejected at the limit. Together they may use three quarters of the quota for result
+    /// files, which leaves the rest for task results.
     private func canStore(_ value: TaskResult, for record: TaskRecord, inLedgerAt index: Int) -> Bool {
         let cost = ledgers[index].primary.state.usage.storedValues.cost + record.cost + value.cost
         guard cost <= settings.retention.storedValueBytes else { return false }

@@ -4,18 +4,22 @@ public import ApusPrimitives
 public struct SignalLookup: Sendable {
     public let task: TaskID
     let run: UInt32
-    /// One task spec per signal. Submitting a spec returns the ID of the task that currently represents the signal.
+    /// One task spec for each signal to resolve. Each signal is represented by a task, and submitting the spec returns
+    /// the ID of that task.
     public let signals: [TaskSpec]
 }
 
-/// An owner's in-memory state about signals. A new owner rebuilds the state from the records.
+/// The in-memory state about signals that a task owner keeps. After a failover, the new owner rebuilds this state from
+/// the task records.
 struct SignalTracker: Sendable {
-    /// Retried tasks that must resolve their signal names to task IDs again.
+    /// The retried tasks that wait for signals, and must look up again which task represents each signal.
     fileprivate var unresolved = SortedChunks<TaskID>()  // Bound: one entry per unfinished task.
     fileprivate var isResolving = false
     /// The signals that have not received a value yet.
-    fileprivate var open = SortedChunks<TaskID>()  // Bound: one entry per signal that lacked a value since the last expiry scan.
-    /// The signals without a value that some task has waited for since the last scan for abandoned signals.
+    /// Bound: one entry per signal that is unsent, or was at the last expiry scan.
+    fileprivate var open = SortedChunks<TaskID>()
+    /// The signals that have no value yet and are still in use: a task has waited for each of them since the last scan
+    /// for abandoned signals.
     fileprivate var wanted: Set<TaskID> = []  // Bound: at most one entry per element of `open`.
     fileprivate var nextSweep: Instant?
     fileprivate var cursor: TaskID?
@@ -30,10 +34,10 @@ struct SignalTracker: Sendable {
 
 /// Links the task that represents a signal to the tasks that wait for it.
 ///
-/// - A waiter depends on the signal's name. Its first run resolves the name when it is submitted. Each later run
-///   resolves it again, because the earlier task may have expired and another one may hold the value.
-/// - A signal without a value exists only for its waiters. Their owners poll it every `Limits.parentPollInterval`, so a
-///   signal expires if no owner has polled it between two sweeps.
+/// - A waiting task refers to a signal by name. The name is resolved to the signal's task at submission. Each retry
+///   resolves the name again, because the signal's task may have expired and another task may now hold the value.
+/// - A signal without a value is kept only while tasks wait for it. The owners of those tasks poll the signal every
+///   `Limits.parentPollInterval`. The signal expires if no owner has polled it between two expiry scans.
 extension TaskOwner {
     public var hasSignalLookups: Bool { !signals.isResolving && !signals.unresolved.isEmpty }
 
@@ -58,7 +62,8 @@ extension TaskOwner {
         return lookups
     }
 
-    /// Stores the resolved signal tasks in the tasks that wait for them.
+    /// Completes a batch of signal name lookups. Each waiting task is updated with the IDs of the tasks that represent
+    /// its signals.
     ///
     /// - Parameter resolvedTasks: For each signal of the batch in order, the task that represents the signal, or nil if
     ///   the lookup has to be repeated.
@@ -92,8 +97,8 @@ extension TaskOwner {
 
     /// Expires signals that no task waits for. Call this periodically.
     ///
-    /// - Parameter areAllOwnersReachable: Whether every waiter's owner can poll this node. If not, the sweep is
-    ///   postponed.
+    /// - Parameter areAllOwnersReachable: Whether all task owners can reach this node. If not, no signal expires yet,
+    ///   because an unreachable owner cannot report that its tasks are still waiting.
     public mutating func expireAbandonedSignals(areAllOwnersReachable: Bool, at now: Instant, timestamp: Timestamp) {
         guard areAllOwnersReachable, let due = signals.nextSweep else {
             signals.nextSweep = now + Limits.signalSweepInterval

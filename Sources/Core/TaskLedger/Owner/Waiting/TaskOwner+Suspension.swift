@@ -17,7 +17,8 @@ public struct Awaited: Hashable, Sendable {
         self.isOpen = isOpen
     }
 
-    /// Returns whether both values refer to the same task or signal, so that the later wait replaces the earlier one.
+    /// Returns whether `self` and `other` wait for the same task or signal. A later wait for the same target replaces
+    /// the earlier wait.
     func hasSameTarget(as other: Awaited) -> Bool {
         id == other.id || signal != nil && signal == other.signal
     }
@@ -35,7 +36,8 @@ public struct Suspension: Hashable, Sendable {
     /// Whether the wait ends as soon as any one of the awaited tasks or signals finishes. If false, all of them must
     /// finish.
     public var isAny: Bool
-    /// JSON for the next attempt. Empty clears the checkpoint, and nil leaves it unchanged.
+    /// The JSON state to pass to the task's next attempt. An empty array clears the stored checkpoint, and nil leaves
+    /// it unchanged.
     public var checkpoint: [UInt8]?
 
     public init(
@@ -76,7 +78,8 @@ public struct Suspension: Hashable, Sendable {
 /// | tasks or signals | `blocked` | through `dependencyEnded` entries, like a dependency; or through `released` when the wait times out |
 ///
 /// A suspension is not a failure, so it uses no retry. It counts as progress, so earlier interruptions no longer count
-/// toward the poison limit. Each later attempt of the run receives all awaited tasks and their outcomes.
+/// toward the limit at which a task fails for crashing its nodes (the poison limit). Each later attempt of the run
+/// receives all awaited tasks and their outcomes.
 extension TaskOwner {
     mutating func suspend(
         _ record: TaskRecord, lease: Lease, suspension: Suspension, by executor: NodeName, inLedgerAt index: Int,

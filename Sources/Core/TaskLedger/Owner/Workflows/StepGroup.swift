@@ -57,7 +57,8 @@ struct StepGroup: Sendable {
         return Array(some.filter { seen.insert($0).inserted }.prefix(Limits.sampledStepsPerGroup))
     }
 
-    /// A step with a committed unsuccessful outcome, preferring a failed step to a cancelled one. Nil if there is none.
+    /// The ID of a step that failed or was cancelled, and whose outcome is committed. A failed step is preferred. Nil
+    /// if the group has no such step.
     var failure: TaskID? {
         failed.first { uncommitted.position(of: $0) == nil } ?? cancelled.first { uncommitted.position(of: $0) == nil }
     }

@@ -28,8 +28,9 @@ public struct ParentPage: Hashable, Sendable {
 
 /// Step groups: sets of workflow steps that are too large to list as individual dependencies.
 ///
-/// A step that waits for a group (`TaskSpec.Join`) gets no entry for each member. The owner counts the members, and
-/// writes one `released` entry. Once the step's own dependencies are met:
+/// A step that waits for a group (`TaskSpec.Join`) does not get a ledger entry for each finished step of the group.
+/// Instead, the owner counts the group's steps (its members), and writes one `released` entry to unblock the waiting
+/// step. Once the step's own dependencies are met:
 ///
 /// | Condition | Result for the waiting step |
 /// | --- | --- |
@@ -51,8 +52,8 @@ extension TaskOwner {
         for step in steps where step.awaitsGroup && step.dependencyState == .satisfied {
             guard let join = step.spec.join, let name = join.group else { continue }
             let group = ledgers[index].workflows[root]?.group(named: name)
-            // The gate step completes when the client has sent all parts of the workflow. If the gate finished
-            // unsuccessfully, the last part will never arrive, so no group can complete.
+            // A workflow that is sent in parts has a placeholder step (the gate), which completes when the last part
+            // arrives. If the gate finished unsuccessfully, that part will never arrive, so no group can complete.
             let failedGate = gate.flatMap { $0.status.isFinal ? $0.id : nil }
             let isComplete = group?.isComplete ?? true
             if let failure = failedGate ?? (join.onFailure == .run ? nil : group?.failure) {
@@ -101,16 +102,20 @@ extension TaskOwner {
     /// than `tasksPerStep`, because writing an entry costs more than reading a record.
     var entriesPerStep: Int { max(1, settings.tasksPerStep / 4) }
 
-    /// Returns the task ID of the grouped step with each name in `refs`, or nil for a name that no group has. The whole
-    /// result is nil if this node does not own the workflow, or is still scanning its ledger after a failover.
+    /// Looks up steps of the workflow's groups by name. Returns one element per name in `refs`: the step's task ID, or
+    /// nil if no group has such a step.
+    ///
+    /// Returns nil instead of an array if this node does not own the workflow, or is still scanning the ledger after a
+    /// failover.
     public func idsOfGroupedSteps(withRefs refs: [String], inWorkflow root: TaskID) -> [TaskID?]? {
         guard let index = ledgerIndex(of: root), !ledgers[index].recovery.isScanning else { return nil }
         let groups = ledgers[index].workflows[root]?.groups ?? []
         return refs.map { ref in groups.lazy.compactMap { $0.stepID(forRef: ref) }.first }
     }
 
-    /// Returns a page of the steps whose outcomes the task `id` receives. For a step, these are the steps of the group
-    /// that it waited for. For a workflow callback, they are the steps on which no other step depends.
+    /// Returns one page of the parents of task `id`: the steps whose outcomes the task receives as input. If the task
+    /// waited for a step group, its parents are the group's steps. If the task is a workflow callback, its parents are
+    /// the workflow's final steps.
     ///
     /// - Returns: Nil if this node does not own the task, is still scanning its ledger after a failover, or no longer
     ///   retains the workflow's steps.
@@ -140,8 +145,8 @@ extension TaskOwner {
 }
 
 extension TaskSpec {
-    /// The name (ref) of the gate step, which keeps a workflow from finishing until the client has sent all of its
-    /// steps.
+    /// The reserved name of a placeholder step (the gate) in a workflow that is submitted in parts. The step keeps the
+    /// workflow from finishing until the client has sent the last part.
     public static let gateRef = "(more)"
 
     public var isGate: Bool { isExternalWait && workflow?.ref.hasPrefix(Self.gateRef) == true }

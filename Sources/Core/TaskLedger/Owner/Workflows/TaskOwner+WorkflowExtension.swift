@@ -19,16 +19,17 @@ public enum ExtensionDecision: UInt8, Hashable, Sendable, CaseIterable {
 /// Adds steps to a running workflow, so that a step can decide at run time which work follows. A workflow does not
 /// finish while a step is running, so the step's executor can always add to it.
 ///
-/// Each ref is used once. A handler that adds the same steps again, after a lost response or in a new attempt,
-/// therefore adds nothing. Steps that a deposed primary accepted but could not commit are not adopted, because their
-/// client got no response and retries.
+/// Step names (refs) are unique within a workflow. A handler that adds the same steps again, after a lost response or
+/// in a new attempt, therefore adds nothing. After a failover, the new primary does not recover steps that the old
+/// primary could not commit, because their client got no response and retries.
 extension TaskOwner {
-    /// Adds all of the steps to a running workflow, or none of them. If `specs` is empty and `isLastPart` is false,
-    /// only waits for earlier additions to commit, even if the workflow accepts no more steps.
+    /// Adds all of the steps to a running workflow, or none of them. If `specs` is empty and `isLastPart` is false, the
+    /// call only waits for earlier additions to commit, even if the workflow accepts no more steps.
     ///
     /// - Parameters:
-    ///   - isLastPart: Whether no more steps will follow. If true, the gate step `(more)` is completed at once, before
-    ///     a new step can fail and cancel it.
+    ///   - isLastPart: Whether no more steps will follow. If true, the placeholder step `(more)`, which keeps the
+    ///     workflow open for further parts, is completed at once. Otherwise a failing new step could cancel that
+    ///     placeholder.
     ///   - requestID: If the result is `done`, identifies the `accepted` effect that is emitted once the steps are
     ///     committed.
     public mutating func extendWorkflow(
@@ -45,8 +46,8 @@ extension TaskOwner {
             ledgers[index].primary.whenCommitted(.accepted(request: requestID))
             return .done
         }
-        // Reject the request for now. After a failover, the existing step names are not all known yet. During a retry,
-        // the steps have not all been restarted yet.
+        // Make the client retry later if the ledger is being scanned after a failover, because the existing step names
+        // are not all known yet. Do the same while a workflow retry is still restarting steps.
         guard !ledgers[index].recovery.isScanning, !record.isRestartingSteps else { return .full }
         let members = ledgers[index].ungroupedTasks(ofWorkflow: record)
         let gate =
@@ -65,7 +66,8 @@ extension TaskOwner {
                 return Acceptance(id: id, spec: spec, at: now)
             }
             acceptAtomically(acceptances, inLedgerAt: index)
-            // The group that a new step waits for may already have finished.
+            // If a new step waits for a step group, evaluate the workflow again, because that group may already have
+            // finished.
             if specs.contains(where: { $0.join != nil }) { dirtyWorkflows.insert(workflowID) }
             meters.recordArrivals(specs, at: now)
         }

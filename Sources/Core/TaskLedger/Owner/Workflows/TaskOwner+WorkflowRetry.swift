@@ -48,7 +48,8 @@ extension TaskOwner {
             else {
                 return .notRetryable
             }
-            // A manually retried compensation has to finish first.
+            // Reject the workflow retry while any of its tasks is unfinished, such as a compensation task that a client
+            // has retried manually.
             guard members.allSatisfy(\.status.isFinal) else { return .notEnded }
         case .blocked, .scheduled, .pending, .processing:
             let hasFailure =
@@ -104,7 +105,8 @@ extension TaskOwner {
         return .done
     }
 
-    /// Returns whether the task's workflow is restarting its steps, in which case the task's outcome may be obsolete.
+    /// Returns whether the task belongs to a workflow that is being retried and is still restarting its steps. If so,
+    /// the task may be about to run again, and its outcome may be obsolete.
     func isInRetryingWorkflow(_ record: TaskRecord) -> Bool {
         record.spec.workflow.flatMap { part in ledgers.findTask(part.workflow) { $0.isRestartingSteps }?.value }
             ?? false
@@ -138,7 +140,8 @@ extension TaskOwner {
                 members: (ledgers[index].workflows[root]?.members ?? []).sorted().compactMap {
                     ledgers[index].primary.state[$0]
                 })
-        // Writing an entry costs about four times as much as reading a record.
+        // Limit the work in this event loop turn. The budget counts record reads, and writing a ledger entry counts as
+        // four reads.
         var budget = settings.tasksPerStep
         while budget > 0, !ledgers[index].primary.isCongested {
             guard let id = retry.nextTaskToVisit(groups: ledgers[index].workflows[root]?.groups ?? []) else {
@@ -168,8 +171,8 @@ extension TaskOwner {
         guard task.spec.workflow?.isStep == true, !retry.obsolete.contains(task.id) else {
             return evict(task, inLedgerAt: index)
         }
-        // Find the parents whose recorded results are outdated. A parent that was restarted may already have completed
-        // again, with a different result.
+        // Find the parents whose results, as copied into this task, are outdated. This includes a parent that has
+        // already been restarted, because it may have completed again with a different result.
         let outdated = zip(task.spec.dependencies.parents, task.parents).filter { parent, outcome in
             guard outcome?.end == .completed, !retry.obsolete.contains(parent) else { return false }
             return retry.stale.contains(parent)

@@ -25,9 +25,9 @@ public import ApusPrimitives
 /// - End times within a workflow never decrease, regardless of the owners' clocks. Compensations are ordered by these
 ///   times, so compensations and the steps that have one get strictly increasing end times.
 /// - A compensation depends on its step, and a callback depends on the last steps. Both therefore receive those
-///   results, and start only when their acceptance is committed. One that a deposed primary could not commit is not
-///   adopted, because the new primary decides again. A compensation that fails permanently does not stop the others,
-///   and the workflow's error names it.
+///   results, and start only when their acceptance is committed. After a failover, uncommitted compensations and
+///   callbacks are not recovered, because the new primary decides on them again. A compensation that fails permanently
+///   does not stop the others, and the workflow's error names it.
 /// - A workflow's records are kept until the workflow has finished and the registry has its outcome. Until then they
 ///   are not in the eviction list, where they would block the eviction of other tasks.
 extension TaskOwner {
@@ -52,7 +52,8 @@ extension TaskOwner {
         }
         ledgers[index].workflows.indexTask(record, inWorkflow: part.workflow)
         guard let root = ledgers[index].primary.state[part.workflow] else { return }
-        // A status change without an outcome needs an evaluation only if the workflow is failing or being cancelled.
+        // Evaluate the workflow now only if it is failing or being cancelled. Otherwise its next action changes only
+        // when a task's outcome is committed, which is handled separately.
         if root.failedBy != nil || root.isCancelRequested { dirtyWorkflows.insert(part.workflow) }
     }
 
@@ -61,8 +62,9 @@ extension TaskOwner {
     mutating func recordWorkflowTaskOutcome(_ record: TaskRecord, inLedgerAt index: Int) {
         guard let part = record.spec.workflow, part.workflow != record.id else { return }
         let wasLast = ledgers[index].workflows.markOutcomeCommittedAndReturnIfLast(record, inWorkflow: part.workflow)
-        // Dependent steps are unblocked elsewhere. A successful task therefore needs an evaluation only if it is the
-        // last task to finish, or a placeholder step that keeps the workflow open.
+        // Evaluate the workflow if the task was unsuccessful, was the last to finish, or is the placeholder step that
+        // waits for more steps to be submitted. Other successes only unblock dependent steps, which needs no
+        // evaluation.
         if record.status != .completed || wasLast || record.spec.isGate {
             dirtyWorkflows.insert(part.workflow)
         }

@@ -138,7 +138,8 @@ struct WorkflowEvaluator {
         spec.workflow = WorkflowPart(workflow: root, ref: ref, role: role)
         let workflow = owner.ledgers[index].primary.state[root]
         spec.round = (workflow?.run ?? 1) - 1
-        // The task holds copies of its parents' results, so it must not be kept longer than the workflow.
+        // Keep the outcome of this compensation or callback no longer than the workflow's, because the task holds
+        // copies of the steps' results.
         spec.resultTTL = min(spec.resultTTL, workflow?.spec.resultTTL ?? .max)
         if case .callback = role, owner.ledgers[index].workflows[root]?.groups.isEmpty == false {
             spec.join = TaskSpec.Join(group: nil, onFailure: .run)
@@ -176,12 +177,14 @@ struct WorkflowEvaluator {
                 type: failedCompensations.isEmpty ? "step_failed" : "compensation_failed",
                 message: message ?? "the workflow was cancelled", isRetryable: false)
         let at = owner.ledgers[index].orderedEndTime(of: record, timestamp: timestamp)
-        // A workflow that fans out a topic message is not retried as a whole, because its tasks are independent. A
-        // cancelled nested workflow is retryable, because it continues when the task that started it is retried.
+        // A failed workflow can be retried, unless it delivers a topic message to subscriptions, whose tasks are
+        // independent. A cancelled workflow can be retried only if it is nested, because retrying the task that started
+        // it resumes it.
         let isRetryable =
             status == .failed && !ungroupedTasks.contains(where: \.spec.isSubscriptionTask)
             || status == .cancelled && record.spec.startingTask != nil
-        // The steps must be kept if a failed callback can be retried, because that retry reads their results.
+        // Keep the workflow's steps if the workflow can be retried. Also keep them if a failed callback reads its
+        // inputs from the steps, because a retry of that callback needs their results.
         let keepsSteps = isRetryable || ungroupedTasks.contains { $0.isDeadLetter && $0.spec.hasPagedParents }
         let steps = keepsSteps ? owner.ledgers[index].stepCount(ofWorkflow: record) : 0
         owner.appendEvent(

@@ -27,8 +27,9 @@ struct WorkflowRetry: Sendable {
     private(set) var stale: Set<TaskID>  // Bound: one entry per step of the workflow.
     private var staleGroups: Set<String> = []  // Bound: `Limits.workflowGroups`.
     private(set) var obsolete: Set<TaskID> = []  // Bound: one entry per step of the workflow.
-    /// Whether the current pass has marked a step as stale. Passes visit steps in ID order, and a step may depend on a
-    /// step with a greater ID, so marking repeats until a pass finds nothing new.
+    /// Whether the current pass over the steps has found a new stale step, one whose result a compensation has
+    /// invalidated. Passes repeat until one finds none, because they visit steps in ID order and a step may depend on a
+    /// step with a greater ID.
     private var hasMarked = false
 
     /// Creates the state for a retry, and finds the compensated steps.
@@ -63,7 +64,7 @@ struct WorkflowRetry: Sendable {
         if stale.count + obsolete.count > before { hasMarked = true }
     }
 
-    /// Returns the next task of the current pass, or nil if the pass is complete.
+    /// Returns the next task to examine in the current pass over the workflow's tasks, or nil if the pass is complete.
     func nextTaskToVisit(groups: [StepGroup]) -> TaskID? {
         guard phase != .restartingCompensated else { return compensatedSteps.last }
         let lists = [members] + groups.map(\.members)

@@ -15,8 +15,8 @@ struct WorkflowTable: Sendable {
         indexes[root, default: WorkflowIndex()].indexTask(record)
     }
 
-    /// Records that a task's outcome is committed. Returns whether all tasks of its step group now have committed
-    /// outcomes or, for an ungrouped task, whether all ungrouped tasks do.
+    /// Records that a task's outcome is committed, and returns whether the task was the last of its step group to
+    /// commit an outcome. Tasks without a group count as one group.
     mutating func markOutcomeCommittedAndReturnIfLast(_ record: TaskRecord, inWorkflow root: TaskID) -> Bool {
         indexes[root]?.markOutcomeCommittedAndReturnIfLast(record) ?? false
     }
@@ -42,7 +42,8 @@ struct WorkflowTable: Sendable {
 /// An in-memory index of one workflow's tasks, which avoids scanning the records whenever a task finishes.
 struct WorkflowIndex: Sendable {
     /// The IDs of the workflow's tasks that belong to no step group.
-    private(set) var members: Set<TaskID> = []  // Bound: at most `Limits.workflowTasks` steps, plus each run's compensations and callbacks.
+    /// Bound: at most `Limits.workflowTasks` steps, plus each run's compensations and callbacks.
+    private(set) var members: Set<TaskID> = []
     /// The IDs of the ungrouped tasks whose outcome is not committed yet.
     private var uncommitted: Set<TaskID> = []  // Bound: at most one entry per task in `members`.
     /// The latest end time of any task of the workflow, in milliseconds since 1970.
@@ -72,10 +73,8 @@ struct WorkflowIndex: Sendable {
         change(&groups[position])
     }
 
-    /// Records that a task's outcome is committed.
-    ///
-    /// - Returns: Whether all tasks of the task's step group now have committed outcomes or, for an ungrouped task,
-    ///   whether all ungrouped tasks do.
+    /// Records that a task's outcome is committed, and returns whether the task was the last of its step group to
+    /// commit an outcome. Tasks without a group count as one group.
     mutating func markOutcomeCommittedAndReturnIfLast(_ record: TaskRecord) -> Bool {
         guard let name = record.spec.group else {
             uncommitted.remove(record.id)

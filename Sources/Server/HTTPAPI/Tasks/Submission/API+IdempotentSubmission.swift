@@ -39,8 +39,9 @@ extension API {
         return outcomes
     }
 
-    /// Returns the conflicting submissions that are equivalent to the existing task with the same idempotency key. Each
-    /// returned spec carries the existing task's request digest, so resubmitting it counts as a repeat.
+    /// Returns the submissions whose idempotency key conflicts with an existing task, but that describe the same task.
+    /// Each returned spec is given the existing task's request digest, so that resubmitting it counts as a repeat
+    /// instead of a conflict.
     private func equivalentSubmissions(
         among conflicts: [(place: Int, task: TaskID)], of specs: [TaskSpec]
     ) async -> [(place: Int, spec: TaskSpec)] {
@@ -58,8 +59,8 @@ extension API {
                 spec.idempotency = task.spec.idempotency
                 repeats.append((place, spec))
             }
-            // Stop at the first unreachable owner node, which would otherwise delay the batch once for each of its
-            // tasks.
+            // Stop looking up tasks once an owner node is unreachable. Otherwise, each remaining task on that node
+            // would add another delay to the request.
             if found.contains(where: { if case .unavailable = $0.1 { true } else { false } }) { break }
         }
         return repeats.sorted { $0.place < $1.place }

@@ -7,8 +7,8 @@ import ApusTaskLedger
 struct UniqueFields {
     /// The deduplication settings. The key may still contain placeholders for payload values.
     var value = Uniqueness(key: "", onRepeat: .keep)
-    /// The length in milliseconds of the fixed time windows in which payloads are collected. Nil if the submission does
-    /// not set `align`.
+    /// The value of `align`, in milliseconds: the length of the fixed time windows in which the payloads of duplicate
+    /// submissions are collected. Nil if the submission does not set `align`.
     var align: UInt64?
 }
 
@@ -67,8 +67,8 @@ extension FieldReader {
 }
 
 extension SubmissionParser {
-    /// Validates and applies the `unique` field. The task gets an internal ordering key that is derived from its queue,
-    /// type and deduplication key.
+    /// Validates the `unique` field and applies it to the task. Deduplication uses an internal ordering key, which is
+    /// derived from the task's queue, type and deduplication key.
     mutating func applyUniqueFields(_ fields: UniqueFields) {
         for field in [TaskField.orderingKey, .dependsOn] where hasNonNullValue(field) {
             reader.reportError(at: "/unique", "cannot be combined with \"\(field.rawValue)\"")
@@ -100,7 +100,8 @@ extension SubmissionParser {
             spec.payload = [UInt8(ascii: "[")] + spec.payload + [UInt8(ascii: "]")]
         }
         spec.unique = unique
-        // A newline is a safe separator, because queue names and task types cannot contain one.
+        // Join the three parts with newlines. The result is unambiguous, because queue names and task types cannot
+        // contain a newline.
         spec.orderingKey = Uniqueness.orderingKey(
             for: Fingerprint.digest(ofBytes: Array("\(spec.queue)\n\(spec.type)\n\(key)".utf8)))
     }
@@ -110,7 +111,8 @@ extension SubmissionParser {
         guard key.utf8.contains(UInt8(ascii: "{")) else { return key }
         var missing: String?
         let payload = spec.payload
-        // The leading space keeps the result a string even if the key consists of a single placeholder.
+        // Prepend a space to the key, so that the template always renders a JSON string. A key that is just one
+        // placeholder would otherwise render as the payload value itself, which may have any JSON type.
         let json = PayloadTemplate(JSONWriter.encodedBytes(of: " " + key)).rendered(maxBytes: 8 * Limits.keyBytes) {
             path in
             let steps = path.split(separator: ".")

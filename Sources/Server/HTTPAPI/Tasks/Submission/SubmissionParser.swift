@@ -55,10 +55,11 @@ struct SubmissionParser {
         return outcome
     }
 
-    /// Parses the task that a schedule submits. Such a task cannot set an idempotency, ordering or deduplication key, a
-    /// start time or dependencies.
+    /// Parses the task that a schedule submits. Such a task cannot have a start time, dependencies, an idempotency key,
+    /// an ordering key or a deduplication key.
     ///
-    /// - Returns: The parse outcome, and the fields that the task takes from its queue each time the schedule runs.
+    /// - Returns: The parse outcome, and the fields whose values are taken from the queue's settings each time the
+    ///   schedule runs.
     static func parseScheduleTask(
         from parser: inout JSONPullParser, now: Timestamp, settings: ClusterSettings?
     ) throws(JSONError) -> (outcome: Outcome, inherited: ScheduleSettings.Inherited) {
@@ -269,8 +270,9 @@ struct SubmissionParser {
         }
         if let expiresAt {
             if expiresAt <= now, idempotencyFields.hasKey, !isScheduled {
-                // The expiry has passed, but this request may repeat an earlier one that was valid. The node that
-                // stores the idempotency key decides whether to accept it.
+                // `expires_at` is in the past, but do not report an error. The request has an idempotency key, so it
+                // may be a retry of a request that was accepted in time. The node that stores the key decides whether
+                // to accept the request.
                 spec.expiry = 0
                 return
             } else if expiresAt <= now {

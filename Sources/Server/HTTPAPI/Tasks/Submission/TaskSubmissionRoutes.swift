@@ -75,8 +75,9 @@ extension API {
         if accepted.isRepeated { headers[.idempotentReplayed] = "true" }
         if let wait {
             if wait.duration > keepAliveInterval * 3 {
-                // The status code depends on whether the task finishes, so delay sending it for as long as proxies
-                // tolerate silence.
+                // During a long wait, the "accepted" status is sent early so that proxies do not time out. Send it as
+                // late as possible (after three keep-alive intervals), because a task that finishes before then can
+                // still determine the status code.
                 let early = jsonResponse(
                     AcceptedDocument(accepted, of: spec), status: accepted.isRepeated ? .ok : .accepted,
                     headers: headers)
@@ -103,8 +104,8 @@ extension API {
         case .found(let task): repeated.status = task.status
         case .archived(let document):
             return try archivedDocumentResponse(document, taskID: accepted.id, headers: headers)
-        // Fall back to the "accepted" response, because the earlier request was accepted even if the task cannot be
-        // found.
+        // The task's current state is not available. Still respond with "accepted", because this request repeats an
+        // earlier submission that was accepted.
         case .unknown, .expired, .unavailable: break
         }
         return jsonResponse(AcceptedDocument(repeated, of: spec), headers: headers)
@@ -179,7 +180,8 @@ extension API {
                         pointer: "/depends_on/\(position)",
                         detail: "refers to a task that does not exist or whose result_ttl has passed")
                 })
-        // The task ID is withheld, because it would let the caller read a task that may belong to another client.
+        // Omit the existing task's ID from the error if the caller's token has limited read access. With the ID, the
+        // caller could read a task that may belong to another client.
         case .keyConflict where restrictedToken != nil || caller?.token.scopes.implied.contains(.read) == false:
             Problem(
                 .keyConflict,

@@ -5,11 +5,12 @@ enum DelimiterDetector {
     /// The candidate delimiters. Tabs and vertical bars rarely occur in ordinary text.
     private static let delimiters = Array(",;\t|".utf8)
 
-    /// Returns the delimiter that splits all sampled records into the same number of fields, which must be more than
-    /// one. Extra blank fields are allowed.
+    /// Detects the delimiter from the first records of the input. A delimiter fits if it splits every sampled record
+    /// into the same number of fields, and that number is at least two. Extra blank fields are ignored.
     ///
-    /// Throws if several delimiters fit, as when all lines look like `a, b;c`. If none fits, returns the delimiter that
-    /// gives the most records the same field count, so that a later error can point to the other records.
+    /// Throws if several delimiters fit, for example if all lines look like `a, b;c`. If no delimiter fits, returns the
+    /// delimiter that gives the largest share of records the same field count. A later error can then point to the
+    /// records that differ.
     static func detectDelimiter(in leadingBytes: [UInt8], isEntireInput: Bool, errorLocation location: String)
         throws(HandlerError) -> UInt8
     {
@@ -28,7 +29,7 @@ enum DelimiterDetector {
         }
         // Prefer tabs, because ordinary text does not have a tab on every line.
         if fitting.contains(UInt8(ascii: "\t")) { return UInt8(ascii: "\t") }
-        // Prefer a delimiter that does not split inside quotes, as in `x;"a, b"`.
+        // Prefer a delimiter that does not split a quoted field. In `x;"a, b"`, the semicolon wins over the comma.
         let whole = fitting.filter { delimiter in
             parseSampleRecords(in: leadingBytes, delimiter: delimiter, isEntireInput: isEntireInput).allSatisfy {
                 !$0.hasLooseQuote

@@ -149,8 +149,8 @@ enum JSONTable {
                 collation, inferredFromStrings.ambiguity, inferredFromStrings.outlier ?? column.outlier
             )
         } else if column.kind == .mixed, !cells.contains(where: { if case .boolean = $0 { true } else { false } }) {
-            // In a column with JSON numbers, strings are comparable only if they are blank or spell numbers without a
-            // unit.
+            // This column mixes JSON numbers and strings. Its cells can be compared only if the strings are blank, or
+            // contain numbers without a unit.
             column.ambiguity = inferredFromStrings.ambiguity
             if inferredFromStrings.kind == .empty {
                 column.collation = Collation(format: .decimalPoint, unit: .none)

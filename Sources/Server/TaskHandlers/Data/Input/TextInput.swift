@@ -37,7 +37,8 @@ struct TextInput: Sendable {
             let zeros = (0..<pairs * 2).reduce(into: [0, 0]) { count, index in
                 if head[index] == 0 { count[index % 2] += 1 }
             }
-            // In typical UTF-16 text, most characters have one zero byte, always on the same side.
+            // Detect UTF-16 without a byte order mark. In typical UTF-16 text, most characters contain one zero byte,
+            // and the zero bytes are either all at even offsets or all at odd offsets.
             let isUTF16 = (zeros[0] == 0) != (zeros[1] == 0) && max(zeros[0], zeros[1]) * 3 > pairs
             self.encoding = isUTF16 ? .utf16 : encoding ?? .utf8
             isBigEndian = isUTF16 && zeros[0] > 0
@@ -59,8 +60,9 @@ struct TextInput: Sendable {
         switch encoding {
         case .utf8: return chunk
         case .windows1252:
-            // The Windows-1252 characters for 0x80 to 0x9F, where Unicode has control characters. Five of them are
-            // unassigned.
+            // The characters that Windows-1252 assigns to the bytes 0x80 to 0x9F. This is the range in which it differs
+            // from Unicode, which has control characters there. The five unassigned bytes keep their control
+            // characters.
             let special =
                 "\u{20AC}\u{81}\u{201A}\u{192}\u{201E}\u{2026}\u{2020}\u{2021}\u{2C6}\u{2030}\u{160}\u{2039}\u{152}\u{8D}\u{17D}\u{8F}\u{90}\u{2018}\u{2019}\u{201C}\u{201D}\u{2022}\u{2013}\u{2014}\u{2DC}\u{2122}\u{161}\u{203A}\u{153}\u{9D}\u{17E}\u{178}"
             let scalars = Array(special.unicodeScalars)

@@ -120,7 +120,7 @@ enum NumberParser {
         else {
             return nil
         }
-        // The four ordinal suffixes count as one unit.
+        // Normalize the ordinal suffixes `st`, `nd` and `rd` to `th`, so that `1st` and `4th` have the same unit.
         let isOrdinal = !isSpaceSeparated && ["st", "nd", "rd"].contains(suffix)
         return (isNegative, .other(prefix + (isOrdinal ? "th" : suffix)))
     }
@@ -136,8 +136,8 @@ enum NumberParser {
             && text.allSatisfy { isLetter($0) || "/.%".utf8.contains($0) }
     }
 
-    /// Returns whether `unit` is a currency, a well-known unit such as `%`, or absent. A value with such a unit counts
-    /// as a number even if its column also has other units.
+    /// Returns whether `unit` is a currency, a well-known unit such as `%`, or no unit at all. A value with a known
+    /// unit is recognized as a number even if other values in its column have different units.
     static func isKnownUnit(_ unit: ParsedValue.Unit) -> Bool {
         switch unit {
         case .none, .currency: true

@@ -15,7 +15,7 @@ struct ParsedDate: Sendable {
         case part(String)
     }
 
-    /// The unit of dates that have a year and a day, with or without a time.
+    /// The unit of a full date, which has a year, month and day, and optionally a time.
     static let days = ParsedValue.Unit.other("days")
 
     private var year = 0
@@ -98,7 +98,8 @@ struct ParsedDate: Sendable {
             if let name = months.firstIndex(where: { $0 != nil }) {
                 let other = parts[1 - name]
                 month = months[name] ?? 0
-                // `Jan 2024` and `Jan-24` are months, but `Jan 24` may be a day.
+                // `Jan 2024` and `Jan-24` both name a month of a year. `Jan 24` is not read that way, because it may
+                // mean the 24th of January.
                 if other.digits.count == 4 || name == 0 && other.separator != 0x20 {
                     return trySetYear(other, precision: .month)
                 }

@@ -35,7 +35,8 @@ enum Accumulator: Sendable {
         case .greatest(_, let greatest):
             if greatest.isNull || Cell.precedes(greatest, cell) { self = .greatest(originalCell ?? cell, value: cell) }
         case .median(var values):
-            // Release the enum's reference to the array, so that appending does not copy it.
+            // Temporarily overwrite `self`, so that `values` is the only reference to the array. Otherwise, appending
+            // would copy the whole array.
             self = .count(0)
             values.append(cell.double ?? 0)
             self = .median(values)
@@ -116,7 +117,8 @@ struct Moments: Sendable {
     func variance(deltaDegreesOfFreedom: Int) -> Double? {
         guard count > deltaDegreesOfFreedom else { return nil }
         let count = Double(count)
-        // Compute count * second - first * first, with each product represented as the sum of two doubles.
+        // Compute `n * (sum of squares) - (sum)^2`, where `first` is the sum and `second` is the sum of squares. To
+        // preserve precision, each product is represented by two doubles: the rounded product and its rounding error.
         let (a, b) = (count * second.sum, first.sum * first.sum)
         var difference = CompensatedSum()
         for part in [

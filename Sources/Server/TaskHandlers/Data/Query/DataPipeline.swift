@@ -85,7 +85,8 @@ struct DataPipeline {
         warnings: inout DataWarnings, whileTrue body: ([Cell], Int, inout DataWarnings) throws -> Bool
     ) throws {
         let labeled = source.totalRows.labeled
-        // For each equality filter, the first cell that was equal to each of its values.
+        // For each operand of each equality filter, the first cell that matched the operand. Later matches are compared
+        // with that cell, to warn if equal numbers are spelled differently, such as `1.10` and `1.1`.
         var firstEqual = filters.map { $0.filter.values.map { _ in Cell.null } }
         var number = 0
         try source.forEachRow(columnIndices: layout.wanted, cancellation: flag) { row in
@@ -128,8 +129,9 @@ struct DataPipeline {
             lastRow = number
             return true
         }
-        // If the last row has a label, require at least three values before treating it as their total, because a
-        // sequence such as 1, 2, 3 is common in ordinary data.
+        // The last row looks like a total if its value is the sum of the values above it. If that row's first cell is
+        // not blank, require at least three values above it, because a sequence such as 1, 2, 3 is common in ordinary
+        // data.
         let terms = source.totalRows.endsWithoutLabel ? 2 : 3
         if lastRow == source.rowCount, let column = groups.columnEndingWithTotal(minimumTermCount: terms) {
             warnings.warnAboutTotalRow(

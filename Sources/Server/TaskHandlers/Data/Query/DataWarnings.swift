@@ -25,7 +25,8 @@ struct DataWarnings {
     mutating func warnAboutTotalRow(rowNumber: Int, rowCount: Int, evidence: String) {
         guard !hasReportedTotal else { return }
         hasReportedTotal = true
-        // A few rows of notes or averages may follow a total.
+        // Suggest `skip_footer` if the total is among the last three rows. It need not be the very last row, because
+        // notes or averages may follow a total.
         let fix =
             rowCount - rowNumber < 3 && rowNumber > 1
             ? "set \"skip_footer\": \(rowCount - rowNumber + 1) in payload.input to exclude it"

@@ -37,11 +37,11 @@ struct Collation: Sendable {
     /// is not in the column's format.
     func comparableValue(ofFilterOperand cell: Cell) -> Cell? {
         guard case .text(var text) = cell else { return format.family == .numbers ? cell : nil }
-        // Interpret two digits as a full hour.
+        // In a time column, interpret a two-digit operand as a full hour, so `14` means `14:00`.
         if format == .time, text.utf8.count == 2, text.utf8.allSatisfy(TokenizedText.isDigit) { text += ":00" }
         let parsed = TokenizedText(text.utf8).flatMap { format.parse($0, twoDigitYearStart: firstYear) }
-        // A lexical comparison accepts any string, including a prefix such as `2024-02`, but rejects a date in another
-        // format.
+        // This column is compared as plain text, so the operand can be any string, including a date prefix such as
+        // `2024-02`. Reject only an operand that is a date in a different format than the column's.
         if sortsLexically { return parsed == nil && isDate(text) ? nil : cell }
         guard let parsed, format.family != .dates || unit.merged(with: parsed.unit) != nil else { return nil }
         return parsed.value
@@ -80,7 +80,8 @@ extension Column {
                 family == .numbers
                 ? "too large or not formatted like the other numbers" : "not formatted like the other \(family)"
             let times = family == .times ? "\"types\": {\"\(name)\": \"time\"} if 1:30 means hours and minutes, " : ""
-            // Suggest only cells that are displayed in full. The user has to copy longer ones from the input.
+            // The error message suggests cell values for the `missing` option. Leave out the values that are truncated
+            // for display, which the user must copy from the input instead.
             let short = outliers.map(\.cell.displayText).filter { $0.hasSuffix("\"") }
             let cells = short.isEmpty ? "the full cell text" : short.joined(separator: ", ")
             return

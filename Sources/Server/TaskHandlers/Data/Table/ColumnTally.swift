@@ -100,8 +100,9 @@ struct ColumnTally {
         case .number:
             numbers += 1
             recordExample(of: .numbers, makeExample: makeExample)
-            // The point may be a thousands separator. Once that ambiguity is recorded, further ambiguous numbers add no
-            // information.
+            // Use this number to narrow down the candidate formats. In a number such as `1.234`, the point may be a
+            // decimal point or a thousands separator. Skip such a number once a format conflict is recorded, because it
+            // adds no information.
             if candidates.count > 1, conflicts.isEmpty || !NumberParser.pointMayBeThousandsSeparator(in: field) {
                 keepFormats(thatParse: TokenizedText(field), makeExample: makeExample)
             }
@@ -254,7 +255,8 @@ struct ColumnTally {
             }
             return column
         }
-        // Digit strings of equal length sort correctly as text, whatever they represent.
+        // If all cells are digit strings of the same length, they already sort correctly as text, so the column needs
+        // no collation.
         if !shape.isEmpty, shape.allSatisfy({ $0 == UInt8(ascii: "0") }) { return column }
         if ParsedDate.sortsLexically(shape) {
             column.collation = Collation(format: .yearFirst, unit: .none, sortsLexically: true)

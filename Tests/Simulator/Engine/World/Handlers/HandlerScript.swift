@@ -45,7 +45,8 @@ package struct HandlerScript: Hashable, Sendable {
     /// Whether the handler saves a checkpoint halfway through the attempt.
     var savesCheckpoint: Bool { milliseconds >= 50 && milliseconds % 4 == 1 }
 
-    /// The scripts of the added steps. Every second step fails once, and the last of several steps adds another step.
+    /// The scripts of the child steps that the handler adds to its workflow. Every second child fails once. If there
+    /// are several children, the last one adds a child of its own.
     var childScripts: [HandlerScript] {
         (0..<children).map { index in
             var script = HandlerScript(milliseconds: max(1, milliseconds / 2), failures: index % 2)

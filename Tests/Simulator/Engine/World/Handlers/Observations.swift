@@ -9,8 +9,8 @@ package final class Observations: @unchecked Sendable {
     package struct HandlerRun: Sendable {
         package let task: TaskID
         package let token: FencingToken
-        /// The index of the node that ran the handler, or that granted the lease to the worker that ran it. The `start`
-        /// property holds the `startCount` that this node had at the time.
+        /// The index of the node that ran the handler. If an external worker ran the handler, the index of the node
+        /// that granted the lease. The `start` property below holds that node's `startCount` at the time.
         package let node: Int
         package let start: Int
         /// The index of the worker that ran the handler. Nil if the node itself ran the handler.

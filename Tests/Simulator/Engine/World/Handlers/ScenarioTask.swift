@@ -29,8 +29,8 @@ struct ScenarioTask: Codable, Hashable, Sendable {
 
     /// An identifier of this scenario task that is unique within the simulation.
     var number: Int
-    /// The duration of an attempt. The value is always even, so that `HandlerScript.savesCheckpoint` is false when a
-    /// worker runs the task.
+    /// The duration of one attempt. The value is always even, because a simulated worker saves a checkpoint for some
+    /// odd durations (see `HandlerScript.savesCheckpoint`).
     var milliseconds: UInt32
     var end = End.completes
     var pauses: [Pause] = []
@@ -45,7 +45,8 @@ struct ScenarioTask: Codable, Hashable, Sendable {
     /// any other payload.
     static func decodeAll(from payload: [UInt8]) -> [ScenarioTask] {
         let array = payload.first == UInt8(ascii: "{") ? Array("[".utf8) + payload + "]".utf8 : payload
-        return (try? JSONDecoder().decode([ScenarioTask].self, from: Data(array))) ?? []  // Dropped: a decoding error means another payload type.
+        // Dropped: a decoding error means another payload type.
+        return (try? JSONDecoder().decode([ScenarioTask].self, from: Data(array))) ?? []
     }
 
     /// Records the end of a handler run on a node or a worker, and returns the outcome of the attempt.

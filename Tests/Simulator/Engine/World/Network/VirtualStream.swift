@@ -262,7 +262,8 @@ final class VirtualStream: ByteStream, @unchecked Sendable {
         delegate = nil
         unread = []
         isLingering = isPowered && !held.isEmpty && !isBroken
-        // Register the connection again, because the host has just removed all connections of the process.
+        // If the kernel still has segments to send, add this connection to the network again. The process exit has just
+        // removed all connections of the process.
         if isLingering { network.add(self, on: node) } else { held = [] }
         guard isPowered, let other, network.canDeliver(from: node, to: remote) else { return }
         let arrival = network.timeline.now + network.drawLatency(from: node, to: remote)
