@@ -71,7 +71,7 @@ extension ProcessTests {
             #expect(try await tasks[0].result() == 2)
             #expect(try await tasks[5].result() == 12)
             #expect(calls.withLock { $0 } == [[1, 2, -1, -2], [5, 6]])
-            #expect(await cluster.failures.map(\.type) == ["Duplicate", "Away"])
+            #expect(await cluster.failures.map(\.type) == ["Duplicate", "Unavailable"])
             await cluster.advance(by: .seconds(10))
             #expect(calls.withLock { $0.dropFirst(2) } == [[-2]])
         }
