@@ -19,6 +19,8 @@ final class TestServer: Sendable {
         var body: [UInt8] = []
         /// Whether the server withholds the response until the client disconnects.
         var neverResponds = false
+        /// A stream that must finish before the server responds.
+        var gate: AsyncStream<Never>?
 
         init(_ status: Int = 200, _ headers: KeyValuePairs<String, String> = [:], _ text: String = "") {
             self.status = status
@@ -67,6 +69,7 @@ final class TestServer: Sendable {
                     body: inbound.body)
                 received.add(request)
                 let stub = stub(request)
+                if let gate = stub.gate { for await _ in gate {} }
                 if stub.neverResponds {
                     await withCheckedContinuation { continuation in
                         inbound.client.onDisconnect { continuation.resume() }

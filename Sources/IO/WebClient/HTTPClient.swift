@@ -95,7 +95,9 @@ public final class HTTPClient: @unchecked Sendable {
 
     /// Links a request to its transfer for cancellation. `@unchecked`: accessed only on the loop.
     private final class CancellationHandle: @unchecked Sendable {
-        var easy: UnsafeMutableRawPointer?
+        /// Becomes nil when the transfer ends. Its libcurl handle would not identify it, because the next transfer may
+        /// get the same address.
+        weak var transfer: HTTPTransfer?
         var isCancelled = false
     }
 
@@ -109,13 +111,15 @@ public final class HTTPClient: @unchecked Sendable {
         }
         trustCertificates(in: authorities, for: transfer.easy)
         transfers[transfer.easy] = transfer
-        cancellation.easy = transfer.easy
+        cancellation.transfer = transfer
         curl_multi_add_handle(multi, transfer.easy)
     }
 
     private func cancelTransfer(for cancellation: CancellationHandle) {
         cancellation.isCancelled = true
-        if let easy = cancellation.easy { finishTransfer(curlHandle: easy, with: .failure(.cancelled)) }
+        if let transfer = cancellation.transfer {
+            finishTransfer(curlHandle: transfer.easy, with: .failure(.cancelled))
+        }
     }
 
     private func finishTransfer(
