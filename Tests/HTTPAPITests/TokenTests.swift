@@ -290,7 +290,7 @@ import Testing
         _ = await api(.delete, "/api/tasks?all=true&dry_run=true", as: root)
         _ = await api(.patch, "/api/queues/mail", as: token, body: #"{"paused":true}"#)
         _ = await api(.delete, "/api/tokens/\(token)", as: root)
-        // The drain route does not support dry runs, so the request takes effect and is audited.
+        // The drain route does not support dry runs, so the request is rejected and audited.
         _ = await api(.post, "/api/cluster/drain?dry_run=true", as: root)
         let lines = api.audit.map { line in ["who", "from", "what", "which", "outcome"].map { line[$0] ?? "" } }
         #expect(
@@ -298,7 +298,7 @@ import Testing
                 ["root", "10.0.0.9", "addToken", "viewer", "201"],
                 ["viewer", "10.0.0.9", "changeQueue", "mail", "403"],
                 ["root", "10.0.0.9", "revokeToken", "***", "422"],
-                ["root", "10.0.0.9", "drainNode", "", "202"],
+                ["root", "10.0.0.9", "drainNode", "", "422"],
             ])
     }
 

@@ -222,6 +222,22 @@ import Testing
         #expect(api.service.update { $0.cancelAllDryRunFlags }.isEmpty)
     }
 
+    @Test(arguments: ["dry_run=true", "dry_run=1", "dry_run", "reason=x&dry_run=True"])
+    func dryRunOfRouteWithoutOneIsRejected(query: String) async throws {
+        for (method, path) in [
+            (HTTPRequest.Method.delete, "/api/tasks/\(Samples.id)"), (.delete, "/api/workflows/\(Samples.id)"),
+            (.delete, "/api/schedules/nightly"), (.post, "/api/cluster/drain"),
+        ] {
+            let response = try await api(method, "\(path)?\(query)")
+            #expect(response.status == 422, "\(path)")
+            #expect(try response.problem().errors.map(\.pointer) == ["?dry_run"])
+        }
+    }
+
+    @Test func dryRunSetToFalseIsIgnored() async throws {
+        #expect(try await api(.post, "/api/cluster/drain?dry_run=false").status == 202)
+    }
+
     @Test func deadLetterRoutesRejectTasksThatAreNotDeadLetters() async throws {
         let path = "/api/dead-letters/\(Samples.id)"
         api.service.update { $0.lookups[Samples.id] = .found(Samples.task) }

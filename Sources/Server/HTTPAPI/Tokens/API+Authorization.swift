@@ -9,6 +9,7 @@ extension API {
         var caller: Caller?
         do {
             caller = try authenticator?.authenticate(request.request, for: route.scope)
+            try request.rejectUnsupportedDryRun(of: route)
             let response: Response
             if let caller, let authenticator {
                 var api = self
@@ -80,13 +81,4 @@ extension API {
 extension Route {
     /// Whether requests to this route are written to the audit log. True for all administrative changes.
     fileprivate var isAudited: Bool { scope == .admin && method != .get }
-}
-
-extension APIRequest {
-    /// Returns whether the request has `dry_run=true` and the route supports that parameter. A route without dry-run
-    /// support may ignore the parameter and make a real change.
-    fileprivate func isDryRun(of route: Route) -> Bool {
-        route.operation.parameters.contains { $0.name == "dry_run" }
-            && request.head.query?.split(separator: "&").contains("dry_run=true") == true
-    }
 }
