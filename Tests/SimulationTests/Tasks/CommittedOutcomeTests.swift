@@ -66,6 +66,20 @@ import Testing
         #expect(isCommitted)
     }
 
+    /// The long poll expires before the task finishes, or while its outcome is being committed.
+    @Test(arguments: [(5, TaskStatus.processing), (40, .completed), (70, .completed)])
+    func expiringLongPollWaitsForTheCommit(_ milliseconds: Int, _ status: TaskStatus) throws {
+        let cluster = Self.makeHighLatencyCluster()
+        cluster.submit(1, to: 0, HandlerScript(milliseconds: 40))
+        cluster.world.run(for: .milliseconds(20))
+        let id = try #require(cluster.world.observations.runs.first).task
+        let (lookup, isCommitted) = try Self.call(cluster, about: id) {
+            await $0.tasks.task(id, wait: .milliseconds(milliseconds))
+        }
+        #expect(try lookup.requireSnapshot().status == status)
+        #expect(isCommitted)
+    }
+
     @Test func retryReturnsOnlyCommittedState() throws {
         let cluster = Self.makeHighLatencyCluster()
         cluster.submit(1, to: 0, HandlerScript(milliseconds: 5, outcome: .failsPermanently))

@@ -21,18 +21,16 @@ final class OutcomeWaiters: @unchecked Sendable {
 
     init(on scheduler: any Scheduler) { self.scheduler = scheduler }
 
-    /// Registers a callback that runs when the task finishes or `timeout` passes.
-    ///
-    /// - Parameter recordAtTimeout: Returns the task state to report if the timeout passes first.
+    /// Calls `done` when the task finishes, or `onTimeout` instead if `timeout` passes first.
     func addWaiter(
         for id: TaskID, timeout: Duration, completion done: @escaping Completion,
-        recordAtTimeout: @escaping @Sendable () -> TaskRecord?
+        onTimeout: @escaping @Sendable () -> Void
     ) {
         lastKey += 1
         let timer = scheduler.schedule(after: timeout) { [self, key = lastKey] in
-            guard let waiter = waiting[id]?.removeValue(forKey: key) else { return }
+            guard waiting[id]?.removeValue(forKey: key) != nil else { return }
             if waiting[id]?.isEmpty == true { waiting[id] = nil }
-            waiter.done(recordAtTimeout())
+            onTimeout()
         }
         waiting[id, default: [:]][lastKey] = Waiter(done: done, timer: timer)
     }

@@ -129,13 +129,15 @@ extension OwnedQueue {
         if record.spec.workflow != nil, owner.isKeptOnlyForWorkflow(record, at: maintenance.wallClock) {
             return reply(.evicted)
         }
-        let isEnding = !owner.isVisible(record)
-        guard isEnding || !record.status.isFinal && timeout > .zero else {
-            return reply(.found(owner.recordWithLatestProgress(record)))
-        }
-        waitForOutcome(of: id, atMost: isEnding ? max(timeout, Limits.outcomeCommitTimeout) : timeout) {
-            [self] latest in
+        let sendReply: OutcomeWaiters.Completion = { [self] latest in
             reply(latest.map { record in .found(onLoop { $0.owner.recordWithLatestProgress(record) }) } ?? .unsettled)
+        }
+        guard timeout > .zero, !record.status.isFinal, owner.isVisible(record) else {
+            return replyOnceOutcomeIsCommitted(of: id, sendReply)
+        }
+        // The timeout may pass between the end of the task and the commit of its outcome.
+        outcomeWaiters.addWaiter(for: id, timeout: timeout, completion: sendReply) { [self] in
+            onLoop { $0.replyOnceOutcomeIsCommitted(of: id, sendReply) }
         }
     }
 
@@ -154,7 +156,9 @@ extension OwnedQueue {
     /// nil if the task is not on this node or the commit times out.
     func replyOnceOutcomeIsCommitted(of id: TaskID, _ reply: @escaping @Sendable (TaskRecord?) -> Void) {
         guard let record = owner.task(id), !owner.isVisible(record) else { return reply(owner.task(id)) }
-        waitForOutcome(of: id, atMost: Limits.outcomeCommitTimeout, reply)
+        outcomeWaiters.addWaiter(for: id, timeout: Limits.outcomeCommitTimeout, completion: reply) { [self] in
+            reply(onLoop { queue in queue.owner.task(id).flatMap { queue.owner.isVisible($0) ? $0 : nil } })
+        }
     }
 
     func cancel(_ id: TaskID, _ reply: @escaping @Sendable (CancelReply) -> Void) {

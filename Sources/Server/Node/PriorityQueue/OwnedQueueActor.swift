@@ -196,12 +196,6 @@ actor OwnedQueue {
         commits.addWaiter(forRequest: request, deadline: node.now + Limits.commitDeadline, completion: completion)
     }
 
-    func waitForOutcome(of id: TaskID, atMost timeout: Duration, _ completion: @escaping OutcomeWaiters.Completion) {
-        outcomeWaiters.addWaiter(for: id, timeout: timeout, completion: completion) { [self] in
-            onLoop { queue in queue.owner.task(id).flatMap { queue.owner.isVisible($0) ? $0 : nil } }
-        }
-    }
-
     // MARK: Messages from executors and replicas
 
     func handleAttemptReports(_ reports: [AttemptReport], from executor: NodeID) {
