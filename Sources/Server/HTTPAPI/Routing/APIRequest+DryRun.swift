@@ -1,11 +1,11 @@
 import HTTPTypes
 
-/// The `dry_run` query parameter, which asks a route to report a change without making it.
+/// The `dry_run` query parameter, which makes a route report a change without applying it.
 extension APIRequest {
     /// Returns whether the request has `dry_run=true` and the route supports that parameter.
     func isDryRun(of route: Route) -> Bool { dryRunArguments.contains("dry_run=true") && route.supportsDryRun }
 
-    /// Throws if the request asks for a dry run of a change that has none. Many routes ignore unknown query parameters,
+    /// Throws if the request has `dry_run` and its route has no dry run. Many routes ignore unknown query parameters,
     /// and would make the change that the client only wanted to preview.
     func rejectUnsupportedDryRun(of route: Route) throws(Problem) {
         guard route.method != .get, dryRunArguments.contains(where: { $0.lowercased() != "dry_run=false" }),
