@@ -30,6 +30,8 @@ final class HTTPTransport: ClusterTransport {
         let settings = URLSessionConfiguration.ephemeral
         settings.timeoutIntervalForRequest = 120
         settings.httpMaximumConnectionsPerHost = 64
+        // Responses must be current. Also, on Linux, cancelling a request during its cache lookup crashes the process.
+        settings.urlCache = nil
         session = URLSession(configuration: settings)
     }
 
