@@ -44,7 +44,7 @@ def test_parsing_does_not_depend_on_packet_boundaries():
         text, _ = random_response(rng)
         oracle = http.client.HTTPResponse(types.SimpleNamespace(makefile=lambda _, text=text: io.BytesIO(text)))
         oracle.begin()
-        assert parse(split_randomly(text, rng)) == (oracle.status, oracle.getheader("Retry-After"), oracle.read(), oracle.will_close), text
+        assert parse(split_randomly(text, rng)) == (oracle.status, oracle.getheader("Retry-After"), oracle.read(), oracle.will_close, ""), text
 
 
 def test_a_truncated_response_raises():
@@ -70,12 +70,12 @@ def test_a_corrupt_response_is_parsed_or_raises_connection_error():
 
 
 def test_head_and_204_responses_have_no_body():
-    assert parse([b"HTTP/1.1 200 OK\r\nContent-Length: 9\r\n\r\n"], "HEAD") == (200, None, b"", False)
-    assert parse([b"HTTP/1.1 204\r\n\r\n"]) == (204, None, b"", False)
+    assert parse([b"HTTP/1.1 200 OK\r\nContent-Length: 9\r\n\r\n"], "HEAD") == (200, None, b"", False, "")
+    assert parse([b"HTTP/1.1 204\r\n\r\n"]) == (204, None, b"", False, "")
 
 
 def test_a_connection_with_trailing_bytes_is_not_reused():
-    assert parse([b"HTTP/1.1 200 OK\r\nContent-Length: 1\r\n\r\n12"]) == (200, None, b"1", True)
+    assert parse([b"HTTP/1.1 200 OK\r\nContent-Length: 1\r\n\r\n12"]) == (200, None, b"1", True, "")
 
 
 def test_the_response_head_has_a_size_limit():

@@ -27,7 +27,7 @@ SECOND_TIER_PYTHON = {
     "test_observability", "test_tls", "test_operations", "test_combinations", "test_outbox_drivers", "test_relay_database", "test_examples",
     "test_flask", "test_django_app", "test_django_backend", "test_django_connections", "test_django_example", "test_django_test_cases",
     "test_declare_checks", "test_steps_crashes", "test_testing_django", "test_gevent", "test_worker_recovery", "test_failover", "test_logging",
-    "test_forward_proxy", "test_process_lifecycle",
+    "test_forward_proxy", "test_process_lifecycle", "test_prefetch",
 }
 #: The oldest and the newest version that the library supports.
 PYTHON_VERSIONS = ("3.10", "3.15")

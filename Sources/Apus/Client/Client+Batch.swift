@@ -16,11 +16,15 @@ extension Client {
         contentsOf tasks: some Sequence<Parameters>, options: TaskOptions = TaskOptions()
     ) async throws -> [TaskHandle<Parameters>] {
         let options = options.merging(defaults: Parameters.options)
+        let kind = KeyGenerator.TaskKind(type: Parameters.taskType, queue: options.queue)
         let all = try tasks.enumerated().map { index, parameters in
             var options = options
             options.idempotencyKey = options.idempotencyKey.map { "\($0)/\(index)" }
-            return BatchRequest.Body(
-                index: index, json: try Submission(parameters, options.withIdempotencyKey()).encodedJSON())
+            // A node's advice covers only one batch. Random keys spread the further tasks over all nodes.
+            options = options.withIdempotencyKey {
+                index < BatchRequest.maxTasks ? cluster.keys?.nextKey(for: kind) : nil
+            }
+            return BatchRequest.Body(index: index, json: try Submission(parameters, options).encodedJSON())
         }
         var bodies = all[...]
         var ids = [String?](repeating: nil, count: all.count)
@@ -32,9 +36,11 @@ extension Client {
             let results: [BatchRequest.Response.Result]
             do {
                 results = try await TracePropagation.withSubmitSpan(taskType: Parameters.taskType) {
-                    try await BatchRequest.submit(
-                        encodedTasks: part.map(\.json), to: cluster,
-                        headers: DeclaredTypes.header(declaring: Parameters.self))
+                    try await KeyGenerator.$submittedKind.withValue(kind) {
+                        try await BatchRequest.submit(
+                            encodedTasks: part.map(\.json), to: cluster,
+                            headers: DeclaredTypes.header(declaring: Parameters.self))
+                    }
                 }
             } catch let error where !(error is CancellationError) {
                 for body in part + bodies { refused[body.index] = error }
@@ -92,7 +98,7 @@ private enum BatchRequest {
 
     /// The maximum number of tasks that a node accepts in one batch request. `maxBytes` limits the total size of the
     /// batch to half of the 16 MiB that a node accepts as a request body.
-    private static let maxTasks = 10_000
+    static let maxTasks = 10_000
     private static let maxBytes = 8 << 20
 
     /// Returns the longest prefix of `bodies` that fits in one request, with at least one task.

@@ -21,11 +21,15 @@ public struct Client: Sendable {
     public func submit<Parameters: TaskParameters>(
         _ parameters: Parameters, options: TaskOptions = TaskOptions()
     ) async throws -> TaskHandle<Parameters> {
-        let body = try Submission(parameters, options.merging(defaults: Parameters.options).withIdempotencyKey())
+        let options = options.merging(defaults: Parameters.options)
+        let kind = KeyGenerator.TaskKind(type: Parameters.taskType, queue: options.queue)
+        let body = try Submission(parameters, options.withIdempotencyKey { cluster.keys?.nextKey(for: kind) })
             .encodedJSON()
         let headers = DeclaredTypes.header(declaring: DeclaredTypes.taskTypes(in: parameters))
         let response = try await TracePropagation.withSubmitSpan(taskType: Parameters.taskType) {
-            try await cluster.sendWithRetry("POST", "/api/tasks", body, headers: headers)
+            try await KeyGenerator.$submittedKind.withValue(kind) {
+                try await cluster.sendWithRetry("POST", "/api/tasks", body, headers: headers)
+            }
         }
         return TaskHandle(id: try JSONDecoder().decode(AcceptedResponse.self, from: response).id, cluster: cluster)
     }

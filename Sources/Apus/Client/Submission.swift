@@ -28,10 +28,10 @@ struct Submission<Parameters: TaskParameters>: Encodable {
 extension TaskOptions {
     /// Returns the options with a generated idempotency key if they have none, so that a request can be retried after a
     /// lost response.
-    func withIdempotencyKey() -> TaskOptions {
+    func withIdempotencyKey(_ generate: () -> String? = { nil }) -> TaskOptions {
         guard idempotencyKey == nil else { return self }
         var options = self
-        options.idempotencyKey = UUID().uuidString
+        options.idempotencyKey = generate() ?? UUID().uuidString
         // A generated key is needed only while the client retries the request, so the key expires after 10 minutes.
         // With the default of one day, generated keys could fill the node, which stores only a few million idempotency
         // keys.

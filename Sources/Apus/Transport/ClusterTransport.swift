@@ -3,6 +3,9 @@ package import Logging
 
 /// Sends the requests of clients and workers to a cluster: remote nodes, an embedded node, or a test cluster.
 package protocol ClusterTransport: Sendable {
+    /// Nil if the cluster gives no advice on idempotency keys.
+    var keys: KeyGenerator? { get }
+
     /// Sends a request to one node, without retrying.
     ///
     /// - Throws: `Refused` if the request is invalid, or `Unavailable` if a retry may succeed.
@@ -20,6 +23,8 @@ package protocol ClusterTransport: Sendable {
 }
 
 extension ClusterTransport {
+    package var keys: KeyGenerator? { nil }
+
     func sendWithRetry(
         _ method: String, _ path: String, _ body: Data? = nil, headers: [String: String] = [:],
         extraResponseTime: Duration = .zero

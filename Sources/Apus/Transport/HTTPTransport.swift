@@ -12,6 +12,7 @@ final class HTTPTransport: ClusterTransport {
     private let token: String
     private let currentIndex: Mutex<Int>
     private let session: URLSession
+    let keys: KeyGenerator? = KeyGenerator()
 
     /// Creates a transport that starts with a random node.
     ///
@@ -91,6 +92,9 @@ final class HTTPTransport: ClusterTransport {
         guard let status = (response as? HTTPURLResponse)?.statusCode else {
             throw Unavailable(reason: "\(urls[index]) did not return an HTTP response")
         }
+        if let advice = (response as? HTTPURLResponse)?.value(forHTTPHeaderField: "Apus-Key-Shards") {
+            keys?.follow(advice)
+        }
         guard status >= 300 else { return data }
         let error = ProblemDetails.makeError(httpStatus: status, responseBody: data)
         if error is Unavailable { switchToNextNode(afterFailedIndex: index, in: urls) }
@@ -116,6 +120,8 @@ final class HTTPTransport: ClusterTransport {
     }
 
     private func switchToNextNode(afterFailedIndex index: Int, in urls: [URL]) {
+        // Keys that belong to a dead or full node would delay every later submission.
+        keys?.reset()
         currentIndex.withLock { if $0 == index { $0 = (index + 1) % urls.count } }
     }
 }

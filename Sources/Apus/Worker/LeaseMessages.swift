@@ -23,6 +23,7 @@ struct LeaseResponseBody: Decodable {
     struct GrantedLease: Decodable {
         var lease: String
         var task: LeasedTask
+        var prefetched: Bool?
     }
 
     struct StoppedLease: Decodable {
@@ -33,6 +34,7 @@ struct LeaseResponseBody: Decodable {
 
     var leases: [GrantedLease]
     var stop: [StoppedLease]
+    var outcomes: [OutcomesResponseBody.Acknowledgment]?
 
     /// The key of the `Handlers` in the decoder's `userInfo`.
     fileprivate static let handlersKey = JSON.userInfoKey(named: "handlers")

@@ -2,6 +2,9 @@ import Foundation
 import Logging
 
 /// The main loop of a worker: requests tasks, renews their leases, runs their handlers, and reports their outcomes.
+///
+/// The next lease request waits a moment for the attempts that have just started, and carries their outcomes. Later
+/// outcomes are reported in separate requests, because the lease request may be waiting for tasks.
 actor WorkerSession {
     private struct RunningAttempt {
         let task: String
@@ -29,15 +32,22 @@ actor WorkerSession {
     /// so that one large result does not delay other outcomes.
     private static let maxOutcomesPerRequest = 100
     private static let maxBytesPerRequest = 4 << 20
+    /// The maximum number of leases that a node lets one worker hold.
+    private static let maxLeases = 1000
     /// Extra time after `shutdownTimeout` for reporting the last outcomes.
     private static let finalReportTimeout = Duration.seconds(2)
     /// A handler that keeps running this long after its attempt's deadline counts as stuck.
     private static let stuckHandlerThreshold = Duration.seconds(10)
+    /// How long the next lease request waits for attempts that have just started, if none was prefetched.
+    private static let lingerTime = Duration.milliseconds(2)
 
     /// The attempts of this worker, keyed by lease. A finished attempt stays until a node has acknowledged its outcome.
     private var running: [String: RunningAttempt] = [:]
     private var outcomes: [PendingOutcome] = []
     private var isReporting = false
+    private var prefetcher = Prefetcher()
+    /// The timer of the next lease request, and the leases of the last response that it is waiting for.
+    private var linger: (timer: Task<Void, Never>, leases: Set<String>)?
     private var shutdownDeadline: ContinuousClock.Instant?
     private let stopFlag = AtomicFlag()
     private var leaseRequest: Task<Data, any Error>?
@@ -79,7 +89,7 @@ actor WorkerSession {
                 return await releaseLeasesAndStop(heldLeases: holding)
             }
             do {
-                let response = try await requestLeases(heldLeases: holding)
+                guard let response = try await requestLeases(heldLeases: holding) else { continue }
                 backoff = .milliseconds(50)
                 for stopped in response.stop {
                     guard var attempt = running[stopped.lease] else { continue }
@@ -88,7 +98,7 @@ actor WorkerSession {
                     attempt.isLost = attempt.isLost || stopped.reason != "cancelled"
                     running[stopped.lease] = attempt
                 }
-                for leased in response.leases { startAttempt(leased) }
+                await startAttemptsAndLinger(response.leases)
             } catch is CancellationError {
                 continue
             } catch let error as Refused {
@@ -101,28 +111,56 @@ actor WorkerSession {
         }
     }
 
-    private func requestLeases(heldLeases: [String]) async throws -> LeaseResponseBody {
-        let capacity = shutdownDeadline == nil ? worker.slots - (running.count - heldLeases.count) : 0
+    private func requestLeases(heldLeases: [String]) async throws -> LeaseResponseBody? {
+        let batch = isReporting || shutdownDeadline != nil ? [] : nextOutcomeBatch(maxCount: Self.maxOutcomesPerRequest)
+        outcomes.removeFirst(batch.count)
+        startReporting()
+        let reported = Set(batch.map(\.lease))
+        let holding = heldLeases.filter { !reported.contains($0) }
+        let lostCount = running.count { $0.value.isLost && !reported.contains($0.key) }
+        let capacity = shutdownDeadline == nil ? max(0, worker.slots - lostCount) : 0
+        var acknowledged: Set<String> = []
+        defer {
+            leaseRequest = nil
+            for lease in acknowledged { running[lease] = nil }
+            outcomes += batch.filter { !acknowledged.contains($0.lease) }
+            startReporting()
+        }
         // The worker can long-poll even while all its slots are busy. When a task finishes, the worker reports the
         // outcome in a separate request, from which the node learns that a slot is free.
-        let leaseRequest = try startLeaseRequest(
-            heldLeases: heldLeases, capacity: capacity,
-            longPollSeconds: shutdownDeadline != nil ? 1 : heldLeases.count >= capacity ? 5 : 20)
-        self.leaseRequest = leaseRequest
-        defer { self.leaseRequest = nil }
-        return try LeaseResponseBody(try await leaseRequest.value, for: worker.handlers)
+        let request = try startLeaseRequest(
+            heldLeases: holding, capacity: capacity, outcomes: batch,
+            longPollSeconds: shutdownDeadline != nil || !batch.isEmpty ? 1 : holding.count >= capacity ? 5 : 20)
+        leaseRequest = request
+        do {
+            let response = try LeaseResponseBody(try await request.value, for: worker.handlers)
+            acknowledged = Set((response.outcomes ?? []).filter { $0.error == nil }.map(\.lease))
+            return response
+        } catch is Refused where !batch.isEmpty {
+            // An outcome may be invalid. `reportOutcomes` finds out which.
+            return nil
+        }
     }
 
-    private func startLeaseRequest(heldLeases holding: [String], capacity: Int, longPollSeconds: Int) throws -> Task<
-        Data, any Error
-    > {
+    private func startLeaseRequest(
+        heldLeases holding: [String], capacity: Int, outcomes: [PendingOutcome] = [], longPollSeconds: Int
+    ) throws -> Task<Data, any Error> {
         let requestBody = LeaseRequestBody(
             worker: descriptor.name, taskTypes: worker.handlers.taskTypes, queues: worker.queues, limit: capacity,
             wait: longPollSeconds,
             leaseSeconds: worker.leaseDuration.seconds, holding: holding)
-        let body = try JSONEncoder().encode(requestBody)
-        let headers = ["Apus-Worker": descriptor.headerValue(stuckHandlerCount: countStuckHandlers())]
-        return Task { [worker] in
+        var body = try JSONEncoder().encode(requestBody)
+        if !outcomes.isEmpty {
+            body =
+                body.dropLast() + Data(#","outcomes":"#.utf8) + Data.jsonArray(of: outcomes.map(\.json))
+                + Data("}".utf8)
+        }
+        var headers = ["Apus-Worker": descriptor.headerValue(stuckHandlerCount: countStuckHandlers())]
+        // A handler that takes chunks already receives many tasks at once.
+        let isChunked = worker.handlers.registrations.values.contains { $0.chunkSize > 1 }
+        let prefetch = capacity > 0 && !isChunked ? min(prefetcher.nextCount(), Self.maxLeases - capacity) : 0
+        if prefetch > 0 { headers["Apus-Prefetch"] = "\(prefetch)" }
+        return Task { [worker, body, headers] in
             try await worker.nodes.sendOnce(
                 "POST", "/api/leases", body, headers: headers, within: .seconds(longPollSeconds + 10))
         }
@@ -141,13 +179,32 @@ actor WorkerSession {
         timer.cancel()
     }
 
+    /// Starts the tasks of a response, and returns when they have finished or a moment has passed. The prefetched tasks
+    /// that have not started by then are released, so that they do not wait behind a slow task.
+    private func startAttemptsAndLinger(_ leases: [LeaseResponseBody.GrantedLease]) async {
+        guard !leases.isEmpty else { return }
+        prefetcher.hold(leases.filter { $0.prefetched == true })
+        let time = prefetcher.isHoldingTasks ? Prefetcher.holdTime : Self.lingerTime
+        let timer = Task { await Task.sleepUnlessCancelled(for: time) }
+        linger = (timer, Set(leases.map(\.lease)))
+        for leased in leases where leased.prefetched != true { startAttempt(leased) }
+        await timer.value
+        for lease in prefetcher.takeUnstarted() { enqueueOutcome(forLease: lease, .released) }
+        linger = nil
+    }
+
     private func startAttempt(_ leased: LeaseResponseBody.GrantedLease) {
         running[leased.lease] = RunningAttempt(
             task: leased.task.id,
             work: Task { [self] in
+                let start = ContinuousClock.now
                 let end = await leased.runHandler(cluster: worker.nodes, logger: logger, stopFlag: stopFlag)
+                prefetcher.recordRun(ofType: leased.task.taskType, duration: .now - start)
                 running[leased.lease]?.hasReturned = true
                 enqueueOutcome(forLease: leased.lease, end)
+                if let next = prefetcher.takeNext() { startAttempt(next) }
+                linger?.leases.remove(leased.lease)
+                if linger?.leases.isEmpty == true { linger?.timer.cancel() }
             }, deadline: .now + .seconds(leased.task.timeout))
     }
 
@@ -168,7 +225,11 @@ actor WorkerSession {
 
     private func enqueueOutcome(forLease lease: String, _ handlerOutcome: HandlerOutcome) {
         outcomes.append(PendingOutcome(lease: lease, json: handlerOutcome.encodedJSON(lease: lease)))
-        guard !isReporting else { return }
+        if linger == nil { startReporting() }
+    }
+
+    private func startReporting() {
+        guard !isReporting, !outcomes.isEmpty else { return }
         isReporting = true
         Task { await reportOutcomes() }
     }
@@ -243,6 +304,7 @@ actor WorkerSession {
             running[lease]?.work.cancel()
             enqueueOutcome(forLease: lease, .released)
         }
+        startReporting()
         while isReporting { await Task.sleepUnlessCancelled(for: .milliseconds(20)) }
         await deregisterWorker()
         logger.info("worker stopped", metadata: ["worker": "\(descriptor.name)", "left": "\(holding.count)"])

@@ -382,10 +382,14 @@ def log_to_stderr(level: str) -> None:
 
 # apus/encoding.py
 
+#: `json.dumps` with options would create an encoder for each call.
+_encode = json.JSONEncoder(allow_nan=False, separators=(",", ":")).encode
+
+
 def to_json(value: typing.Any, path: str = "") -> bytes:
     """Raises `NotJSON` with the path of the part that JSON cannot represent. `path` names the value itself."""
     try:
-        text = json.dumps(value, allow_nan=False, separators=(",", ":"))
+        text = _encode(value)
         if "\\ud" in text and not is_valid_unicode(json.dumps(value, ensure_ascii=False)):
             raise ValueError("an unpaired surrogate")
     except (TypeError, ValueError, RecursionError) as error:
@@ -1532,6 +1536,7 @@ class Response(typing.NamedTuple):
     body: bytes
     #: The connection cannot be reused.
     is_last: bool
+    key_shards: str = ""
 
 
 class ResponseParser:
@@ -1541,6 +1546,7 @@ class ResponseParser:
     """
 
     STATUS = re.compile(rb"HTTP/1\.([01]) (\d\d\d)(?: |$)")
+    RELEVANT_HEADER = re.compile(rb"\r\n((?:content-length|connection|transfer-encoding|retry-after|apus-key-shards):[^\r]*)")
     #: The size limit of the response head, and of a chunk's size line.
     HEAD_BYTES = 1 << 16
     #: The size limit of the body. A node buffers no more than this for all of its responses together.
@@ -1551,13 +1557,18 @@ class ResponseParser:
         self.buffer = bytearray()
         self.has_data = False
         self.is_eof = False
-        self.steps = self._response()
+        self.steps: collections.abc.Generator[None, None, Response] | None = None
 
     def take(self, data: bytes) -> Response | None:
         """Consumes received bytes, where empty `data` means EOF. Returns None until the response is complete.
 
         Raises `ConnectionError` if the response is invalid or truncated.
         """
+        if not self.steps:
+            if response := self._plain_response(data):
+                self.has_data = True
+                return response
+            self.steps = self._response()
         self.buffer += data
         self.has_data, self.is_eof = self.has_data or bool(data), not data
         try:
@@ -1567,6 +1578,15 @@ class ResponseParser:
         if not data:
             raise ConnectionResetError("the server closed the connection")
         return None
+
+    def _plain_response(self, data: bytes) -> Response | None:
+        """A shortcut for the usual response: successful, received whole, and without a header that changes its handling."""
+        head, separator, body = data.partition(b"\r\n\r\n")
+        if not separator or self.method not in ("GET", "POST") or not head.startswith((b"HTTP/1.1 200 ", b"HTTP/1.1 202 ")):
+            return None
+        if len(head) + len(separator) > self.HEAD_BYTES or self.RELEVANT_HEADER.findall(head.lower()) != [b"content-length: %d" % len(body)]:
+            return None
+        return Response(int(head[9:12]), None, body, False)
 
     def _response(self) -> collections.abc.Generator[None, None, Response]:
         status = 100
@@ -1592,7 +1612,9 @@ class ResponseParser:
                 self._check_size(len(self.buffer))
                 yield
             body, is_last = bytes(self.buffer), True
-        return Response(status, headers.get(b"retry-after", b"").decode("latin-1") or None, body, is_last or bool(self.buffer))
+        return Response(
+            status, headers.get(b"retry-after", b"").decode("latin-1") or None, body, is_last or bool(self.buffer),
+            headers.get(b"apus-key-shards", b"").decode("latin-1"))
 
     def _chunks(self) -> collections.abc.Generator[None, None, bytes]:
         body = bytearray()
@@ -1666,10 +1688,15 @@ def path_segment(name: typing.Any) -> str:
 
 def request_head(address: Address, method: str, path: str, headers: dict[str, str]) -> bytes:
     """The request line and the headers, without `Content-Length` and the final line breaks."""
-    target = urllib.parse.quote(address.path + path, safe=string.punctuation)
     if address.proxy and not address.is_secure:
-        target, headers = f"http://{address.headers['Host']}{target}", headers | _proxy_headers(address)
-    lines = [f"{method} {target} HTTP/1.1", *(f"{name}: {value}" for name, value in (address.headers | headers).items())]
+        headers = address.headers | headers | _proxy_headers(address)
+        return _encode_head(method, f"http://{address.headers['Host']}", address.path + path, *headers.items())
+    return _encode_head(method, "", address.path + path, *(address.headers | headers).items())
+
+
+@functools.lru_cache(maxsize=256)
+def _encode_head(method: str, origin: str, path: str, *headers: tuple[str, str]) -> bytes:
+    lines = [f"{method} {origin}{urllib.parse.quote(path, safe=string.punctuation)} HTTP/1.1", *(f"{name}: {value}" for name, value in headers)]
     for line in lines:
         if "\r" in line or "\n" in line:
             raise ValueError(f"a request header must not contain a line break: {line!r}")
@@ -1700,6 +1727,62 @@ def tunnel_request(address: Address) -> bytes:
 def check_tunnel(response: Response) -> None:
     if response.status >= 300:
         raise ConnectionError(f"the proxy rejected CONNECT with status {response.status}")
+
+
+# apus/keys.py
+
+_FNV_PRIME, _FNV_MASK = 0x100000001B3, (1 << 64) - 1
+#: The state of FNV-1a after the byte 1, which marks an idempotency key.
+_FNV_START = (0xCBF29CE484222325 ^ 1) * _FNV_PRIME & _FNV_MASK
+_MAX_KINDS = 1000
+
+#: A task type and its `queue` option. A node's advice depends on the limits of both.
+TaskKind = tuple[str, str]
+
+
+def task_kind(body: dict[str, typing.Any]) -> TaskKind:
+    return f"{body.get('task_type')}", f"{body.get('queue')}"
+
+
+def random_key(shards: int = 0) -> str:
+    """Returns a random UUID. If `shards` is not 0, the key hashes to a shard whose bit is set, as nodes compute it in `KeyShard`."""
+    while True:
+        digits = os.urandom(16).hex()
+        stem = f"{digits[:8]}-{digits[8:12]}-4{digits[13:16]}-a{digits[17:20]}-{digits[20:31]}"
+        if not shards:
+            return stem + digits[31]
+        state = _FNV_START
+        for byte in stem.encode():
+            state = (state ^ byte) * _FNV_PRIME & _FNV_MASK
+        for byte in b"0123456789abcdef":
+            folded = (state ^ byte) * _FNV_PRIME & _FNV_MASK
+            folded ^= folded >> 32
+            folded ^= folded >> 16
+            if shards >> ((folded ^ folded >> 8) & 0xFF) & 1:
+                return stem + chr(byte)
+
+
+class KeyGenerator:
+    """Follows the `Apus-Key-Shards` header, so that a node need not forward a submission to the home of its key.
+
+    Outdated advice costs only that hop. Every change is a single dictionary operation, so no lock is needed.
+    """
+
+    def __init__(self) -> None:
+        self._shards: dict[TaskKind, int] = {}
+
+    def next_key(self, kind: TaskKind) -> str:
+        return random_key(self._shards.get(kind, 0))
+
+    def follow(self, header: str, kinds: typing.Iterable[TaskKind]) -> None:
+        """Any value but a set of shards means random keys."""
+        shards = int(header, 16) if re.fullmatch("[0-9a-f]{64}", header) else 0
+        if len(self._shards) >= _MAX_KINDS:
+            self.reset()
+        self._shards.update(dict.fromkeys(kinds, shards))
+
+    def reset(self) -> None:
+        self._shards = {}
 
 
 # apus/transport/proxies.py
@@ -1757,6 +1840,12 @@ _BODY_BYTES_PER_SECOND = 1 << 20
 _SINGLE_ATTEMPT_SECONDS = 1
 
 
+class AdvisedDocument(dict[str, typing.Any]):
+    """The response to a submission, with its `Apus-Key-Shards` header."""
+
+    key_shards: str
+
+
 class NodeList(ProcessLocal):
     """The nodes of a cluster. All requests go to the current node until it fails."""
 
@@ -1778,9 +1867,12 @@ class NodeList(ProcessLocal):
         self.current = random.randrange(len(self.addresses))
         #: Nodes that timed out and have not responded since.
         self.silent: set[int] = set()
+        self.keys = KeyGenerator()
 
     def fail(self, failed: int) -> None:
         """Moves on to the next node, unless a concurrent request has already done so."""
+        # Keys that belong to a dead or full node would delay every later submission.
+        self.keys.reset()
         if self.current == failed:
             self.current = (failed + 1) % len(self.addresses)
 
@@ -1791,6 +1883,14 @@ class NodeList(ProcessLocal):
         self.fail(node)
         address = self.addresses[node]
         return Unavailable(f"{address.name}: {f'{error}' or type(error).__name__}{proxy_hint(address)}")
+
+    def read_response(self, node: int, response: Response, required: dict[str, type] | None) -> typing.Any:
+        """See `read`."""
+        document = self.read(node, response.status, response.retry_after, response.body, required)
+        if response.key_shards and isinstance(document, dict):
+            document = AdvisedDocument(document)
+            document.key_shards = response.key_shards
+        return document
 
     def read(self, node: int, status: int, retry_after: str | None, text: bytes, required: dict[str, type] | None) -> typing.Any:
         """Decodes a response. `required` has the names and types of the members that it must contain.
@@ -2117,7 +2217,7 @@ class Transport(RetryingTransport):
         connection = self.pool.take(self.addresses[node]) or Connection(self.addresses[node])
         try:
             response = connection.request(method, request, AttemptDeadline(timeout))
-            return self.read(node, response.status, response.retry_after, response.body, required)
+            return self.read_response(node, response, required)
         except OSError as error:
             raise self.connection_failed(node, error) from error
         except Unavailable:
@@ -2819,12 +2919,15 @@ __version__ = "1.3.0"
 
 # apus/tracing.py
 
+def trace_span(
+    operation: str, task_type: str, attributes: dict[str, typing.Any], carrier: dict[str, str],
+) -> contextlib.AbstractContextManager[dict[str, str]]:
+    """Opens a span if the application uses OpenTelemetry, and yields `carrier`: a submission's request headers, or an attempt's metadata."""
+    return _span(operation, task_type, attributes, carrier) if "opentelemetry" in sys.modules else contextlib.nullcontext(carrier)
+
+
 @contextlib.contextmanager
-def trace_span(operation: str, task_type: str, attributes: dict[str, typing.Any], carrier: dict[str, str]) -> collections.abc.Iterator[None]:
-    """Opens a span if the application uses OpenTelemetry. `carrier` is a submission's request headers, or an attempt's metadata."""
-    if "opentelemetry" not in sys.modules:
-        yield
-        return
+def _span(operation: str, task_type: str, attributes: dict[str, typing.Any], carrier: dict[str, str]) -> collections.abc.Iterator[dict[str, str]]:
     from opentelemetry import propagate, trace
 
     is_producer = operation == "send"
@@ -2835,16 +2938,14 @@ def trace_span(operation: str, task_type: str, attributes: dict[str, typing.Any]
     ):
         if is_producer:
             propagate.inject(carrier)
-        yield
+        yield carrier
 
 
-@contextlib.contextmanager
-def submission_headers(task_types: collections.abc.Iterable[str], *, are_declared: bool = True) -> collections.abc.Iterator[dict[str, str]]:
+def submission_headers(task_types: collections.abc.Iterable[str], *, are_declared: bool = True) -> contextlib.AbstractContextManager[dict[str, str]]:
     """Traces a submission, and yields its headers. With `are_declared`, the cluster accepts types that no worker has served yet."""
     names = sorted(set(task_types))
     headers = {"Apus-Declared": ", ".join(map(quote_header, names))} if are_declared else {}
-    with trace_span("send", ", ".join(names), {}, headers):
-        yield headers
+    return trace_span("send", ", ".join(names), {}, headers)
 
 
 # apus/context.py
@@ -3345,6 +3446,13 @@ class Definition:
         return serializers
 
     @functools.cached_property
+    def plain_names(self) -> tuple[str, ...] | None:
+        """The parameter names, if each can be passed by position or by name. Such a function needs no `Signature.bind`, which is slow."""
+        parameters = self.signature.parameters
+        is_plain = not self.has_payload and all(parameter.kind is parameter.POSITIONAL_OR_KEYWORD for parameter in parameters.values())
+        return tuple(parameters) if is_plain else None
+
+    @functools.cached_property
     def required(self) -> list[str]:
         """The parameters without a default."""
         return [name for name, parameter in self.signature.parameters.items()
@@ -3406,11 +3514,7 @@ class Definition:
 
     def call(self, options: dict[str, typing.Any], arguments: tuple[typing.Any, ...], named: dict[str, typing.Any]) -> Call[typing.Any]:
         """Raises `TypeError` if the arguments do not match the function, or would not arrive unchanged."""
-        signature = _PAYLOAD_SIGNATURE if self.has_payload else self.signature
-        try:
-            bound = signature.bind(*arguments, **named)
-        except TypeError as error:
-            raise TypeError(f"{self.name}(): {error}") from None
+        bound = self._bind(arguments, named)
         steps = {name: value for name, value in bound.arguments.items() if Placeholder.stands_for(value)}
         if steps and (self.has_payload or self.chunk):
             raise TypeError(
@@ -3429,6 +3533,18 @@ class Definition:
         except NotJSON as error:
             reasons = (describe_non_json(value, f"{self.name}({name})", ()) for name, value in values.items())
             raise NotJSON(next(filter(None, reasons), f"{error}")) from None
+        return Call(self, payload, self._resolve_options(options, bound) if options else {}, size, steps, options.get("submit_timeout"))
+
+    def _bind(self, arguments: tuple[typing.Any, ...], named: dict[str, typing.Any]) -> inspect.BoundArguments:
+        if not named and (names := self.plain_names) is not None and len(self.required) <= len(arguments) <= len(names):
+            return inspect.BoundArguments(self.signature, dict(zip(names, arguments)))
+        try:
+            return (_PAYLOAD_SIGNATURE if self.has_payload else self.signature).bind(*arguments, **named)
+        except TypeError as error:
+            raise TypeError(f"{self.name}(): {error}") from None
+
+    def _resolve_options(self, options: dict[str, typing.Any], bound: inspect.BoundArguments) -> dict[str, typing.Any]:
+        """Calls the options that are computed from the arguments, and converts all options to JSON."""
         bound.apply_defaults()
         resolved = {name: value(*bound.args, **bound.kwargs) if callable(value) else value for name, value in options.items()}
         if isinstance(unique := resolved.get("unique"), dict) and callable(unique.get("key")):
@@ -3436,7 +3552,7 @@ class Definition:
         elif callable(options.get("unique")):
             resolved["unique"] = unique | {"key": _literal_key(unique.get("key"))} if isinstance(unique, dict) else _literal_key(unique)
         self._check_unique(resolved)
-        return Call(self, payload, options_to_json(resolved), size, steps, options.get("submit_timeout"))
+        return options_to_json(resolved)
 
     def _dump_argument(self, name: str, value: typing.Any) -> typing.Any:
         try:
@@ -3475,7 +3591,6 @@ class Definition:
 
     def prepare(self, payload: typing.Any, context: Context) -> tuple[collections.abc.Sequence[typing.Any], dict[str, typing.Any], ResultWriter]:
         """Returns the positional and keyword arguments for the function, and a function that converts its result to JSON."""
-
         names, payload = list(self.parameters), current_codec().decoded(payload, "payload")
         if self.has_payload:
             arguments = [self._load_argument(names[0], payload, "payload"), context][:len(names)] if names else []
@@ -3483,6 +3598,7 @@ class Definition:
                 context._known["batch"] = None, list(payload), list(arguments[0])
             return arguments, {}, self._write_result
         if isinstance(payload, list) and self.gathering:
+
             payload = join_payloads(self.name, self.gathering, payload)
         # A schedule that was created through the HTTP API may have no payload.
         payload = {} if payload is None else payload
@@ -3491,11 +3607,14 @@ class Definition:
             failure = incompatible_payload if isinstance(payload, list) else permanent_failure
             raise failure(f"{self.name}: the payload must be an object of arguments, got {payload!a:.80}")
         if RESULTS_MEMBER in payload:
+
             payload = fill_in_results(payload, context)
         payload = payload_arguments(self.name, payload, names, self.required)
         values = {name: self._load_argument(name, payload[name], f"{self.name}({name})") for name in names if name in payload}
         if self.gathering in values and isinstance(values[self.gathering], list):
             context._known["batch"] = self.gathering, list(payload[self.gathering]), list(values[self.gathering])
+        if self.plain_names is not None and len(values) == len(names):
+            return tuple(values.values()), {}, self._write_result
         bound = inspect.BoundArguments(self.signature, values)
         return bound.args, bound.kwargs, self._write_result
 
@@ -4145,8 +4264,8 @@ async def _submit_batch(client: Operations, calls: list[Call[R]], total: TimeBud
     pauses = backoff_delays(time.monotonic() + budget.remaining())
     while pending:
         with submission_headers(call.definition.name for call in calls) as headers:
-            response = await client._request(
-                "POST", "/api/tasks/batch", list(pending.values()), timeout=budget.remaining(), is_idempotent=is_idempotent, headers=headers,
+            response = await client._post_tasks(
+                "/api/tasks/batch", list(pending.values()), timeout=budget.remaining(), is_idempotent=is_idempotent, headers=headers,
                 required={"results": list})
         problem = None
         for index, result in zip(list(pending), response["results"]):
@@ -4208,14 +4327,21 @@ class Operations:
             return body
         # The node must remember the key for as long as the request may be retried.
         window = min(max(GENERATED_KEY_SECONDS, 2 * timeout), MAX_KEY_SECONDS)
-        return {"idempotency_key": f"{uuid.uuid4()}", "idempotency_window": window} | body
+        return {"idempotency_key": self._nodes.keys.next_key(task_kind(body)), "idempotency_window": window} | body
+
+    async def _post_tasks(self, path: str, body: typing.Any, **options: typing.Any) -> typing.Any:
+        """Submits a task or a list of tasks, and follows the node's advice on their next idempotency keys."""
+        response = await resolved(self._nodes.request("POST", path, body, **options))
+        if isinstance(response, AdvisedDocument):
+            self._nodes.keys.follow(response.key_shards, map(task_kind, body if isinstance(body, list) else [body]))
+        return response
 
     async def _submit(self, body: dict[str, typing.Any], submit_timeout: Duration | None, *, is_declared: bool) -> str:
         timeout = self._timeout if submit_timeout is None else check_timeout(submit_timeout, "submit_timeout")
         body = self._with_idempotency_key(body, timeout)
         with submission_headers([body["task_type"]], are_declared=is_declared) as headers:
-            response = await self._request(
-                "POST", "/api/tasks", body, timeout=timeout, is_idempotent=body["idempotency_key"] is not None, headers=headers, required={"id": str})
+            response = await self._post_tasks(
+                "/api/tasks", body, timeout=timeout, is_idempotent=body["idempotency_key"] is not None, headers=headers, required={"id": str})
         return str(response["id"])
 
     async def submit(self, /, task_type: str, payload: typing.Any = None, **options: typing.Any) -> str:
@@ -4916,7 +5042,7 @@ class AsyncTransport(RetryingTransport):
                     connection.close()
                 connection = await AsyncConnection.open(address, deadline)
                 response = await connection.request(method, request, deadline)
-            return self.read(node, response.status, response.retry_after, response.body, required)
+            return self.read_response(node, response, required)
         except OSError as error:
             raise self.connection_failed(node, error) from error
         except Unavailable:
@@ -6160,19 +6286,12 @@ class Link:
         self.headers = headers
         self._connection: AsyncConnection | None = None
         self._is_abandoned = False
-        #: The address, path and encoded head of the last request, which the next request usually repeats.
-        self._head: tuple[Address | None, str, bytes] = None, "", b""
 
     def set_headers(self, headers: dict[str, str]) -> None:
         """Replaces the headers of all later requests."""
-        self.headers, self._head = headers, (None, "", b"")
+        self.headers = headers
 
-    def _encode(self, address: Address, path: str, body: bytes) -> bytes:
-        if self._head[:2] != (address, path):
-            self._head = address, path, request_head(address, "POST", path, {"Content-Type": "application/json"} | (self.headers or {}))
-        return b"%s\r\nContent-Length: %d\r\n\r\n%s" % (self._head[2], len(body), body)
-
-    async def post(self, path: str, body: bytes, timeout: float, read: typing.Callable[[str], A]) -> A:
+    async def post(self, path: str, body: bytes, timeout: float, read: typing.Callable[[str], A], headers: dict[str, str] | None = None) -> A:
         """Raises `Refused` if the request is wrong, and `Unavailable` if another node or a later retry may succeed.
 
         `read` parses the response body, and raises `ValueError` if the body cannot be from a node.
@@ -6187,7 +6306,8 @@ class Link:
                 connection = self._connection = await AsyncConnection.open(address, AttemptDeadline(min(timeout, _CONNECT_SECONDS)))
             if self._is_abandoned:
                 raise Abandoned
-            status, retry_after, text, _ = await connection.request("POST", self._encode(address, path, body), AttemptDeadline(timeout))
+            request = build_request(address, "POST", path, body, (self.headers or {}) | (headers or {}))
+            status, retry_after, text, *_ = await connection.request("POST", request, AttemptDeadline(timeout))
         except OSError as error:
             raise self.nodes.connection_failed(node, error) from None
         if status < 300:
@@ -6207,6 +6327,39 @@ class Link:
         if self._connection:
             self._connection.close()
             self._connection = None
+
+
+# apus/worker/prefetch.py
+
+#: A prefetched task that has not started after this long is returned to its queue.
+PREFETCH_HOLD_SECONDS = 0.025
+#: The expected run time of all tasks that one request prefetches. It is far below the hold time, so a busy machine rarely exceeds that.
+_PREFETCH_RUN_SECONDS = 0.008
+_MIN_TASKS, _MAX_TASKS = 4, 90
+#: Returning tasks costs more than prefetching saves, so a worker that had to return some pauses prefetching, longer each time.
+_MIN_PAUSE_SECONDS, _MAX_PAUSE_SECONDS = 0.25, 60
+
+
+class PrefetchWindow:
+    """Doubles whenever it was used in full, and closes when prefetched tasks did not start in time."""
+
+    def __init__(self) -> None:
+        self._limit = _MIN_TASKS
+        self._pause = _MIN_PAUSE_SECONDS
+        self._paused_until = -math.inf
+
+    def size(self, seconds_per_task: float) -> int:
+        if time.monotonic() < self._paused_until:
+            return 0
+        return int(min(self._limit, _PREFETCH_RUN_SECONDS / max(seconds_per_task, 1e-9)))
+
+    def record_success(self, count: int) -> None:
+        self._limit = min(_MAX_TASKS, max(self._limit, 2 * count))
+        self._pause = max(_MIN_PAUSE_SECONDS, self._pause * 0.9)
+
+    def record_failure(self) -> None:
+        self._limit, self._paused_until = _MIN_TASKS, time.monotonic() + self._pause
+        self._pause = min(_MAX_PAUSE_SECONDS, 2 * self._pause)
 
 
 # apus/worker/responses.py
@@ -6389,6 +6542,8 @@ class Attempt:
     #: The lease and its task as JSON.
     text: str
     deadline: float
+    #: It was leased beyond the free slots, and must start or be released before the next lease request.
+    is_prefetched: bool = False
     #: What runs it: a job or a process. None while it is waiting.
     executor: typing.Any = None
     #: Why its result is no longer needed: `cancelled`, `timeout`, `lost` or `shutdown`.
@@ -6412,7 +6567,8 @@ class LeaseSession(abc.ABC):
     A lease is *waiting* (for a process, or for its chunk to fill), then *running*, then *finished*, until a node acknowledges its outcome.
     Every request lists the leases in these states that are not lost; the cluster gives any other to another worker.
 
-    Invariants: each attempt finishes once, an attempt that is stopped while waiting never runs, and no task is twice in one chunk.
+    Invariants: each attempt finishes once, an attempt that is stopped while waiting never runs, no task is twice in one chunk, and
+    no request lists a prefetched attempt that has not started.
     All methods run on one event loop.
     """
 
@@ -6436,6 +6592,8 @@ class LeaseSession(abc.ABC):
         self.outcome_counts: collections.Counter[tuple[str, str]] = collections.Counter()
         #: The leases of the last response that have not finished.
         self._newest: set[str] = set()
+        self._prefetch = PrefetchWindow()
+        self._prefetched: list[Attempt] = []
         self._wakeup = asyncio.Event()
         #: The waiting request cannot be granted a task, so abandoning it loses none.
         self._is_polling_without_capacity = False
@@ -6446,6 +6604,11 @@ class LeaseSession(abc.ABC):
     @abc.abstractmethod
     def capacity(self) -> int:
         """How many more tasks it can accept now."""
+
+    @property
+    def seconds_per_task(self) -> float:
+        """The expected run time of a task, which determines how many are prefetched. Infinity disables prefetching."""
+        return math.inf
 
     @abc.abstractmethod
     def launch(self, attempts: list[Attempt]) -> int:
@@ -6500,10 +6663,12 @@ class LeaseSession(abc.ABC):
         body = self._request_body(0 if self.is_draining else min(len(holding) + capacity, 1000), holding, wait)
         if outcomes:
             body = body[:-1] + b',"outcomes":[' + b",".join(outcome.text for outcome in outcomes) + b"]}"
+        prefetch = min(self._prefetch.size(self.seconds_per_task), 1000 - len(holding) - capacity) if capacity else 0
+        headers = {"Apus-Prefetch": f"{prefetch}"} if prefetch > 0 else None
         self.reporter.hold(time.monotonic())
         self._is_polling_without_capacity = not (capacity or self.is_draining or outcomes or self.reporter.leases)
         try:
-            response = await self.link.post("/api/leases", body, wait + 10, LeaseResponse.parse)
+            response = await self.link.post("/api/leases", body, wait + 10, LeaseResponse.parse, headers)
         except Refused as error:
             if not outcomes:
                 raise
@@ -6557,14 +6722,28 @@ class LeaseSession(abc.ABC):
             if attempt := self.attempts.get(stopped["lease"]):
                 self.stop(attempt, stopped["reason"])
         for leased, text in response.leases:
-            self._accept(Attempt(leased["lease"], leased["task"], text, self.last_response_at + leased["task"]["timeout"]))
+            deadline = self.last_response_at + leased["task"]["timeout"]
+            self._accept(Attempt(leased["lease"], leased["task"], text, deadline, leased.get("prefetched", False)))
         self.dispatch()
 
     async def _linger(self) -> None:
         if self._newest:
-            await self._sleep(LINGER_SECONDS)
+            await self._sleep(PREFETCH_HOLD_SECONDS if self._prefetched else LINGER_SECONDS)
             self.rebalance([self.attempts[lease] for lease in self._newest])
             self._newest.clear()
+        if self._prefetched:
+            self._release_prefetched()
+
+    def _release_prefetched(self) -> None:
+        """Returns the prefetched tasks that have not started, so that they do not wait behind a slow task."""
+        prefetched, self._prefetched = self._prefetched, []
+        unstarted = [attempt for attempt in prefetched if attempt.executor is None]
+        for attempt in unstarted:
+            self.finish(Outcome.released(attempt.lease))
+        if unstarted:
+            self._prefetch.record_failure()
+        else:
+            self._prefetch.record_success(len(prefetched))
 
     async def _sleep(self, seconds: float) -> None:
         self._wakeup.clear()
@@ -6584,6 +6763,8 @@ class LeaseSession(abc.ABC):
         self.attempts[attempt.lease] = attempt
         self.waiting.append(attempt)
         self._newest.add(attempt.lease)
+        if attempt.is_prefetched:
+            self._prefetched.append(attempt)
 
     def dispatch(self) -> None:
         """Starts the waiting attempts that can start."""

@@ -31,12 +31,13 @@ private struct LeaseDocument: JSONWritable {
 
     init(_ task: LeasedTask) { self.task = task }
 
-    private enum CodingKeys: String, CodingKey { case lease, task }
+    private enum CodingKeys: String, CodingKey { case lease, task, prefetched }
 
     func write(to json: inout JSONWriter) {
         json.writeObject(keyedBy: CodingKeys.self) { object in
             object.writeMember(.lease, task.lease.description)
             object.writeMember(.task, LeasedTaskDocument(task: task))
+            if task.isPrefetched { object.writeMember(.prefetched, true) }
         }
     }
 }
@@ -62,7 +63,7 @@ private struct LeasedTaskDocument: JSONWritable {
             object.writeMember(.priority, Int(spec.priority.rawValue))
             object.writeMember(.payload, RawJSON(spec.payload))
             object.writeMember(.run, attempt.token.run)
-            object.writeMember(.attempt, attempt.token.attempt)
+            object.writeMember(.attempt, task.attemptNumber)
             object.writeMember(.token, attempt.token.description)
             object.writeMember(.timeout, Double(spec.timeout) / 1000)
             object.writeMember(.metadata, spec.labels)
@@ -201,29 +202,34 @@ extension Schemas {
 
     package static let leases = object([
         "leases": array(
-            object([
-                "lease": lease,
-                "task": object(
-                    [
-                        "id": uuid, "task_type": string, "queue": string, "priority": count,
-                        "payload": described([:], "The payload, exactly as submitted."), "run": count, "attempt": count,
-                        "token": described(
-                            string,
-                            "The fencing token. Pass it to external systems so that they can reject stale attempts. To order two tokens, compare their numeric parts from left to right."
-                        ),
-                        "timeout": described(number, "Time limit for this attempt, in seconds."),
-                        "metadata": ["type": "object", "additionalProperties": ["type": "string"]], "created_at": time,
-                        "submitted_by": nullable(string), "parents": array(["type": "object"]),
-                        "checkpoint": described([:], "The checkpoint saved by an earlier attempt."),
-                        "awaited": described(
-                            array(parent),
-                            "The tasks and signals that earlier attempts waited for, with their results or errors."),
-                        "paged_parents": described(
-                            boolean,
-                            "True if the full list of dependencies must be fetched from /api/tasks/{id}/parents."),
-                        "last_attempt": described(boolean, "True if a failure of this attempt is not retried."),
-                    ], optional: ["awaited", "paged_parents"]),
-            ])),
+            object(
+                [
+                    "lease": lease,
+                    "prefetched": described(
+                        boolean, "True if the task was leased beyond `max`, because of Apus-Prefetch."),
+                    "task": object(
+                        [
+                            "id": uuid, "task_type": string, "queue": string, "priority": count,
+                            "payload": described([:], "The payload, exactly as submitted."), "run": count,
+                            "attempt": count,
+                            "token": described(
+                                string,
+                                "The fencing token. Pass it to external systems so that they can reject stale attempts. To order two tokens, compare their numeric parts from left to right."
+                            ),
+                            "timeout": described(number, "Time limit for this attempt, in seconds."),
+                            "metadata": ["type": "object", "additionalProperties": ["type": "string"]],
+                            "created_at": time,
+                            "submitted_by": nullable(string), "parents": array(["type": "object"]),
+                            "checkpoint": described([:], "The checkpoint saved by an earlier attempt."),
+                            "awaited": described(
+                                array(parent),
+                                "The tasks and signals that earlier attempts waited for, with their results or errors."),
+                            "paged_parents": described(
+                                boolean,
+                                "True if the full list of dependencies must be fetched from /api/tasks/{id}/parents."),
+                            "last_attempt": described(boolean, "True if a failure of this attempt is not retried."),
+                        ], optional: ["awaited", "paged_parents"]),
+                ], optional: ["prefetched"])),
         "stop": described(
             array(object(["lease": lease, "reason": stringEnum(StoppedLease.Reason.allCases.map(\.name))])),
             "Leases whose tasks the worker should stop."), "outcomes": array(reference(toSchema: "LeaseVerdict")),

@@ -101,6 +101,8 @@ final class FakeService: ClusterService, SubmissionService, TaskService, DeadLet
 
     let nodeName = Samples.node(1)
     let names = ["a", "echo", "email", "t"]
+    func keyAdvice(after specs: [TaskSpec]) async -> KeyAdvice? { nil }
+
     var signsCallbacks: Bool { update { $0.signsCallbacks } }
     private let state = Mutex(State())
 

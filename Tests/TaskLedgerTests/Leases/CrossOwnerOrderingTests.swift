@@ -55,7 +55,7 @@ import Testing
 
         /// Requests one task for a worker on the node that has the given offer book.
         mutating func requestTask(_ book: Int) {
-            let polls = books[book].startPollingOwners(wantedTaskCount: 1, at: time, expectsNewTaskNotices: false) {
+            let polls = books[book].startPollingOwners(wantedTaskCount: 1, at: time) {
                 _ in .milliseconds(50)
             }
             for name in polls.polled {

@@ -19,7 +19,7 @@ import Testing
     private static func makeBook(_ offers: [NodeName: Offers], at now: Int64 = 10_000) -> OfferBook {
         var book = OfferBook(at: me)
         book.setOwners(Set([me] + others), queueWeights: [:])
-        _ = book.startPollingOwners(wantedTaskCount: 1, at: Sample.instant(now), expectsNewTaskNotices: false) { _ in
+        _ = book.startPollingOwners(wantedTaskCount: 1, at: Sample.instant(now)) { _ in
             .milliseconds(50)
         }
         for name in [me] + others {
@@ -86,7 +86,7 @@ import Testing
         let now = Sample.instant(10_001)
         #expect(Self.taskIDsByOwner(book.selectTasks(count: 9, at: now)) == [c: (1...3).map(Sample.task)])
         #expect(book.selectTasks(count: 1, at: now).isEmpty && book.needsPoll)
-        let polls = book.startPollingOwners(wantedTaskCount: 1, at: now, expectsNewTaskNotices: false) { _ in
+        let polls = book.startPollingOwners(wantedTaskCount: 1, at: now) { _ in
             .milliseconds(50)
         }
         #expect(polls.polled == [c] && polls.awaited == [c])
@@ -100,7 +100,7 @@ import Testing
             c: Offers(tasks: [Self.makeOffer(1, at: 0)]), Self.me: Offers(tasks: [Self.makeOffer(9, at: 5000)]),
         ])
         func awaitedOwners(at time: Int64) -> Set<NodeName> {
-            book.startPollingOwners(wantedTaskCount: 1, at: Sample.instant(time), expectsNewTaskNotices: false) { _ in
+            book.startPollingOwners(wantedTaskCount: 1, at: Sample.instant(time)) { _ in
                 .milliseconds(50)
             }
             .awaited
@@ -126,16 +126,53 @@ import Testing
         let a = Self.others[0]
         var book = Self.makeBook([:])
         let now = Sample.instant(12_000)
+        book.setSubscribed(true, toOwners: [Self.me] + Self.others, at: now)
         func polledOwners() -> [NodeName] {
-            book.startPollingOwners(wantedTaskCount: 3, at: now, expectsNewTaskNotices: true) { _ in .milliseconds(50) }
+            book.startPollingOwners(wantedTaskCount: 3, at: now) { _ in .milliseconds(50) }
                 .polled
         }
         #expect(polledOwners().isEmpty && book.selectTasks(count: 3, at: now).isEmpty)
-        book.markOwnerHasNewTasks(a)
+        book.recordNotice(from: a, hasNewTasks: true)
         #expect(polledOwners().isEmpty)
         let selections = book.selectTasks(count: 3, at: now)
         #expect(selections.map(\.owner) == [a] && selections.first?.wanted == 3)
         #expect(book.selectTasks(count: 3, at: now).isEmpty)
+    }
+
+    @Test func ownerIsPolledOnlyWhileThisNodeIsNotSubscribed() {
+        let (a, c) = (Self.others[0], Self.others[1])
+        var book = Self.makeBook([Self.me: Offers(isSubscribed: true), a: Offers(isSubscribed: true)])
+        #expect(book.unsubscribedOwners(at: Sample.instant(10_001)) == [c])
+        #expect(
+            book.startPollingOwners(wantedTaskCount: 1, at: Sample.instant(11_900)) { _ in .seconds(9) }.polled == [c])
+        #expect(
+            book.startPollingOwners(wantedTaskCount: 1, at: Sample.instant(12_000)) { _ in .seconds(9) }.polled == [
+                a, Self.me,
+            ])
+    }
+
+    /// Notifications and responses use different connections.
+    @Test func responseDoesNotUndoANotificationThatOvertookIt() throws {
+        let a = Self.others[0]
+        var book = Self.makeBook([:])
+        let now = Sample.instant(10_001)
+        book.recordNotice(from: a, hasNewTasks: true)
+        let selection = try #require(book.selectTasks(count: 1, at: now).first)
+        book.recordNotice(from: a, hasNewTasks: true)
+        book.applyLeaseResponse(for: selection, leasedCount: 1, newOffers: Offers(isSubscribed: true), at: now)
+        #expect(book.unsubscribedOwners(at: now).contains(a))
+        #expect(book.selectTasks(count: 1, at: now).map(\.owner) == [a])
+    }
+
+    @Test func prefetchEndsBeforeTheNextTaskOfAnotherOwner() {
+        let a = Self.others[0]
+        var book = Self.makeBook([
+            Self.me: Offers(tasks: (1...4).map { Self.makeOffer($0, at: 1000) } + [Self.makeOffer(5, at: 9000)]),
+            a: Offers(tasks: [Self.makeOffer(11, at: 5000)]),
+        ])
+        let selections = book.selectTasks(count: 1, prefetch: 50, at: Sample.instant(10_001))
+        #expect(Self.taskIDsByOwner(selections) == [Self.me: (1...4).map(Sample.task)])
+        #expect(selections.first?.wanted == 1 && selections.first?.prefetch == 3)
     }
 
     /// A node of an earlier release responds to the poll, but does not support offers.
@@ -145,7 +182,7 @@ import Testing
         book.applyPollResult(nil, hasResponded: true, fromOwner: c, at: Sample.instant(10_000))
         #expect(book.ownersWithoutOfferSupport == [c])
         #expect(
-            !book.startPollingOwners(wantedTaskCount: 1, at: Sample.instant(20_000), expectsNewTaskNotices: false) {
+            !book.startPollingOwners(wantedTaskCount: 1, at: Sample.instant(20_000)) {
                 _ in .zero
             }.polled
                 .contains(c))

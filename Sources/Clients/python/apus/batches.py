@@ -51,8 +51,8 @@ async def _submit_batch(client: Operations, calls: list[Call[R]], total: TimeBud
     pauses = backoff_delays(time.monotonic() + budget.remaining())
     while pending:
         with submission_headers(call.definition.name for call in calls) as headers:
-            response = await client._request(
-                "POST", "/api/tasks/batch", list(pending.values()), timeout=budget.remaining(), is_idempotent=is_idempotent, headers=headers,
+            response = await client._post_tasks(
+                "/api/tasks/batch", list(pending.values()), timeout=budget.remaining(), is_idempotent=is_idempotent, headers=headers,
                 required={"results": list})
         problem = None
         for index, result in zip(list(pending), response["results"]):

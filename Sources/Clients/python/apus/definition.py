@@ -89,6 +89,13 @@ class Definition:
         return serializers
 
     @functools.cached_property
+    def plain_names(self) -> tuple[str, ...] | None:
+        """The parameter names, if each can be passed by position or by name. Such a function needs no `Signature.bind`, which is slow."""
+        parameters = self.signature.parameters
+        is_plain = not self.has_payload and all(parameter.kind is parameter.POSITIONAL_OR_KEYWORD for parameter in parameters.values())
+        return tuple(parameters) if is_plain else None
+
+    @functools.cached_property
     def required(self) -> list[str]:
         """The parameters without a default."""
         return [name for name, parameter in self.signature.parameters.items()
@@ -150,11 +157,7 @@ class Definition:
 
     def call(self, options: dict[str, typing.Any], arguments: tuple[typing.Any, ...], named: dict[str, typing.Any]) -> Call[typing.Any]:
         """Raises `TypeError` if the arguments do not match the function, or would not arrive unchanged."""
-        signature = _PAYLOAD_SIGNATURE if self.has_payload else self.signature
-        try:
-            bound = signature.bind(*arguments, **named)
-        except TypeError as error:
-            raise TypeError(f"{self.name}(): {error}") from None
+        bound = self._bind(arguments, named)
         steps = {name: value for name, value in bound.arguments.items() if Placeholder.stands_for(value)}
         if steps and (self.has_payload or self.chunk):
             raise TypeError(
@@ -173,6 +176,18 @@ class Definition:
         except NotJSON as error:
             reasons = (describe_non_json(value, f"{self.name}({name})", ()) for name, value in values.items())
             raise NotJSON(next(filter(None, reasons), f"{error}")) from None
+        return Call(self, payload, self._resolve_options(options, bound) if options else {}, size, steps, options.get("submit_timeout"))
+
+    def _bind(self, arguments: tuple[typing.Any, ...], named: dict[str, typing.Any]) -> inspect.BoundArguments:
+        if not named and (names := self.plain_names) is not None and len(self.required) <= len(arguments) <= len(names):
+            return inspect.BoundArguments(self.signature, dict(zip(names, arguments)))
+        try:
+            return (_PAYLOAD_SIGNATURE if self.has_payload else self.signature).bind(*arguments, **named)
+        except TypeError as error:
+            raise TypeError(f"{self.name}(): {error}") from None
+
+    def _resolve_options(self, options: dict[str, typing.Any], bound: inspect.BoundArguments) -> dict[str, typing.Any]:
+        """Calls the options that are computed from the arguments, and converts all options to JSON."""
         bound.apply_defaults()
         resolved = {name: value(*bound.args, **bound.kwargs) if callable(value) else value for name, value in options.items()}
         if isinstance(unique := resolved.get("unique"), dict) and callable(unique.get("key")):
@@ -180,7 +195,7 @@ class Definition:
         elif callable(options.get("unique")):
             resolved["unique"] = unique | {"key": _literal_key(unique.get("key"))} if isinstance(unique, dict) else _literal_key(unique)
         self._check_unique(resolved)
-        return Call(self, payload, options_to_json(resolved), size, steps, options.get("submit_timeout"))
+        return options_to_json(resolved)
 
     def _dump_argument(self, name: str, value: typing.Any) -> typing.Any:
         try:
@@ -219,9 +234,6 @@ class Definition:
 
     def prepare(self, payload: typing.Any, context: Context) -> tuple[collections.abc.Sequence[typing.Any], dict[str, typing.Any], ResultWriter]:
         """Returns the positional and keyword arguments for the function, and a function that converts its result to JSON."""
-        from apus.gathering import join_payloads
-        from apus.workflows import fill_in_results
-
         names, payload = list(self.parameters), current_codec().decoded(payload, "payload")
         if self.has_payload:
             arguments = [self._load_argument(names[0], payload, "payload"), context][:len(names)] if names else []
@@ -229,6 +241,8 @@ class Definition:
                 context._known["batch"] = None, list(payload), list(arguments[0])
             return arguments, {}, self._write_result
         if isinstance(payload, list) and self.gathering:
+            from apus.gathering import join_payloads
+
             payload = join_payloads(self.name, self.gathering, payload)
         # A schedule that was created through the HTTP API may have no payload.
         payload = {} if payload is None else payload
@@ -237,11 +251,15 @@ class Definition:
             failure = incompatible_payload if isinstance(payload, list) else permanent_failure
             raise failure(f"{self.name}: the payload must be an object of arguments, got {payload!a:.80}")
         if RESULTS_MEMBER in payload:
+            from apus.workflows import fill_in_results
+
             payload = fill_in_results(payload, context)
         payload = payload_arguments(self.name, payload, names, self.required)
         values = {name: self._load_argument(name, payload[name], f"{self.name}({name})") for name in names if name in payload}
         if self.gathering in values and isinstance(values[self.gathering], list):
             context._known["batch"] = self.gathering, list(payload[self.gathering]), list(values[self.gathering])
+        if self.plain_names is not None and len(values) == len(names):
+            return tuple(values.values()), {}, self._write_result
         bound = inspect.BoundArguments(self.signature, values)
         return bound.args, bound.kwargs, self._write_result
 

@@ -10,11 +10,14 @@ import typing
 from apus.errors import NotJSON
 from apus.limits import MAX_JSON_DEPTH
 
+#: `json.dumps` with options would create an encoder for each call.
+_encode = json.JSONEncoder(allow_nan=False, separators=(",", ":")).encode
+
 
 def to_json(value: typing.Any, path: str = "") -> bytes:
     """Raises `NotJSON` with the path of the part that JSON cannot represent. `path` names the value itself."""
     try:
-        text = json.dumps(value, allow_nan=False, separators=(",", ":"))
+        text = _encode(value)
         if "\\ud" in text and not is_valid_unicode(json.dumps(value, ensure_ascii=False)):
             raise ValueError("an unpaired surrogate")
     except (TypeError, ValueError, RecursionError) as error:

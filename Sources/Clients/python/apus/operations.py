@@ -11,19 +11,19 @@ import os
 import time
 import typing
 import urllib.parse
-import uuid
 
 from apus.aliases import Duration, R
 from apus.batches import submit_in_batches
 from apus.codec import current_codec
 from apus.definition import Call
 from apus.errors import Refused, TaskFailed, Unavailable
+from apus.keys import task_kind
 from apus.limits import FILE_TRANSFER_SECONDS, FINAL_STATUSES, GENERATED_KEY_SECONDS, MAX_FILE_BYTES, MAX_KEY_SECONDS
 from apus.options import TaskId, option_to_json, options_to_json
 from apus.tasks import TaskHandle
 from apus.tracing import submission_headers
 from apus.transport.http import RAW_RESPONSE, RawBody, path_segment
-from apus.transport.nodes import resolved
+from apus.transport.nodes import AdvisedDocument, resolved
 from apus.transport.timeouts import check_timeout, default_timeout, shortest_submit_timeout
 
 if typing.TYPE_CHECKING:
@@ -71,14 +71,21 @@ class Operations:
             return body
         # The node must remember the key for as long as the request may be retried.
         window = min(max(GENERATED_KEY_SECONDS, 2 * timeout), MAX_KEY_SECONDS)
-        return {"idempotency_key": f"{uuid.uuid4()}", "idempotency_window": window} | body
+        return {"idempotency_key": self._nodes.keys.next_key(task_kind(body)), "idempotency_window": window} | body
+
+    async def _post_tasks(self, path: str, body: typing.Any, **options: typing.Any) -> typing.Any:
+        """Submits a task or a list of tasks, and follows the node's advice on their next idempotency keys."""
+        response = await resolved(self._nodes.request("POST", path, body, **options))
+        if isinstance(response, AdvisedDocument):
+            self._nodes.keys.follow(response.key_shards, map(task_kind, body if isinstance(body, list) else [body]))
+        return response
 
     async def _submit(self, body: dict[str, typing.Any], submit_timeout: Duration | None, *, is_declared: bool) -> str:
         timeout = self._timeout if submit_timeout is None else check_timeout(submit_timeout, "submit_timeout")
         body = self._with_idempotency_key(body, timeout)
         with submission_headers([body["task_type"]], are_declared=is_declared) as headers:
-            response = await self._request(
-                "POST", "/api/tasks", body, timeout=timeout, is_idempotent=body["idempotency_key"] is not None, headers=headers, required={"id": str})
+            response = await self._post_tasks(
+                "/api/tasks", body, timeout=timeout, is_idempotent=body["idempotency_key"] is not None, headers=headers, required={"id": str})
         return str(response["id"])
 
     async def submit(self, /, task_type: str, payload: typing.Any = None, **options: typing.Any) -> str:

@@ -12,12 +12,15 @@ from apus.transport.http import quote_header
 from apus.version import __version__
 
 
+def trace_span(
+    operation: str, task_type: str, attributes: dict[str, typing.Any], carrier: dict[str, str],
+) -> contextlib.AbstractContextManager[dict[str, str]]:
+    """Opens a span if the application uses OpenTelemetry, and yields `carrier`: a submission's request headers, or an attempt's metadata."""
+    return _span(operation, task_type, attributes, carrier) if "opentelemetry" in sys.modules else contextlib.nullcontext(carrier)
+
+
 @contextlib.contextmanager
-def trace_span(operation: str, task_type: str, attributes: dict[str, typing.Any], carrier: dict[str, str]) -> collections.abc.Iterator[None]:
-    """Opens a span if the application uses OpenTelemetry. `carrier` is a submission's request headers, or an attempt's metadata."""
-    if "opentelemetry" not in sys.modules:
-        yield
-        return
+def _span(operation: str, task_type: str, attributes: dict[str, typing.Any], carrier: dict[str, str]) -> collections.abc.Iterator[dict[str, str]]:
     from opentelemetry import propagate, trace
 
     is_producer = operation == "send"
@@ -28,13 +31,11 @@ def trace_span(operation: str, task_type: str, attributes: dict[str, typing.Any]
     ):
         if is_producer:
             propagate.inject(carrier)
-        yield
+        yield carrier
 
 
-@contextlib.contextmanager
-def submission_headers(task_types: collections.abc.Iterable[str], *, are_declared: bool = True) -> collections.abc.Iterator[dict[str, str]]:
+def submission_headers(task_types: collections.abc.Iterable[str], *, are_declared: bool = True) -> contextlib.AbstractContextManager[dict[str, str]]:
     """Traces a submission, and yields its headers. With `are_declared`, the cluster accepts types that no worker has served yet."""
     names = sorted(set(task_types))
     headers = {"Apus-Declared": ", ".join(map(quote_header, names))} if are_declared else {}
-    with trace_span("send", ", ".join(names), {}, headers):
-        yield headers
+    return trace_span("send", ", ".join(names), {}, headers)

@@ -56,6 +56,9 @@ public struct Table<Key: Hashable & Sendable, Value: Sendable>: Sendable {
         return found
     }
 
+    /// Returns the keys of `unexpiredEntries`. Iterate over these to modify values without copying them.
+    public func unexpiredKeys(at now: Instant) -> [Key] { unexpiredEntries(at: now).map(\.key) }
+
     /// Inserts or replaces an entry. Returns false if the table is full and rejects the key.
     @discardableResult @inlinable public mutating func set(_ key: Key, to value: Value, at now: Instant) -> Bool {
         remove(key)

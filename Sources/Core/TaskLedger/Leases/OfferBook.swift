@@ -1,37 +1,5 @@
 public import ApusPrimitives
 
-/// A ready task that its owner advertises to the nodes that serve workers.
-public struct Offer: Hashable, Sendable {
-    public var id: TaskID
-    public var type: String
-    public var queue: String
-    /// The task's fairness key, or empty if it has none.
-    public var fairnessKey: String
-    public var priority: Priority
-    public var enqueuedAt: Instant
-
-    public init(id: TaskID, type: String, queue: String, fairnessKey: String, priority: Priority, enqueuedAt: Instant) {
-        self.id = id
-        self.type = type
-        self.queue = queue
-        self.fairnessKey = fairnessKey
-        self.priority = priority
-        self.enqueuedAt = enqueuedAt
-    }
-}
-
-/// The tasks that an owner would lease next, in order. The tasks are not reserved.
-public struct Offers: Hashable, Sendable {
-    public var tasks: [Offer]
-    /// Whether the owner has more ready tasks than it listed.
-    public var isTruncated: Bool
-
-    public init(tasks: [Offer] = [], isTruncated: Bool = false) {
-        self.tasks = tasks
-        self.isTruncated = isTruncated
-    }
-}
-
 /// Merges the ready tasks that all owners advertise (their offers), for workers that serve the same types and queues.
 /// `ReadyQueue` orders the merged offers as if one node owned all tasks.
 ///
@@ -39,6 +7,7 @@ public struct Offers: Hashable, Sendable {
 /// | --- | --- |
 /// | has sent offers | sends it a lease request for the selected tasks |
 /// | has more tasks, and all its offers were selected | polls it again before selecting any other task |
+/// | has no tasks, and will announce its next one (this node is *subscribed*) | does not poll it |
 /// | has announced new tasks, and no other owner has any | sends it a lease request immediately |
 /// | does not respond in time | stops waiting for it, and discards its earlier offers |
 /// | responds without an offer list, because it runs an older release | sends it lease requests last |
@@ -53,6 +22,10 @@ public struct OfferBook: Sendable {
         public var sortKeyLimit: Instant?
         /// The number of further ready tasks that the owner should advertise in its response.
         public var offerLimit: Int
+        /// The number of tasks to prefetch after the `wanted` tasks. `preferredTasks` may include them.
+        public var prefetch = 0
+        /// The number of notifications that the owner had sent when the tasks were selected.
+        fileprivate var noticeCount = 0
 
         public init(
             owner: NodeName, preferredTasks: [TaskID] = [], wanted: Int, sortKeyLimit: Instant? = nil,
@@ -79,8 +52,16 @@ public struct OfferBook: Sendable {
         var polledAt: Instant?
         var hasNewTasks = false
         var lacksOfferSupport = false
+        /// Until when this node can rely on the owner to announce its next task. An announcement ends the subscription.
+        var subscribedUntil: Instant?
+        /// The number of notifications from the owner. A notification can overtake the response to an earlier request,
+        /// and that response must not undo it.
+        var noticeCount = 0
+        var noticeCountWhenPolled = 0
 
         var needsRefill: Bool { isTruncated && items.isEmpty }
+
+        func isSubscribed(at now: Instant) -> Bool { subscribedUntil.map { now < $0 } ?? false }
     }
 
     private var ready = ReadyQueue()
@@ -131,31 +112,61 @@ public struct OfferBook: Sendable {
         ranks[name] = nil
     }
 
-    /// Records an owner's notification that it has new ready tasks.
-    public mutating func markOwnerHasNewTasks(_ name: NodeName) { owners[name]?.hasNewTasks = true }
+    // MARK: Subscriptions
+
+    /// Records an owner's notification, which ends all of this node's subscriptions at that owner.
+    ///
+    /// - Parameter hasNewTasks: Whether the notification names a task type of this book.
+    public mutating func recordNotice(from name: NodeName, hasNewTasks: Bool) {
+        owners[name]?.noticeCount += 1
+        owners[name]?.subscribedUntil = nil
+        if hasNewTasks { owners[name]?.hasNewTasks = true }
+    }
+
+    /// Records that an owner has ready tasks, unless this book already lists some of them.
+    public mutating func markOwnerHasTasks(_ name: NodeName) {
+        if owners[name]?.items.isEmpty == true { owners[name]?.hasNewTasks = true }
+    }
+
+    /// Records whether this node is subscribed to these owners from now on.
+    public mutating func setSubscribed(_ isSubscribed: Bool, toOwners names: [NodeName], at now: Instant) {
+        for name in names { owners[name]?.subscribedUntil = isSubscribed ? now + Limits.subscriptionValidity : nil }
+    }
+
+    /// Returns the owners that would not announce a new task, in no particular order.
+    public func unsubscribedOwners(at now: Instant) -> [NodeName] {
+        owners.compactMap { $0.value.isSubscribed(at: now) ? nil : $0.key }
+    }
+
+    /// Whether some owner is known to have a task that no worker has selected.
+    public var hasOffers: Bool { ready.count > 0 || needsRefill }
+
+    /// Whether all offers of an owner were selected, and that owner has more tasks.
+    public var needsRefill: Bool { owners.values.contains(where: \.needsRefill) }
 
     /// The only owner that has announced new tasks, provided that no other owner is known or expected to have ready
     /// tasks. Nil otherwise.
     private var soleNotifyingOwner: NodeName? {
         guard ready.count == 0 else { return nil }
-        let notifyingOwners = owners.filter { $0.value.hasNewTasks || $0.value.needsRefill }
-        return notifyingOwners.count == 1 && notifyingOwners.first?.value.needsRefill == false
-            ? notifyingOwners.first?.key : nil
+        var sole: NodeName?
+        for (name, owner) in owners where owner.hasNewTasks || owner.needsRefill {
+            guard sole == nil, !owner.needsRefill else { return nil }
+            sole = name
+        }
+        return sole
     }
+
+    // MARK: Polling
 
     /// Chooses the owners whose lists of advertised tasks (offers) need a refresh, and marks those owners as being
     /// polled.
     ///
-    /// - Parameters:
-    ///   - expectsNewTaskNotices: Whether workers were already waiting on this node. If so, idle owners announce new
-    ///     tasks without being polled.
-    ///   - responseTimeout: Returns how long to wait for an owner's response.
+    /// - Parameter responseTimeout: Returns how long to wait for an owner's response.
     /// - Returns: The owners to poll now (`polled`), the number of offers to request from each (`offers`), and the
     ///   owners whose response the caller should wait for (`awaited`). `awaited` includes owners that were polled
     ///   earlier.
     public mutating func startPollingOwners(
-        wantedTaskCount wanted: Int, at now: Instant, expectsNewTaskNotices: Bool,
-        responseTimeout: (NodeName) -> Duration
+        wantedTaskCount wanted: Int, at now: Instant, responseTimeout: (NodeName) -> Duration
     ) -> (polled: [NodeName], offers: Int, awaited: Set<NodeName>) {
         let enough = min(2 * wanted, Limits.offers.upperBound)
         if enough > offersPerOwner {
@@ -163,10 +174,10 @@ public struct OfferBook: Sendable {
             for name in owners.keys where owners[name]?.isTruncated == true { owners[name]?.updatedAt = nil }
         }
         let soleNotifyingOwner = soleNotifyingOwner
+        let limit = refreshInterval
         var (due, old): (Set<NodeName>, [NodeName]) = ([], [])
         for (name, owner) in owners where !owner.lacksOfferSupport && name != soleNotifyingOwner {
-            let willNotify = expectsNewTaskNotices && owner.items.isEmpty && !owner.isTruncated
-            let limit = willNotify ? Limits.emptyOfferAge : refreshInterval
+            if owner.items.isEmpty, !owner.isTruncated, !owner.hasNewTasks, owner.isSubscribed(at: now) { continue }
             let age = owner.updatedAt.map { now - $0 } ?? limit
             if age >= limit || owner.needsRefill || owner.hasNewTasks { due.insert(name) }
             if age >= limit / 2 { old.append(name) }
@@ -180,7 +191,9 @@ public struct OfferBook: Sendable {
                 awaited.remove(name)
                 discardOffers(ofOwner: name)
             } else {
+                let noticeCount = owners[name]?.noticeCount ?? 0
                 owners[name]?.polledAt = now
+                owners[name]?.noticeCountWhenPolled = noticeCount
                 polled.append(name)
             }
         }
@@ -214,7 +227,7 @@ public struct OfferBook: Sendable {
         owners[name]?.polledAt = nil
         let wasEmpty = owners[name]?.items.isEmpty ?? true
         if let offers {
-            replaceOffers(offers, ofOwner: name, at: now)
+            replaceOffers(offers, ofOwner: name, noticeCount: owners[name]?.noticeCountWhenPolled ?? 0, at: now)
             return wasEmpty && !offers.tasks.isEmpty
         }
         discardOffers(ofOwner: name)
@@ -228,7 +241,8 @@ public struct OfferBook: Sendable {
         owners.filter(\.value.lacksOfferSupport).keys.sorted { ranks[$0] ?? 0 < ranks[$1] ?? 0 }
     }
 
-    private mutating func replaceOffers(_ offers: Offers, ofOwner name: NodeName, at now: Instant) {
+    /// - Parameter noticeCount: The number of notifications from the owner before the offers were requested.
+    private mutating func replaceOffers(_ offers: Offers, ofOwner name: NodeName, noticeCount: Int, at now: Instant) {
         guard var owner = owners[name] else { return }
         let old = owner.items
         owner.items = [:]
@@ -242,7 +256,10 @@ public struct OfferBook: Sendable {
         }
         for (id, item) in old where owner.items[id] == nil { ready.remove(item) }
         owner.isTruncated = offers.isTruncated
-        owner.hasNewTasks = false
+        if owner.noticeCount == noticeCount {
+            owner.hasNewTasks = false
+            if offers.isSubscribed { owner.subscribedUntil = now + Limits.subscriptionValidity }
+        }
         owner.lacksOfferSupport = false
         owner.updatedAt = now
         owners[name] = owner
@@ -270,34 +287,42 @@ public struct OfferBook: Sendable {
     /// Selects the highest-ranked tasks for a worker, grouped by owner. No other worker gets these tasks while their
     /// lease request is in flight.
     ///
-    /// - Parameter owner: If set, the selection stops before the first task of any other owner.
+    /// - Parameter prefetch: The number of further tasks that the worker would prefetch. They come only from the owner
+    ///   of the last wanted task, so they need no request of their own, and never overtake another owner's task.
     /// - Returns: Fewer tasks than wanted if an owner must be polled first (`needsPoll`), or if there are no more
     ///   tasks.
-    public mutating func selectTasks(count wanted: Int, onlyFrom owner: NodeName? = nil, at now: Instant) -> [Selection]
-    {
-        var chosen: [NodeName: [TaskID]] = [:]
+    public mutating func selectTasks(count wanted: Int, prefetch: Int = 0, at now: Instant) -> [Selection] {
+        var selections: [NodeName: Selection] = [:]
         var count = 0
-        if let soleNotifyingOwner {
-            if owner ?? soleNotifyingOwner == soleNotifyingOwner { chosen[soleNotifyingOwner] = [] }
-        } else if !needsPoll {
-            while count < wanted, owner == nil || ready.head.flatMap({ names[$0.ledger] }) == owner,
-                let item = ready.popNextItem(), let name = names[item.ledger]
-            {
-                owners[name]?.items[item.id] = nil
-                owners[name]?.requestedTasks.insert(item.id)
-                chosen[name, default: []].append(item.id)
-                count += 1
-                if owners[name]?.needsRefill == true { break }
-            }
+        var last = soleNotifyingOwner
+        guard last != nil || !needsPoll else { return [] }
+        while count < wanted + prefetch, count < wanted || ready.head.flatMap({ names[$0.ledger] }) == last,
+            let item = ready.popNextItem(), let name = names[item.ledger]
+        {
+            owners[name]?.items[item.id] = nil
+            owners[name]?.requestedTasks.insert(item.id)
+            selections[name, default: Selection(owner: name, wanted: 0)].preferredTasks.append(item.id)
+            if count < wanted { selections[name]?.wanted += 1 } else { selections[name]?.prefetch += 1 }
+            count += 1
+            last = name
+            if owners[name]?.needsRefill == true { break }
+        }
+        // No other task is known, so the last owner may add the tasks that it has not advertised.
+        if let last, ready.count == 0 {
+            selections[last, default: Selection(owner: last, wanted: 0)].wanted += max(0, wanted - count)
+            selections[last]?.prefetch = prefetch
         }
         let bound = ready.headSortKey
-        return chosen.sorted { $0.key < $1.key }.map { name, tasks in
-            let isOld = owners[name]?.updatedAt.map { now - $0 >= refreshInterval / 2 } ?? true
-            let isLow = owners[name].map { $0.isTruncated && $0.items.count < offersPerOwner / 4 } ?? false
-            owners[name]?.hasNewTasks = false
-            return Selection(
-                owner: name, preferredTasks: tasks, wanted: tasks.isEmpty ? wanted : tasks.count, sortKeyLimit: bound,
-                offerLimit: isOld || isLow || tasks.isEmpty ? offersPerOwner : 0)
+        return selections.values.sorted { $0.owner < $1.owner }.map { selection in
+            guard let owner = owners[selection.owner] else { return selection }
+            let isOld = owner.updatedAt.map { now - $0 >= refreshInterval / 2 } ?? true
+            let isLow = owner.items.isEmpty || owner.isTruncated && owner.items.count < offersPerOwner / 4
+            owners[selection.owner]?.hasNewTasks = false
+            var selection = selection
+            selection.sortKeyLimit = bound
+            selection.offerLimit = isOld || isLow ? offersPerOwner : 0
+            selection.noticeCount = owner.noticeCount
+            return selection
         }
     }
 
@@ -343,11 +368,11 @@ public struct OfferBook: Sendable {
     ) {
         owners[selection.owner]?.requestedTasks.subtract(selection.preferredTasks)
         if let offers {
-            replaceOffers(offers, ofOwner: selection.owner, at: now)
+            replaceOffers(offers, ofOwner: selection.owner, noticeCount: selection.noticeCount, at: now)
         } else if leasedCount == nil {
             discardOffers(ofOwner: selection.owner)
             owners[selection.owner]?.updatedAt = nil
-        } else if let leasedCount, leasedCount < selection.wanted {
+        } else if let leasedCount, leasedCount < max(selection.wanted, selection.preferredTasks.count) {
             owners[selection.owner]?.updatedAt = nil
         }
     }
@@ -371,8 +396,6 @@ extension Limits {
     /// The minimum average time between two polls for advertised tasks, across all owners. With many owners, the lists
     /// may therefore be older than `offerAge`.
     static let offerPollSpacing = Duration.milliseconds(5)
-    /// The interval at which a node polls an owner that has no ready tasks. The poll is only a fallback. The node
-    /// notifies the owner every second that workers are waiting, and the owner then announces new tasks without being
-    /// polled.
-    static let emptyOfferAge = Duration.seconds(10)
+    /// How long a node relies on a subscription. Owners keep it a second longer, which covers the network delay.
+    public static let subscriptionValidity = Duration.seconds(2)
 }

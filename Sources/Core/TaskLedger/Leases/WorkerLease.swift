@@ -63,6 +63,9 @@ public struct WorkerLeaseRequest: Hashable, Sendable {
     public var sortKeyLimit: Instant?
     /// The number of further ready tasks that the owner should advertise in its response. See `OfferBook`.
     public var offerLimit: Int
+    /// The maximum number of tasks to lease in addition to `wanted`, which wait in the worker for a free slot. See
+    /// `TaskOwner.mayPrefetch`.
+    public var prefetch: UInt32 = 0
 
     public init(
         worker: NodeName, leaseMilliseconds: UInt32, wanted: UInt32 = 0, taskTypes: [String] = [],
@@ -142,6 +145,7 @@ struct WorkerLeaseTracker: Sendable {
         /// The sequence number of the ledger entry that last changed the lease's duration, or 0 if the duration has not
         /// changed.
         var durationChangeSequence: UInt64 = 0
+        var isPrefetched = false
 
         var nextDeadline: Instant { min(expiresAt, attemptDeadline) }
     }
@@ -151,6 +155,9 @@ struct WorkerLeaseTracker: Sendable {
     /// The workers that must be notified that one of their leases has ended or should stop, keyed by the node that each
     /// worker contacted last.
     private var workersToNotify: [NodeName: Set<NodeName>] = [:]  // Bound: one entry per member.
+    /// The tasks whose first lease was prefetched and returned unstarted, with their ledgers. A new owner does not know
+    /// them, and treats that lease like any other whose start was not reported.
+    var returnedPrefetches: [TaskID: LedgerID] = [:]  // Bound: one entry per unfinished task.
 
     subscript(id: TaskID) -> TrackedLease? { trackedLeases[id] }
 
@@ -170,6 +177,8 @@ struct WorkerLeaseTracker: Sendable {
         trackedLeases[id]?.expiresAt = now + duration
         if let contactNode { trackedLeases[id]?.contactNode = contactNode }
     }
+
+    mutating func markPrefetched(_ id: TaskID) { trackedLeases[id]?.isPrefetched = true }
 
     mutating func recordDurationChange(of id: TaskID, atEntrySequence sequence: UInt64) {
         trackedLeases[id]?.durationChangeSequence = sequence
@@ -247,6 +256,7 @@ struct WorkerLeaseTracker: Sendable {
     }
 
     mutating func removeAll(of ledger: LedgerID) {
+        returnedPrefetches = returnedPrefetches.filter { $0.value != ledger }
         for id in trackedLeases.values.lazy.filter({ $0.lease.attempt.ledger == ledger }).map(\.lease.attempt.id) {
             removeLeaseReturningTimer(of: id)
         }

@@ -31,6 +31,9 @@ extension TaskOwner {
         return records
     }
 
+    /// The number of entries that `takeUnwrittenJournalRecords` would return for the ledgers that this node owns.
+    public var unwrittenEntryCount: Int { ledgers.indices.reduce(0) { $0 + ledgers[$1].primary.unwrittenCount } }
+
     /// The log length of each ledger that has entries which are not durable yet. Pass the marks to `markDurable` once
     /// the journal has synced all records written so far.
     public var awaitingDurability: [DurabilityMark] {
@@ -65,6 +68,7 @@ extension TaskOwner {
                 case .settle(let attempt, let executor): effects.append(.settled([attempt], for: executor))
                 case .ended(let id):
                     uncommittedOutcomes.remove(id)
+                    leases.workers.returnedPrefetches[id] = nil
                     // Skip the task if it is no longer finished: a client may have retried it while its outcome was
                     // being committed.
                     guard let record = ledgers[index].primary.state[id], record.status.isFinal else { continue }

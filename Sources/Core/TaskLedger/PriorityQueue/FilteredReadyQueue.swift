@@ -60,6 +60,8 @@ struct FilteredReadyQueue: Sendable {
         all.taskCountsByType(inQueue: queue)
     }
 
+    func containsType(where isIncluded: (String) -> Bool) -> Bool { all.types.keys.contains(where: isIncluded) }
+
     var count: Int { all.count }
     /// The number of ready tasks that this node cannot start because of their task type.
     var nonLocalCount: Int { all.types.reduce(0) { $0 + (canStartLocally(taskType: $1.key) ? 0 : $1.value.count) } }
@@ -160,11 +162,6 @@ struct FilteredReadyQueue: Sendable {
     /// Returns up to `limit` items that a worker would get next, without removing them.
     func peekItems(limit: Int, matching workerFilter: WorkerFilter) -> [Item] {
         all.peekItems(limit: limit, matching: queueFilter(for: workerFilter))
-    }
-
-    /// Returns whether a task of any of `types` is ready and not blocked.
-    func hasStartableTask(ofTypes types: Set<String>) -> Bool {
-        all.nextItem(matching: queueFilter(for: WorkerFilter(types: types))) != nil
     }
 
     // MARK: All tasks

@@ -168,6 +168,12 @@ struct ReadyScheduler: Sendable {
 
     mutating func endExpiredBreakerCooldowns(at now: Instant) { gates.endExpiredCooldowns(at: now, readyQueue: &ready) }
 
+    /// Returns whether the task's queue has a rate or concurrency limit, or its type has a concurrency limit or a
+    /// circuit breaker.
+    func isLimited(_ spec: TaskSpec) -> Bool {
+        limits.rules[spec.queue]?.isLimited == true || gates.byType[spec.type] != nil
+    }
+
     /// Returns why ready tasks of this queue and type are waiting.
     ///
     /// A queue with a rate or concurrency limit is always reported as being at its limit. Such a queue may start tasks

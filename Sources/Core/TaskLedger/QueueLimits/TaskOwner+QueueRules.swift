@@ -21,6 +21,9 @@ extension TaskOwner {
 
     // MARK: Credits
 
+    /// Whether a queue has ready tasks that wait for credits, or a lease report is due.
+    public var mayRequestCredits: Bool { scheduler.limits.mayRequestCredits }
+
     /// Returns the credit requests and lease reports that must now be sent to the nodes that enforce queue limits.
     ///
     /// - Parameter spareCapacity: The number of tasks that could start now, on this node or on nodes that are waiting

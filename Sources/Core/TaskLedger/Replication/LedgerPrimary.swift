@@ -145,6 +145,8 @@ public struct LedgerPrimary<Action: Sendable>: Sendable {
         return copy.entries(afterSequence: written) ?? []
     }
 
+    var unwrittenCount: Int { Int(copy.last.sequence - written) }
+
     /// Whether some entries are not yet known to be durable in this node's journal.
     public var awaitsDurability: Bool { durable < copy.last.sequence }
 

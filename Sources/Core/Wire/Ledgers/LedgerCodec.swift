@@ -69,6 +69,7 @@ extension ByteWriter {
         writeField(2, value.isSuspect, unlessEqualTo: false) { $0.writeBool($1) }
         writeField(3, value.awaited, unlessEqualTo: []) { $0.writeAwaitedTasks($1) }
         writeField(4, value.isLastAttempt, unlessEqualTo: false) { $0.writeBool($1) }
+        writeField(5, value.wasReturnedUnstarted, unlessEqualTo: false) { $0.writeBool($1) }
         writeEndOfFields()
     }
 
@@ -165,6 +166,7 @@ extension ByteReader {
             case 2: assignment.isSuspect = try reader.readBool()
             case 3: assignment.awaited = try reader.readAwaitedTasks()
             case 4: assignment.isLastAttempt = try reader.readBool()
+            case 5: assignment.wasReturnedUnstarted = try reader.readBool()
             default: return false
             }
             return true

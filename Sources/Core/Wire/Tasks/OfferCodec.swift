@@ -13,6 +13,7 @@ extension ByteWriter {
         }
         writeField(2, request.offerLimit, unlessEqualTo: 0) { $0.writeVarint(UInt64(max(0, $1))) }
         writeField(3, request.sortKeyLimit) { $0.writeInstant($1) }
+        writeField(4, request.prefetch, unlessEqualTo: 0) { $0.writeVarint(UInt64($1)) }
     }
 
     public mutating func writeWorkerGrantFields(_ grant: WorkerGrant) {
@@ -20,6 +21,7 @@ extension ByteWriter {
             writer.writeBool(offers.isTruncated)
             writer.writeArray(offers.tasks) { $0.writeOffer($1) }
         }
+        writeField(2, grant.offers?.isSubscribed == true, unlessEqualTo: false) { $0.writeBool($1) }
     }
 
     private mutating func writeOffer(_ offer: Offer) {
@@ -36,12 +38,14 @@ extension ByteWriter {
 extension ByteReader {
     public mutating func readLeaseRequestFields(into request: inout WorkerLeaseRequest) throws(WireError) {
         var (chosen, offers, bound): ([TaskID], Int, Instant?) = ([], 0, nil)
+        var prefetch: UInt32 = 0
         try readFields(untilEndOfInput: true) { reader, number throws(WireError) in
             switch number {
             case 1:
                 chosen = try reader.readTaskIDs(upTo: Limits.offers.upperBound, "chosen tasks")
             case 2: offers = Int(min(try reader.readVarint(), UInt64(Limits.offers.upperBound)))  // Holds: clamped.
             case 3: bound = try reader.readInstant()
+            case 4: prefetch = UInt32(min(try reader.readVarint(), UInt64(Limits.prefetchTasks)))  // Holds: clamped.
             default: return false
             }
             return true
@@ -49,20 +53,30 @@ extension ByteReader {
         request.preferredTasks = chosen
         request.offerLimit = offers
         request.sortKeyLimit = bound
+        request.prefetch = prefetch
     }
 
     public mutating func readWorkerGrantFields(into grant: inout WorkerGrant) throws(WireError) {
         var found: Offers?
         try readFields(untilEndOfInput: true) { reader, number throws(WireError) in
-            guard number == 1 else { return false }
-            var offers = Offers(isTruncated: try reader.readBool())
-            offers.tasks = try reader.readArray(upTo: Limits.offers.upperBound, "offers") { reader throws(WireError) in
-                try reader.readOffer()
+            switch number {
+            case 1: found = try reader.readOffers()
+            case 2:
+                let isSubscribed = try reader.readBool()
+                found?.isSubscribed = isSubscribed
+            default: return false
             }
-            found = offers
             return true
         }
         grant.offers = found
+    }
+
+    private mutating func readOffers() throws(WireError) -> Offers {
+        var offers = Offers(isTruncated: try readBool())
+        offers.tasks = try readArray(upTo: Limits.offers.upperBound, "offers") { reader throws(WireError) in
+            try reader.readOffer()
+        }
+        return offers
     }
 
     private mutating func readOffer() throws(WireError) -> Offer {

@@ -22,6 +22,8 @@ struct API: Sendable {
     var keepAliveInterval = ServerSettings().keepAliveInterval
     /// The source of the event stream. Nil if the API is used in process, without a server.
     var events: EventHub?
+    /// The executor of the node's event loop. Nil if the API is used in process, without a server.
+    var loopExecutor: (any TaskExecutor)?
     /// The token authenticator. Nil for in-process callers, which have full access.
     var authenticator: TokenAuthenticator?
     /// The authenticated caller of the current request. Nil if the request has no token and needs none.

@@ -35,6 +35,7 @@ public struct APIServer: Sendable {
         api.isReadOnly = isReadOnly
         api.keepAliveInterval = settings.keepAliveInterval
         api.isSecure = isSecure
+        api.loopExecutor = scheduler.taskExecutor
         if let sibling { api.requestMetrics = sibling.requestMetrics }
         requestMetrics = api.requestMetrics
         api.events = EventHub(

@@ -14,7 +14,7 @@ enum LeaseRoutes {
                 id: "lease",
                 summary:
                     "Lease tasks to a worker, renew its current leases, and list the tasks that it should stop.",
-                parameters: [workerParameter], body: "LeaseRequest",
+                parameters: [workerParameter, prefetchParameter], body: "LeaseRequest",
                 responses: [
                     .init(
                         status: 200,
@@ -122,6 +122,12 @@ enum LeaseRoutes {
         description:
             "Worker details to display in listings, as an RFC 9651 dictionary. Unknown keys are ignored."
     )
+    private static let prefetchParameter = Operation.Parameter(
+        name: "Apus-Prefetch", location: "header",
+        schema: ["type": "integer", "minimum": 0, "maximum": .integer(Int64(Limits.prefetchTasks))],
+        description:
+            "The number of tasks to lease beyond `max`, for a worker whose tasks take very little time. "
+            + "Start or release each of them before the next lease request.")
     private static let leaseParameter = Operation.Parameter(
         name: "lease", location: "path", schema: ["type": "string"],
         description: "A lease ID returned by POST /api/leases.")
@@ -134,6 +140,7 @@ extension API {
         _ = try BodyFormat.validate(request.headers, allowsNDJSON: false)
         var (leaseRequest, outcomes) = try LeaseParser.parseLeaseRequest(request.body)
         leaseRequest.info = try WorkerInfo(of: request.headers)
+        leaseRequest.prefetch = try LeaseRequest.parsePrefetch(in: request.headers)
         try requireTokenAllows(leaseRequest)
         try await requireTokenAllows(outcomes.map(\.lease))
         outcomes = try await replacingForbiddenWaitsWithFailures(outcomes)
@@ -156,9 +163,10 @@ extension API {
         if leaseRequest.wait > keepAliveInterval {
             request.allowEarlyResponse(with: jsonResponse(LeasesDocument([], stopped: [], verdicts: verdicts)))
         }
+        // Leasing calls many actors on the event loop. From the thread pool, each call would switch threads twice.
         let response: LeaseResponse =
             settled.tasks.isEmpty
-            ? await runUntilClientDisconnects(request.client) { [service, leaseRequest] in
+            ? await runUntilClientDisconnects(request.client, on: loopExecutor) { [service, leaseRequest] in
                 await service.workers.leaseTasks(leaseRequest)
             }
             : .tasks(settled.tasks, stopped: [])

@@ -5,6 +5,18 @@ import HTTPTypes
 
 extension HTTPField.Name {
     static let apusWorker = fromLiteral("Apus-Worker")
+    static let apusPrefetch = fromLiteral("Apus-Prefetch")
+}
+
+extension LeaseRequest {
+    /// Parses `Apus-Prefetch`. It is a header, because older nodes reject an unknown field in the body.
+    static func parsePrefetch(in headers: HTTPFields) throws(Problem) -> Int {
+        guard let text = headers[.apusPrefetch] else { return 0 }
+        guard let count = Int(text), (0...Limits.prefetchTasks).contains(count) else {
+            throw .malformedHeader(.apusPrefetch, detail: "must be an integer from 0 to \(Limits.prefetchTasks)")
+        }
+        return count
+    }
 }
 
 extension WorkerInfo {

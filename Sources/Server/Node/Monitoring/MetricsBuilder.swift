@@ -294,6 +294,10 @@ struct MetricsBuilder: Sendable {
             .counter(
                 "apus_turns_total", "Iterations of this node's task scheduler.",
                 stats.counted.turns),
+            .counter(
+                "apus_peer_messages_total",
+                "Messages that this node received from other nodes, and its responses to them.",
+                stats.counted.peerMessages),
             Metric(
                 "apus_build_info", .gauge, "Always 1, with the Apus version as a label.",
                 [Metric.Series([.init("version", Release.version)], .number(1))]),

@@ -13,6 +13,8 @@ final class NodeMeters: Sendable {
         var retries = RetryTracker()
         /// The number of scheduling passes that the task queue has run. See `OwnedQueue+Turns`.
         var turns: UInt64 = 0
+        /// The messages that this node has received from peers, plus one response for each request among them.
+        var peerMessages: UInt64 = 0
         var failovers: UInt64 = 0
         var recovered: UInt64 = 0
         var lostLedgers: UInt64 = 0

@@ -35,6 +35,8 @@ final class OutcomeWaiters: @unchecked Sendable {
         waiting[id, default: [:]][lastKey] = Waiter(done: done, timer: timer)
     }
 
+    func isAwaited(_ id: TaskID) -> Bool { waiting[id] != nil }
+
     func notifyWaiters(of id: TaskID, with record: TaskRecord?) {
         guard !waiting.isEmpty, let all = waiting.removeValue(forKey: id) else { return }
         for (_, waiter) in all.sorted(by: { $0.key < $1.key }) {

@@ -42,6 +42,7 @@ extension OwnedQueue {
             let ids = try owner.submit(
                 specs, ids: ids, requestID: request, at: node.now,
                 microsecondsSinceEpoch: node.scheduler.microsecondsSince1970)
+            workers.notifier.quickWorkers.recordSubmission()
             placement.whenReplicated(requestNumber: request, in: owner.home, on: self) { isCommitted in
                 completion(isCommitted ? .success(self.makeReceipts(for: ids)) : .failure(.unconfirmed(ids)))
             }
@@ -115,6 +116,20 @@ extension OwnedQueue {
         owner.makeTaskIDs(for: ledger, count: count, microsecondsSinceEpoch: node.scheduler.microsecondsSince1970)
     }
 
+    // MARK: Workers
+
+    func hasReadyTask(for interest: OfferInterest) -> Bool {
+        owner.readyCount > 0 && owner.mayHaveReadyTasks(ofTypes: interest.typeSet, inQueues: interest.queues)
+    }
+
+    /// See `QuickWorkers.awaitExpectedSubmission`. A worker that can fill its request does not wait.
+    func awaitExpectedSubmission(unlessReadyCountReaches capacity: Int) async {
+        guard owner.readyCount < capacity else { return }
+        await withCheckedContinuation { continuation in
+            workers.notifier.quickWorkers.awaitExpectedSubmission { continuation.resume() }
+        }
+    }
+
     // MARK: Lookup and cancellation
 
     func lookUpTask(_ id: TaskID, waitingUpTo timeout: Duration, reply: @escaping @Sendable (LookupReply) -> Void) {
@@ -135,6 +150,7 @@ extension OwnedQueue {
         guard timeout > .zero, !record.status.isFinal, owner.isVisible(record) else {
             return replyOnceOutcomeIsCommitted(of: id, sendReply)
         }
+        workers.notifier.quickWorkers.recordWaitingClient()
         // The timeout may pass between the end of the task and the commit of its outcome.
         outcomeWaiters.addWaiter(for: id, timeout: timeout, completion: sendReply) { [self] in
             onLoop { $0.replyOnceOutcomeIsCommitted(of: id, sendReply) }
@@ -156,6 +172,7 @@ extension OwnedQueue {
     /// nil if the task is not on this node or the commit times out.
     func replyOnceOutcomeIsCommitted(of id: TaskID, _ reply: @escaping @Sendable (TaskRecord?) -> Void) {
         guard let record = owner.task(id), !owner.isVisible(record) else { return reply(owner.task(id)) }
+        commitDelayedEntries()
         outcomeWaiters.addWaiter(for: id, timeout: Limits.outcomeCommitTimeout, completion: reply) { [self] in
             reply(onLoop { queue in queue.owner.task(id).flatMap { queue.owner.isVisible($0) ? $0 : nil } })
         }

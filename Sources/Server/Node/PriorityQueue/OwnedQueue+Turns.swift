@@ -27,6 +27,9 @@ extension OwnedQueue {
         if !effects.isEmpty || owner.hasPendingWork { scheduleDispatchPhase() }
     }
 
+    /// Writes the entries that `CommitDelay` holds back at the end of this turn.
+    func commitDelayedEntries() { if workers.commitDelay.end() { scheduleDispatchPhase() } }
+
     private func runDecidePhase() {
         guard !isStopped else { return }
         let slots = node.components.slots
@@ -54,6 +57,7 @@ extension OwnedQueue {
             return runDispatchPhase()
         }
         if !starts.isEmpty { perform(starts) }
+        workers.notifier.wakeIdleLocalWorkers(on: self)
         scheduleDispatchPhase()
     }
 
@@ -90,7 +94,7 @@ extension OwnedQueue {
     }
 
     /// The number of tasks that could start now: in local slots, on peers that want to steal work, and on workers.
-    private var startCapacity: Int { owner.freeSlots + thieves.wanted + workers.wanted }
+    private var startCapacity: Int { owner.freeSlots + thieves.wanted + workers.notifier.wanted }
 
     var hasMoreToDecide: Bool {
         owner.hasDueParentPolls(at: node.now) || owner.hasDirtyWorkflows || owner.hasPendingCallbacks
@@ -101,9 +105,11 @@ extension OwnedQueue {
     /// Sends new entries to the journal and the backup replicas in parallel, and collects the effects of committed
     /// entries.
     private func flushNewEntries(includingFullCopies: Bool) {
-        writePendingRecordsToJournal()
-        owner.flushToReplicas(
-            isLinked: { node.links.isLinked($0) }, includingFullCopyChunk: includingFullCopies, into: &effects)
+        if !workers.commitDelay.shouldHoldEntries(on: self) {
+            writePendingRecordsToJournal()
+            owner.flushToReplicas(
+                isLinked: { node.links.isLinked($0) }, includingFullCopyChunk: includingFullCopies, into: &effects)
+        }
         owner.applyCommittedActions(into: &effects)
         node.history.applyCommittedEntries { owner.ledgerCopy(of: $0)?.committed }
     }
@@ -111,6 +117,7 @@ extension OwnedQueue {
     /// Writes the owner's new records to the journal. Must be called before any other component writes records for the
     /// same ledgers.
     func writePendingRecordsToJournal() {
+        workers.commitDelay.end()
         let records = takeUnwrittenRecords()
         if !records.isEmpty { node.ledgerWriter.write(records) }
         let marks = owner.awaitingDurability

@@ -80,6 +80,7 @@ actor OwnedQueue {
         writePendingRecordsToJournal()
         isStopped = true
         alarm.cancel()
+        workers.notifier.stop()
         node.lender.stop()
         node.schedules.stop()
         maintenance.stop()
@@ -193,6 +194,7 @@ actor OwnedQueue {
     /// longer commit on this node, or if `Limits.commitDeadline` passes. Call this method in the event loop turn that
     /// appended the entries, because commits are checked when that turn ends.
     func whenCommitted(requestNumber request: UInt64, _ completion: @escaping (Bool) -> Void) {
+        commitDelayedEntries()
         commits.addWaiter(forRequest: request, deadline: node.now + Limits.commitDeadline, completion: completion)
     }
 

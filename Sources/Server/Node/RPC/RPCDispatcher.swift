@@ -30,6 +30,7 @@ final class RPCDispatcher: PeerDelegate {
     func received(message frame: Frame, from peer: NodeID) { dispatchFrame(frame, from: peer, reply: nil) }
 
     private func dispatchFrame(_ frame: Frame, from peer: NodeID, reply: PeerReply?) {
+        node.meters.onLoop.peerMessages += reply == nil ? 1 : 2
         do throws(WireError) {
             let row = try CallTable.row(of: frame)
             guard isSenderAllowed(peer, for: row) else { return rejectMessage(from: peer, tag: row.tag, reply: reply) }

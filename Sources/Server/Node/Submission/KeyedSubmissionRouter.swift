@@ -214,7 +214,12 @@ struct KeyedSubmissionRouter: Sendable {
     private func sendBatches(_ batches: [LedgerID: [[Item]]], in view: View) async -> [(
         sent: [Item], response: BatchResponse
     )] {
-        await withTaskGroup(of: [([Item], BatchResponse)].self) { group in
+        // Most requests have one task, for which a task group would cost more than the routing itself.
+        if batches.count == 1, let (ledger, batches) = batches.first, batches.count == 1, let home = view.ledger(ledger)
+        {
+            return await sendBatchesInOrder(to: home, batches: batches, in: view)
+        }
+        return await withTaskGroup(of: [([Item], BatchResponse)].self) { group in
             for (ledger, batches) in batches.sorted(by: { $0.key < $1.key }) {
                 guard let home = view.ledger(ledger) else { continue }
                 let isOrdered = { (batch: [Item]) in batch.contains { $0.spec.orderingKey != nil } }

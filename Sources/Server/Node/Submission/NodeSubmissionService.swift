@@ -38,6 +38,8 @@ struct NodeSubmissionService: SubmissionService {
         return submission
     }
 
+    func keyAdvice(after specs: [TaskSpec]) async -> KeyAdvice? { await components.queue.keyAdvice(after: specs) }
+
     private func validateAndSubmit(_ specs: [TaskSpec]) async -> [SubmissionOutcome] {
         if specs.allSatisfy(canAcceptWithoutLookup) { return specs.isEmpty ? [] : await acceptOrForward(specs) }
         if specs.contains(where: \.needsNewFeatureLevel), let rejection = await settingsService.raiseFeatureLevel() {

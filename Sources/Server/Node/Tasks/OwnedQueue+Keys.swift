@@ -25,6 +25,7 @@ extension OwnedQueue {
                 request.specs, ids: request.ids, isResend: request.isResend, homeLedger: request.home,
                 requestID: number,
                 at: node.now)
+            workers.notifier.quickWorkers.recordSubmission()
             placement.whenReplicated(requestNumber: number, in: request.home, on: self) { isCommitted in
                 reply(isCommitted ? .decided(decisions, holders: self.owner.replicaNodes(of: request.home)) : nil)
             }
@@ -38,6 +39,19 @@ extension OwnedQueue {
                 reply(.keysFull(retryAfter: UInt32(owner.secondsUntilKeyCapacity(in: request.home, at: node.now))))
             }
         }
+    }
+
+    /// See `SubmissionService.keyAdvice`.
+    func keyAdvice(after specs: [TaskSpec]) -> KeyAdvice? {
+        guard let view else { return nil }
+        let ledgers = owner.ownedLedgers
+        let shards = specs.compactMap { $0.orderingKey == nil ? $0.homeShard : nil }
+        guard !shards.isEmpty else { return nil }
+        let areAllLocal = shards.allSatisfy { ledgers.contains(view.shards[Int($0.rawValue)]) }
+        guard !node.ledgerWriter.isFull, owner.canOwnAllTasks(like: specs) else { return areAllLocal ? .random : nil }
+        guard !areAllLocal else { return nil }
+        let local = Set(ledgers.flatMap(view.shards(of:)))
+        return local.isEmpty ? .random : .shards(local)
     }
 
     /// Stores the idempotency keys that their previous owner transfers to this node, and replies with whether they were

@@ -32,6 +32,12 @@ final class StealRequestServer: @unchecked Sendable {
 
     /// Leases ready tasks to the nodes whose steal requests are waiting.
     func grantTasksToWaitingThieves(on queue: isolated OwnedQueue) {
+        // Most ready tasks are for workers, and need not be offered to each waiting node in every turn.
+        guard
+            queue.owner.hasReadyTask(ofTypeWhere: {
+                ownTypes.contains($0) || node.capabilities.taskTypesOfOthers.contains($0)
+            })
+        else { return }
         var unserved: [StealRequestQueue.Request] = []
         while let (request, limit) = parked.nextRequest(readyTaskCount: queue.owner.readyCount, at: node.now) {
             // Grant no tasks to a node that is not a cluster member yet, because its leases would not be revoked if it

@@ -32,7 +32,7 @@ extension Call {
     /// Announces that workers are waiting for tasks at the sending node.
     static var workerDemand: Call<WorkerInterest, Void> {
         .init(.expect, from: .members, .workerInterest, .none, by: \.queue) { queue, interest, poller in
-            queue.workers.registerWaitingWorkers(interest, from: poller, on: queue)
+            queue.workers.notifier.subscribe(poller, to: interest, on: queue)
         }
     }
 

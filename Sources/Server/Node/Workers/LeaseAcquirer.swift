@@ -10,7 +10,7 @@ struct LeaseAcquirer: Sendable {
     private var components: NodeComponents { node.components }
 
     /// One worker's lease request, and the owners' responses that have been collected so far.
-    struct LeaseRound {
+    private struct LeaseRound {
         let request: LeaseRequest
         let held: [WorkerLease]
         /// Whether `held` lists all of the worker's leases. If true, every task owner must be contacted, so that each
@@ -18,7 +18,10 @@ struct LeaseAcquirer: Sendable {
         let isFullReport: Bool
         let view: View
         var tasks: [LeasedTask] = []
+        var prefetched: [LeasedTask] = []
         var stopped: [StoppedLease] = []
+        /// Whether some selected tasks were no longer available, or did not fit in their owner's response.
+        var isShort = false
 
         init(_ request: LeaseRequest, heldLeases held: [WorkerLease], isFullReport: Bool, view: View) {
             self.request = request
@@ -34,7 +37,7 @@ struct LeaseAcquirer: Sendable {
         ///
         /// - Parameter renewsLeases: whether the request also renews the worker's leases at that owner.
         func ownerRequest(for selection: OfferBook.Selection, renewsLeases: Bool) -> WorkerLeaseRequest {
-            WorkerLeaseRequest(
+            var ownerRequest = WorkerLeaseRequest(
                 worker: request.worker, leaseMilliseconds: UInt32(clamping: request.leaseDuration.milliseconds),
                 wanted: UInt32(clamping: max(0, selection.wanted)),
                 taskTypes: selection.wanted > 0 ? request.taskTypes : [],
@@ -42,19 +45,25 @@ struct LeaseAcquirer: Sendable {
                 listsAllLeases: renewsLeases && isFullReport,
                 preferredTasks: selection.preferredTasks, sortKeyLimit: selection.sortKeyLimit,
                 offerLimit: selection.offerLimit)
+            ownerRequest.prefetch = UInt32(clamping: selection.prefetch)
+            return ownerRequest
         }
 
         func heldLeases(ownedBy owner: NodeName) -> [WorkerLease] {
             held.filter { view.ledger($0.attempt.ledger)?.primary.name == owner }
         }
 
-        mutating func add(_ grant: WorkerGrant) {
+        /// Adds an owner's response to a request for `wanted` tasks.
+        mutating func add(_ grant: WorkerGrant, wanted: Int) {
             stopped += grant.stopped
-            tasks += grant.assignments.map { assignment in
-                LeasedTask(
+            for (index, assignment) in grant.assignments.enumerated() {
+                var task = LeasedTask(
                     lease: WorkerLease(attempt: assignment.attempt, holder: grant.holder), spec: assignment.spec,
                     parents: assignment.parents, checkpoint: assignment.checkpoint, awaited: assignment.awaited,
                     isLastAttempt: assignment.isLastAttempt)
+                if assignment.wasReturnedUnstarted, task.attemptNumber > 1 { task.attemptNumber -= 1 }
+                task.isPrefetched = index >= wanted
+                if task.isPrefetched { prefetched.append(task) } else { tasks.append(task) }
             }
         }
     }
@@ -66,38 +75,37 @@ struct LeaseAcquirer: Sendable {
     ///   - renewsLeases: whether to renew the worker's held leases at their owners.
     ///   - listsAllHeldLeases: whether the held leases are all of the worker's leases. If so, every owner is contacted,
     ///     so that it can revoke the others.
-    ///   - hasWaitedForTasks: whether the worker has already waited for tasks in this poll.
+    /// - Returns: the new leases, with the prefetched ones last, and the leases that the worker should stop.
     func leaseTasksFromOwners(
-        _ request: LeaseRequest, heldLeases held: [WorkerLease], wantedCount: Int, renewsLeases: Bool,
-        listsAllHeldLeases: Bool,
-        hasWaitedForTasks: Bool
+        _ request: LeaseRequest, for interest: OfferInterest, heldLeases held: [WorkerLease], wantedCount: Int,
+        renewsLeases: Bool = false, listsAllHeldLeases: Bool = false
     ) async -> (tasks: [LeasedTask], stopped: [StoppedLease]) {
         guard let view = node.view else { return ([], []) }
         var round = LeaseRound(request, heldLeases: held, isFullReport: listsAllHeldLeases, view: view)
-        let interest = OfferInterest(types: request.taskTypes, queues: request.queues)
-        var ownersToContact = Set(view.ledgers.map(\.primary.name)).filter {
-            listsAllHeldLeases || renewsLeases && !round.heldLeases(ownedBy: $0).isEmpty
-        }
+        var ownersToContact = Set(
+            listsAllHeldLeases
+                ? view.ledgers.map(\.primary.name)
+                : renewsLeases ? held.compactMap { view.ledger($0.attempt.ledger)?.primary.name } : [])
         var needsMore = wantedCount > 0
         var requests = 0
         while needsMore || !ownersToContact.isEmpty {
             requests += 1
-            let remainder = wantedCount - round.tasks.count
-            var selections =
+            var (selections, isTruncated) =
                 needsMore
                 ? await components.workerRequests.selectTasksByOwner(
-                    upTo: remainder, for: interest, hasWaitedForTasks: hasWaitedForTasks)
-                : []
+                    upTo: wantedCount - round.tasks.count, prefetch: request.prefetch, for: interest)
+                : ([], false)
             needsMore = !selections.isEmpty
             for owner in ownersToContact.sorted() where !selections.contains(where: { $0.owner == owner }) {
                 selections.append(OfferBook.Selection(owner: owner, wanted: 0))
             }
             await requestLeases(selections, for: interest, renewingAtOwners: ownersToContact, into: &round)
             ownersToContact = []
-            // Run another round if the worker still needs tasks. Some selected tasks may no longer have been available,
-            // or may not have fit in one response.
+            // Each round delays the leased tasks by a commit, so run another one only for tasks that were already
+            // ready. Tasks that have arrived since are left for the worker's next request.
             needsMore =
-                needsMore && round.tasks.count < wantedCount && requests < Limits.leaseRounds && !Task.isCancelled
+                needsMore && (round.tasks.isEmpty || round.isShort || isTruncated) && round.prefetched.isEmpty
+                && round.tasks.count < wantedCount && requests < Limits.leaseRounds && !Task.isCancelled
         }
         // Owners that run an older version do not list their ready tasks, so request leases from them one at a time.
         for owner in await components.workerRequests.ownersWithoutOffers(for: interest)
@@ -106,7 +114,7 @@ struct LeaseAcquirer: Sendable {
                 owner: owner, wanted: wantedCount - round.tasks.count, offerLimit: Limits.offers.lowerBound)
             await requestLeases([selection], for: interest, renewingAtOwners: [], into: &round)
         }
-        return (round.tasks, round.stopped)
+        return (round.tasks + round.prefetched, round.stopped)
     }
 
     /// Leases tasks after fetching each owner's best ready task, instead of using this node's cache. A poll therefore
@@ -139,7 +147,7 @@ struct LeaseAcquirer: Sendable {
         return round.tasks
     }
 
-    func requestLeases(
+    private func requestLeases(
         _ selections: [OfferBook.Selection], for interest: OfferInterest,
         renewingAtOwners ownersToContact: Set<NodeName>,
         into round: inout LeaseRound
@@ -158,7 +166,11 @@ struct LeaseAcquirer: Sendable {
             }
             return grant
         }
-        for grant in grants { if let grant { round.add(grant) } }
+        round.isShort = false
+        for (selection, grant) in zip(selections, grants) {
+            if let grant { round.add(grant, wanted: selection.wanted) }
+            round.isShort = round.isShort || grant?.assignments.count ?? 0 < selection.preferredTasks.count
+        }
     }
 }
 

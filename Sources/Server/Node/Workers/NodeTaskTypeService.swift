@@ -44,6 +44,8 @@ struct NodeTaskTypeService: TaskTypeService {
     }
 
     func declareTaskTypes(_ types: [String]) async -> Bool {
+        // The libraries declare the type of every submission, and nearly always a worker already serves it.
+        guard !types.allSatisfy(node.capabilities.taskTypesOfWorkers.contains) else { return true }
         let unknown = Set(types).subtracting(names).sorted()
         return unknown.isEmpty ? true : await components.workerRequests.declareTypes(unknown)
     }

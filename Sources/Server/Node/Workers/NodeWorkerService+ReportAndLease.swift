@@ -1,13 +1,12 @@
+import ApusEventLoop
 import ApusPrimitives
 import ApusService
 import ApusTaskLedger
-import ApusViews
 
-/// Reports a busy worker's outcomes and leases its next tasks in one request. The new tasks come from the same owner
-/// that records the outcomes, so both operations share one commit. This halves the time that the worker waits.
+/// Records a worker's outcomes and leases its next tasks at the same time, so that both can share one commit.
 ///
-/// This request leases no tasks from other owners. If one owner were slow, it would delay the response, and the leases
-/// from the other owners would be running out in the meantime.
+/// If no task is ready, the worker waits for one while its outcomes wait for the next commit (`CommitDelay`). Under a
+/// steady load, one commit then holds a task's acceptance, its lease, and the outcome of the previous task.
 extension NodeWorkerService {
     func reportOutcomes(
         _ outcomes: [(lease: WorkerLease, outcome: LeaseOutcome)], andLease request: LeaseRequest
@@ -15,8 +14,8 @@ extension NodeWorkerService {
         // Combine the two operations only if this node's cache of the worker's leases is fresh. With a stale cache, the
         // owner would be sent the full list of the worker's leases. That list omits the just finished tasks, so the
         // owner would revoke their leases before it received their outcomes.
-        guard let held = request.heldLeases, request.limit > held.count, let view = node.view,
-            let owner = singleOwner(of: outcomes, in: view), await healthService.notReadyReason() == nil,
+        guard let held = request.heldLeases, request.limit > held.count, areQuickToRecord(outcomes),
+            await healthService.notReadyReason() == nil,
             await components.workerRequests.hasFreshLeaseCache(
                 forWorker: request.worker, matching: held + outcomes.map(\.lease)),
             await components.workerRequests.registerServedTypes(request.taskTypes) == request.taskTypes,
@@ -24,43 +23,86 @@ extension NodeWorkerService {
         else { return (await reportOutcomes(outcomes), []) }
 
         let requestID = node.workerPresence.recordRequest(request, at: node.now)
-        let interest = OfferInterest(types: request.taskTypes, queues: request.queues)
-        let selections = await components.workerRequests.selectTasksByOwner(
-            upTo: request.limit - held.count, restrictedTo: owner, for: interest, hasWaitedForTasks: false)
-        async let leased = leaseSelectedTasks(
-            selections, for: interest,
-            in: LeaseAcquirer.LeaseRound(request, heldLeases: held, isFullReport: false, view: view))
-        let (verdicts, tasks) = await (reportOutcomes(outcomes), leased)
-        if !tasks.isEmpty {
+        let pending = PendingVerdicts(on: node.scheduler)
+        Task(executorPreference: node.scheduler.taskExecutor) { [self] in
+            let verdicts = await reportOutcomes(outcomes, mayDelayCommit: request.wait > .zero)
+            node.scheduler.execute { pending.resolve(with: verdicts) }
+        }
+        let tasks = await leaseTasks(request, heldLeases: held, whileUnchanged: poll)
+        // The new leases are running out, so an unresponsive owner of the outcomes must not hold them up for long.
+        let timeout = tasks.isEmpty ? nil : Limits.verdictTimeout
+        let verdicts = await node.awaitCallbackOnLoop { pending.whenResolved(orAfter: timeout, $0) }
+        if !tasks.isEmpty, verdicts != nil {
             await components.workerRequests.cacheLeases(
                 for: poll, heldLeases: held + tasks.map(\.lease), wereJustRenewed: false)
         }
         await components.workerRequests.endPoll(poll)
         node.workerPresence.recordResponse(requestID, isDisconnected: false, at: node.now)
-        return (verdicts, tasks)
+        return (verdicts ?? outcomes.map { _ in .ownerUnreachable }, tasks)
     }
 
-    /// Returns the owner of the outcomes' ledger, if all outcomes belong to the same ledger. Returns nil otherwise, and
-    /// also if an outcome is a large result or a suspension, which needs slow requests to other nodes first.
-    private func singleOwner(of outcomes: [(lease: WorkerLease, outcome: LeaseOutcome)], in view: View) -> NodeName? {
-        for case (_, .completed(let result)) in outcomes where result.count > node.configuration.inlineResultBytes {
-            return nil
+    /// Returns false if an outcome is a large result or a suspension, which needs slow requests to other nodes first.
+    private func areQuickToRecord(_ outcomes: [(lease: WorkerLease, outcome: LeaseOutcome)]) -> Bool {
+        outcomes.allSatisfy {
+            switch $0.outcome {
+            case .completed(let result): result.count <= node.configuration.inlineResultBytes
+            case .failed, .released: true
+            case .suspended: false
+            }
         }
-        for case (_, .suspended) in outcomes { return nil }
-        guard let ledger = outcomes.first?.lease.attempt.ledger,
-            outcomes.allSatisfy({ $0.lease.attempt.ledger == ledger })
-        else { return nil }
-        return view.ledger(ledger)?.primary.name
     }
 
-    private func leaseSelectedTasks(
-        _ selections: [OfferBook.Selection], for interest: OfferInterest, in round: LeaseAcquirer.LeaseRound
+    /// Leases the tasks that are ready, or waits for some until the worker's outcomes are recorded.
+    private func leaseTasks(
+        _ request: LeaseRequest, heldLeases held: [WorkerLease], whileUnchanged poll: WorkerRequests.Poll
     )
-        async
-        -> [LeasedTask]
+        async -> [LeasedTask]
     {
-        var round = round
-        await leaseAcquirer.requestLeases(selections, for: interest, renewingAtOwners: [], into: &round)
-        return round.tasks
+        let entry = WaitingWorkers.Entry(
+            worker: request.worker, interest: OfferInterest(types: request.taskTypes, queues: request.queues),
+            wanted: request.limit - held.count, isIdle: held.isEmpty)
+        let timeout = min(request.wait, Limits.verdictTimeout)
+        if request.prefetch > 0, timeout > .zero {
+            await components.queue.awaitExpectedSubmission(unlessReadyCountReaches: entry.wanted + request.prefetch)
+        }
+        for misses in 1...Limits.eagerPollMisses {
+            let tasks = await leaseAcquirer.leaseTasksFromOwners(
+                request, for: entry.interest, heldLeases: held, wantedCount: entry.wanted
+            ).tasks
+            guard tasks.isEmpty, timeout > .zero, misses < Limits.eagerPollMisses else { return tasks }
+            await components.workerRequests.waitForWakeup(poll, as: entry, atMost: timeout, misses: misses)
+            guard await components.workerRequests.isUnchanged(poll) else { break }
+        }
+        return []
     }
+}
+
+/// The verdicts on outcomes that are being recorded, for which one caller can wait with a timeout.
+///
+/// `@unchecked`: accessed only on the event loop.
+private final class PendingVerdicts: @unchecked Sendable {
+    private let scheduler: any Scheduler
+    private var verdicts: [LeaseVerdict]?
+    private var completion: (@Sendable ([LeaseVerdict]?) -> Void)?
+    private var timer: (any ScheduledAction)?
+
+    init(on scheduler: any Scheduler) { self.scheduler = scheduler }
+
+    func resolve(with verdicts: [LeaseVerdict]?) {
+        self.verdicts = verdicts
+        timer.take()?.cancel()
+        completion.take()?(verdicts)
+    }
+
+    /// Calls `completion` with the verdicts, or with nil if `timeout` passes first.
+    func whenResolved(orAfter timeout: Duration?, _ completion: @escaping @Sendable ([LeaseVerdict]?) -> Void) {
+        guard verdicts == nil else { return completion(verdicts) }
+        self.completion = completion
+        timer = timeout.map { scheduler.schedule(after: $0) { [self] in resolve(with: nil) } }
+    }
+}
+
+extension Limits {
+    /// How long newly leased tasks wait for the verdicts on the outcomes that the same request reported.
+    static let verdictTimeout = Duration.seconds(1)
 }

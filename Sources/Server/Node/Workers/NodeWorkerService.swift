@@ -60,19 +60,20 @@ struct NodeWorkerService: WorkerService {
         /// The number of consecutive rounds in which no task was leased. A wakeup can yield no task, for example if the
         /// ready tasks are in a queue that this worker does not serve.
         var misses = 0
+        let interest = OfferInterest(types: request.taskTypes, queues: request.queues)
         while true {
             let wanted = max(0, request.limit - held.count)
             var (tasks, stopped) = await leaseAcquirer.leaseTasksFromOwners(
-                request, heldLeases: held, wantedCount: wanted, renewsLeases: mustContactOwners,
-                listsAllHeldLeases: isFullReport,
-                hasWaitedForTasks: misses > 0)
+                request, for: interest, heldLeases: held, wantedCount: wanted, renewsLeases: mustContactOwners,
+                listsAllHeldLeases: isFullReport)
             // If a poll with a short wait time got too few tasks, query the owners directly, because this node's cache
             // of their ready tasks may be outdated. A longer poll can skip this, because the owners wake it when they
             // have tasks.
             if misses == 0, tasks.count < wanted, request.wait < Limits.demandRenewalInterval,
                 tasks.isEmpty || request.wait == .zero
             {
-                tasks += await leaseAcquirer.leaseTasksBypassingCache(request, wantedCount: wanted - tasks.count)
+                let more = await leaseAcquirer.leaseTasksBypassingCache(request, wantedCount: wanted - tasks.count)
+                tasks.insert(contentsOf: more, at: tasks.firstIndex(where: \.isPrefetched) ?? tasks.count)
             }
             guard !Task.isCancelled else {
                 return await abandonPoll(poll, heldLeases: held, releasing: tasks, request: request)
@@ -90,11 +91,11 @@ struct NodeWorkerService: WorkerService {
             else {
                 return .tasks(tasks, stopped: stopped)
             }
-            let interest = WorkerInterest(taskTypes: request.taskTypes, wanted: UInt32(clamping: wanted))
+            let entry = WaitingWorkers.Entry(
+                worker: request.worker, interest: interest, wanted: wanted, isIdle: held.isEmpty)
             needsRenewal = needsRenewal && !mustContactOwners
             let timeout = min(remaining, request.leaseDuration / 3, needsRenewal ? Limits.leaseCacheTTL : remaining)
-            await components.workerRequests.waitForWakeup(
-                poll, for: interest, atMost: timeout, notifiesOwnersNow: misses <= Limits.eagerPollMisses)
+            await components.workerRequests.waitForWakeup(poll, as: entry, atMost: timeout, misses: misses)
             let update = await components.workerRequests.takePollUpdates(poll)
             if !update.finished.isEmpty { misses = 0 }
             held.removeAll { update.finished.contains($0) }
@@ -119,11 +120,17 @@ struct NodeWorkerService: WorkerService {
     }
 
     func reportOutcomes(_ outcomes: [(lease: WorkerLease, outcome: LeaseOutcome)]) async -> [LeaseVerdict] {
+        await reportOutcomes(outcomes, mayDelayCommit: false)
+    }
+
+    /// - Parameter mayDelayCommit: whether outcomes of this node's own tasks may wait for a later commit (`CommitDelay`).
+    func reportOutcomes(_ outcomes: [(lease: WorkerLease, outcome: LeaseOutcome)], mayDelayCommit: Bool) async
+        -> [LeaseVerdict]
+    {
         guard !outcomes.isEmpty else { return [] }
         var reports: [(position: Int, report: WorkerReport)] = []
         var verdicts = [LeaseVerdict](
-            repeating: .unavailable("the task's owner is unreachable; resend the same request"),
-            count: outcomes.count)
+            repeating: .ownerUnreachable, count: outcomes.count)
         for (position, entry) in outcomes.enumerated() {
             let outcome: AttemptOutcome
             switch entry.outcome {
@@ -146,7 +153,8 @@ struct NodeWorkerService: WorkerService {
         }
         let deadline = node.now + Limits.ownerRetryTimeout
         while !reports.isEmpty {
-            reports = await sendReportsReturningUnsettled(reports, storingVerdictsIn: &verdicts)
+            reports = await sendReportsReturningUnsettled(
+                reports, mayDelayCommit: mayDelayCommit, storingVerdictsIn: &verdicts)
             guard !reports.isEmpty, node.now < deadline, !Task.isCancelled else { break }
             // The tasks may be changing owners, so retry shortly.
             await node.scheduler.sleep(for: Limits.ownerRetryDelay)
@@ -162,7 +170,8 @@ struct NodeWorkerService: WorkerService {
     ///
     /// - Returns: the reports for which no owner returned a verdict.
     private func sendReportsReturningUnsettled(
-        _ reports: [(position: Int, report: WorkerReport)], storingVerdictsIn verdicts: inout [LeaseVerdict]
+        _ reports: [(position: Int, report: WorkerReport)], mayDelayCommit: Bool,
+        storingVerdictsIn verdicts: inout [LeaseVerdict]
     ) async -> [(position: Int, report: WorkerReport)] {
         guard let view = node.view else { return reports }
         var remaining: [(position: Int, report: WorkerReport)] = []
@@ -185,6 +194,14 @@ struct NodeWorkerService: WorkerService {
             } ?? []
         }
         let responses = await concurrentMap(parts) { [self] part in
+            if mayDelayCommit, part.owner == node.name {
+                return await node.awaitCallbackOnLoop { [self] reply in
+                    components.queue.onLoop {
+                        $0.workers.recordWorkerOutcomes(
+                            part.reports.map(\.report), mayDelayCommit: true, on: $0, reply: reply)
+                    }
+                }
+            }
             let result = await node.rpc.call(
                 .workerOutcomes, part.reports.map(\.report), at: part.owner, within: Limits.commitDeadline + .seconds(1)
             )
@@ -260,9 +277,13 @@ struct NodeWorkerService: WorkerService {
     }
 }
 
+extension LeaseVerdict {
+    static let ownerUnreachable = LeaseVerdict.unavailable("the task's owner is unreachable; resend the same request")
+}
+
 extension Limits {
-    /// The number of consecutive lease attempts without a task after which a worker's poll is throttled. The waiting
-    /// worker is then notified of ready tasks only once a second instead of immediately.
+    /// The number of consecutive lease attempts without a task after which a worker's poll is throttled. A throttled
+    /// poll renews its subscriptions only once a second, so that useless notifications cannot keep it busy.
     static let eagerPollMisses = 2
     /// The timeout of a lease request to an owner.
     static let ownerLeaseTimeout = Duration.seconds(3)

@@ -1,59 +1,62 @@
 import ApusPrimitives
 import ApusTaskLedger
 
-/// Tracks, on a task owner, which nodes have workers that are waiting for tasks, and for which task types. When a
-/// matching task is ready, the owner notifies such a node, and the node then requests a lease.
+/// Tracks, on a task owner, the nodes that have subscribed to its next ready task on behalf of their workers.
 ///
-/// A notification removes the node's registration. A lost notification is harmless, because it grants no task, and each
-/// node registers again every few seconds.
+/// A node subscribes with a `WorkerInterest` message, or by requesting offers when the owner has none. A notification
+/// ends all of the node's subscriptions. A lost notification is harmless, because it grants no task, and a node with
+/// waiting workers subscribes again every second.
 struct WaitingWorkerNodes {
-    private struct Waiting {
+    private struct Subscriber {
         let node: NodeID
-        let interest: WorkerInterest
-        let until: Instant
+        /// The number of tasks that the node's workers would take.
+        var wanted = 0
+        var interests: [(interest: OfferInterest, until: Instant)] = []  // Bound: `Limits.offerBooks`, plus one.
     }
 
-    /// The nodes with waiting workers, in registration order. A notified node is removed, and goes to the end when it
-    /// registers again.
-    private var waiting: [Waiting] = []
+    /// In the order of subscription. A notified node is removed, and goes to the end when it subscribes again.
+    private var subscribers: [Subscriber] = []  // Bound: one entry per member.
 
-    /// The total number of tasks that the waiting workers would take.
-    var wanted: Int { waiting.reduce(0) { $0 + Int($1.interest.wanted) } }
+    /// The total number of tasks that the subscribers' workers would take.
+    var wanted: Int { subscribers.reduce(0) { $0 + $1.wanted } }
 
-    mutating func register(_ node: NodeID, for interest: WorkerInterest, until: Instant) {
-        let index = waiting.firstIndex { $0.node.name == node.name }
-        let entry = Waiting(node: node, interest: interest, until: until)
-        if interest.wanted == 0 {
-            if let index { waiting.remove(at: index) }
-        } else if let index {
-            waiting[index] = entry
-        } else {
-            waiting.append(entry)
-        }
-    }
-
-    /// Removes and returns the nodes to notify of ready tasks, each with its matching task types.
+    /// Adds or renews a subscription.
     ///
-    /// - Parameter count: The number of ready tasks, which is the maximum number of nodes to return.
-    mutating func takeNodesToNotify(upTo count: Int, at now: Instant, where mayHaveReadyTasksOfType: (String) -> Bool)
-        -> [(
-            NodeID, [String]
-        )]
-    {
-        guard !waiting.isEmpty else { return [] }
-        waiting.removeAll { $0.until <= now }
-        var selected: [(NodeID, [String])] = []
-        for entry in waiting where selected.count < count {
-            let types = entry.interest.taskTypes.filter(mayHaveReadyTasksOfType)
-            if !types.isEmpty { selected.append((entry.node, types)) }
-        }
-        waiting.removeAll { entry in selected.contains { $0.0 == entry.node } }
-        return selected
+    /// - Parameter wanted: Computes the number of tasks that the node's workers would take, from the previous number.
+    mutating func subscribe(_ node: NodeID, to interest: OfferInterest, at now: Instant, wanted: (Int) -> Int) {
+        let index = subscribers.firstIndex { $0.node.name == node.name } ?? subscribers.count
+        if index == subscribers.count { subscribers.append(Subscriber(node: node)) }
+        if subscribers[index].node != node { subscribers[index] = Subscriber(node: node) }
+        subscribers[index].wanted = wanted(subscribers[index].wanted)
+        subscribers[index].interests.removeAll { $0.until <= now || $0.interest == interest }
+        if subscribers[index].interests.count > Limits.offerBooks { subscribers[index].interests.removeFirst() }
+        subscribers[index].interests.append((interest, now + Limits.workerInterestLifetime))
     }
+
+    mutating func removeExpired(at now: Instant) {
+        subscribers.removeAll { $0.interests.last.map { $0.until <= now } ?? true }
+    }
+
+    /// Returns up to `limit` subscribers for which a task is ready, each with its matching interests.
+    func nodes(upTo limit: Int, where hasReadyTask: (NodeName, OfferInterest) -> Bool) -> [(NodeID, [OfferInterest])] {
+        var found: [(NodeID, [OfferInterest])] = []
+        for subscriber in subscribers where found.count < limit {
+            let matching = subscriber.interests.map(\.interest).filter { hasReadyTask(subscriber.node.name, $0) }
+            if !matching.isEmpty { found.append((subscriber.node, matching)) }
+        }
+        return found
+    }
+
+    mutating func remove(_ node: NodeID) { subscribers.removeAll { $0.node == node } }
 }
 
 /// The task types, and the total number of tasks, that the workers at one node are waiting for.
 struct WorkerInterest: Hashable, Sendable {
     var taskTypes: [String]
     var wanted: UInt32
+}
+
+extension Limits {
+    /// How long an owner keeps a subscription that is not renewed.
+    static let workerInterestLifetime = subscriptionValidity + .seconds(1)
 }

@@ -6,17 +6,17 @@ import ApusTaskLedger
 /// `@unchecked`: accessed only on the event loop.
 final class WorkerLeaseServer: @unchecked Sendable {
     private let node: NodeContext
-    private var waitingNodes = WaitingWorkerNodes()
+    let notifier: WorkerNotifier
+    let commitDelay: CommitDelay
     /// Generates the random IDs that identify a worker as the holder of a lease.
     private var leaseSecrets: SeededGenerator
 
     init(_ node: NodeContext, seed: UInt64) {
         self.node = node
+        notifier = WorkerNotifier(node)
+        commitDelay = CommitDelay(node)
         leaseSecrets = SeededGenerator(seed: seed)
     }
-
-    /// The total number of tasks that the waiting workers would take.
-    var wanted: Int { waitingNodes.wanted }
 
     /// Renews a worker's leases and leases new tasks to the worker. New leases are returned once they are committed.
     ///
@@ -30,7 +30,7 @@ final class WorkerLeaseServer: @unchecked Sendable {
             return reply(
                 WorkerGrant(
                     holder: node.identity, assignments: [], stopped: [],
-                    offers: readyTaskOffers(for: leaseRequest, on: queue)))
+                    offers: readyTaskOffers(for: leaseRequest, from: workerNode, on: queue)))
         }
         let stopped = queue.owner.renewLeases(
             for: leaseRequest, via: workerNode.name, at: node.now, timestamp: node.timestamp)
@@ -44,7 +44,7 @@ final class WorkerLeaseServer: @unchecked Sendable {
             return reply(
                 WorkerGrant(
                     holder: holder, assignments: [], stopped: stopped,
-                    offers: readyTaskOffers(for: leaseRequest, on: queue)))
+                    offers: readyTaskOffers(for: leaseRequest, from: workerNode, on: queue)))
         }
         let ledgers = extended.union(tasks.map(\.ledger)).sorted()
         let collector = PartCollector(Set<LedgerID>(), of: ledgers.count) { [self] committed in
@@ -54,7 +54,7 @@ final class WorkerLeaseServer: @unchecked Sendable {
             if given.isEmpty, !extended.isSubset(of: committed) { return reply(nil) }
             let offers = queue.onLoop {
                 $0.failovers.recordTaskStarts(in: given.lazy.map(\.ledger), at: $0.node.timestamp)
-                return self.readyTaskOffers(for: leaseRequest, grantedCount: given.count, on: $0)
+                return self.readyTaskOffers(for: leaseRequest, from: workerNode, grantedCount: given.count, on: $0)
             }
             reply(WorkerGrant(holder: holder, assignments: given, stopped: stopped, offers: offers))
         }
@@ -65,27 +65,26 @@ final class WorkerLeaseServer: @unchecked Sendable {
                 collector.addPart { if isCommitted { $0.insert(ledger) } }
             }
         }
+        if !tasks.isEmpty { notifier.quickWorkers.recordGrant(for: leaseRequest, via: workerNode.name) }
     }
 
     /// Returns the list of ready tasks (offers) to include in the response to a lease request, or nil if no list is
     /// needed. A list is included if the request wants one. A list is also included if some of the tasks that the
     /// request selected are no longer available, so that the worker's node can select others.
     private func readyTaskOffers(
-        for leaseRequest: WorkerLeaseRequest, grantedCount: Int = 0, on queue: isolated OwnedQueue
+        for leaseRequest: WorkerLeaseRequest, from workerNode: NodeID, grantedCount: Int = 0,
+        on queue: isolated OwnedQueue
     ) -> Offers? {
-        let isShort = !leaseRequest.preferredTasks.isEmpty && grantedCount < Int(leaseRequest.wanted)
+        let isShort = grantedCount < leaseRequest.preferredTasks.count
         let limit = max(leaseRequest.offerLimit, isShort ? Limits.offers.lowerBound : 0)
-        return limit > 0 ? queue.owner.nextReadyTaskOffers(for: leaseRequest, limit: limit, at: node.now) : nil
+        guard limit > 0 else { return nil }
+        return notifier.trySubscribe(workerNode, after: leaseRequest, on: queue)
+            ? Offers(isSubscribed: true)
+            : queue.owner.nextReadyTaskOffers(for: leaseRequest, limit: limit, at: node.now)
     }
 
     private func revokeLeases(_ tasks: [Assignment], on queue: isolated OwnedQueue) {
         queue.owner.revokeUndeliveredLeases(tasks.map(\.attempt), timestamp: node.timestamp)
-        queue.scheduleTurn()
-    }
-
-    /// Records that workers are waiting for tasks at `workerNode`.
-    func registerWaitingWorkers(_ interest: WorkerInterest, from workerNode: NodeID, on queue: isolated OwnedQueue) {
-        waitingNodes.register(workerNode, for: interest, until: node.now + Limits.workerInterestLifetime)
         queue.scheduleTurn()
     }
 
@@ -96,21 +95,21 @@ final class WorkerLeaseServer: @unchecked Sendable {
             guard let process = node.nodeID(named: workerNode) else { continue }
             node.rpc.notify(.wakeWorkers, WorkerWakeup(workers: workers, taskTypes: []), to: process)
         }
-        for (workerNode, types) in waitingNodes.takeNodesToNotify(
-            upTo: queue.owner.readyCount, at: node.now, where: { queue.owner.mayHaveReadyTasks(ofTypes: [$0]) })
-        {
-            node.rpc.notify(.wakeWorkers, WorkerWakeup(workers: [], taskTypes: types), to: workerNode)
-        }
+        notifier.notifySubscribers(on: queue)
     }
 
     /// Records the outcomes that workers report, and replies with a verdict for each once it is committed.
+    ///
+    /// - Parameter mayDelayCommit: Whether the worker can continue without the verdicts. See `CommitDelay`.
     func recordWorkerOutcomes(
-        _ reports: [WorkerReport], on queue: isolated OwnedQueue,
+        _ reports: [WorkerReport], mayDelayCommit: Bool = false, on queue: isolated OwnedQueue,
         reply: @escaping @Sendable ([WorkerVerdict?]?) -> Void
     ) {
         let verdicts = PartCollector([WorkerVerdict?](repeating: nil, count: reports.count), of: reports.count) {
             reply($0)
         }
+        let delayStart = commitDelay.begin(on: queue)
+        let isDelayed = mayDelayCommit && !reports.contains { isAwaited($0.report, on: queue) }
         for (index, report) in reports.enumerated() {
             let request = queue.commits.nextRequestNumber()
             let isTaken = queue.owner.receive(
@@ -125,7 +124,15 @@ final class WorkerLeaseServer: @unchecked Sendable {
                 verdicts.addPart { $0[index] = verdict }
             }
         }
+        if isDelayed { commitDelay.delayEntries(since: delayStart, on: queue) }
         queue.scheduleTurn()
+    }
+
+    /// Returns whether a client or other work may be waiting for an outcome to commit.
+    private func isAwaited(_ report: AttemptReport, on queue: isolated OwnedQueue) -> Bool {
+        guard case .completed = report.outcome else { return true }
+        let id = report.attempt.id
+        return queue.outcomeWaiters.isAwaited(id) || queue.parents.isWatched(id) || queue.owner.hasDependentWork(on: id)
     }
 
     /// Records an attempt's progress or checkpoint.
@@ -180,6 +187,4 @@ private final class PartCollector<Value>: @unchecked Sendable {
 extension Limits {
     /// The size limit for the tasks in one lease response. A single larger task is still returned.
     static let leasedBytes = 4 << 20
-    /// How long a node's report of waiting workers stays valid without renewal.
-    static let workerInterestLifetime = Duration.seconds(3)
 }

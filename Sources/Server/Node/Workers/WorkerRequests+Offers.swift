@@ -8,10 +8,19 @@ import ApusTaskLedger
 struct OfferInterest: Hashable, Sendable {
     let types: [String]
     let queues: [String]
+    let typeSet: Set<String>
 
     init(types: [String], queues: [String]) {
         self.types = types.sorted()
         self.queues = queues.sorted()
+        typeSet = Set(types)
+    }
+
+    static func == (a: Self, b: Self) -> Bool { a.types == b.types && a.queues == b.queues }
+
+    func hash(into hasher: inout Hasher) {
+        hasher.combine(types)
+        hasher.combine(queues)
     }
 }
 
@@ -28,36 +37,44 @@ extension WorkerRequests {
 
     /// Selects the best ready tasks for a worker, grouped by the owners from which to lease them.
     ///
-    /// - Parameters:
-    ///   - owner: if set, the selection stops before the first task of any other owner.
-    ///   - hasWaitedForTasks: whether the worker has already waited for a wakeup in this poll.
-    func selectTasksByOwner(
-        upTo wantedCount: Int, restrictedTo owner: NodeName? = nil, for interest: OfferInterest, hasWaitedForTasks: Bool
-    )
-        async
-        -> [OfferBook.Selection]
-    {
+    /// - Returns: the selections, and whether they end early because an owner must list more of its tasks first.
+    func selectTasksByOwner(upTo wantedCount: Int, prefetch: Int, for interest: OfferInterest) async -> (
+        selections: [OfferBook.Selection], isTruncated: Bool
+    ) {
         createOrRenewOfferBook(for: interest)
         for _ in 0..<Limits.offerRounds {
-            await refreshOffers(wantedCount: wantedCount, for: interest, hasWaitedForTasks: hasWaitedForTasks)
+            if hasLocalTask(for: interest) { offerBooks.modifyValue(of: interest) { $0.markOwnerHasTasks(node.name) } }
+            await refreshOffers(wantedCount: wantedCount + prefetch, for: interest)
             var selections: [OfferBook.Selection] = []
             var needsOffers = false
             offerBooks.modifyValue(of: interest) {
-                selections = $0.selectTasks(count: wantedCount, onlyFrom: owner, at: node.now)
+                selections = $0.selectTasks(count: wantedCount, prefetch: prefetch, at: node.now)
                 needsOffers = $0.needsPoll
             }
-            if !selections.isEmpty || !needsOffers { return selections }
+            // The worker is about to wait for another owner, and must not wait for its delayed outcomes afterwards.
+            if selections.contains(where: { $0.owner != node.name }) {
+                node.components.queue.onLoop { $0.commitDelayedEntries() }
+            }
+            if !selections.isEmpty || !needsOffers { return (selections, needsOffers) }
         }
-        return []
+        return ([], false)
+    }
+
+    func hasLocalTask(for interest: OfferInterest) -> Bool {
+        node.components.queue.onLoop { $0.hasReadyTask(for: interest) }
     }
 
     /// Updates the cache of ready tasks with an owner's response to the lease request for `selection`. `grant` is nil
     /// if the owner did not respond.
     func recordLeaseResponse(to selection: OfferBook.Selection, for interest: OfferInterest, grant: WorkerGrant?) {
+        var hasOffers = false
         offerBooks.modifyValue(of: interest) {
             $0.applyLeaseResponse(
                 for: selection, leasedCount: grant?.assignments.count, newOffers: grant?.offers, at: node.now)
+            hasOffers = $0.hasOffers
         }
+        // A notification wakes only one worker, so pass it on while tasks remain.
+        if hasOffers, grant?.assignments.isEmpty == false { wakeNextWorker(for: interest) }
     }
 
     /// Returns the owners that run an older version and cannot list their ready tasks. Leases must be requested from
@@ -72,16 +89,25 @@ extension WorkerRequests {
         guard offerBooks.value(of: interest, at: node.now) == nil else {
             return offerBooks.resetExpiry(of: interest, at: node.now)
         }
-        offerBooks.set(interest, to: OfferBook(at: node.name), at: node.now)
-        applyCurrentViewToOfferBooks()
+        var book = OfferBook(at: node.name)
+        book.setOwners(Set(node.view?.ledgers.map(\.primary.name) ?? []), queueWeights: queueWeights)
+        offerBooks.set(interest, to: book, at: node.now)
     }
 
-    /// Copies the task owners and queue weights of the current view into every cache of ready tasks.
+    /// Copies the task owners and queue weights of the current view into every cache of ready tasks. Also discards the
+    /// subscriptions, which an owner that has restarted no longer knows.
     func applyCurrentViewToOfferBooks() {
         guard let view = node.view else { return }
         let (owners, queueWeights) = (Set(view.ledgers.map(\.primary.name)), queueWeights)
-        for (interest, _) in offerBooks.unexpiredEntries(at: node.now) {
-            offerBooks.modifyValue(of: interest) { $0.setOwners(owners, queueWeights: queueWeights) }
+        modifyOfferBooks { _, book in
+            book.setOwners(owners, queueWeights: queueWeights)
+            book.setSubscribed(false, toOwners: Array(owners), at: node.now)
+        }
+    }
+
+    func modifyOfferBooks(_ change: (OfferInterest, inout OfferBook) -> Void) {
+        for interest in offerBooks.unexpiredKeys(at: node.now) {
+            offerBooks.modifyValue(of: interest) { change(interest, &$0) }
         }
     }
 
@@ -89,13 +115,6 @@ extension WorkerRequests {
     var queueWeights: [String: UInt16] {
         let queues = node.view?.settings.queues ?? []
         return Dictionary(uniqueKeysWithValues: queues.lazy.filter { $0.weight != 1 }.map { ($0.name, $0.weight) })
-    }
-
-    func recordNewTasksNotice(forTaskTypes types: Set<String>, from owner: NodeName) {
-        for (interest, _) in offerBooks.unexpiredEntries(at: node.now)
-        where interest.types.contains(where: types.contains) {
-            offerBooks.modifyValue(of: interest) { $0.markOwnerHasNewTasks(owner) }
-        }
     }
 
     // MARK: Fetching offers
@@ -106,13 +125,13 @@ extension WorkerRequests {
 
     /// Requests new lists of ready tasks from the owners. Returns once the owners that `OfferBook` chose to wait for
     /// have responded or timed out.
-    private func refreshOffers(wantedCount: Int, for interest: OfferInterest, hasWaitedForTasks hasWaited: Bool) async {
+    private func refreshOffers(wantedCount: Int, for interest: OfferInterest) async {
         var (ownersToQuery, offers, awaited): ([NodeName], Int, Set<NodeName>) = ([], 0, [])
         offerBooks.modifyValue(of: interest) {
             (ownersToQuery, offers, awaited) = $0.startPollingOwners(
-                wantedTaskCount: wantedCount, at: node.now, expectsNewTaskNotices: hasWaited,
-                responseTimeout: offerTimeout(for:))
+                wantedTaskCount: wantedCount, at: node.now, responseTimeout: offerTimeout(for:))
         }
+        guard !ownersToQuery.isEmpty || !awaited.isEmpty else { return }
         let offersRequest = WorkerLeaseRequest(
             worker: node.name, leaseMilliseconds: 0, taskTypes: interest.types, queues: interest.queues,
             offerLimit: offers)
@@ -157,7 +176,7 @@ extension WorkerRequests {
         }
         // The owner has new ready tasks, and no lease request was waiting for this response. Wake an idle worker, so
         // that it leases the tasks.
-        if hasNewOffers, !isAwaited { wakeLongestWaitingWorker(forTaskTypes: Set(interest.types)) }
+        if hasNewOffers, !isAwaited { wakeNextWorker(for: interest) }
     }
 
     private func resumeRequestWaitingForOffers(waitNumber number: UInt64) {

@@ -18,7 +18,8 @@ actor WorkerRequests {
 
     private struct PollState {
         var poll: Poll
-        var interest = WorkerInterest(taskTypes: [], wanted: 0)
+        /// The poll's entry in `waiting`. Nil unless the poll is waiting and would take a task.
+        var entry: WaitingWorkers.Entry?
         /// The continuation of the suspended poll. Nil unless the poll is waiting.
         var continuation: CheckedContinuation<Void, Never>?
         var timer: (any ScheduledAction)?
@@ -37,6 +38,7 @@ actor WorkerRequests {
     }
 
     private var polls: [NodeName: PollState] = [:]  // Bound: at most `Limits.workers` entries.
+    private(set) var waiting = WaitingWorkers()
     private var leaseCache = Table<NodeName, CachedLeases>(
         "worker_memories", limit: Limits.workers, age: Limits.leaseCacheTTL, whenFull: .dropOldest)
     private var lastPollNumber: UInt64 = 0
@@ -55,7 +57,7 @@ actor WorkerRequests {
     var types: WorkerTypes
     var rejectedTypes: [String] = []
     var isCheckingTypeUsage = false
-    private var demandRenewalTimer: (any ScheduledAction)?
+    var demandRenewalTimer: (any ScheduledAction)?
     var maintenanceTimer: (any ScheduledAction)?
     private(set) var isStopped = false
 
@@ -96,28 +98,36 @@ actor WorkerRequests {
         guard polls[poll.worker]?.poll == poll else { return }
         wakeWorker(poll.worker)
         polls[poll.worker] = nil
+        // The poll may have used up a subscription that other workers still need.
+        subscribeToOwners(for: waiting.interests)
     }
 
     /// Suspends until there may be work for the poll, `limit` has elapsed, or the client disconnects.
     ///
-    /// - Parameter notifiesOwnersNow: whether to notify the task owners of the waiting worker immediately, instead of
-    ///   in the next periodic announcement.
-    func waitForWakeup(
-        _ poll: Poll, for interest: WorkerInterest, atMost limit: Duration, notifiesOwnersNow: Bool
-    ) async {
+    /// - Parameter entry: the tasks that the worker would take.
+    /// - Parameter misses: the number of consecutive attempts in which the poll got no task.
+    func waitForWakeup(_ poll: Poll, as entry: WaitingWorkers.Entry, atMost limit: Duration, misses: Int) async {
         await withTaskCancellationHandler {
             await withCheckedContinuation { continuation in
                 guard isCurrent(poll), polls[poll.worker]?.hasPendingWakeup == false, !Task.isCancelled else {
                     polls[poll.worker]?.hasPendingWakeup = false
                     return continuation.resume()
                 }
-                polls[poll.worker]?.interest = interest
                 polls[poll.worker]?.continuation = continuation
                 polls[poll.worker]?.timer = node.scheduler.schedule(after: limit) { [self] in
                     onLoop { if $0.isCurrent(poll) { $0.wakeWorker(poll.worker, needsOwnerContact: true) } }
                 }
-                if interest.wanted > 0, notifiesOwnersNow { announceWaitingWorkersToOwners() }
-                scheduleNextWaitingWorkerAnnouncement()
+                guard entry.wanted > 0 else { return }
+                let isEager = misses <= Limits.eagerPollMisses
+                var entry = entry
+                entry.isIdle = entry.isIdle && isEager
+                polls[poll.worker]?.entry = entry
+                waiting.insert(entry)
+                scheduleSubscriptionRenewal()
+                guard isEager else { return }
+                // A task may have become ready on this node while the poll was contacting other owners.
+                if hasLocalTask(for: entry.interest) { wakeNextWorker(for: entry.interest) }
+                subscribeToOwners(for: waiting.interests, ifNeededBy: [entry.interest])
             }
         } onCancel: { [self] in
             node.scheduler.execute { self.onLoop { if $0.isCurrent(poll) { $0.wakeWorker(poll.worker) } } }
@@ -158,7 +168,7 @@ actor WorkerRequests {
         }
     }
 
-    private func wakeWorker(_ worker: NodeName, needsOwnerContact: Bool = false) {
+    func wakeWorker(_ worker: NodeName, needsOwnerContact: Bool = false) {
         if needsOwnerContact {
             polls[worker]?.needsOwnerContact = true
             // Also clear the worker's cached leases, which forces its next request to contact the task owners. This
@@ -169,6 +179,7 @@ actor WorkerRequests {
             polls[worker]?.hasPendingWakeup = true
             return
         }
+        if let entry = polls[worker]?.entry.take() { waiting.remove(entry) }
         polls[worker]?.timer?.cancel()
         polls[worker]?.timer = nil
         polls[worker]?.continuation = nil
@@ -185,60 +196,14 @@ actor WorkerRequests {
         ]
     }
 
-    // MARK: Demand and wakeups
-
-    private func announceWaitingWorkersToOwners() {
-        let interest = interest
-        for id in ([node.identity] + node.links.peers.values).sorted() {
-            node.rpc.notify(.workerDemand, interest, to: id)
-        }
+    /// Wakes the waiting worker that should get the next task of this kind, if there is one.
+    func wakeNextWorker(for interest: OfferInterest) {
+        if let worker = waiting.next(for: interest) { wakeWorker(worker) }
     }
 
-    /// Schedules the next periodic message that notifies the task owners of the workers waiting at this node. The
-    /// message must be repeated, because an owner removes this node from its waiting list when it sends a wakeup. If
-    /// that wakeup were lost, the workers would otherwise keep waiting.
-    private func scheduleNextWaitingWorkerAnnouncement() {
-        guard demandRenewalTimer == nil, !isStopped, interest.wanted > 0 else { return }
-        demandRenewalTimer = node.scheduler.schedule(after: Limits.demandRenewalInterval) { [self] in
-            onLoop {
-                $0.demandRenewalTimer = nil
-                if $0.interest.wanted > 0 { $0.announceWaitingWorkersToOwners() }
-                $0.scheduleNextWaitingWorkerAnnouncement()
-            }
-        }
-    }
+    func wakeIfWaitingForTasks(_ worker: NodeName) { if polls[worker]?.entry != nil { wakeWorker(worker) } }
 
-    /// The task types, and the total number of tasks, that all waiting polls need.
-    private var interest: WorkerInterest {
-        var interest = WorkerInterest(taskTypes: [], wanted: 0)
-        var types: Set<String> = []
-        for waiting in polls.values where waiting.continuation != nil {
-            types.formUnion(waiting.interest.taskTypes)
-            interest.wanted += waiting.interest.wanted
-        }
-        interest.taskTypes = Array(types.sorted().prefix(Limits.workerTypes))
-        return interest
-    }
-
-    func handleWakeup(_ wakeup: WorkerWakeup, from owner: NodeID) {
-        if !wakeup.taskTypes.isEmpty { recordNewTasksNotice(forTaskTypes: Set(wakeup.taskTypes), from: owner.name) }
-        for worker in wakeup.workers { wakeWorker(worker, needsOwnerContact: true) }
-        guard !wakeup.taskTypes.isEmpty else { return }
-        wakeLongestWaitingWorker(forTaskTypes: Set(wakeup.taskTypes))
-        // The owner removed this node from its waiting list when it sent the wakeup. If other workers are still waiting
-        // here, register with the owner again.
-        let remainder = interest
-        if remainder.wanted > 0 { node.rpc.notify(.workerDemand, remainder, to: owner) }
-    }
-
-    /// Wakes the worker that has waited longest for one of these task types.
-    func wakeLongestWaitingWorker(forTaskTypes types: Set<String>) {
-        let first = polls.values.filter { waiting in
-            waiting.continuation != nil && waiting.interest.wanted > 0
-                && waiting.interest.taskTypes.contains(where: types.contains)
-        }.min { $0.poll.number < $1.poll.number }
-        if let first { wakeWorker(first.poll.worker) }
-    }
+    // MARK: Lease cache
 
     /// Returns whether this node can skip contacting the task owners about a worker's leases. This is true if the
     /// leases that the worker reports (`held`) equal the cached leases, and they were renewed within
@@ -270,6 +235,11 @@ actor WorkerRequests {
             polls[lease.holder.name]?.finished.insert(lease)
             wakeWorker(lease.holder.name)
         }
+    }
+
+    /// Returns whether the poll is still current, and `takePollUpdates` would return no events.
+    func isUnchanged(_ poll: Poll) -> Bool {
+        isCurrent(poll) && polls[poll.worker].map { $0.finished.isEmpty && !$0.needsOwnerContact } == true
     }
 
     /// Returns and clears the events that occurred while a poll was waiting: its finished leases, and whether the

@@ -10,6 +10,8 @@ public struct LeaseRequest: Sendable, Hashable {
     public var queues: [String]
     /// The maximum number of leases that the worker may hold, including `heldLeases`. Zero only renews the held leases.
     public var limit: Int
+    /// The maximum number of tasks to lease beyond `limit`, if the worker has a free slot.
+    public var prefetch = 0
     /// How long to wait for a task if none is ready.
     public var wait: Duration
     /// How long the leases remain valid without contact from the worker.
@@ -49,11 +51,16 @@ public struct LeasedTask: Sendable, Hashable {
     public var awaited: [Awaited]
     /// Whether this is the last attempt, so that a failure is not retried.
     public var isLastAttempt: Bool
+    /// Whether the task was leased beyond the worker's limit, because the worker requested prefetching.
+    public var isPrefetched = false
+    /// The number of this attempt, from 1. Unlike the fencing token, it ignores a prefetched lease that was returned.
+    public var attemptNumber: UInt32
 
     public init(
         lease: WorkerLease, spec: TaskSpec, parents: [ParentOutcome?], checkpoint: [UInt8] = [],
         awaited: [Awaited] = [], isLastAttempt: Bool = false
     ) {
+        attemptNumber = lease.attempt.token.attempt
         self.isLastAttempt = isLastAttempt
         self.awaited = awaited
         self.lease = lease

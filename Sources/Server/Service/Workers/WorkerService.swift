@@ -10,8 +10,8 @@ public protocol WorkerService: Sendable {
     /// - Returns: one verdict per outcome, in the same order.
     func reportOutcomes(_ outcomes: [(lease: WorkerLease, outcome: LeaseOutcome)]) async -> [LeaseVerdict]
 
-    /// Records the outcomes of a worker's attempts, and leases new tasks if the new leases can be committed together
-    /// with the outcomes. If no tasks are returned, the worker should call `leaseTasks(_:)`.
+    /// Records the outcomes of a worker's attempts, and leases the tasks that are ready before the outcomes are
+    /// committed. If no tasks are returned, the worker should call `leaseTasks(_:)`.
     func reportOutcomes(
         _ outcomes: [(lease: WorkerLease, outcome: LeaseOutcome)], andLease request: LeaseRequest
     ) async -> (verdicts: [LeaseVerdict], tasks: [LeasedTask])

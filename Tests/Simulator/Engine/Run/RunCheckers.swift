@@ -5,6 +5,7 @@ struct RunCheckers {
     let runs: HandlerRunChecker
     let queues: QueueChecker
     let workerOrder: WorkerOrderChecker
+    let prefetch: PrefetchChecker
     let responses: ResponseChecker
     let schedules: ScheduleChecker
 
@@ -12,6 +13,7 @@ struct RunCheckers {
         inspector = ClusterInspector(groundTruth, submissions, eventLog)
         queues = QueueChecker(plan, groundTruth, inspector, submissions)
         workerOrder = WorkerOrderChecker(groundTruth, submissions)
+        prefetch = PrefetchChecker(groundTruth.world, inspector)
         connectivity = ConnectivityTracker(groundTruth, isEnabled: plan.checksFence)
         runs = HandlerRunChecker(plan, groundTruth, inspector, submissions, connectivity)
         responses = ResponseChecker(groundTruth, inspector, submissions)
@@ -24,6 +26,8 @@ struct RunCheckers {
             "runs": runs.runCount,
             "priority checks": runs.priorityChecks,
             "worker order checks": workerOrder.checkCount,
+            "tasks prefetched": prefetch.prefetchedCount,
+            "prefetched tasks of killed workers": prefetch.lostCount,
             "replica checks": inspector.replicaCheckCount,
             "entries": inspector.entryCount,
             "receipts": responses.receiptCount,

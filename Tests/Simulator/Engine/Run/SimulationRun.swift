@@ -90,7 +90,7 @@ package final class SimulationRun: @unchecked Sendable {
             report: { [self] in checkClientResponse($0) })
         self.clients = clients
         scenarioClients = ScenarioClients(clients)
-        workers = SimulatedWorkers(plan, world: world, eventLog: eventLog)
+        workers = SimulatedWorkers(plan, world: world, prefetchChecker: checkers.prefetch, eventLog: eventLog)
         submissions.pauses.observer = { [self] in checkers.queues.recordConfirmedPause(ofQueue: $0) }
         injector.beforeCrash = { [self] in recordViolation(checkers.inspector.inspectAllNodes()) }
         injector.beforeConnectivityChange = { [checkers] in checkers.connectivity.sampleConnectivity() }
@@ -214,6 +214,8 @@ package final class SimulationRun: @unchecked Sendable {
         repeatEvery(.milliseconds(500)) { [self] in
             recordViolation(injector.restartStoppedNodes())
             recordViolation(checkers.runs.firstViolation)
+            checkers.prefetch.checkUnstartedLeases()
+            recordViolation(checkers.prefetch.firstViolation)
             recordViolation(checkTasksPerStepLimit())
         }
         repeatEvery(.seconds(2)) { [self] in recordViolation(checkers.inspector.checkDerivedStateMatchesTasks()) }

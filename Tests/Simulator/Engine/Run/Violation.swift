@@ -9,7 +9,7 @@ package import ApusPrimitives
 /// | R3 (fence), R4 (pause) | `startedWhileCutOff`, `startedTooSoon`, `lateStart` |
 /// | R5 (commit before effect) | `lost`, `denied`, `registryDiffers` |
 /// | R6 (fencing token) | `tokenTwice`, `twoOutcomes`, `staleFailure`, `causelessDuplicate`, `checkpointLost` |
-/// | Crash attribution | `startUnreported`, `endlessPoison` |
+/// | Crash attribution | `startUnreported`, `endlessPoison`, `falsePrefetch` |
 /// | Keys and limits | `keyTwice`, `outOfOrder`, `overtaken`, `rateExceeded`, `concurrencyExceeded` |
 /// | Deduplication and waits | `uniqueTwice`, `payloadLost`, `falseSignal`, `tooEarly`, `retryUsed`, `startedBlocked`, `falseWorkflow` |
 /// | Backups, authentication, formats | `notExported`, `forgeryAccepted`, `unreadable` |
@@ -59,6 +59,7 @@ package enum Invariant: String, CaseIterable, Sendable {
     case concurrencyExceeded = "concurrency-exceeded"
     case inversion
     case overtaken
+    case falsePrefetch = "false-prefetch"
     case outOfOrder = "out-of-order"
     case endlessPoison = "endless-poison"
     case startUnreported = "start-unreported"
@@ -150,6 +151,8 @@ package enum Invariant: String, CaseIterable, Sendable {
         case .concurrencyExceeded: "a queue or task type exceeded its concurrency limit"
         case .inversion: "a task started before a more urgent task that was ready on the same node"
         case .overtaken: "a worker received a task although an older task had long been ready on some node"
+        case .falsePrefetch:
+            "a task was prefetched although it must not be, or was charged for a lease that never started"
         case .outOfOrder: "tasks with the same ordering key ran concurrently or out of order"
         case .startUnreported:
             "an owner did not learn that a task started, so it could not attribute a crash to the task"

@@ -4,6 +4,7 @@ import ApusTaskLedger
 
 /// Simulated external workers, which lease tasks from any node, run them and report the outcomes. Workers are killed
 /// and paused, and some responses to them are lost. About 30% of the workers do not report which leases they hold.
+/// Of the others, most prefetch tasks.
 ///
 /// `@unchecked`: used only on the simulation thread.
 final class SimulatedWorkers: @unchecked Sendable {
@@ -27,20 +28,25 @@ final class SimulatedWorkers: @unchecked Sendable {
         /// Whether the worker lists the leases that it holds in each request, which renews them. If false, the lease
         /// duration must cover a whole task.
         var reportsHeldLeases = true
+        var prefetch = 0
         /// The number of the current lease request. Responses to earlier requests are ignored.
         var requestNumber = 0
         var isDown = false
+        /// Whether prefetched tasks are waiting for a slot. The worker sends no lease request meanwhile.
+        var isHoldingPrefetched = false
         var held: [WorkerLease: HeldTask] = [:]
     }
 
     private let world: World
     private let eventLog: EventLog
+    private let prefetchChecker: PrefetchChecker
     private var random: SeededGenerator
     private var workers: [Worker] = []
     private var isHealed = false
     private(set) var finished = 0
 
-    init(_ plan: SimulationPlan, world: World, eventLog: EventLog) {
+    init(_ plan: SimulationPlan, world: World, prefetchChecker: PrefetchChecker, eventLog: EventLog) {
+        self.prefetchChecker = prefetchChecker
         self.world = world
         self.eventLog = eventLog
         random = SeededGenerator(seed: plan.seed, for: "workers")
@@ -49,7 +55,10 @@ final class SimulatedWorkers: @unchecked Sendable {
                 Worker(
                     node: Int.random(in: 0..<plan.nodes, using: &random), slots: Int.random(in: 1...4, using: &random),
                     leaseDuration: .seconds(Int64(random.drawLogUniform(in: 5...30)))))
-            guard random.drawBool(percent: 30) else { continue }
+            guard random.drawBool(percent: 30) else {
+                workers[number].prefetch = random.drawBool(percent: 70) ? Int.random(in: 1...8, using: &random) : 0
+                continue
+            }
             workers[number].reportsHeldLeases = false
             workers[number].leaseDuration = Self.longestTask
         }
@@ -84,11 +93,11 @@ final class SimulatedWorkers: @unchecked Sendable {
         }
     }
 
-    private func killOrPauseWorker(at workerIndex: Int) {
+    private func killOrPauseWorker(at workerIndex: Int, killPercent: Int = 60) {
         guard !workers[workerIndex].isDown else { return }
         workers[workerIndex].isDown = true
         workers[workerIndex].requestNumber += 1
-        let isKilled = random.drawBool(percent: 60)
+        let isKilled = random.drawBool(percent: killPercent)
         eventLog.record(world.now, "worker \(self.workerName(at: workerIndex)) is \(isKilled ? "killed" : "stopped")")
         for (_, held) in leases(ofWorkerAt: workerIndex) where !held.isFinished {
             if isKilled {
@@ -115,7 +124,7 @@ final class SimulatedWorkers: @unchecked Sendable {
     // MARK: Leasing
 
     private func requestTasks(forWorkerAt workerIndex: Int) {
-        guard !workers[workerIndex].isDown else { return }
+        guard !workers[workerIndex].isDown, !workers[workerIndex].isHoldingPrefetched else { return }
         workers[workerIndex].requestNumber += 1
         let worker = workers[workerIndex]
         let node = worker.node
@@ -136,9 +145,14 @@ final class SimulatedWorkers: @unchecked Sendable {
         }
         var sentRequest = request
         if !worker.reportsHeldLeases { sentRequest.limit = free }
+        sentRequest.prefetch = worker.prefetch
+        let view = prefetchChecker.agreedView?.number
         world.nodes[node].callService { [sentRequest] in
             await $0.workers.leaseTasks(sentRequest)
-        } _: { [self] response in
+        } _: { [self, sentRequest] response in
+            if case .tasks(let tasks, _) = response {
+                prefetchChecker.checkResponse(tasks, to: sentRequest, viewAtRequest: view)
+            }
             guard workers[workerIndex].requestNumber == worker.requestNumber, !workers[workerIndex].isDown else {
                 return
             }
@@ -168,13 +182,42 @@ final class SimulatedWorkers: @unchecked Sendable {
         }
         guard case .tasks(let tasks, let stopped) = response else { return switchToNextNode(workerIndex: workerIndex) }
         for stopped in stopped { cancelTask(stopped.lease, onWorkerAt: workerIndex) }
-        for task in tasks { startTask(task, onWorkerAt: workerIndex, leasedFrom: node) }
-        if tasks.isEmpty, stopped.isEmpty {
+        for task in tasks where !task.isPrefetched { startTask(task, onWorkerAt: workerIndex, leasedFrom: node) }
+        if tasks.last?.isPrefetched == true {
+            holdPrefetched(tasks.filter(\.isPrefetched), workerIndex: workerIndex, from: node)
+        } else if tasks.isEmpty, stopped.isEmpty {
             let request = workers[workerIndex].requestNumber
             world.schedule(after: .milliseconds(20)) { [self] in
                 if workers[workerIndex].requestNumber == request { requestTasks(forWorkerAt: workerIndex) }
             }
         } else {
+            requestTasks(forWorkerAt: workerIndex)
+        }
+    }
+
+    /// Waits a moment, then starts the prefetched tasks for which slots have become free, and returns the others. The
+    /// worker is often killed meanwhile.
+    private func holdPrefetched(_ tasks: [LeasedTask], workerIndex: Int, from node: Int) {
+        if !isHealed, random.drawBool(percent: 10) {
+            prefetchChecker.recordLost(tasks)
+            return killOrPauseWorker(at: workerIndex, killPercent: 100)
+        }
+        workers[workerIndex].requestNumber += 1
+        workers[workerIndex].isHoldingPrefetched = true
+        let incarnation = workers[workerIndex].incarnation
+        world.schedule(after: .milliseconds(Int64(random.drawLogUniform(in: 1...25)))) { [self] in
+            workers[workerIndex].isHoldingPrefetched = false
+            guard workers[workerIndex].incarnation == incarnation else { return prefetchChecker.recordLost(tasks) }
+            let worker = workers[workerIndex]
+            let free = worker.isDown ? 0 : max(0, worker.slots - worker.held.values.count { !$0.isFinished })
+            for task in tasks.prefix(free) { startTask(task, onWorkerAt: workerIndex, leasedFrom: node) }
+            for task in tasks.dropFirst(free) {
+                reportOutcome(
+                    for: task.lease, outcome: .released, workerIndex: workerIndex, to: node, incarnation: incarnation
+                ) {
+                    [self] in prefetchChecker.checkReturned(task.lease.attempt)
+                }
+            }
             requestTasks(forWorkerAt: workerIndex)
         }
     }
@@ -257,7 +300,8 @@ final class SimulatedWorkers: @unchecked Sendable {
         let worker = workers[workerIndex]
         // Sometimes send the outcome together with a new lease request, but only until faults are healed. Doing so
         // counts as a fault, because the worker abandons its pending lease request and may lose the response.
-        if !isHealed, worker.reportsHeldLeases, !worker.isDown, world.nodes[worker.node].state == .up,
+        if !isHealed, worker.reportsHeldLeases, !worker.isDown, !worker.isHoldingPrefetched,
+            world.nodes[worker.node].state == .up,
             random.drawBool(percent: 50)
         {
             reportOutcomeAndRequestTasks(for: lease, outcome: outcome, workerIndex: workerIndex)
@@ -272,13 +316,16 @@ final class SimulatedWorkers: @unchecked Sendable {
     private func reportOutcomeAndRequestTasks(for lease: WorkerLease, outcome: LeaseOutcome, workerIndex: Int) {
         workers[workerIndex].requestNumber += 1
         let worker = workers[workerIndex]
-        let request = LeaseRequest(
+        var request = LeaseRequest(
             worker: workerName(at: workerIndex), taskTypes: [Self.taskType], limit: worker.slots,
-            leaseDuration: worker.leaseDuration,
+            wait: .seconds(random.drawBool(percent: 70) ? 1 : 0), leaseDuration: worker.leaseDuration,
             heldLeases: leases(ofWorkerAt: workerIndex).map(\.0).filter { $0 != lease })
-        world.nodes[worker.node].callService {
+        request.prefetch = worker.prefetch
+        let view = prefetchChecker.agreedView?.number
+        world.nodes[worker.node].callService { [request] in
             await $0.workers.reportOutcomes([(lease, outcome)], andLease: request)
-        } _: { [self] response in
+        } _: { [self, request] response in
+            prefetchChecker.checkResponse(response?.tasks ?? [], to: request, viewAtRequest: view)
             if case .settled? = response?.verdicts.first {
                 finished += 1
                 if workers[workerIndex].incarnation == worker.incarnation { workers[workerIndex].held[lease] = nil }
@@ -298,14 +345,16 @@ final class SimulatedWorkers: @unchecked Sendable {
 
     /// Reports an outcome, and tries one node after another until the outcome is confirmed.
     private func reportOutcome(
-        for lease: WorkerLease, outcome: LeaseOutcome, workerIndex: Int, to node: Int, incarnation: Int
+        for lease: WorkerLease, outcome: LeaseOutcome, workerIndex: Int, to node: Int, incarnation: Int,
+        onSettled: @escaping @Sendable () -> Void = {}
     ) {
         guard workers[workerIndex].incarnation == incarnation else { return }
         let retry: @Sendable () -> Void = { [self] in
             let next = (node + 1) % world.nodes.count
             world.schedule(after: .milliseconds(200)) { [self] in
                 reportOutcome(
-                    for: lease, outcome: outcome, workerIndex: workerIndex, to: next, incarnation: incarnation)
+                    for: lease, outcome: outcome, workerIndex: workerIndex, to: next, incarnation: incarnation,
+                    onSettled: onSettled)
             }
         }
         guard world.nodes[node].state == .up, !workers[workerIndex].isDown else { return retry() }
@@ -313,6 +362,7 @@ final class SimulatedWorkers: @unchecked Sendable {
             await $0.workers.reportOutcomes([(lease, outcome)]).first
         } _: { [self] verdict in
             guard case .settled? = verdict else { return retry() }
+            onSettled()
             finished += 1
             if workers[workerIndex].incarnation == incarnation { workers[workerIndex].held[lease] = nil }
         }

@@ -173,7 +173,7 @@ class Transport(RetryingTransport):
         connection = self.pool.take(self.addresses[node]) or Connection(self.addresses[node])
         try:
             response = connection.request(method, request, AttemptDeadline(timeout))
-            return self.read(node, response.status, response.retry_after, response.body, required)
+            return self.read_response(node, response, required)
         except OSError as error:
             raise self.connection_failed(node, error) from error
         except Unavailable:

@@ -63,6 +63,7 @@ class Response(typing.NamedTuple):
     body: bytes
     #: The connection cannot be reused.
     is_last: bool
+    key_shards: str = ""
 
 
 class ResponseParser:
@@ -72,6 +73,7 @@ class ResponseParser:
     """
 
     STATUS = re.compile(rb"HTTP/1\.([01]) (\d\d\d)(?: |$)")
+    RELEVANT_HEADER = re.compile(rb"\r\n((?:content-length|connection|transfer-encoding|retry-after|apus-key-shards):[^\r]*)")
     #: The size limit of the response head, and of a chunk's size line.
     HEAD_BYTES = 1 << 16
     #: The size limit of the body. A node buffers no more than this for all of its responses together.
@@ -82,13 +84,18 @@ class ResponseParser:
         self.buffer = bytearray()
         self.has_data = False
         self.is_eof = False
-        self.steps = self._response()
+        self.steps: collections.abc.Generator[None, None, Response] | None = None
 
     def take(self, data: bytes) -> Response | None:
         """Consumes received bytes, where empty `data` means EOF. Returns None until the response is complete.
 
         Raises `ConnectionError` if the response is invalid or truncated.
         """
+        if not self.steps:
+            if response := self._plain_response(data):
+                self.has_data = True
+                return response
+            self.steps = self._response()
         self.buffer += data
         self.has_data, self.is_eof = self.has_data or bool(data), not data
         try:
@@ -98,6 +105,15 @@ class ResponseParser:
         if not data:
             raise ConnectionResetError("the server closed the connection")
         return None
+
+    def _plain_response(self, data: bytes) -> Response | None:
+        """A shortcut for the usual response: successful, received whole, and without a header that changes its handling."""
+        head, separator, body = data.partition(b"\r\n\r\n")
+        if not separator or self.method not in ("GET", "POST") or not head.startswith((b"HTTP/1.1 200 ", b"HTTP/1.1 202 ")):
+            return None
+        if len(head) + len(separator) > self.HEAD_BYTES or self.RELEVANT_HEADER.findall(head.lower()) != [b"content-length: %d" % len(body)]:
+            return None
+        return Response(int(head[9:12]), None, body, False)
 
     def _response(self) -> collections.abc.Generator[None, None, Response]:
         status = 100
@@ -123,7 +139,9 @@ class ResponseParser:
                 self._check_size(len(self.buffer))
                 yield
             body, is_last = bytes(self.buffer), True
-        return Response(status, headers.get(b"retry-after", b"").decode("latin-1") or None, body, is_last or bool(self.buffer))
+        return Response(
+            status, headers.get(b"retry-after", b"").decode("latin-1") or None, body, is_last or bool(self.buffer),
+            headers.get(b"apus-key-shards", b"").decode("latin-1"))
 
     def _chunks(self) -> collections.abc.Generator[None, None, bytes]:
         body = bytearray()
@@ -197,10 +215,15 @@ def path_segment(name: typing.Any) -> str:
 
 def request_head(address: Address, method: str, path: str, headers: dict[str, str]) -> bytes:
     """The request line and the headers, without `Content-Length` and the final line breaks."""
-    target = urllib.parse.quote(address.path + path, safe=string.punctuation)
     if address.proxy and not address.is_secure:
-        target, headers = f"http://{address.headers['Host']}{target}", headers | _proxy_headers(address)
-    lines = [f"{method} {target} HTTP/1.1", *(f"{name}: {value}" for name, value in (address.headers | headers).items())]
+        headers = address.headers | headers | _proxy_headers(address)
+        return _encode_head(method, f"http://{address.headers['Host']}", address.path + path, *headers.items())
+    return _encode_head(method, "", address.path + path, *(address.headers | headers).items())
+
+
+@functools.lru_cache(maxsize=256)
+def _encode_head(method: str, origin: str, path: str, *headers: tuple[str, str]) -> bytes:
+    lines = [f"{method} {origin}{urllib.parse.quote(path, safe=string.punctuation)} HTTP/1.1", *(f"{name}: {value}" for name, value in headers)]
     for line in lines:
         if "\r" in line or "\n" in line:
             raise ValueError(f"a request header must not contain a line break: {line!r}")

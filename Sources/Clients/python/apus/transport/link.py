@@ -7,7 +7,7 @@ import typing
 
 from apus.aliases import A
 from apus.errors import Unavailable
-from apus.transport.http import Address, request_head
+from apus.transport.http import build_request
 from apus.transport.nodes import NodeList
 from apus.transport.streams import AsyncConnection
 from apus.transport.timeouts import AttemptDeadline
@@ -27,19 +27,12 @@ class Link:
         self.headers = headers
         self._connection: AsyncConnection | None = None
         self._is_abandoned = False
-        #: The address, path and encoded head of the last request, which the next request usually repeats.
-        self._head: tuple[Address | None, str, bytes] = None, "", b""
 
     def set_headers(self, headers: dict[str, str]) -> None:
         """Replaces the headers of all later requests."""
-        self.headers, self._head = headers, (None, "", b"")
+        self.headers = headers
 
-    def _encode(self, address: Address, path: str, body: bytes) -> bytes:
-        if self._head[:2] != (address, path):
-            self._head = address, path, request_head(address, "POST", path, {"Content-Type": "application/json"} | (self.headers or {}))
-        return b"%s\r\nContent-Length: %d\r\n\r\n%s" % (self._head[2], len(body), body)
-
-    async def post(self, path: str, body: bytes, timeout: float, read: typing.Callable[[str], A]) -> A:
+    async def post(self, path: str, body: bytes, timeout: float, read: typing.Callable[[str], A], headers: dict[str, str] | None = None) -> A:
         """Raises `Refused` if the request is wrong, and `Unavailable` if another node or a later retry may succeed.
 
         `read` parses the response body, and raises `ValueError` if the body cannot be from a node.
@@ -54,7 +47,8 @@ class Link:
                 connection = self._connection = await AsyncConnection.open(address, AttemptDeadline(min(timeout, _CONNECT_SECONDS)))
             if self._is_abandoned:
                 raise Abandoned
-            status, retry_after, text, _ = await connection.request("POST", self._encode(address, path, body), AttemptDeadline(timeout))
+            request = build_request(address, "POST", path, body, (self.headers or {}) | (headers or {}))
+            status, retry_after, text, *_ = await connection.request("POST", request, AttemptDeadline(timeout))
         except OSError as error:
             raise self.nodes.connection_failed(node, error) from None
         if status < 300:

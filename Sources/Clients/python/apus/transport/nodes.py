@@ -16,7 +16,8 @@ import typing
 from apus.aliases import A, Async
 from apus.errors import Refused, Unavailable
 from apus.forks import ProcessLocal
-from apus.transport.http import RAW_RESPONSE, Address, encode_body
+from apus.keys import KeyGenerator
+from apus.transport.http import RAW_RESPONSE, Address, Response, encode_body
 from apus.transport.proxies import proxy_hint, with_proxy
 from apus.transport.timeouts import DEFAULT_TIMEOUT_SECONDS, AttemptTimeout
 
@@ -31,6 +32,12 @@ _LIVE_NODE_FACTOR = 5
 _BODY_BYTES_PER_SECOND = 1 << 20
 #: A timeout of 0 means a single attempt of this length.
 _SINGLE_ATTEMPT_SECONDS = 1
+
+
+class AdvisedDocument(dict[str, typing.Any]):
+    """The response to a submission, with its `Apus-Key-Shards` header."""
+
+    key_shards: str
 
 
 class NodeList(ProcessLocal):
@@ -54,9 +61,12 @@ class NodeList(ProcessLocal):
         self.current = random.randrange(len(self.addresses))
         #: Nodes that timed out and have not responded since.
         self.silent: set[int] = set()
+        self.keys = KeyGenerator()
 
     def fail(self, failed: int) -> None:
         """Moves on to the next node, unless a concurrent request has already done so."""
+        # Keys that belong to a dead or full node would delay every later submission.
+        self.keys.reset()
         if self.current == failed:
             self.current = (failed + 1) % len(self.addresses)
 
@@ -67,6 +77,14 @@ class NodeList(ProcessLocal):
         self.fail(node)
         address = self.addresses[node]
         return Unavailable(f"{address.name}: {f'{error}' or type(error).__name__}{proxy_hint(address)}")
+
+    def read_response(self, node: int, response: Response, required: dict[str, type] | None) -> typing.Any:
+        """See `read`."""
+        document = self.read(node, response.status, response.retry_after, response.body, required)
+        if response.key_shards and isinstance(document, dict):
+            document = AdvisedDocument(document)
+            document.key_shards = response.key_shards
+        return document
 
     def read(self, node: int, status: int, retry_after: str | None, text: bytes, required: dict[str, type] | None) -> typing.Any:
         """Decodes a response. `required` has the names and types of the members that it must contain.

@@ -228,7 +228,7 @@ class AsyncTransport(RetryingTransport):
                     connection.close()
                 connection = await AsyncConnection.open(address, deadline)
                 response = await connection.request(method, request, deadline)
-            return self.read(node, response.status, response.retry_after, response.body, required)
+            return self.read_response(node, response, required)
         except OSError as error:
             raise self.connection_failed(node, error) from error
         except Unavailable:

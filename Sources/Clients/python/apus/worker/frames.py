@@ -118,6 +118,7 @@ class SupervisorChannel:
         self.received = bytearray()
         self.unsent = bytearray()
         self.is_open = True
+        self._is_awaiting_writability = False
         opened.setblocking(False)
         self.loop.add_reader(opened, self.read)
 
@@ -158,8 +159,9 @@ class SupervisorChannel:
             self.unsent.clear()
         if self.unsent:
             self.loop.add_writer(self.socket, self._write)
-        else:
+        elif self._is_awaiting_writability:
             self.loop.remove_writer(self.socket)
+        self._is_awaiting_writability = bool(self.unsent)
 
     def close(self) -> None:
         if self.is_open:

@@ -17,6 +17,7 @@ from apus.transport.nodes import NodeList
 from apus.worker import frames
 from apus.worker.failure_log import FailedAttempt
 from apus.worker.outcomes import Outcome, error_document
+from apus.worker.prefetch import PREFETCH_HOLD_SECONDS
 from apus.worker.processes import Process, ProcessTable
 from apus.worker.session import LINGER_SECONDS, Attempt, LeaseSession, SessionConfig
 from apus.worker.settings import ASYNC, SYNC
@@ -202,6 +203,7 @@ class SyncSession(ProcessSession):
         super().__init__(config, nodes, table, on_import_failure)
         #: An estimate of the median run time by task type, in seconds.
         self._durations: dict[str, float] = {}
+        self._latest_types: set[str] = set()
         self._progress_link = Link(nodes)
         self._progress_lock = asyncio.Lock()
 
@@ -209,6 +211,13 @@ class SyncSession(ProcessSession):
     def capacity(self) -> int:
         is_chunked = self.config.chunk_seconds is not None
         return (self.config.slots if is_chunked and self.available else len(self.available)) - len(self.waiting)
+
+    @property
+    def seconds_per_task(self) -> float:
+        """That of the slowest type among the latest outcomes."""
+        if self.config.chunk_seconds is not None:
+            return math.inf
+        return max((self._durations[task_type] for task_type in self._latest_types), default=math.inf)
 
     def missing_processes(self) -> int:
         return (self.config.slots if self.config.chunk_seconds is None else 1) - len(self.processes)
@@ -228,11 +237,11 @@ class SyncSession(ProcessSession):
 
     def _batch_size(self, attempts: list[Attempt]) -> int:
         """Very short tasks share a process, because waking another one takes longer than running them."""
-        seconds = 0.0
+        seconds, limit = 0.0, (PREFETCH_HOLD_SECONDS if attempts[-1].is_prefetched else LINGER_SECONDS) / 2
         for count, attempt in enumerate(attempts):
             # `rebalance` takes a slow batch apart only right after its response, and an attempt with a job number comes from such a batch.
             seconds += 1 if attempt.job_number or attempt.lease not in self._newest else self._durations.get(attempt.task["task_type"], 1)
-            if seconds >= LINGER_SECONDS / 2:
+            if seconds >= limit:
                 return max(1, count)
         return len(attempts)
 
@@ -272,12 +281,15 @@ class SyncSession(ProcessSession):
 
     def _finish_all(self, outcomes: collections.abc.Iterable[frames.TimedOutcome]) -> None:
         """An outcome may arrive twice: through the shared page, and in a frame."""
+        types = set()
         for outcome, seconds in outcomes:
             if attempt := self.attempts.get(outcome.lease):
                 # Fixed steps, so that one descheduled run barely moves the estimate.
                 estimate = self._durations.get(attempt.task["task_type"], seconds)
                 self._durations[attempt.task["task_type"]] = estimate * (1.2 if seconds > estimate else 0.8)
+                types.add(attempt.task["task_type"])
                 self.finish(outcome)
+        self._latest_types = types or self._latest_types
 
     def _take_back(self, process: Process) -> None:
         """Gives the tasks of its batch that have not started to other processes."""

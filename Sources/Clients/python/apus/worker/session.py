@@ -23,6 +23,7 @@ from apus.version import __version__
 from apus.worker.failure_log import FailedAttempt
 from apus.worker.job import timeout_error
 from apus.worker.outcomes import Outcome
+from apus.worker.prefetch import PREFETCH_HOLD_SECONDS, PrefetchWindow
 from apus.worker.reporter import Backoff, Reporter
 from apus.worker.responses import LeaseResponse
 
@@ -51,6 +52,8 @@ class Attempt:
     #: The lease and its task as JSON.
     text: str
     deadline: float
+    #: It was leased beyond the free slots, and must start or be released before the next lease request.
+    is_prefetched: bool = False
     #: What runs it: a job or a process. None while it is waiting.
     executor: typing.Any = None
     #: Why its result is no longer needed: `cancelled`, `timeout`, `lost` or `shutdown`.
@@ -74,7 +77,8 @@ class LeaseSession(abc.ABC):
     A lease is *waiting* (for a process, or for its chunk to fill), then *running*, then *finished*, until a node acknowledges its outcome.
     Every request lists the leases in these states that are not lost; the cluster gives any other to another worker.
 
-    Invariants: each attempt finishes once, an attempt that is stopped while waiting never runs, and no task is twice in one chunk.
+    Invariants: each attempt finishes once, an attempt that is stopped while waiting never runs, no task is twice in one chunk, and
+    no request lists a prefetched attempt that has not started.
     All methods run on one event loop.
     """
 
@@ -98,6 +102,8 @@ class LeaseSession(abc.ABC):
         self.outcome_counts: collections.Counter[tuple[str, str]] = collections.Counter()
         #: The leases of the last response that have not finished.
         self._newest: set[str] = set()
+        self._prefetch = PrefetchWindow()
+        self._prefetched: list[Attempt] = []
         self._wakeup = asyncio.Event()
         #: The waiting request cannot be granted a task, so abandoning it loses none.
         self._is_polling_without_capacity = False
@@ -108,6 +114,11 @@ class LeaseSession(abc.ABC):
     @abc.abstractmethod
     def capacity(self) -> int:
         """How many more tasks it can accept now."""
+
+    @property
+    def seconds_per_task(self) -> float:
+        """The expected run time of a task, which determines how many are prefetched. Infinity disables prefetching."""
+        return math.inf
 
     @abc.abstractmethod
     def launch(self, attempts: list[Attempt]) -> int:
@@ -162,10 +173,12 @@ class LeaseSession(abc.ABC):
         body = self._request_body(0 if self.is_draining else min(len(holding) + capacity, 1000), holding, wait)
         if outcomes:
             body = body[:-1] + b',"outcomes":[' + b",".join(outcome.text for outcome in outcomes) + b"]}"
+        prefetch = min(self._prefetch.size(self.seconds_per_task), 1000 - len(holding) - capacity) if capacity else 0
+        headers = {"Apus-Prefetch": f"{prefetch}"} if prefetch > 0 else None
         self.reporter.hold(time.monotonic())
         self._is_polling_without_capacity = not (capacity or self.is_draining or outcomes or self.reporter.leases)
         try:
-            response = await self.link.post("/api/leases", body, wait + 10, LeaseResponse.parse)
+            response = await self.link.post("/api/leases", body, wait + 10, LeaseResponse.parse, headers)
         except Refused as error:
             if not outcomes:
                 raise
@@ -219,14 +232,28 @@ class LeaseSession(abc.ABC):
             if attempt := self.attempts.get(stopped["lease"]):
                 self.stop(attempt, stopped["reason"])
         for leased, text in response.leases:
-            self._accept(Attempt(leased["lease"], leased["task"], text, self.last_response_at + leased["task"]["timeout"]))
+            deadline = self.last_response_at + leased["task"]["timeout"]
+            self._accept(Attempt(leased["lease"], leased["task"], text, deadline, leased.get("prefetched", False)))
         self.dispatch()
 
     async def _linger(self) -> None:
         if self._newest:
-            await self._sleep(LINGER_SECONDS)
+            await self._sleep(PREFETCH_HOLD_SECONDS if self._prefetched else LINGER_SECONDS)
             self.rebalance([self.attempts[lease] for lease in self._newest])
             self._newest.clear()
+        if self._prefetched:
+            self._release_prefetched()
+
+    def _release_prefetched(self) -> None:
+        """Returns the prefetched tasks that have not started, so that they do not wait behind a slow task."""
+        prefetched, self._prefetched = self._prefetched, []
+        unstarted = [attempt for attempt in prefetched if attempt.executor is None]
+        for attempt in unstarted:
+            self.finish(Outcome.released(attempt.lease))
+        if unstarted:
+            self._prefetch.record_failure()
+        else:
+            self._prefetch.record_success(len(prefetched))
 
     async def _sleep(self, seconds: float) -> None:
         self._wakeup.clear()
@@ -246,6 +273,8 @@ class LeaseSession(abc.ABC):
         self.attempts[attempt.lease] = attempt
         self.waiting.append(attempt)
         self._newest.add(attempt.lease)
+        if attempt.is_prefetched:
+            self._prefetched.append(attempt)
 
     def dispatch(self) -> None:
         """Starts the waiting attempts that can start."""

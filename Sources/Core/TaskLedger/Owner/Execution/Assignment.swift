@@ -20,6 +20,8 @@ public struct Assignment: Hashable, Sendable {
     /// Whether the task has no retries left, so that a failure of this attempt is final. Always false if the owner runs
     /// an older release that does not send this flag.
     public var isLastAttempt = false
+    /// Whether the task's first lease was prefetched and returned unstarted, and therefore was no attempt.
+    public var wasReturnedUnstarted = false
 
     public init(
         ledger: LedgerID, id: TaskID, token: FencingToken, spec: TaskSpec, isIsolated: Bool,

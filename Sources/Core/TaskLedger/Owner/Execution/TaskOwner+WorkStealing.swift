@@ -16,6 +16,11 @@ public struct StealRequest: Hashable, Sendable {
 /// Grants tasks to nodes that steal work. Only owners grant tasks, so a stolen task is never stolen again, and it stays
 /// in its ledger.
 extension TaskOwner {
+    /// Returns whether a task of a matching type is ready, even if a limit keeps it from starting.
+    public func hasReadyTask(ofTypeWhere isIncluded: (String) -> Bool) -> Bool {
+        scheduler.ready.containsType(where: isIncluded)
+    }
+
     /// Leases ready tasks to a node that is stealing work (the thief), and returns their number. The tasks are sent to
     /// the thief once their leases are committed. This node remains the owner of the tasks.
     ///

@@ -21,6 +21,7 @@ extension TaskOwner {
     /// them.
     ///
     /// - Parameter holder: The worker's name, with a new generation for this grant.
+    /// - Returns: The new leases. Those after the first `leaseRequest.wanted` are prefetched.
     public mutating func leaseTasks(
         for leaseRequest: WorkerLeaseRequest, as holder: NodeID, via contactNode: NodeName, maxBytes: Int,
         at now: Instant,
@@ -31,16 +32,25 @@ extension TaskOwner {
         var wanted = FilteredReadyQueue.WorkerFilter(types: Set(leaseRequest.taskTypes), queues: leaseRequest.queues)
         var assignments: [Assignment] = []
         var size = 0
-        func fitsResponse(_ record: TaskRecord) -> Bool { assignments.isEmpty || size + record.cost <= maxBytes }
+        var limit = Int(leaseRequest.wanted) + Int(leaseRequest.prefetch)
+        func fitsResponse(_ record: TaskRecord) -> Bool {
+            // Prefetching ends at the first task that does not qualify, so that no later task overtakes it.
+            if assignments.count >= leaseRequest.wanted, !mayPrefetch(record, for: leaseRequest, at: now) {
+                limit = assignments.count
+            }
+            return assignments.count < limit && (assignments.isEmpty || size + record.cost <= maxBytes)
+        }
         func leaseTask(_ record: TaskRecord, inLedgerAt index: Int) {
             size += record.cost
-            let assignment = ledgers[index].makeAssignment(forNextAttemptOf: record)
+            var assignment = ledgers[index].makeAssignment(forNextAttemptOf: record)
+            assignment.wasReturnedUnstarted = leases.workers.returnedPrefetches[record.id] != nil
             let lease = Lease(
                 token: assignment.token, holder: holder, at: timestamp, isStarted: false,
                 workerLeaseMilliseconds: leaseRequest.leaseMilliseconds)
             self.appendEvent(.leased(record.id, lease), inLedgerAt: index)
             scheduler.consumeCredit(forQueue: record.spec.queue)
             trackWorkerLease(lease, of: assignment.attempt, spec: record.spec, at: now, contactNode: contactNode)
+            if assignments.count >= leaseRequest.wanted { leases.workers.markPrefetched(record.id) }
             assignments.append(assignment)
         }
         func exceedsSortKeyLimit(_ item: ReadyQueue.Item) -> Bool {
@@ -55,14 +65,14 @@ extension TaskOwner {
             return true
         }
         var unavailable: [ReadyQueue.Item] = []
-        for id in leaseRequest.preferredTasks where assignments.count < leaseRequest.wanted {
+        for id in leaseRequest.preferredTasks where assignments.count < limit {
             guard let index = ledgerIndex(of: id), let record = ledgers[index].primary.state[id] else { continue }
             let preferred = readyQueueItem(for: record, in: ledgers[index].primary.id)
             if !leaseIfReady(preferred) { unavailable.append(preferred) }
         }
         // A preferred task is unavailable if another node requested it first. Lease another task with the same fairness
         // key instead. That key is next in the cluster-wide fair order, even if it is not next on this node.
-        for preferred in unavailable where assignments.count < leaseRequest.wanted {
+        for preferred in unavailable where assignments.count < limit {
             // Use a replacement task only if it has the same priority as the task that this node would lease next.
             // Between different priorities, the order depends on task age and not on fairness keys.
             guard let next = scheduler.ready.oldestItem(inSameFairnessFlowAs: preferred),
@@ -76,7 +86,7 @@ extension TaskOwner {
                 _ = leaseIfReady(next)
             }
         }
-        while assignments.count < leaseRequest.wanted, let item = scheduler.ready.popNextTask(matching: &wanted) {
+        while assignments.count < limit, let item = scheduler.ready.popNextTask(matching: &wanted) {
             guard let (index, record) = readyTask(for: item) else { continue }
             if let expires = record.expires, expires <= now {
                 // Popping the item charged its queue and fairness key for one task. Put the item back to undo that
@@ -92,6 +102,20 @@ extension TaskOwner {
             leaseTask(record, inLedgerAt: index)
         }
         return assignments
+    }
+
+    /// Returns whether a task may be leased to a worker that has no free slot for it yet. The worker returns such a
+    /// task if it does not start within milliseconds, and may die before it starts.
+    ///
+    /// - An at-most-once task would fail with the worker, although it never ran.
+    /// - A task with an earlier lease would be suspected of crashing the worker (`enforceWorkerLeaseDeadlines`).
+    /// - A task of a limited queue or type would use up the limit while it waits.
+    /// - A task whose timeout is shorter than the lease would time out on a dead worker, and use a retry.
+    /// - A task that is about to expire could start too late.
+    private func mayPrefetch(_ record: TaskRecord, for leaseRequest: WorkerLeaseRequest, at now: Instant) -> Bool {
+        record.attempts == 0 && record.spec.delivery == .atLeastOnce && !scheduler.isLimited(record.spec)
+            && record.spec.timeout >= leaseRequest.leaseMilliseconds
+            && record.expires.map { $0 - now >= Limits.prefetchExpiryMargin } ?? true
     }
 
     /// Returns up to `limit` tasks that this node would lease to the worker next, in order, without leasing them.
@@ -263,9 +287,9 @@ extension TaskOwner {
         leases.workers.takeWorkersToNotify()
     }
 
-    /// Returns whether a worker that serves these types may find a ready task.
-    public func mayHaveReadyTasks(ofTypes types: Set<String>) -> Bool {
-        !isPaused && scheduler.ready.hasStartableTask(ofTypes: types)
+    /// Returns whether a worker that serves these types and queues may find a ready task. No queues means all queues.
+    public func mayHaveReadyTasks(ofTypes types: Set<String>, inQueues queues: [String] = []) -> Bool {
+        !isPaused && scheduler.ready.nextItem(matching: .init(types: types, queues: queues)) != nil
     }
 
     static let timeoutType = "timeout"
@@ -283,11 +307,12 @@ extension TaskOwner {
             updateLeaseTimer(for: tracked.lease.attempt)
         } else if now < tracked.nextDeadline {
             updateLeaseTimer(for: tracked.lease.attempt)
-        } else if tracked.expiresAt <= now {
+        } else if tracked.expiresAt <= now || tracked.isPrefetched && !lease.isStarted {
             // Count the expired lease as a crash caused by the task if the attempt had started, or if an earlier lease
             // also ended without a reported start. The second case catches a task that crashes its worker before the
             // start can be reported.
-            let isBlamed = lease.isStarted || record.unstartedLeases > 0
+            let returnedCount: UInt32 = leases.workers.returnedPrefetches[record.id] == nil ? 0 : 1
+            let isBlamed = lease.isStarted || record.unstartedLeases > returnedCount
             interruptAttempt(
                 of: record, lease: lease, countsAgainstTask: isBlamed, inLedgerAt: index, timestamp: timestamp)
         } else {
@@ -324,13 +349,24 @@ extension TaskOwner {
                 }
                 // Record the attempt's start first, because a short attempt can finish before the worker has reported
                 // that start.
-                if report.outcome != .released { recordAttemptsStarted([attempt], at: now, timestamp: lease.at) }
+                if report.outcome != .released {
+                    recordAttemptsStarted([attempt], at: now, timestamp: lease.at)
+                } else if !lease.isStarted, leases.workers[attempt.id]?.isPrefetched == true {
+                    leases.workers.returnedPrefetches[attempt.id] = attempt.ledger
+                }
                 stopTrackingLease(of: attempt.id, inLedgerAt: index)
             }
         }
         receive(report, from: holder, at: now, timestamp: timestamp, into: &effects)
         acknowledgeAfterCommit(requestID: requestID, in: attempt.ledger)
         return true
+    }
+
+    /// Returns whether another task, a workflow or a webhook may be waiting for the outcome of this task.
+    public func hasDependentWork(on id: TaskID) -> Bool {
+        guard let spec = task(id)?.spec else { return false }
+        return spec.workflow != nil || spec.orderingKey != nil || spec.callbackURL != nil || scheduler.isLimited(spec)
+            || parents.isAwaited(id)
     }
 
     /// Returns whether the ledger has recorded an outcome for this attempt. An interruption does not count as an
@@ -347,6 +383,10 @@ extension TaskOwner {
 }
 
 extension Limits {
+    /// The maximum number of tasks that a worker can prefetch in one request.
+    public static let prefetchTasks = 100
+    /// A task is not prefetched if it expires within this time.
+    static let prefetchExpiryMargin = Duration.seconds(1)
     /// The time by which a paused owner postpones the deadlines of a worker's lease at each check. An owner is paused
     /// while it is draining or has lost its permit to start tasks.
     static let pausedLeaseCheckInterval = Duration.seconds(1)

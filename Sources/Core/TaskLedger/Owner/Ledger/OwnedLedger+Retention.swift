@@ -19,6 +19,7 @@ extension OwnedLedger {
             retention.retainStep(record.id, ofWorkflow: root)
         } else {
             retention.markEvictable(record)
+            if hasRegistry { retention.largePayloads.addIfLarge(record) }
         }
         return true
     }

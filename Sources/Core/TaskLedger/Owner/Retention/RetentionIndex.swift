@@ -21,6 +21,8 @@ struct RetentionIndex: Sendable {
     private var evictable: Deque<TaskID> = []
     /// The evictable tasks whose results are stored as files.
     private var evictableFiles = SortedChunks<TaskID>()  // Bound: one entry per task of the ledger.
+    /// The evictable tasks with large payloads. Empty without a registry.
+    var largePayloads = LargePayloads()
     /// Finished tasks that a workflow still needs, by workflow.
     private(set) var retainedSteps: [TaskID: SortedChunks<TaskID>] = [:]  // Bound: one entry per task of the ledger.
     /// Steps that their workflows no longer need, and that become evictable in batches.
@@ -97,6 +99,7 @@ struct RetentionIndex: Sendable {
 
     /// Removes a finished task that is about to run again, so that its next outcome is not listed twice.
     mutating func removeForNewRun(_ record: TaskRecord) {
+        largePayloads.remove(record.id)
         if !remove(record), let position = evictable.firstIndex(of: record.id) { evictable.remove(at: position) }
     }
 
@@ -110,6 +113,7 @@ struct RetentionIndex: Sendable {
             + retryableWorkflows.takeAll()
         let stored = evictable + evictableDeadLetters.map(\.id) + retained
         evictable = []
+        largePayloads = LargePayloads()
         evictableFiles = SortedChunks()
         evictableDeadLetters = SortedChunks()
         retainedSteps = [:]

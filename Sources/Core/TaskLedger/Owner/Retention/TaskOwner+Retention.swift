@@ -11,6 +11,8 @@ public struct Retention: Sendable, Hashable {
     public var unwrittenOutcomes = Limits.unwrittenOutcomes
     /// The approximate bytes that all outcomes together may use.
     public var outcomeBytes = Limits.outcomeBytes
+    /// The bytes of large payloads that a ledger keeps after their tasks are written to the Redis registry.
+    public var largePayloadBytes = 16 << 20
     /// The number of tasks of failed workflows that are kept so that the workflows can be retried.
     public var retryableWorkflowTasks = Limits.retryableWorkflowTasks
     /// Approximate bytes that the records of signals and files may occupy.
@@ -88,6 +90,13 @@ extension TaskOwner {
             if !evictIfPossible(oldest, inLedgerAt: index) { held.append(oldest) }
         }
         ledgers[index].retention.putBackEvictable(held)
+        while remaining > 0,
+            let oldest = ledgers[index].retention.largePayloads.oldest(over: retention.largePayloadBytes),
+            evictIfPossible(oldest, inLedgerAt: index)
+        {
+            ledgers[index].retention.largePayloads.remove(oldest)
+            remaining -= 1
+        }
         let hasMoreToRelease = retryableTaskCount > 0 || ledgers[index].retention.hasReleasedSteps
         // Evict the oldest tasks with result files while the file quota is exceeded. Stop at a task whose webhook
         // delivery task has not been created yet; a later pass evicts that task.

@@ -59,6 +59,22 @@ extension TaskOwner {
         return meters.drain.estimatedSecondsToFinish(taskCount: excessTasks)
     }
 
+    /// Returns whether clients may direct all tasks like `specs` to this node, by their choice of idempotency keys.
+    ///
+    /// A task with a key cannot be forwarded to another node. Random keys must therefore spread the tasks while a limit
+    /// of this node, or this node's share of a cluster-wide limit, could hold them back.
+    public func canOwnAllTasks(like specs: [TaskSpec]) -> Bool {
+        guard !isPaused, unfinishedCount + Limits.batchTasks <= settings.maxQueued / 10,
+            usedCapacityBytes + Limits.bodyBytes <= settings.maxQueuedBytes / 10,
+            ledgers.indices.allSatisfy({ ledgers[$0].primary.state.keys.cost <= settings.maxKeyBytes / 2 })
+        else { return false }
+        return specs.allSatisfy { spec in
+            let queue = scheduler.limits.rules[spec.queue]
+            return queue?.maxLength == nil && queue?.maxBytes == nil
+                && scheduler.gates.byType[spec.type]?.rules.concurrency == nil
+        }
+    }
+
     /// Samples the rate at which tasks finish. Call this periodically.
     public mutating func sampleTaskFinishRate(at now: Instant) { meters.sampleDrainRate(at: now) }
 }

@@ -47,9 +47,10 @@ extension API {
             )
         }
         let document = batchResponseDocument(for: items, submittedSpecs: specs, outcomes: outcomes)
+        var headers = retryAfterHeader(for: outcomes)
+        headers[.apusKeyShards] = await keyShardsHeader(after: specs)
         return jsonResponse(
-            document, status: document.rejected == 0 ? .accepted : Self.multiStatus,
-            headers: retryAfterHeader(for: outcomes),
+            document, status: document.rejected == 0 ? .accepted : Self.multiStatus, headers: headers,
             reservingBytes: 64 + 48 * items.count)
     }
 

@@ -71,6 +71,7 @@ extension API {
             throw submissionProblem(for: rejection, taskType: spec.type)
         }
         var headers: HTTPFields = [.location: "/api/tasks/\(accepted.id)"]
+        headers[.apusKeyShards] = await keyShardsHeader(after: [spec])
         wait?.addPreferenceAppliedHeader(to: &headers)
         if accepted.isRepeated { headers[.idempotentReplayed] = "true" }
         if let wait {

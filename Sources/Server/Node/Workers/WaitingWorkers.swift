@@ -1,0 +1,62 @@
+import ApusPrimitives
+
+/// The workers whose polls are waiting for tasks at this node, grouped by what they serve.
+///
+/// A task goes to the idle worker that started waiting last. Under a light load, a few workers then do all the work and
+/// receive several tasks at a time, whatever the number of workers. If no worker is idle, the task goes to the worker
+/// that has waited longest, which spreads long tasks evenly.
+struct WaitingWorkers {
+    struct Entry {
+        let worker: NodeName
+        let interest: OfferInterest
+        /// The number of tasks that the worker would take.
+        let wanted: Int
+        /// Whether the worker runs no task.
+        var isIdle: Bool
+    }
+
+    private struct Group {
+        /// Both lists are in the order in which the workers started waiting.
+        var idle: [NodeName] = []
+        var busy: [NodeName] = []
+        var wanted = 0
+        /// Orders the groups, so that simulations are reproducible.
+        let number: Int
+    }
+
+    private var groups: [OfferInterest: Group] = [:]  // Bound: at most `Limits.workers` entries.
+    private var lastGroupNumber = 0
+
+    var isEmpty: Bool { groups.isEmpty }
+    var interests: [OfferInterest] { groups.sorted { $0.value.number < $1.value.number }.map(\.key) }
+    var interestsOfIdleWorkers: [OfferInterest] { interests.filter { groups[$0]?.idle.isEmpty == false } }
+
+    /// The task types, and the total number of tasks, that the workers with these interests are waiting for.
+    func demand(of interests: [OfferInterest]) -> WorkerInterest {
+        WorkerInterest(
+            taskTypes: Array(Set(interests.flatMap(\.types)).sorted().prefix(Limits.workerTypes)),
+            wanted: UInt32(clamping: interests.reduce(0) { $0 + (groups[$1]?.wanted ?? 0) }))
+    }
+
+    /// Returns the worker that should get the next task.
+    func next(for interest: OfferInterest) -> NodeName? { groups[interest].flatMap { $0.idle.last ?? $0.busy.first } }
+
+    mutating func insert(_ entry: Entry) {
+        lastGroupNumber += 1
+        var group = groups.removeValue(forKey: entry.interest) ?? Group(number: lastGroupNumber)
+        if entry.isIdle { group.idle.append(entry.worker) } else { group.busy.append(entry.worker) }
+        group.wanted += entry.wanted
+        groups[entry.interest] = group
+    }
+
+    mutating func remove(_ entry: Entry) {
+        guard var group = groups.removeValue(forKey: entry.interest) else { return }
+        if entry.isIdle {
+            if let index = group.idle.lastIndex(of: entry.worker) { group.idle.remove(at: index) }
+        } else if let index = group.busy.firstIndex(of: entry.worker) {
+            group.busy.remove(at: index)
+        }
+        group.wanted -= entry.wanted
+        if !group.idle.isEmpty || !group.busy.isEmpty { groups[entry.interest] = group }
+    }
+}

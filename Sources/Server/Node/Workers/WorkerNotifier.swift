@@ -1,0 +1,115 @@
+import ApusPrimitives
+import ApusTaskLedger
+
+/// Notifies nodes that this owner has ready tasks for their workers.
+///
+/// A worker that polls this node is cheapest: it needs no messages, and its lease can share a commit with the task's
+/// acceptance. A task is therefore offered in this order:
+///
+/// 1. A prefetching worker that is about to return may keep it (`QuickWorkers`).
+/// 2. An idle worker of this node is woken before the new entries are written.
+/// 3. The subscribed nodes (`WaitingWorkerNodes`) are notified, one per ready task. While tasks remain, each further
+///    round notifies twice as many nodes, because a subscriber's workers may all be busy.
+///
+/// `@unchecked`: accessed only on the event loop.
+final class WorkerNotifier: @unchecked Sendable {
+    private let node: NodeContext
+    private var subscribers = WaitingWorkerNodes()
+    private let alarm: Alarm<Instant>
+    /// The next round of notifications. Nil while no subscriber has a ready task.
+    private var nextRound: (at: Instant, nodesPerTask: Int)?
+    let quickWorkers: QuickWorkers
+
+    init(_ node: NodeContext) {
+        self.node = node
+        quickWorkers = QuickWorkers(node)
+        alarm = Alarm(on: node.scheduler)
+    }
+
+    /// The total number of tasks that the waiting workers would take.
+    var wanted: Int { subscribers.wanted }
+
+    func stop() { alarm.cancel() }
+
+    // MARK: Subscriptions
+
+    /// Subscribes a node that has announced waiting workers.
+    func subscribe(_ workerNode: NodeID, to demand: WorkerInterest, on queue: isolated OwnedQueue) {
+        guard demand.wanted > 0 else { return subscribers.remove(workerNode) }
+        let interest = OfferInterest(types: demand.taskTypes, queues: [])
+        subscribers.subscribe(workerNode, to: interest, at: node.now) { _ in Int(demand.wanted) }
+        if queue.owner.readyCount > 0 || queue.owner.mayRequestCredits { queue.scheduleTurn() }
+    }
+
+    /// Subscribes the node that sent `request`, unless a matching task is ready now. Returns whether it did.
+    func trySubscribe(_ workerNode: NodeID, after request: WorkerLeaseRequest, on queue: isolated OwnedQueue) -> Bool {
+        let interest = OfferInterest(types: request.taskTypes, queues: request.queues)
+        guard !queue.hasReadyTask(for: interest) else { return false }
+        subscribers.subscribe(workerNode, to: interest, at: node.now) { max($0, 1, Int(request.wanted)) }
+        if queue.owner.mayRequestCredits { queue.scheduleTurn() }
+        return true
+    }
+
+    // MARK: Notifications
+
+    /// Called in the decide phase.
+    func wakeIdleLocalWorkers(on queue: isolated OwnedQueue) {
+        guard queue.owner.readyCount > 0 else { return }
+        let requests = node.components.workerRequests
+        for interest in requests.onLoop({ $0.waiting.interestsOfIdleWorkers }) where queue.hasReadyTask(for: interest) {
+            guard let expected = quickWorkers.expectedWorker(for: interest, readyCount: queue.owner.readyCount),
+                expected.node == node.name
+            else {
+                requests.onLoop { $0.wakeNextWorker(for: interest) }
+                continue
+            }
+            requests.onLoop { $0.wakeIfWaitingForTasks(expected.worker) }
+            scheduleTurn(at: expected.until, on: queue)
+        }
+    }
+
+    /// Called in the dispatch phase.
+    func notifySubscribers(on queue: isolated OwnedQueue) {
+        let (now, readyCount) = (node.now, queue.owner.readyCount)
+        subscribers.removeExpired(at: now)
+        guard readyCount > 0 else {
+            nextRound = nil
+            return alarm.cancel()
+        }
+        let round = nextRound ?? (now, 1)
+        let nodes = subscribers.nodes(upTo: round.at <= now ? readyCount * round.nodesPerTask : 1) {
+            workerNode, interest in
+            guard let expected = quickWorkers.expectedWorker(for: interest, readyCount: readyCount),
+                expected.node != workerNode
+            else { return queue.hasReadyTask(for: interest) }
+            scheduleTurn(at: expected.until, on: queue)
+            return false
+        }
+        guard !nodes.isEmpty else { return nextRound = nil }
+        if round.at <= now {
+            for (workerNode, interests) in nodes { notify(workerNode, of: interests, on: queue) }
+            nextRound = (now + Limits.notificationInterval, min(2 * round.nodesPerTask, Limits.members))
+        }
+        if let nextRound { scheduleTurn(at: nextRound.at, on: queue) }
+    }
+
+    private func scheduleTurn(at time: Instant, on queue: isolated OwnedQueue) {
+        alarm.set(for: time, after: time - node.now) { queue.onLoop { $0.scheduleTurn() } }
+    }
+
+    private func notify(_ workerNode: NodeID, of interests: [OfferInterest], on queue: isolated OwnedQueue) {
+        subscribers.remove(workerNode)
+        var types: Set<String> = []
+        for interest in interests {
+            types.formUnion(
+                interest.types.filter { queue.owner.mayHaveReadyTasks(ofTypes: [$0], inQueues: interest.queues) })
+        }
+        let wakeup = WorkerWakeup(workers: [], taskTypes: Array(types.sorted().prefix(Limits.workerTypes)))
+        node.rpc.notify(.wakeWorkers, wakeup, to: workerNode)
+    }
+}
+
+extension Limits {
+    /// How long an owner waits for a notified node to lease its tasks, before it notifies more nodes.
+    static let notificationInterval = Duration.milliseconds(2)
+}

@@ -1,0 +1,92 @@
+import ApusPrimitives
+import Testing
+
+@testable import ApusTaskLedger
+
+/// Tests which tasks an owner leases beyond a worker's free slots, and what happens if they never start.
+@Suite struct PrefetchTests {
+    private let harness = OwnerHarness()
+    private let holder = NodeID(name: Sample.name("w"), generation: Generation(7))
+    private static let plain = TaskSpec(type: "t", retry: RetryPolicy(maxRetries: 0))
+
+    private func lease(wanted: UInt32 = 1, prefetch: UInt32 = 0) -> [Assignment] {
+        var request = WorkerLeaseRequest(
+            worker: holder.name, leaseMilliseconds: 30_000, wanted: wanted, taskTypes: ["t", "u"])
+        request.prefetch = prefetch
+        defer { harness.commitPendingEntries() }
+        return harness.owner.leaseTasks(
+            for: request, as: holder, via: Sample.me.name, maxBytes: 1 << 20, at: harness.now,
+            timestamp: Sample.timestamp)
+    }
+
+    private func report(_ assignment: Assignment, _ outcome: AttemptOutcome) {
+        _ = harness.owner.receive(
+            AttemptReport(attempt: assignment.attempt, outcome: outcome), fromWorker: holder, requestID: 9,
+            at: harness.now,
+            timestamp: Sample.timestamp, into: &harness.effects)
+        harness.commitPendingEntries()
+    }
+
+    private func advance(by duration: Duration) {
+        harness.now = harness.now + duration
+        harness.fireDueTimers()
+        harness.commitPendingEntries()
+    }
+
+    @Test func workerGetsAtMostTheRequestedNumber() throws {
+        let ids = try harness.submit(Self.plain, Self.plain, Self.plain, Self.plain, Self.plain)
+        #expect(lease(wanted: 0, prefetch: 2).isEmpty)
+        #expect(lease(wanted: 2, prefetch: 2).map(\.id) == Array(ids.prefix(4)))
+    }
+
+    @Test(arguments: ["at most once", "short timeout", "expiring", "type limit", "breaker"])
+    func prefetchStopsAtATaskThatDoesNotQualify(reason: String) throws {
+        var special = Self.plain
+        special.type = "u"
+        switch reason {
+        case "at most once": special.delivery = .atMostOnce
+        case "short timeout": special.timeout = 29_999
+        case "expiring": special.expiry = 999
+        case "type limit": harness.owner.setTypeRules(["u": TypeRules(concurrency: 5)])
+        default: harness.owner.setTypeRules(["u": TypeRules(breaker: .init(failures: 3, cooldown: .seconds(1)))])
+        }
+        let ids = try harness.submit(Self.plain, Self.plain, special, Self.plain)
+        #expect(lease(prefetch: 9).map(\.id) == [ids[0], ids[1]])
+        #expect(lease(prefetch: 9).map(\.id) == [ids[2], ids[3]])
+    }
+
+    @Test func deadWorkersPrefetchedTaskIsNotChargedOrPrefetchedAgain() throws {
+        let ids = try harness.submit(Self.plain, Self.plain)
+        #expect(lease(prefetch: 1).count == 2)
+        advance(by: .seconds(30))
+        let task = try #require(harness.task(ids[1]))
+        #expect(task.status == .pending && task.failures == 0 && task.interruptions == 0)
+        #expect(lease(prefetch: 1).map(\.id) == [ids[0]])
+        #expect(lease().map(\.isSuspect) == [false])
+    }
+
+    /// After a pause, the owner extends its leases, so that the timeout can come first.
+    @Test func timeoutOfAPrefetchedTaskThatNeverStartedUsesNoRetry() throws {
+        var spec = Self.plain
+        spec.timeout = 30_000
+        let ids = try harness.submit(spec, spec)
+        _ = lease(prefetch: 1)
+        advance(by: .seconds(10))
+        harness.owner.renewAllWorkerLeases(at: harness.now)
+        advance(by: .seconds(20))
+        #expect(ids.map(harness.status) == [.failed, .pending])
+    }
+
+    @Test func returnedLeaseIsNoAttemptAndNoEvidenceOfACrash() throws {
+        let ids = try harness.submit(Self.plain, Self.plain)
+        let first = lease(prefetch: 1)
+        report(first[0], .completed(.inline([0x31])))
+        report(first[1], .released)
+        #expect(lease().map(\.wasReturnedUnstarted) == [true])
+        advance(by: .seconds(30))
+        #expect(harness.task(ids[1])?.interruptions == 0)
+        report(try #require(lease().first), .completed(.inline([0x31])))
+        #expect(
+            harness.owner.leases.workers.returnedPrefetches.isEmpty && harness.owner.firstInvariantViolation() == nil)
+    }
+}

@@ -1,0 +1,72 @@
+"""A local Apus cluster with Python clients and workers."""
+
+import json
+import os
+import pathlib
+import re
+import urllib.request
+
+from benchmarks.compare.deployment import SLOTS, WORKERS, Deployment
+
+ROOT = pathlib.Path(__file__).resolve().parents[3]
+
+
+class Apus(Deployment):
+    """Clients and workers are assigned to the nodes in turn. The Redis that stores the results counts as a server."""
+
+    app = """
+import os
+import apus, job
+
+@apus.task
+def work(submitted: float, payload: str) -> None:
+    job.work(submitted, payload)
+
+def connect(index):
+    os.environ["APUS_URL"] = f"http://127.0.0.1:{job.PORTS[index % len(job.PORTS)]}"
+    return work.submit, lambda jobs: apus.submit_many(work.call(*each) for each in jobs)
+"""
+
+    def __init__(self, name: str, python: str, nodes: int, *, workers: int = WORKERS, first_worker_node: int = 0, is_earlier: bool = False) -> None:
+        """With `is_earlier`, it runs the baseline executable and library instead of this checkout's."""
+        super().__init__(name, python)
+        self.nodes, self.worker_count, self.first_worker_node = nodes, workers, first_worker_node
+        prefix = "APUS_BENCH_EARLIER" if is_earlier else "APUS_BENCH"
+        self.executable = os.path.abspath(os.environ.get(f"{prefix}_BINARY") or ROOT / "cluster")
+        self.library = os.path.abspath(os.environ.get(f"{prefix}_LIBRARY") or ROOT / "Sources/Clients/python")
+        #: The number of messages between nodes during the last measurement.
+        self.message_count = 0.0
+
+    def start_servers(self) -> None:
+        self.environment |= {"APUS_HOME": f"{self.home}/cluster", "PYTHONPATH": self.library, "PYTHONPYCACHEPREFIX": f"{self.home}/bytecode"}
+        self.run(self.executable, "up", self.nodes, "--ports", "auto", "--sync", "always", "--copies", min(self.nodes, 2))
+        state = json.loads((self.home / "cluster/cluster.json").read_text())
+        self.ports = [node["httpPort"] for node in state["nodes"]]
+        self.server_pids = [server["process"]["pid"] for server in (*state["nodes"], state.get("redis") or {}) if server.get("process")]
+        self.wait_until("a healthy cluster", lambda: self.spawn(self.executable, "status").wait() == 0)
+
+    def worker_command(self, index: int) -> list[object]:
+        url = f"http://127.0.0.1:{self.ports[(self.first_worker_node + index) % len(self.ports)]}"
+        return [self.python, "-m", "apus", "worker", "app", "--node", url, "--slots", SLOTS, "--log-level", "ERROR"]
+
+    def __exit__(self, *_: object) -> None:
+        if "APUS_HOME" in self.environment:
+            self.spawn(self.executable, "down").wait()
+        super().__exit__()
+
+    def get(self, path: str, port: int) -> str:
+        with urllib.request.urlopen(f"http://127.0.0.1:{port}{path}", timeout=30) as response:
+            return str(response.read().decode())
+
+    def await_workers(self) -> None:
+        self.wait_until("the workers", lambda: len(json.loads(self.get("/api/workers", self.ports[0]))["workers"]) >= self.worker_count, 900)
+
+    def _messages_sent(self) -> float:
+        metrics = "".join(self.get("/metrics", port) for port in self.ports)
+        return sum(map(float, re.findall(r"^apus_peer_messages_total (\S+)$", metrics, re.MULTILINE)))
+
+    def begin_measurement(self) -> None:
+        self.message_count = -self._messages_sent()
+
+    def end_measurement(self) -> None:
+        self.message_count += self._messages_sent()

@@ -1,0 +1,43 @@
+"""Reads the CPU time of process trees, and finds free ports."""
+
+import collections.abc
+import contextlib
+import os
+import pathlib
+import random
+import socket
+import time
+
+
+def _stat(pid: int) -> list[str]:
+    """The fields of /proc/PID/stat after the command name."""
+    return pathlib.Path(f"/proc/{pid}/stat").read_text().rsplit(")", 1)[1].split()
+
+
+def with_descendants(roots: collections.abc.Iterable[int]) -> list[int]:
+    children: dict[int, list[int]] = {}
+    for entry in filter(str.isdigit, os.listdir("/proc")):
+        with contextlib.suppress(OSError):
+            children.setdefault(int(_stat(int(entry))[1]), []).append(int(entry))
+    found = list(roots)
+    for pid in found:
+        found.extend(children.get(pid, []))
+    return found
+
+
+def cpu_seconds(pids: collections.abc.Iterable[int]) -> float:
+    """Reads each process's CPU clock, because /proc counts in steps of 10 ms."""
+    total = 0.0
+    for pid in pids:
+        with contextlib.suppress(OSError):
+            total += time.clock_gettime(~pid << 3 | 2)
+    return total
+
+
+def free_ports(count: int) -> list[int]:
+    """The ports are below the range that the kernel uses for outgoing connections, so none of those can take one."""
+    ports: set[int] = set()
+    while len(ports) < count:
+        with contextlib.suppress(OSError), socket.create_server(("127.0.0.1", random.randrange(12_000, 20_000))) as listener:
+            ports.add(listener.getsockname()[1])
+    return list(ports)
