@@ -80,8 +80,12 @@ final class WorkerNotifier: @unchecked Sendable {
         let nodes = subscribers.nodes(upTo: round.at <= now ? readyCount * round.nodesPerTask : 1) {
             workerNode, interest in
             guard let expected = quickWorkers.expectedWorker(for: interest, readyCount: readyCount),
-                expected.node != workerNode
+                expected.node == node.name || expected.node != workerNode && workerNode != node.name
             else { return queue.hasReadyTask(for: interest) }
+            // A notification to this node could wake any of its workers, so wake the expected one directly.
+            if expected.node == node.name, queue.hasReadyTask(for: interest) {
+                node.components.workerRequests.onLoop { $0.wakeIfWaitingForTasks(expected.worker) }
+            }
             scheduleTurn(at: expected.until, on: queue)
             return false
         }
