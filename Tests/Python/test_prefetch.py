@@ -28,7 +28,8 @@ def submit(node, *tasks):
 
 
 def was_leased(node, id):
-    return any(event["kind"] in ("leased", "interrupted") for event in node.request("GET", f"/api/tasks/{id}/events")["events"])
+    events = node.request("GET", f"/api/tasks/{id}/events")["events"]
+    return any(value in ("leased", "interrupted") for event in events for value in event.values())
 
 
 def warm_up(node):
@@ -45,7 +46,7 @@ def test_tasks_behind_a_slow_task_are_returned_and_lose_no_attempt(node, start_w
         gate = worker.directory / "gate"
         gate.unlink(missing_ok=True)
         slow, *others, once = submit(node, {"payload": {"action": "gate"}}, {}, {}, {"delivery": "at_most_once"})
-        until(lambda: node.task(slow)["attempts"] == 1, "the slow task starts")
+        until(lambda: node.task(slow)["attempt"] == 1, "the slow task starts")
         until(lambda: all(node.task(id)["status"] == "pending" for id in others), "the other tasks are back in their queue")
         was_prefetched = was_leased(node, others[0])
         assert not was_leased(node, once)
@@ -69,7 +70,7 @@ def test_prefetched_tasks_of_a_killed_worker_use_no_retry(node, start_worker):  
     others = until(run_round, "the worker prefetches", 120)
     start_worker(TASKS)
     for task in map(node.wait_for_task, others):
-        assert (task["status"], task["attempts"]) == ("completed", 1)
+        assert (task["status"], task["attempt"]) == ("completed", 1)
 
 
 @pytest.mark.parametrize("value", ["101", "-1", "many", ""])

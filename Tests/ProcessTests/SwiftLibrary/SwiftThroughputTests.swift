@@ -1,0 +1,58 @@
+import Apus
+import Foundation
+import Testing
+
+@testable import ApusClientCommands
+
+extension ProcessTests {
+    /// The Swift library's prefetching and its choice of idempotency keys, against real nodes.
+    @Suite struct SwiftThroughput {
+        struct Step: TaskParameters {
+            static let taskType = "step"
+            typealias Output = Int
+            var seconds = 0.0
+        }
+
+        private func document(_ path: String, from client: Client) async throws -> [String: Any] {
+            try #require(try JSONSerialization.jsonObject(with: try await client.call("GET", path)) as? [String: Any])
+        }
+
+        @Test func generatedKeysKeepTasksOnTheClientsNode() async throws {
+            try await LocalCluster.run { cluster in
+                let client = Client(cluster.nodes[1].url)
+                try await cluster.waitUntil("a whole batch has one owner") {
+                    var owners: Set<String?> = []
+                    for handle in try await client.submit(contentsOf: Array(repeating: Step(), count: 30)) {
+                        owners.insert(try await document("/api/tasks/\(handle.id)", from: client)["node"] as? String)
+                    }
+                    return owners.count == 1 && !owners.contains(nil)
+                }
+            }
+        }
+
+        @Test func tasksBehindASlowTaskAreReturnedAndLoseNoAttempt() async throws {
+            try await LocalCluster.run { cluster in
+                var handlers = Handlers()
+                handlers.add(Step.self) { task, context in
+                    if task.seconds > 0 { try await Task.sleep(for: .seconds(task.seconds)) }
+                    return context.attempt
+                }
+                let worker = Worker(cluster.nodes[0].url, handlers: handlers, slots: 1)
+                let running = Task { try await worker.run() }
+                defer { running.cancel() }
+                let client = Client(cluster.nodes[0].url)
+                try await cluster.waitUntil("the worker returns a prefetched task") {
+                    let quick = Array(repeating: Step(), count: 10)
+                    let handles = try await client.submit(contentsOf: quick + [Step(seconds: 0.1)] + quick)
+                    var wasReturned = false
+                    for handle in handles {
+                        #expect(try await handle.result() == 1)
+                        let events = try await client.call("GET", "/api/tasks/\(handle.id)/events")
+                        wasReturned = wasReturned || String(decoding: events, as: UTF8.self).contains("interrupted")
+                    }
+                    return wasReturned
+                }
+            }
+        }
+    }
+}
