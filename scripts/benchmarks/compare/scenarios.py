@@ -23,7 +23,7 @@ SECONDS = 1.5
 LOADS = {
     "1 client": Load(1, SECONDS), "4 clients": Load(4, SECONDS), "32 clients": Load(32, SECONDS),
     "batches of 1,000": Load(1, SECONDS, batch=1000, max_jobs=5000), "one job every 10 ms": Load(1, SECONDS / 2, pause=0.01)}
-CLIENT_LIBRARIES = ["nats-py", "pika", "redis", "psycopg[binary]", "greenstalk", "dramatiq", "celery"]
+CLIENT_LIBRARIES = ["nats-py", "pika", "redis", "psycopg[binary]", "greenstalk", "dramatiq", "celery", "packaging"]
 
 
 def install_client_libraries() -> str:
