@@ -70,7 +70,12 @@ import Testing
         var spec = Self.plain
         spec.timeout = 30_000
         let ids = try harness.submit(spec, spec)
-        _ = lease(prefetch: 1)
+        let started = lease(prefetch: 1)[0].attempt
+        harness.owner.recordAttemptsStarted([started], at: harness.now, timestamp: Sample.timestamp)
+        harness.commitPendingEntries()
+        // A new owner does not know which leases were prefetched.
+        harness.install(view: 2, term: 2, copy: harness.stepDown())
+        harness.finishRecoveryScan()
         advance(by: .seconds(10))
         harness.owner.renewAllWorkerLeases(at: harness.now)
         advance(by: .seconds(20))

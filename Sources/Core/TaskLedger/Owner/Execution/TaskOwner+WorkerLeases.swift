@@ -307,7 +307,7 @@ extension TaskOwner {
             updateLeaseTimer(for: tracked.lease.attempt)
         } else if now < tracked.nextDeadline {
             updateLeaseTimer(for: tracked.lease.attempt)
-        } else if tracked.expiresAt <= now || tracked.isPrefetched && !lease.isStarted {
+        } else if tracked.expiresAt <= now || Self.wouldHaveExpired(lease, of: record) {
             // Count the expired lease as a crash caused by the task if the attempt had started, or if an earlier lease
             // also ended without a reported start. The second case catches a task that crashes its worker before the
             // start can be reported.
@@ -323,6 +323,12 @@ extension TaskOwner {
                 of: record, lease: lease, failure: failure, by: lease.holder.name, inLedgerAt: index, at: now,
                 timestamp: timestamp)
         }
+    }
+
+    /// Returns whether a lease whose attempt has timed out would have expired first, had a pause of its owner not
+    /// extended it. The worker never reported a start, so the task may have been prefetched and must use no retry.
+    private static func wouldHaveExpired(_ lease: Lease, of record: TaskRecord) -> Bool {
+        !lease.isStarted && lease.workerLeaseMilliseconds.map { $0 <= record.spec.timeout } == true
     }
 
     // MARK: Outcomes
