@@ -124,9 +124,9 @@ enum LeaseRoutes {
     )
     private static let prefetchParameter = Operation.Parameter(
         name: "Apus-Prefetch", location: "header",
-        schema: ["type": "integer", "minimum": 0, "maximum": .integer(Int64(Limits.prefetchTasks))],
+        schema: ["type": "string", "examples": ["32"]],
         description:
-            "The number of tasks to lease beyond `max`, for a worker whose tasks take very little time. "
+            "The number of tasks to lease beyond `max`, from 0 to \(Limits.prefetchTasks), for a worker with quick tasks. "
             + "Start or release each of them before the next lease request.")
     private static let leaseParameter = Operation.Parameter(
         name: "lease", location: "path", schema: ["type": "string"],
