@@ -51,6 +51,6 @@ final class CommitDelay: @unchecked Sendable {
 }
 
 extension Limits {
-    /// How long an outcome that nobody waits for may wait to be written.
+    /// The maximum delay before writing an outcome that no client or dependent task is waiting for.
     static let outcomeCommitDelay = Duration.milliseconds(8)
 }

@@ -19,7 +19,7 @@ final class QuickWorkers: @unchecked Sendable {
         let worker: NodeName
         /// The node that the worker polls.
         let node: NodeName
-        /// The number of tasks that it takes in one request.
+        /// The maximum number of tasks that the worker leases in one request.
         let capacity: Int
         let until: Instant
     }
