@@ -104,6 +104,24 @@ import Testing
         }
     }
 
+    /// The ledger recovered these tasks earlier, and has since given up their shards and had a forced failover. Any other
+    /// ledger would duplicate the task that it still holds.
+    @Test func ledgerTakesBackForeignTasksFromItsOwnOutdatedReplica() {
+        var copy = LedgerCopy(id: Sample.ledger)
+        var keyed = Sample.acceptance(2)
+        keyed.spec.orderingKey = "key"
+        for acceptance in [Sample.acceptance(1), keyed] { _ = copy.append(.accepted(acceptance), in: Term(1)) }
+        let tails = Self.adoptionBatches(of: copy, tasks: 1)
+        let harness = OwnerHarness()
+        harness.owner.adoptDivergedEntries(
+            tails[0], into: Sample.ledger, orphanOrigin: Self.origin, at: harness.now, effects: &harness.effects)
+        #expect(harness.owner.unfinishedCount == 1 && keyed.id.ledgerTag != TaskID.tag(of: Sample.ledger))
+        harness.owner.adoptDivergedEntries(
+            tails.flatMap(\.self), into: Sample.ledger, orphanOrigin: (Sample.ledger, Sample.timestamp), requestID: 1,
+            at: harness.now, effects: &harness.effects)
+        #expect(harness.owner.unfinishedCount == 2)
+    }
+
     /// A primary was forced while the other replicas were offline. By the time they return, it has already evicted a
     /// newer task.
     @Test func tasksMissedByAForcedFailoverAreAdoptedOnce() throws {

@@ -305,7 +305,7 @@ extension Acceptance {
 extension FencingToken {
     /// A placeholder fencing token for attempts that ran before their task's ledger was lost. Interruption events with
     /// this token add to the task's interruption count, but match no lease.
-    static let inLostLedger = FencingToken(run: 1, term: Term(0), attempt: 0)
+    public static let inLostLedger = FencingToken(run: 1, term: Term(0), attempt: 0)
 }
 
 extension Bound {

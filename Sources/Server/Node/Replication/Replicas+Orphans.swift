@@ -95,7 +95,7 @@ extension Replicas {
         }
         var parts: [LedgerID: [LedgerEntry]] = [:]
         for orphanedTask in items {
-            guard let successor = adoptingLedger(for: orphanedTask, in: view) else {
+            guard let successor = adoptingLedger(for: orphanedTask, from: id, in: view) else {
                 return retrySendingPart(ofOrphanedReplica: id)
             }
             parts[successor, default: []] += orphanedTask.events.map { LedgerEntry(position: copy.last, event: $0) }
@@ -161,11 +161,12 @@ extension Replicas {
     /// Returns the ledger that should receive a task from an orphaned replica (one that the view does not list).
     /// Returns nil if no ledger can.
     ///
-    /// The first choice is the ledger that originally accepted the task, because that ledger may still hold the task.
-    /// If that ledger is gone, the task goes to the ledger that is responsible for the task's shard, so that all nodes
-    /// make the same choice.
-    private func adoptingLedger(for orphanedTask: OrphanedCopy.Item, in view: View) -> LedgerID? {
-        view.ledgers.first { TaskID.tag(of: $0.id) == orphanedTask.id.ledgerTag }?.id
+    /// The first choices are the replica's own ledger and the ledger that originally accepted the task, because they
+    /// may still hold the task. They differ if the task was recovered or restored before. If both are gone, the task
+    /// goes to the ledger that is responsible for the task's shard, so that all nodes make the same choice.
+    private func adoptingLedger(for orphanedTask: OrphanedCopy.Item, from source: LedgerID, in view: View) -> LedgerID?
+    {
+        view.ledger(source)?.id ?? view.ledgers.first { TaskID.tag(of: $0.id) == orphanedTask.id.ledgerTag }?.id
             ?? view.homeLedger(of: OrphanedCopy.adoptingShard(for: orphanedTask.id, spec: orphanedTask.spec))?.id
     }
 }

@@ -57,7 +57,7 @@ extension TaskOwner {
             }
             return
         }
-        if isFromOrphan, let requestID,
+        if isFromOrphan, origin?.ledger != ledger, let requestID,
             !divergedEntries.allSatisfy({ ledgers[index].isResponsibleForAdopting($0.event) })
         {
             // Reject the batch, because a different ledger is responsible for some of its tasks. The sender retries,

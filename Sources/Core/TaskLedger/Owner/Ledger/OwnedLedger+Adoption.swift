@@ -41,9 +41,9 @@ extension OwnedLedger {
             isForeign || isMissed
                 ? !state.evictions.contains(acceptance.id) : !state.evictions.mayContain(acceptance.id)
         else { return false }
-        // If this ledger originally accepted the task, take the task back without checking its key, even if the key's
-        // shard now belongs to another ledger.
-        return isFromOrphan && !isForeign || isKeyTakenByOtherTask
+        // If this ledger once held the task, take the task back without checking its key, even if the key's shard now
+        // belongs to another ledger.
+        return isFromOrphan && !isForeign || sourceLedger == primary.id || isKeyTakenByOtherTask
             || isKeyFreeForAdoption(of: acceptance, isFromOrphanedReplica: isFromOrphan, at: now)
     }
 
