@@ -77,6 +77,9 @@ struct MutationRun {
         "worker-lease-not-renewed": [
             "workers=4", "long=200", "slots=8", "load=80", "intensity=0", "loss=0", "replacement=0",
         ],
+        "at-most-once-prefetched": ["workers=4", "once=100", "load=400"],
+        "limited-task-prefetched": ["workers=4", "queues=4", "settings=20", "load=400"],
+        "prefetched-task-suspected": ["workers=4", "load=400"],
         "worker-lease-not-monitored": ["workers=4", "crash=1000"],
         "worker-at-most-once-rerun": ["workers=4", "once=60"],
         "export-outruns-ledger": ["lookups=20", "load=400", "intensity=5", "power-loss=0"],

@@ -9,10 +9,11 @@ import Testing
     private let holder = NodeID(name: Sample.name("w"), generation: Generation(7))
     private static let plain = TaskSpec(type: "t", retry: RetryPolicy(maxRetries: 0))
 
-    private func lease(wanted: UInt32 = 1, prefetch: UInt32 = 0) -> [Assignment] {
+    private func lease(wanted: UInt32 = 1, prefetch: UInt32 = 0, preferring ids: [TaskID] = []) -> [Assignment] {
         var request = WorkerLeaseRequest(
             worker: holder.name, leaseMilliseconds: 30_000, wanted: wanted, taskTypes: ["t", "u"])
         request.prefetch = prefetch
+        request.preferredTasks = ids
         defer { harness.commitPendingEntries() }
         return harness.owner.leaseTasks(
             for: request, as: holder, via: Sample.me.name, maxBytes: 1 << 20, at: harness.now,
@@ -53,6 +54,17 @@ import Testing
         let ids = try harness.submit(Self.plain, Self.plain, special, Self.plain)
         #expect(lease(prefetch: 9).map(\.id) == [ids[0], ids[1]])
         #expect(lease(prefetch: 9).map(\.id) == [ids[2], ids[3]])
+    }
+
+    /// A node selects the first two tasks for one worker and the third for another.
+    @Test func taskThatWasNotPrefetchedIsNotOvertaken() throws {
+        var once = Self.plain
+        once.delivery = .atMostOnce
+        let ids = try harness.submit(Self.plain, once)
+        advance(by: .seconds(2))
+        let newer = try harness.submit(Self.plain)
+        #expect(lease(prefetch: 1, preferring: ids).map(\.id) == [ids[0]])
+        #expect(lease(preferring: newer).map(\.id) == [ids[1]])
     }
 
     @Test func deadWorkersPrefetchedTaskIsNotChargedOrPrefetchedAgain() throws {

@@ -21,6 +21,7 @@ struct TableReport {
             queue.replication.tableStats, node.workerPresence.tableStats(at: node.now),
             actors.membership.onLoop { $0.tableStats },
             node.results.tableStats, node.tokenless.tableStats(at: node.now),
+            queue.workers.notifier.quickWorkers.tableStats,
         ]
         let cluster = Self.clusterWideTableStats(in: queue.view?.settings ?? ClusterSettings(), of: node)
         let others =

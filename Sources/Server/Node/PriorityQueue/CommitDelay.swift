@@ -42,9 +42,10 @@ final class CommitDelay: @unchecked Sendable {
 
     /// Returns whether the unwritten entries should still wait. If so, schedules a turn for the end of the delay.
     func shouldHoldEntries(on queue: isolated OwnedQueue) -> Bool {
-        guard held.count > 0, held.count == queue.owner.unwrittenEntryCount, node.now < held.deadline else {
-            return false
-        }
+        // A full copy advances only when entries are flushed, and keeps scheduling turns until it does.
+        guard held.count > 0, held.count == queue.owner.unwrittenEntryCount, node.now < held.deadline,
+            !queue.owner.hasMoreToCopy
+        else { return false }
         alarm.set(for: held.deadline, after: held.deadline - node.now) { queue.onLoop { $0.commitDelayedEntries() } }
         return true
     }

@@ -42,7 +42,7 @@ extension OwnedQueue {
             let ids = try owner.submit(
                 specs, ids: ids, requestID: request, at: node.now,
                 microsecondsSinceEpoch: node.scheduler.microsecondsSince1970)
-            workers.notifier.quickWorkers.recordSubmission()
+            workers.notifier.quickWorkers.recordSubmission(of: specs, on: self)
             placement.whenReplicated(requestNumber: request, in: owner.home, on: self) { isCommitted in
                 completion(isCommitted ? .success(self.makeReceipts(for: ids)) : .failure(.unconfirmed(ids)))
             }
@@ -122,11 +122,12 @@ extension OwnedQueue {
         owner.readyCount > 0 && owner.mayHaveReadyTasks(ofTypes: interest.typeSet, inQueues: interest.queues)
     }
 
-    /// See `QuickWorkers.awaitExpectedSubmission`. A worker that can fill its request does not wait.
-    func awaitExpectedSubmission(unlessReadyCountReaches capacity: Int) async {
-        guard owner.readyCount < capacity else { return }
+    /// See `QuickWorkers.awaitAccumulatedTasks`.
+    func awaitAccumulatedTasks(for entry: WaitingWorkers.Entry) async {
         await withCheckedContinuation { continuation in
-            workers.notifier.quickWorkers.awaitExpectedSubmission { continuation.resume() }
+            workers.notifier.quickWorkers.awaitAccumulatedTasks(for: entry, readyCount: owner.readyCount) {
+                continuation.resume()
+            }
         }
     }
 
@@ -150,7 +151,7 @@ extension OwnedQueue {
         guard timeout > .zero, !record.status.isFinal, owner.isVisible(record) else {
             return replyOnceOutcomeIsCommitted(of: id, sendReply)
         }
-        workers.notifier.quickWorkers.recordWaitingClient()
+        workers.notifier.quickWorkers.recordUrgentWork(on: self)
         // The timeout may pass between the end of the task and the commit of its outcome.
         outcomeWaiters.addWaiter(for: id, timeout: timeout, completion: sendReply) { [self] in
             onLoop { $0.replyOnceOutcomeIsCommitted(of: id, sendReply) }

@@ -25,7 +25,7 @@ extension OwnedQueue {
                 request.specs, ids: request.ids, isResend: request.isResend, homeLedger: request.home,
                 requestID: number,
                 at: node.now)
-            workers.notifier.quickWorkers.recordSubmission()
+            workers.notifier.quickWorkers.recordSubmission(of: request.specs, on: self)
             placement.whenReplicated(requestNumber: number, in: request.home, on: self) { isCommitted in
                 reply(isCommitted ? .decided(decisions, holders: self.owner.replicaNodes(of: request.home)) : nil)
             }

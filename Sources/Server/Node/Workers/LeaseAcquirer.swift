@@ -93,7 +93,7 @@ struct LeaseAcquirer: Sendable {
             var (selections, isTruncated) =
                 needsMore
                 ? await components.workerRequests.selectTasksByOwner(
-                    upTo: wantedCount - round.tasks.count, prefetch: request.prefetch, for: interest)
+                    upTo: wantedCount - round.tasks.count, for: request, with: interest)
                 : ([], false)
             needsMore = !selections.isEmpty
             for owner in ownersToContact.sorted() where !selections.contains(where: { $0.owner == owner }) {

@@ -62,8 +62,8 @@ extension NodeWorkerService {
             worker: request.worker, interest: OfferInterest(types: request.taskTypes, queues: request.queues),
             wanted: request.limit - held.count, isIdle: held.isEmpty)
         let timeout = min(request.wait, Limits.verdictTimeout)
-        if request.prefetch > 0, timeout > .zero {
-            await components.queue.awaitExpectedSubmission(unlessReadyCountReaches: entry.wanted + request.prefetch)
+        if request.prefetch > 0, timeout > .zero, await !components.workerRequests.hasOffers(for: entry.interest) {
+            await components.queue.awaitAccumulatedTasks(for: entry)
         }
         for misses in 1...Limits.eagerPollMisses {
             let tasks = await leaseAcquirer.leaseTasksFromOwners(

@@ -7,10 +7,14 @@ import ApusTaskLedger
 /// For a task that takes microseconds, waking a worker and committing its lease cost more than running it. A worker
 /// that prefetches returns within milliseconds and takes many tasks at once, so:
 ///
-/// - While such a worker is running its tasks, other workers of the same kind are not woken, unless more tasks are
-///   ready than it would take, or it is not back within `Limits.quickWorkerReturn`.
-/// - If it returns to the owner's node while submissions are frequent, it waits for `Limits.submissionWait` and is then
-///   served with the next submission, whose commit its leases share. It does not wait while clients wait for results.
+/// - After such a worker has leased all ready tasks of its kind, it is *expected*. Other workers of that kind are not
+///   woken, unless more tasks are ready than it would take, or it is not back within `Limits.quickWorkerReturn`.
+/// - While submissions are frequent, tasks *accumulate*: the expected worker is served once per `Limits.leaseInterval`,
+///   and long polls of other workers do not see the tasks. A worker of this node is served together with a submission,
+///   whose commit its leases share.
+/// - Anything that depends on latency ends the accumulation (`recordUrgentWork`).
+///
+/// This only affects when workers request tasks. The tasks stay ready, and any lease request gets them.
 ///
 /// `@unchecked`: accessed only on the event loop.
 final class QuickWorkers: @unchecked Sendable {
@@ -21,27 +25,40 @@ final class QuickWorkers: @unchecked Sendable {
         let node: NodeName
         /// The maximum number of tasks that the worker leases in one request.
         let capacity: Int
-        let until: Instant
+        let leasedAt: Instant
+
+        var nextLeaseAt: Instant { leasedAt + Limits.leaseInterval.lowerBound }
+        var until: Instant { leasedAt + Limits.quickWorkerReturn }
+    }
+
+    /// The request of an expected worker of this node, which waits while tasks accumulate.
+    private struct Waiter {
+        let expected: Expected
+        let timer: any ScheduledAction
+        let completion: @Sendable () -> Void
     }
 
     private let node: NodeContext
     private var expected = Table<OfferInterest, Expected>(
         "quick_workers", limit: Limits.offerBooks, age: Limits.quickWorkerReturn, whenFull: .dropOldest)
-    /// When the last two submissions were accepted.
-    private var submissions: (previous: Instant?, last: Instant?)
-    private var submissionWaiters: [@Sendable () -> Void] = []  // Bound: at most `Limits.workers` entries.
-    private var submissionTimer: (any ScheduledAction)?
-    private var waitingSince = Instant.distantFuture
+    /// When the latest submissions were accepted, oldest first.
+    private var submissions: [Instant] = []  // Bound: `Limits.frequentSubmissions.count` entries.
+    private var waiters: [Waiter] = []  // Bound: at most `Limits.workers` entries.
 
     init(_ node: NodeContext) { self.node = node }
 
+    var tableStats: TableStats { expected.stats(at: node.now) }
+
     /// Records that a worker was granted tasks through `workerNode`.
-    func recordGrant(for request: WorkerLeaseRequest, via workerNode: NodeName) {
+    func recordGrant(for request: WorkerLeaseRequest, via workerNode: NodeName, on queue: isolated OwnedQueue) {
         guard request.prefetch > 0 else { return }
+        let interest = OfferInterest(types: request.taskTypes, queues: request.queues)
+        // Tasks remain if there is a backlog, or if they must not be prefetched. Both need all available workers.
+        guard !queue.hasReadyTask(for: interest) else { return _ = expected.remove(interest) }
         let entry = Expected(
             worker: request.worker, node: workerNode, capacity: Int(request.wanted) + Int(request.prefetch),
-            until: node.now + Limits.quickWorkerReturn)
-        expected.set(OfferInterest(types: request.taskTypes, queues: request.queues), to: entry, at: node.now)
+            leasedAt: node.now)
+        expected.set(interest, to: entry, at: node.now)
     }
 
     /// Returns the worker for which the ready tasks of this kind are kept, if any.
@@ -50,44 +67,59 @@ final class QuickWorkers: @unchecked Sendable {
         return expected.value(of: interest, at: now).flatMap { now < $0.until && readyCount <= $0.capacity ? $0 : nil }
     }
 
-    func recordSubmission() {
-        submissions = (submissions.last, node.now)
-        if !submissionWaiters.isEmpty, node.now - waitingSince >= Limits.submissionWait.lowerBound {
-            resumeSubmissionWaiters()
-        }
+    /// Returns the expected worker, if tasks of this kind are accumulating for it.
+    func accumulatingWorker(for interest: OfferInterest, readyCount: Int) -> Expected? {
+        let (count, window) = Limits.frequentSubmissions
+        guard submissions.count == count, let last = submissions.last, last - submissions[0] < window,
+            node.now - last < Limits.leaseInterval.lowerBound
+        else { return nil }
+        return expectedWorker(for: interest, readyCount: readyCount + 1)
     }
 
-    /// Records that a client waits for a result. Its next submission depends on that, so nothing may be delayed.
-    func recordWaitingClient() {
-        submissions = (nil, nil)
-        resumeSubmissionWaiters()
+    func recordSubmission(of specs: [TaskSpec], on queue: isolated OwnedQueue) {
+        guard !specs.contains(where: { $0.priority > .normal }) else { return recordUrgentWork(on: queue) }
+        let (now, readyCount) = (node.now, queue.owner.readyCount)
+        if submissions.count == Limits.frequentSubmissions.count { submissions.removeFirst() }
+        submissions.append(now)
+        resumeWaiters { $0.nextLeaseAt <= now || $0.capacity <= readyCount }
     }
 
-    /// Calls `completion` when a later submission is accepted, or immediately if none is expected soon.
-    func awaitExpectedSubmission(_ completion: @escaping @Sendable () -> Void) {
-        guard let previous = submissions.previous, node.now - previous < Limits.submissionWindow else {
-            return completion()
-        }
-        submissionWaiters.append(completion)
-        guard submissionTimer == nil else { return }
-        waitingSince = node.now
-        submissionTimer = node.scheduler.schedule(after: Limits.submissionWait.upperBound) { [self] in
-            resumeSubmissionWaiters()
-        }
+    /// Ends the accumulation, because a task has a raised priority, or a client or another task waits for a result.
+    /// Delaying each task of a chain would limit the chain to one task per `Limits.leaseInterval`.
+    func recordUrgentWork(on queue: isolated OwnedQueue) {
+        // The turn sends the notifications that `WorkerNotifier` has held back.
+        if submissions.count == Limits.frequentSubmissions.count { queue.scheduleTurn() }
+        submissions.removeAll(keepingCapacity: true)
+        resumeWaiters { _ in true }
     }
 
-    private func resumeSubmissionWaiters() {
-        submissionTimer.take()?.cancel()
-        for completion in exchange(&submissionWaiters, with: []) { completion() }
+    /// Calls `completion` when the tasks that accumulate for a worker of this node are due, or immediately if none do.
+    func awaitAccumulatedTasks(
+        for entry: WaitingWorkers.Entry, readyCount: Int, _ completion: @escaping @Sendable () -> Void
+    ) {
+        guard let expected = accumulatingWorker(for: entry.interest, readyCount: readyCount),
+            expected.worker == entry.worker
+        else { return completion() }
+        let timeout = expected.leasedAt + Limits.leaseInterval.upperBound - node.now
+        guard timeout > .zero else { return completion() }
+        let timer = node.scheduler.schedule(after: timeout) { [self] in resumeWaiters { $0.worker == expected.worker } }
+        waiters.append(Waiter(expected: expected, timer: timer, completion: completion))
+    }
+
+    private func resumeWaiters(where isDue: (Expected) -> Bool) {
+        while let index = waiters.firstIndex(where: { isDue($0.expected) }) {
+            let waiter = waiters.remove(at: index)
+            waiter.timer.cancel()
+            waiter.completion()
+        }
     }
 }
 
 extension Limits {
     /// How long ready tasks are kept for a prefetching worker after its last lease.
-    static let quickWorkerReturn = Duration.milliseconds(20)
-    /// The minimum and maximum time that a prefetching worker waits for more submissions. The maximum is less than
-    /// `outcomeCommitDelay`, so that the worker's outcomes share the same commit.
-    fileprivate static let submissionWait = Duration.milliseconds(3)...Duration.milliseconds(6)
-    /// Submissions count as frequent if two were accepted within this time.
-    fileprivate static let submissionWindow = Duration.milliseconds(8)
+    static let quickWorkerReturn = Duration.milliseconds(40)
+    /// The time between two leases of a worker for which tasks accumulate. The first submission in this range ends it.
+    fileprivate static let leaseInterval = Duration.milliseconds(20)...Duration.milliseconds(28)
+    /// Submissions count as frequent above 100 per second. At lower rates, too few tasks would share a lease request.
+    fileprivate static let frequentSubmissions = (count: 8, window: Duration.milliseconds(70))
 }

@@ -2,7 +2,7 @@ import ApusPrimitives
 
 /// The workers whose polls are waiting for tasks at this node, grouped by what they serve.
 ///
-/// A task goes to the idle worker that started waiting last. Under a light load, a few workers then do all the work and
+/// A task goes to an idle worker that ran tasks recently. Under a light load, a few workers then do all the work and
 /// receive several tasks at a time, whatever the number of workers. If no worker is idle, the task goes to the worker
 /// that has waited longest, which spreads long tasks evenly.
 struct WaitingWorkers {
@@ -16,8 +16,9 @@ struct WaitingWorkers {
     }
 
     private struct Group {
-        /// Both lists are in the order in which the workers started waiting.
+        /// The recently active workers come last, in the order in which they started waiting.
         var idle: [NodeName] = []
+        /// In the order in which the workers started waiting.
         var busy: [NodeName] = []
         var wanted = 0
         /// Orders the groups, so that simulations are reproducible.
@@ -26,6 +27,8 @@ struct WaitingWorkers {
 
     private var groups: [OfferInterest: Group] = [:]  // Bound: at most `Limits.workers` entries.
     private var lastGroupNumber = 0
+    /// The workers that held leases most recently. Other workers must not overtake them merely by renewing their polls.
+    private var recentlyActive: [NodeName] = []  // Bound: `Limits.recentlyActiveWorkers` entries.
 
     var isEmpty: Bool { groups.isEmpty }
     var interests: [OfferInterest] { groups.sorted { $0.value.number < $1.value.number }.map(\.key) }
@@ -41,10 +44,21 @@ struct WaitingWorkers {
     /// Returns the worker that should get the next task.
     func next(for interest: OfferInterest) -> NodeName? { groups[interest].flatMap { $0.idle.last ?? $0.busy.first } }
 
+    mutating func recordActivity(of worker: NodeName) {
+        guard recentlyActive.last != worker else { return }
+        recentlyActive.removeAll { $0 == worker }
+        if recentlyActive.count == Limits.recentlyActiveWorkers { recentlyActive.removeFirst() }
+        recentlyActive.append(worker)
+    }
+
     mutating func insert(_ entry: Entry) {
         lastGroupNumber += 1
         var group = groups.removeValue(forKey: entry.interest) ?? Group(number: lastGroupNumber)
-        if entry.isIdle { group.idle.append(entry.worker) } else { group.busy.append(entry.worker) }
+        if entry.isIdle {
+            group.idle.insert(entry.worker, at: recentlyActive.contains(entry.worker) ? group.idle.count : 0)
+        } else {
+            group.busy.append(entry.worker)
+        }
         group.wanted += entry.wanted
         groups[entry.interest] = group
     }
@@ -59,4 +73,9 @@ struct WaitingWorkers {
         group.wanted -= entry.wanted
         if !group.idle.isEmpty || !group.busy.isEmpty { groups[entry.interest] = group }
     }
+}
+
+extension Limits {
+    /// The number of workers that a node prefers because they ran tasks recently.
+    fileprivate static let recentlyActiveWorkers = 16
 }

@@ -65,7 +65,7 @@ final class WorkerLeaseServer: @unchecked Sendable {
                 collector.addPart { if isCommitted { $0.insert(ledger) } }
             }
         }
-        if !tasks.isEmpty { notifier.quickWorkers.recordGrant(for: leaseRequest, via: workerNode.name) }
+        if !tasks.isEmpty { notifier.quickWorkers.recordGrant(for: leaseRequest, via: workerNode.name, on: queue) }
     }
 
     /// Returns the list of ready tasks (offers) to include in the response to a lease request, or nil if no list is
@@ -109,7 +109,7 @@ final class WorkerLeaseServer: @unchecked Sendable {
             reply($0)
         }
         let delayStart = commitDelay.begin(on: queue)
-        let isDelayed = mayDelayCommit && !reports.contains { isAwaited($0.report, on: queue) }
+        let isUrgent = reports.contains { isAwaited($0.report, on: queue) }
         for (index, report) in reports.enumerated() {
             let request = queue.commits.nextRequestNumber()
             let isTaken = queue.owner.receive(
@@ -124,7 +124,11 @@ final class WorkerLeaseServer: @unchecked Sendable {
                 verdicts.addPart { $0[index] = verdict }
             }
         }
-        if isDelayed { commitDelay.delayEntries(since: delayStart, on: queue) }
+        if isUrgent {
+            notifier.quickWorkers.recordUrgentWork(on: queue)
+        } else if mayDelayCommit {
+            commitDelay.delayEntries(since: delayStart, on: queue)
+        }
         queue.scheduleTurn()
     }
 

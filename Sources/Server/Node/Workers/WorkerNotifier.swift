@@ -41,16 +41,33 @@ final class WorkerNotifier: @unchecked Sendable {
         if queue.owner.readyCount > 0 || queue.owner.mayRequestCredits { queue.scheduleTurn() }
     }
 
-    /// Subscribes the node that sent `request`, unless a matching task is ready now. Returns whether it did.
+    /// Subscribes the node that sent `request`, unless it should lease a matching task now. Returns whether it did.
     func trySubscribe(_ workerNode: NodeID, after request: WorkerLeaseRequest, on queue: isolated OwnedQueue) -> Bool {
         let interest = OfferInterest(types: request.taskTypes, queues: request.queues)
-        guard !queue.hasReadyTask(for: interest) else { return false }
+        if queue.hasReadyTask(for: interest) {
+            // Offering the tasks that arrived during the commit of a grant would wake a second worker.
+            guard request.prefetch > 0,
+                let expected = quickWorkers.accumulatingWorker(for: interest, readyCount: queue.owner.readyCount),
+                expected.worker == request.worker
+            else { return false }
+            scheduleTurn(at: expected.nextLeaseAt, on: queue)
+        }
         subscribers.subscribe(workerNode, to: interest, at: node.now) { max($0, 1, Int(request.wanted)) }
         if queue.owner.mayRequestCredits { queue.scheduleTurn() }
         return true
     }
 
     // MARK: Notifications
+
+    /// Returns whether a worker of this node should request one of this owner's tasks now.
+    func hasTask(for worker: NodeName, with interest: OfferInterest, on queue: isolated OwnedQueue) -> Bool {
+        guard queue.hasReadyTask(for: interest) else { return false }
+        guard let expected = quickWorkers.accumulatingWorker(for: interest, readyCount: queue.owner.readyCount),
+            expected.node == node.name, expected.worker != worker
+        else { return true }
+        scheduleTurn(at: expected.until, on: queue)
+        return false
+    }
 
     /// Called in the decide phase.
     func wakeIdleLocalWorkers(on queue: isolated OwnedQueue) {
@@ -78,16 +95,7 @@ final class WorkerNotifier: @unchecked Sendable {
         }
         let round = nextRound ?? (now, 1)
         let nodes = subscribers.nodes(upTo: round.at <= now ? readyCount * round.nodesPerTask : 1) {
-            workerNode, interest in
-            guard let expected = quickWorkers.expectedWorker(for: interest, readyCount: readyCount),
-                expected.node == node.name || expected.node != workerNode && workerNode != node.name
-            else { return queue.hasReadyTask(for: interest) }
-            // A notification to this node could wake any of its workers, so wake the expected one directly.
-            if expected.node == node.name, queue.hasReadyTask(for: interest) {
-                node.components.workerRequests.onLoop { $0.wakeIfWaitingForTasks(expected.worker) }
-            }
-            scheduleTurn(at: expected.until, on: queue)
-            return false
+            !postponeNotification(to: $0, of: $1, on: queue) && queue.hasReadyTask(for: $1)
         }
         guard !nodes.isEmpty else { return nextRound = nil }
         if round.at <= now {
@@ -95,6 +103,32 @@ final class WorkerNotifier: @unchecked Sendable {
             nextRound = (now + Limits.notificationInterval, min(2 * round.nodesPerTask, Limits.members))
         }
         if let nextRound { scheduleTurn(at: nextRound.at, on: queue) }
+    }
+
+    /// Returns whether a notification must wait because of an expected worker. If so, schedules a turn to send it.
+    private func postponeNotification(
+        to workerNode: NodeName, of interest: OfferInterest, on queue: isolated OwnedQueue
+    )
+        -> Bool
+    {
+        let readyCount = queue.owner.readyCount
+        guard let expected = quickWorkers.expectedWorker(for: interest, readyCount: readyCount) else { return false }
+        var due = expected.until
+        if expected.node == node.name {
+            // A notification to this node could wake any of its workers, so wake the expected one directly.
+            if workerNode == node.name, queue.hasReadyTask(for: interest) {
+                node.components.workerRequests.onLoop { $0.wakeIfWaitingForTasks(expected.worker) }
+            }
+        } else if workerNode == node.name {
+            return false
+        } else if workerNode == expected.node {
+            due = expected.nextLeaseAt
+            guard node.now < due, quickWorkers.accumulatingWorker(for: interest, readyCount: readyCount) != nil else {
+                return false
+            }
+        }
+        scheduleTurn(at: due, on: queue)
+        return true
     }
 
     private func scheduleTurn(at time: Instant, on queue: isolated OwnedQueue) {

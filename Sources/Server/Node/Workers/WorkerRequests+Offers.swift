@@ -1,6 +1,7 @@
 import ApusEventLoop
 import ApusPeers
 import ApusPrimitives
+import ApusService
 import ApusTaskLedger
 
 /// The task types and queues that a worker serves. Workers with the same types and queues share one cache of ready
@@ -38,17 +39,19 @@ extension WorkerRequests {
     /// Selects the best ready tasks for a worker, grouped by the owners from which to lease them.
     ///
     /// - Returns: the selections, and whether they end early because an owner must list more of its tasks first.
-    func selectTasksByOwner(upTo wantedCount: Int, prefetch: Int, for interest: OfferInterest) async -> (
+    func selectTasksByOwner(upTo wantedCount: Int, for request: LeaseRequest, with interest: OfferInterest) async -> (
         selections: [OfferBook.Selection], isTruncated: Bool
     ) {
         createOrRenewOfferBook(for: interest)
         for _ in 0..<Limits.offerRounds {
-            if hasLocalTask(for: interest) { offerBooks.modifyValue(of: interest) { $0.markOwnerHasTasks(node.name) } }
-            await refreshOffers(wantedCount: wantedCount + prefetch, for: interest)
+            if hasLocalTask(for: request.worker, with: interest) {
+                offerBooks.modifyValue(of: interest) { $0.markOwnerHasTasks(node.name) }
+            }
+            await refreshOffers(wantedCount: wantedCount + request.prefetch, for: interest)
             var selections: [OfferBook.Selection] = []
             var needsOffers = false
             offerBooks.modifyValue(of: interest) {
-                selections = $0.selectTasks(count: wantedCount, prefetch: prefetch, at: node.now)
+                selections = $0.selectTasks(count: wantedCount, prefetch: request.prefetch, at: node.now)
                 needsOffers = $0.needsPoll
             }
             // The worker is about to wait for another owner, and must not wait for its delayed outcomes afterwards.
@@ -60,8 +63,12 @@ extension WorkerRequests {
         return ([], false)
     }
 
-    func hasLocalTask(for interest: OfferInterest) -> Bool {
-        node.components.queue.onLoop { $0.hasReadyTask(for: interest) }
+    func hasLocalTask(for worker: NodeName, with interest: OfferInterest) -> Bool {
+        node.components.queue.onLoop { $0.workers.notifier.hasTask(for: worker, with: interest, on: $0) }
+    }
+
+    func hasOffers(for interest: OfferInterest) -> Bool {
+        offerBooks.value(of: interest, at: node.now)?.hasOffers == true
     }
 
     /// Updates the cache of ready tasks with an owner's response to the lease request for `selection`. `grant` is nil

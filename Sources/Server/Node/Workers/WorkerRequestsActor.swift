@@ -126,7 +126,7 @@ actor WorkerRequests {
                 scheduleSubscriptionRenewal()
                 guard isEager else { return }
                 // A task may have become ready on this node while the poll was contacting other owners.
-                if hasLocalTask(for: entry.interest) { wakeNextWorker(for: entry.interest) }
+                if hasLocalTask(for: poll.worker, with: entry.interest) { wakeNextWorker(for: entry.interest) }
                 subscribeToOwners(for: waiting.interests, ifNeededBy: [entry.interest])
             }
         } onCancel: { [self] in
@@ -219,6 +219,7 @@ actor WorkerRequests {
     /// Caches the worker's leases. Does nothing if the poll is no longer current, or if an owner has sent a
     /// notification that the poll has not acted on yet.
     func cacheLeases(for poll: Poll, heldLeases held: [WorkerLease], wereJustRenewed: Bool) {
+        if !held.isEmpty { waiting.recordActivity(of: poll.worker) }
         guard isCurrent(poll), polls[poll.worker]?.needsOwnerContact == false else { return }
         let now = node.now
         // Unless the leases were just renewed, keep the cached renewal time. If the cache entry has expired, the leases

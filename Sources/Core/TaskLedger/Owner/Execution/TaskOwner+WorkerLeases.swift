@@ -68,6 +68,13 @@ extension TaskOwner {
         for id in leaseRequest.preferredTasks where assignments.count < limit {
             guard let index = ledgerIndex(of: id), let record = ledgers[index].primary.state[id] else { continue }
             let preferred = readyQueueItem(for: record, in: ledgers[index].primary.id)
+            // The worker's node skips a task that it has selected for another request, but that request may have failed
+            // to prefetch it.
+            if let oldest = scheduler.ready.oldestItem(inSameFairnessFlowAs: preferred),
+                oldest.enqueuedAt + Limits.offerAge * 2 < preferred.enqueuedAt, leaseIfReady(oldest)
+            {
+                continue
+            }
             if !leaseIfReady(preferred) { unavailable.append(preferred) }
         }
         // A preferred task is unavailable if another node requested it first. Lease another task with the same fairness

@@ -1,0 +1,40 @@
+import ApusPrimitives
+import Testing
+
+@testable import ApusSimulator
+
+/// Bounds the delays that the protocols add. The clock is virtual, so the speed of the test machine has no effect.
+@Suite struct ClusterTimingTests {
+    private let cluster: APICluster
+    private var runs: [Observations.HandlerRun] { cluster.world.observations.runs }
+
+    init() throws {
+        cluster = try APICluster(nodes: 3)
+        cluster.world.run(for: .seconds(2))
+    }
+
+    private func submit(_ count: Int, milliseconds: UInt32, at node: Int) throws {
+        let payload = String(decoding: HandlerScript(milliseconds: milliseconds).payload, as: UTF8.self)
+        let task = #"{"task_type": "\#(SimulatedHandler.taskType)", "payload": \#(payload)}"#
+        let tasks = Array(repeating: task, count: count).joined(separator: ",")
+        try cluster.post("/api/tasks/batch", "[\(tasks)]", at: node)
+    }
+
+    @Test func workStealingKeepsAllSlotsBusy() throws {
+        let start = cluster.world.now
+        try submit(400, milliseconds: 50, at: 0)
+        try cluster.wait(for: "all tasks") { runs.count { $0.end == .completed } == 400 }
+        let makespan = try #require(runs.compactMap(\.ended).max()) - start
+        let ideal = Duration.milliseconds(400 * 50) / (3 * cluster.world.settings.slots)
+        #expect(makespan < ideal * 1.25)
+    }
+
+    @Test(arguments: 0..<3) func aKilledNodesTasksRestartWithinHalfASecond(victim: Int) throws {
+        try submit(2, milliseconds: 60_000, at: victim)
+        cluster.world.run(for: .seconds(1))
+        try #require(runs.map(\.node) == [victim, victim])
+        cluster.world.nodes[victim].crash(.kill)
+        cluster.world.run(for: .milliseconds(500))
+        #expect(runs.count { $0.node != victim } == 2)
+    }
+}
