@@ -2,6 +2,10 @@ import ApusPrimitives
 import ApusSimulator
 
 /// Prints a table of failure detection results for several cluster sizes; see `MembershipExperiment`.
+///
+/// With the ping interval T = 200 ms and N nodes, the first ping reaches a silent node after T × e / (e - 1) on average.
+/// The node is suspected one interval later. If two others confirm that, it is declared dead after another
+/// 4 T × max(1, log10 N). The expected detection times are therefore 1.3, 2.1 and 2.9 s for 10, 100 and 1,000 nodes.
 struct MembershipTable {
     func print() {
         Swift.print("healthy members falsely declared dead in 1,000 node-hours (5 to 10 members)")

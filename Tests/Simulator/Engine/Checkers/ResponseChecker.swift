@@ -117,7 +117,8 @@ final class ResponseChecker: @unchecked Sendable {
         let open = world.nodes[node].inspect { core in
             core.servedLedgers.reduce(0) { $0 + $1.copy.state.usage.unfinishedCount }
         }
-        guard let open, open + count < world.settings.maxQueued / 2,
+        // A leaving node accepts nothing itself, and passes on the rejection of the peer to which it forwards.
+        guard let open, world.nodes[node].state == .up, open + count < world.settings.maxQueued / 2,
             !groundTruth.wasAffectedByFault(node, since: world.now),
             !groundTruth.mayExitOnDiskFault(node), world.now - groundTruth.viewSince > .seconds(5)
         else { return nil }

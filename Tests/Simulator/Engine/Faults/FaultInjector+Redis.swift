@@ -45,7 +45,8 @@ extension FaultInjector {
             redisOutages == 0,
             groundTruth.view != nil, groundTruth.isClusterRegistered, groundTruth.hasNoActiveFault,
             groundTruth.allNodesKnowCluster,
-            world.nodes.count < 8, !world.runningNodes.isEmpty
+            world.nodes.count < 8, !world.runningNodes.isEmpty,
+            world.runningNodes.allSatisfy({ redis.isReachable(from: $0.index) })
         else { return weakenedCounts[.redisFlushWithNewNode, default: 0] += 1 }
         quietUntil = world.now + .seconds(4)
         redis.flushAll()

@@ -239,11 +239,13 @@ final class FaultInjector: @unchecked Sendable {
     /// Returns whether the node would create a second cluster if it started now, in which case its start is postponed.
     /// This happens if the node's disk is empty, Redis has lost its data, and no member is reachable.
     ///
-    /// Also returns true if the node has an empty disk and no reachable registry while a node of another cluster runs
-    /// at a member's address.
+    /// Also returns true if the node has an empty disk while a node of another cluster runs at a member's address, and
+    /// Redis is unreachable or may time out. The node then cannot determine which cluster to join.
     private func wouldCreateSecondCluster(ifStarting node: Int) -> Bool {
-        let isNamed = world.redis.map { $0.isUp && $0.isReachable(from: node) } ?? false
-        if !isNamed, world.nodes[node].disk.files.isEmpty, foreignNodes.keys.contains(where: { $0 != node }) {
+        let canReadRegistry = world.redis.map { $0.isUp && $0.isReachable(from: node) && $0.latency == redisLatency }
+        if canReadRegistry != true, world.nodes[node].disk.files.isEmpty,
+            foreignNodes.keys.contains(where: { $0 != node })
+        {
             return true
         }
         guard plan.hasRedis, world.nodes[node].disk.files.isEmpty, groundTruth.view != nil,

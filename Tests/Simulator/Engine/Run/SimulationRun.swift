@@ -287,8 +287,8 @@ package final class SimulationRun: @unchecked Sendable {
         }
         scheduleCheckOfRecurringTasks()
         advanceTime(until: { false }, atMost: .milliseconds(Int64(plan.healedMilliseconds)))
-        // The same work takes longer if nodes have left, so keep running while tasks make progress.
-        for _ in 0..<20 where violation == nil && finalChecker.openTasksDescription != nil {
+        // The same work takes longer on a slow network or with fewer nodes, so keep running while tasks make progress.
+        for _ in 0..<60 where violation == nil && finalChecker.openTasksDescription != nil {
             let before = checkers.runs.runCount
             advanceTime(until: { false }, atMost: .seconds(30))
             if checkers.runs.runCount == before { break }

@@ -259,6 +259,9 @@ final class Clients: @unchecked Sendable {
             case .rejected(.unconfirmed(let id)):
                 counters.unconfirmed += 1
                 submissions.recordResponse(serialNumber: serial, disposition: .unconfirmed(id), at: world.now)
+            case .rejected(.keyPending):
+                counters.unconfirmed += 1
+                submissions.recordResponse(serialNumber: serial, disposition: .unknown, at: world.now)
             case .rejected:
                 rejected += 1
                 submissions.recordResponse(serialNumber: serial, disposition: .rejected, at: world.now)
