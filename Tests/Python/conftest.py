@@ -121,6 +121,11 @@ class Node:
             self.process.wait()
 
 
+def line_buffered_environment():
+    paths = [os.environ.get("PYTHONPATH"), str(pathlib.Path(__file__).resolve().with_name("line_buffering"))]
+    return os.environ | {"PYTHONPATH": os.pathsep.join(filter(None, paths))}
+
+
 class Program:
     """A user program that runs in a directory with a copy of `apus.py`, and of the `apus` package if `with_package` is set."""
 
@@ -133,7 +138,8 @@ class Program:
         self.log = directory / "output"
         with open(self.log, "wb") as log:
             self.process = subprocess.Popen(
-                [python, "-u", "-B", "program.py", *arguments], cwd=directory, stdout=log, stderr=log, start_new_session=True)
+                [python, "-u", "-B", "program.py", *arguments], cwd=directory, stdout=log, stderr=log, start_new_session=True,
+                env=line_buffered_environment())
         self.pid = self.process.pid
 
     @property

@@ -1,6 +1,8 @@
 """The library generates idempotency keys that its node is responsible for, unless the tasks must be spread over the nodes."""
 
+import functools
 import multiprocessing
+import operator
 import sys
 import uuid
 
@@ -14,6 +16,13 @@ from apus.keys import KeyGenerator, random_key
 
 def owners(client, count=40, **options):
     return {client.task(client.submit("noop", delay=3600, **options))["node"] for _ in range(count)}
+
+
+def shard_of(key):
+    state = 0xCBF29CE484222325
+    for byte in b"\1" + key.encode():
+        state = (state ^ byte) * 0x100000001B3 % 2**64
+    return functools.reduce(operator.xor, state.to_bytes(8, "big"))
 
 
 def wait_until_all_tasks_go_to(name, client, **options):
@@ -50,5 +59,7 @@ def test_keys_are_distinct_uuids_even_after_a_fork():
 @pytest.mark.parametrize("header", ["any", "0" * 64, "f" * 63, "g" * 64, "-" + "1" * 63])
 def test_other_advice_means_random_keys(header):
     keys = KeyGenerator()
+    keys.follow(f"{1 << 7:064x}", [("t", "q")])
+    assert {shard_of(keys.next_key(("t", "q"))) for _ in range(50)} == {7}
     keys.follow(header, [("t", "q")])
-    assert uuid.UUID(keys.next_key(("t", "q")))
+    assert len({shard_of(keys.next_key(("t", "q"))) for _ in range(10_000)}) == 256

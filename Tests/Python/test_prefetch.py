@@ -1,7 +1,9 @@
 """A worker whose tasks are quick leases more than it has slots, and no task suffers from that."""
 
+import json
 import os
 import signal
+import urllib.request
 
 import pytest
 from conftest import until
@@ -79,3 +81,24 @@ def test_an_invalid_header_is_rejected(nodes, value):
     status, problem, _ = nodes.send("POST", "/api/leases", request, headers={"Content-Type": "application/json", "Apus-Prefetch": value})
     assert (status, problem["detail"]) == (400, "Apus-Prefetch: must be an integer from 0 to 100")
     assert nodes.send("POST", "/api/leases", request, headers={"Content-Type": "application/json", "Apus-Prefetch": "100"})[0] == 200
+
+
+def test_a_restricted_token_prefetches_and_returns_only_tasks_of_its_queues(node):
+    token = node.request("POST", "/api/tokens/mailer", {"scopes": ["work"], "queues": ["mail"]})["token"]
+
+    def post(path, body):
+        headers = {"Content-Type": "application/json", "Authorization": f"Bearer {token}", "Apus-Prefetch": "8"}
+        with urllib.request.urlopen(urllib.request.Request(node.url + path, json.dumps(body).encode(), headers), timeout=30) as response:
+            return json.load(response)
+
+    try:
+        request = {"worker": "mailer", "task_types": ["restricted"], "queues": ["mail"], "max": 1}
+        post("/api/leases", request)
+        first, _, last = (node.submit("restricted", queue=queue) for queue in ("mail", "default", "mail"))
+        leases = post("/api/leases", request)["leases"]
+        assert [(each["task"]["id"], each.get("prefetched")) for each in leases] == [(first, None), (last, True)]
+        post("/api/leases/outcomes", [{"lease": leases[1]["lease"], "release": True}])
+        assert node.task(last)["status"] == "pending"
+    finally:
+        node.request("DELETE", "/api/tokens/mailer")
+        node.cancel_all()

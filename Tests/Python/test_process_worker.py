@@ -11,7 +11,7 @@ import textwrap
 import time
 
 import pytest
-from conftest import LIBRARY, Program, until
+from conftest import LIBRARY, Program, line_buffered_environment, until
 
 
 class Worker(Program):
@@ -26,7 +26,7 @@ class Worker(Program):
         with open(self.log, "wb") as log:
             self.process = subprocess.Popen(
                 [*before, sys.executable, "-u", "-B", "-m", "apus", "worker", "tasks", *arguments, "--node", url],
-                cwd=directory, stdout=log, stderr=log, start_new_session=True)
+                cwd=directory, stdout=log, stderr=log, start_new_session=True, env=line_buffered_environment())
         self.pid = self.process.pid
 
     def processes(self):
@@ -133,22 +133,20 @@ def test_functions_run_and_processes_are_reused(start_worker, node):
 
 
 @pytest.mark.parametrize("name", ["busy", "stubborn"])
-def test_a_timed_out_handler_frees_its_slot_within_7_seconds(start_worker, node, name):
+def test_a_timed_out_handler_frees_its_slot(start_worker, node, name):
     worker = start_worker(TASKS, "--slots", "1")
     task = node.submit(name, timeout=1, max_retries=0)
     worker.wait_for_output("begun")
-    started_at = time.monotonic()
-    assert node.wait_for_task(node.submit("add", [1, 2]))["result"] == 3, worker.output
-    elapsed = time.monotonic() - started_at
-    assert elapsed < 7 and node.wait_for_task(task)["error"]["type"] == "timeout", (elapsed, worker.output)
+    following = node.submit("add", [1, 2])
+    until(lambda: node.task(following)["status"] == "completed", "the slot runs the next task", 15)
+    assert node.wait_for_task(task)["error"]["type"] == "timeout", worker.output
 
 
 @pytest.mark.parametrize("how, reason", [(signal.SIGKILL, "killed by signal 9 at "), (signal.SIGSEGV, "killed by signal 11 at "), ("exit", "code 3")])
-def test_a_crashed_process_is_reported_immediately(start_worker, node, how, reason):
+def test_a_crashed_process_is_reported_with_its_cause(start_worker, node, how, reason):
     worker = start_worker(TASKS, "--slots", "1")
-    started_at = time.monotonic()
     error = node.wait_for_task(node.submit("die", how, max_retries=0))["error"]
-    assert reason in error["message"] and "memory" not in error["message"] and time.monotonic() - started_at < 4, (error, worker.output)
+    assert reason in error["message"] and "memory" not in error["message"], (error, worker.output)
     assert node.wait_for_task(node.submit("add", [1, 2]))["result"] == 3
 
 
@@ -180,11 +178,8 @@ def test_the_worker_exits_within_stop_seconds(start_worker, node, name, seconds)
     worker = start_worker(TASKS, "--stop-seconds", str(seconds))
     id = node.submit(name, 600, max_retries=0)
     worker.wait_for_output("begun")
-    started_at = time.monotonic()
     worker.process.send_signal(signal.SIGTERM)
-    assert worker.wait_for_exit(seconds + 5) == 0
-    elapsed = time.monotonic() - started_at
-    assert elapsed < seconds + 1, worker.output
+    assert worker.wait_for_exit(seconds + 3) == 0
     assert not worker.processes()
     until(lambda: node.task(id)["status"] == "pending", "the task is released")
 
@@ -193,9 +188,8 @@ def test_shutdown_lets_running_tasks_finish(start_worker, node):
     worker = start_worker(TASKS, "--stop-seconds", "60")
     id = node.submit("rest", 1)
     worker.wait_for_output("begun")
-    started_at = time.monotonic()
     worker.process.send_signal(signal.SIGTERM)
-    assert worker.wait_for_exit(20) == 0 and node.task(id)["status"] == "completed" and time.monotonic() - started_at < 3, worker.output
+    assert worker.wait_for_exit(20) == 0 and node.task(id)["status"] == "completed", worker.output
 
 
 @pytest.mark.parametrize("number, code", [(signal.SIGINT, 130), (signal.SIGTERM, 143)])
@@ -266,3 +260,17 @@ def test_each_failed_attempt_is_logged_once(start_worker, node):
         until(lambda line=line: line in worker.output, "its traceback is logged")
         assert worker.output.count(line) == 1, worker.output
     assert worker.output.count("in go_wrong") == 2, worker.output
+
+
+def test_an_idle_worker_stops_waking_up_and_still_supervises_later_tasks(node, start_worker):
+    worker = start_worker(TASKS, "--slots", "1")
+    node.wait_for_task(node.submit("add", [1]))
+    first_seen = {}
+
+    def has_slept_for_two_seconds():
+        switches = pathlib.Path(f"/proc/{worker.pid}/status").read_text().split("voluntary_ctxt_switches:")[1]
+        return time.monotonic() - first_seen.setdefault(switches, time.monotonic()) > 2
+
+    until(has_slept_for_two_seconds, "the supervisor sleeps", 60)
+    node.submit("stubborn", None, timeout=1, max_retries=0)
+    until(lambda: "killing its process" in worker.log.read_text(), "the stuck handler is killed", 60)

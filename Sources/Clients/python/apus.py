@@ -388,6 +388,9 @@ _encode = json.JSONEncoder(allow_nan=False, separators=(",", ":")).encode
 
 def to_json(value: typing.Any, path: str = "") -> bytes:
     """Raises `NotJSON` with the path of the part that JSON cannot represent. `path` names the value itself."""
+    # Most task functions return None.
+    if value is None:
+        return b"null"
     try:
         text = _encode(value)
         if "\\ud" in text and not is_valid_unicode(json.dumps(value, ensure_ascii=False)):
@@ -1902,7 +1905,7 @@ class NodeList(ProcessLocal):
         if required is RAW_RESPONSE and status == 200:
             return text
         try:
-            document = json.loads(text or b"null")
+            document = json.loads(text.decode(errors="surrogatepass") or "null")
             is_json = True
         except (ValueError, RecursionError):
             document, is_json = None, False
@@ -2052,6 +2055,8 @@ class ConnectionPool(typing.Generic[_Pooled]):
         """Keeps the connection if it is usable, and closes surplus, dead and expired connections, and those to other nodes."""
         if self._is_usable(connection, current):
             self.idle.append(connection)
+            if len(self.idle) == 1:
+                return
         else:
             connection.close()
         with contextlib.suppress(IndexError):
@@ -2467,6 +2472,8 @@ class PlainCodec:
 
     def decode_context(self, context: Context) -> None:
         """Decodes the checkpoint and the results of other tasks. Those may use another codec, which is an error only if they are read."""
+        if context.checkpoint is None and not context.parents and not context.awaited:
+            return
         object.__setattr__(context, "checkpoint", self.decoded(context.checkpoint, "checkpoint"))
         object.__setattr__(context, "parents", self.read(context.parents))
         object.__setattr__(context, "awaited", self.read(context.awaited))
@@ -2943,9 +2950,14 @@ def _span(operation: str, task_type: str, attributes: dict[str, typing.Any], car
 
 def submission_headers(task_types: collections.abc.Iterable[str], *, are_declared: bool = True) -> contextlib.AbstractContextManager[dict[str, str]]:
     """Traces a submission, and yields its headers. With `are_declared`, the cluster accepts types that no worker has served yet."""
-    names = sorted(set(task_types))
-    headers = {"Apus-Declared": ", ".join(map(quote_header, names))} if are_declared else {}
-    return trace_span("send", ", ".join(names), {}, headers)
+    plain, quoted = _join_task_types(frozenset(task_types))
+    return trace_span("send", plain, {}, {"Apus-Declared": quoted} if are_declared else {})
+
+
+@functools.lru_cache(maxsize=256)
+def _join_task_types(task_types: frozenset[str]) -> tuple[str, str]:
+    names = sorted(task_types)
+    return ", ".join(names), ", ".join(map(quote_header, names))
 
 
 # apus/context.py
@@ -3515,16 +3527,15 @@ class Definition:
     def call(self, options: dict[str, typing.Any], arguments: tuple[typing.Any, ...], named: dict[str, typing.Any]) -> Call[typing.Any]:
         """Raises `TypeError` if the arguments do not match the function, or would not arrive unchanged."""
         bound = self._bind(arguments, named)
-        steps = {name: value for name, value in bound.arguments.items() if Placeholder.stands_for(value)}
+        steps = {name: value for name, value in bound.items() if type(value) not in _SCALAR_TYPES and Placeholder.stands_for(value)}
         if steps and (self.has_payload or self.chunk):
             raise TypeError(
                 f"{self.name}: a function with a raw payload or `chunk` cannot take a step as an argument. List the steps in `after`, and read "
                 "`results()`")
         if self.has_payload:
-            bound.apply_defaults()
-            values = dict(bound.arguments)
+            values = {"payload": None} | bound
         else:
-            values = {name: self._dump_argument(name, value) for name, value in bound.arguments.items() if name not in steps}
+            values = {name: self._dump_argument(name, value) for name, value in bound.items() if name not in steps}
         payload = next(iter(values.values())) if self.has_payload or self.chunk else values
         if payload is values and "idempotency_key" in options:
             payload = self._canonical_payload(values)
@@ -3535,16 +3546,22 @@ class Definition:
             raise NotJSON(next(filter(None, reasons), f"{error}")) from None
         return Call(self, payload, self._resolve_options(options, bound) if options else {}, size, steps, options.get("submit_timeout"))
 
-    def _bind(self, arguments: tuple[typing.Any, ...], named: dict[str, typing.Any]) -> inspect.BoundArguments:
+    @property
+    def _submit_signature(self) -> inspect.Signature:
+        return _PAYLOAD_SIGNATURE if self.has_payload else self.signature
+
+    def _bind(self, arguments: tuple[typing.Any, ...], named: dict[str, typing.Any]) -> dict[str, typing.Any]:
+        """The arguments by parameter name, without defaults."""
         if not named and (names := self.plain_names) is not None and len(self.required) <= len(arguments) <= len(names):
-            return inspect.BoundArguments(self.signature, dict(zip(names, arguments)))
+            return dict(zip(names, arguments))
         try:
-            return (_PAYLOAD_SIGNATURE if self.has_payload else self.signature).bind(*arguments, **named)
+            return self._submit_signature.bind(*arguments, **named).arguments
         except TypeError as error:
             raise TypeError(f"{self.name}(): {error}") from None
 
-    def _resolve_options(self, options: dict[str, typing.Any], bound: inspect.BoundArguments) -> dict[str, typing.Any]:
+    def _resolve_options(self, options: dict[str, typing.Any], arguments: dict[str, typing.Any]) -> dict[str, typing.Any]:
         """Calls the options that are computed from the arguments, and converts all options to JSON."""
+        bound = inspect.BoundArguments(self._submit_signature, arguments)
         bound.apply_defaults()
         resolved = {name: value(*bound.args, **bound.kwargs) if callable(value) else value for name, value in options.items()}
         if isinstance(unique := resolved.get("unique"), dict) and callable(unique.get("key")):
@@ -3637,6 +3654,7 @@ class Definition:
 
 
 ResultWriter = collections.abc.Callable[[typing.Any], typing.Any]
+_SCALAR_TYPES = frozenset({str, int, float, bool, type(None)})
 _PAYLOAD_SIGNATURE = inspect.signature(lambda payload=None: None)
 
 
@@ -3647,6 +3665,8 @@ def _registered_definition(task_type: str) -> Definition:
 
 def payload_arguments(task_type: str, payload: dict[str, typing.Any], names: list[str], required: list[str]) -> dict[str, typing.Any]:
     """The JSON of each argument, including the defaults that the submitter has recorded."""
+    if list(payload) == names:
+        return payload
     defaults = payload.get(DEFAULTS_MEMBER)
     if isinstance(defaults, dict):
         payload = {name: value for name, value in (defaults | payload).items() if name in names or name in payload and name != DEFAULTS_MEMBER}
@@ -5547,7 +5567,7 @@ def run_attempt(definition: Definition, task: dict[str, typing.Any], context: Co
     with attempt_scope(context), definition.around.enter(), _CaptureVariables():
         arguments, named, write_result = definition.prepare(task["payload"], context)
         result = definition.function(*arguments, **named)
-        if not inspect.isawaitable(result):
+        if result is None or not inspect.isawaitable(result):
             return write_result(result)
         pending = await_result(definition, result, write_result)
         return wait(pending) if wait else _in_attempt_scope(pending, context)
@@ -6590,6 +6610,8 @@ class LeaseSession(abc.ABC):
         self.last_error = ""
         #: By task type and kind of outcome.
         self.outcome_counts: collections.Counter[tuple[str, str]] = collections.Counter()
+        #: Called when tasks arrive.
+        self.on_leases: typing.Callable[[], None] = lambda: None
         #: The leases of the last response that have not finished.
         self._newest: set[str] = set()
         self._prefetch = PrefetchWindow()
@@ -6724,6 +6746,8 @@ class LeaseSession(abc.ABC):
         for leased, text in response.leases:
             deadline = self.last_response_at + leased["task"]["timeout"]
             self._accept(Attempt(leased["lease"], leased["task"], text, deadline, leased.get("prefetched", False)))
+        if response.leases:
+            self.on_leases()
         self.dispatch()
 
     async def _linger(self) -> None:

@@ -33,7 +33,7 @@ def run_attempt(definition: Definition, task: dict[str, typing.Any], context: Co
     with attempt_scope(context), definition.around.enter(), _CaptureVariables():
         arguments, named, write_result = definition.prepare(task["payload"], context)
         result = definition.function(*arguments, **named)
-        if not inspect.isawaitable(result):
+        if result is None or not inspect.isawaitable(result):
             return write_result(result)
         pending = await_result(definition, result, write_result)
         return wait(pending) if wait else _in_attempt_scope(pending, context)

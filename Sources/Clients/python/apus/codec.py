@@ -53,6 +53,8 @@ class PlainCodec:
 
     def decode_context(self, context: Context) -> None:
         """Decodes the checkpoint and the results of other tasks. Those may use another codec, which is an error only if they are read."""
+        if context.checkpoint is None and not context.parents and not context.awaited:
+            return
         object.__setattr__(context, "checkpoint", self.decoded(context.checkpoint, "checkpoint"))
         object.__setattr__(context, "parents", self.read(context.parents))
         object.__setattr__(context, "awaited", self.read(context.awaited))

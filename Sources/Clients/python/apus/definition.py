@@ -158,16 +158,15 @@ class Definition:
     def call(self, options: dict[str, typing.Any], arguments: tuple[typing.Any, ...], named: dict[str, typing.Any]) -> Call[typing.Any]:
         """Raises `TypeError` if the arguments do not match the function, or would not arrive unchanged."""
         bound = self._bind(arguments, named)
-        steps = {name: value for name, value in bound.arguments.items() if Placeholder.stands_for(value)}
+        steps = {name: value for name, value in bound.items() if type(value) not in _SCALAR_TYPES and Placeholder.stands_for(value)}
         if steps and (self.has_payload or self.chunk):
             raise TypeError(
                 f"{self.name}: a function with a raw payload or `chunk` cannot take a step as an argument. List the steps in `after`, and read "
                 "`results()`")
         if self.has_payload:
-            bound.apply_defaults()
-            values = dict(bound.arguments)
+            values = {"payload": None} | bound
         else:
-            values = {name: self._dump_argument(name, value) for name, value in bound.arguments.items() if name not in steps}
+            values = {name: self._dump_argument(name, value) for name, value in bound.items() if name not in steps}
         payload = next(iter(values.values())) if self.has_payload or self.chunk else values
         if payload is values and "idempotency_key" in options:
             payload = self._canonical_payload(values)
@@ -178,16 +177,22 @@ class Definition:
             raise NotJSON(next(filter(None, reasons), f"{error}")) from None
         return Call(self, payload, self._resolve_options(options, bound) if options else {}, size, steps, options.get("submit_timeout"))
 
-    def _bind(self, arguments: tuple[typing.Any, ...], named: dict[str, typing.Any]) -> inspect.BoundArguments:
+    @property
+    def _submit_signature(self) -> inspect.Signature:
+        return _PAYLOAD_SIGNATURE if self.has_payload else self.signature
+
+    def _bind(self, arguments: tuple[typing.Any, ...], named: dict[str, typing.Any]) -> dict[str, typing.Any]:
+        """The arguments by parameter name, without defaults."""
         if not named and (names := self.plain_names) is not None and len(self.required) <= len(arguments) <= len(names):
-            return inspect.BoundArguments(self.signature, dict(zip(names, arguments)))
+            return dict(zip(names, arguments))
         try:
-            return (_PAYLOAD_SIGNATURE if self.has_payload else self.signature).bind(*arguments, **named)
+            return self._submit_signature.bind(*arguments, **named).arguments
         except TypeError as error:
             raise TypeError(f"{self.name}(): {error}") from None
 
-    def _resolve_options(self, options: dict[str, typing.Any], bound: inspect.BoundArguments) -> dict[str, typing.Any]:
+    def _resolve_options(self, options: dict[str, typing.Any], arguments: dict[str, typing.Any]) -> dict[str, typing.Any]:
         """Calls the options that are computed from the arguments, and converts all options to JSON."""
+        bound = inspect.BoundArguments(self._submit_signature, arguments)
         bound.apply_defaults()
         resolved = {name: value(*bound.args, **bound.kwargs) if callable(value) else value for name, value in options.items()}
         if isinstance(unique := resolved.get("unique"), dict) and callable(unique.get("key")):
@@ -282,6 +287,7 @@ class Definition:
 
 
 ResultWriter = collections.abc.Callable[[typing.Any], typing.Any]
+_SCALAR_TYPES = frozenset({str, int, float, bool, type(None)})
 _PAYLOAD_SIGNATURE = inspect.signature(lambda payload=None: None)
 
 
@@ -293,6 +299,8 @@ def _registered_definition(task_type: str) -> Definition:
 
 def payload_arguments(task_type: str, payload: dict[str, typing.Any], names: list[str], required: list[str]) -> dict[str, typing.Any]:
     """The JSON of each argument, including the defaults that the submitter has recorded."""
+    if list(payload) == names:
+        return payload
     defaults = payload.get(DEFAULTS_MEMBER)
     if isinstance(defaults, dict):
         payload = {name: value for name, value in (defaults | payload).items() if name in names or name in payload and name != DEFAULTS_MEMBER}

@@ -16,6 +16,9 @@ _encode = json.JSONEncoder(allow_nan=False, separators=(",", ":")).encode
 
 def to_json(value: typing.Any, path: str = "") -> bytes:
     """Raises `NotJSON` with the path of the part that JSON cannot represent. `path` names the value itself."""
+    # Most task functions return None.
+    if value is None:
+        return b"null"
     try:
         text = _encode(value)
         if "\\ud" in text and not is_valid_unicode(json.dumps(value, ensure_ascii=False)):

@@ -5,6 +5,7 @@ from __future__ import annotations
 import collections
 import collections.abc
 import contextlib
+import functools
 import sys
 import typing
 
@@ -36,6 +37,11 @@ def _span(operation: str, task_type: str, attributes: dict[str, typing.Any], car
 
 def submission_headers(task_types: collections.abc.Iterable[str], *, are_declared: bool = True) -> contextlib.AbstractContextManager[dict[str, str]]:
     """Traces a submission, and yields its headers. With `are_declared`, the cluster accepts types that no worker has served yet."""
-    names = sorted(set(task_types))
-    headers = {"Apus-Declared": ", ".join(map(quote_header, names))} if are_declared else {}
-    return trace_span("send", ", ".join(names), {}, headers)
+    plain, quoted = _join_task_types(frozenset(task_types))
+    return trace_span("send", plain, {}, {"Apus-Declared": quoted} if are_declared else {})
+
+
+@functools.lru_cache(maxsize=256)
+def _join_task_types(task_types: frozenset[str]) -> tuple[str, str]:
+    names = sorted(task_types)
+    return ", ".join(names), ", ".join(map(quote_header, names))

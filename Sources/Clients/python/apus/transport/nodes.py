@@ -96,7 +96,7 @@ class NodeList(ProcessLocal):
         if required is RAW_RESPONSE and status == 200:
             return text
         try:
-            document = json.loads(text or b"null")
+            document = json.loads(text.decode(errors="surrogatepass") or "null")
             is_json = True
         except (ValueError, RecursionError):
             document, is_json = None, False

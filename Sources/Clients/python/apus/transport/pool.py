@@ -49,6 +49,8 @@ class ConnectionPool(typing.Generic[_Pooled]):
         """Keeps the connection if it is usable, and closes surplus, dead and expired connections, and those to other nodes."""
         if self._is_usable(connection, current):
             self.idle.append(connection)
+            if len(self.idle) == 1:
+                return
         else:
             connection.close()
         with contextlib.suppress(IndexError):

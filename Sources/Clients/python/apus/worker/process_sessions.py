@@ -155,6 +155,10 @@ class ProcessSession(LeaseSession):
         while self._unlogged and self.available:
             self.available[-1].channel.send(frames.FAILURE, json.dumps(self._unlogged.pop(0)).encode())
 
+    @property
+    def needs_tick(self) -> bool:
+        return bool(self.attempts or self._unlogged or self.stuck_count) or any(process.is_retiring for process in self.processes)
+
     def tick(self) -> None:
         """Kills the processes of functions that do not stop."""
         self.stop_timed_out()

@@ -100,6 +100,8 @@ class LeaseSession(abc.ABC):
         self.last_error = ""
         #: By task type and kind of outcome.
         self.outcome_counts: collections.Counter[tuple[str, str]] = collections.Counter()
+        #: Called when tasks arrive.
+        self.on_leases: typing.Callable[[], None] = lambda: None
         #: The leases of the last response that have not finished.
         self._newest: set[str] = set()
         self._prefetch = PrefetchWindow()
@@ -234,6 +236,8 @@ class LeaseSession(abc.ABC):
         for leased, text in response.leases:
             deadline = self.last_response_at + leased["task"]["timeout"]
             self._accept(Attempt(leased["lease"], leased["task"], text, deadline, leased.get("prefetched", False)))
+        if response.leases:
+            self.on_leases()
         self.dispatch()
 
     async def _linger(self) -> None:

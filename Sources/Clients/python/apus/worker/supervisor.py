@@ -46,6 +46,8 @@ class Supervisor:
         self.importing: Process | None = None
         self.watcher = SourceWatcher(map(str, sys.path)) if settings.reload else None
         self.stop_at = math.inf
+        #: Cleared while there is no periodic work, so that hundreds of idle workers use no CPU time.
+        self._is_busy = asyncio.Event()
         self.exit_code: asyncio.Future[int] = asyncio.get_running_loop().create_future()
 
     async def run(self) -> int:
@@ -150,6 +152,7 @@ class Supervisor:
         else:
             kind = AsyncSession if is_async else SyncSession
             session = self.sessions[group["suffix"]] = kind(config, self.nodes, self.table, self._handle_import_failure)
+            session.on_leases = self._is_busy.set
             self.session_tasks[session] = asyncio.create_task(session.run())
             self.session_tasks[session].add_done_callback(self._handle_task_end)
         session.is_active = True
@@ -164,6 +167,9 @@ class Supervisor:
     async def _tick(self, probes: Probes | None) -> None:
         ticks = 0
         while True:
+            if not (self.watcher or probes and probes.file or self.stop_at < math.inf or any(each.needs_tick for each in self.sessions.values())):
+                self._is_busy.clear()
+                await self._is_busy.wait()
             await asyncio.sleep(TICK_SECONDS)
             ticks += 1
             now = time.monotonic()
@@ -187,6 +193,7 @@ class Supervisor:
     async def _send_progress(self) -> None:
         """Apart from `_tick`, because a node may be slow to respond."""
         while True:
+            await self._is_busy.wait()
             await asyncio.sleep(1)
             for session in list(self.sessions.values()):
                 for attempt in list(session.attempts.values()):
@@ -202,6 +209,7 @@ class Supervisor:
             asyncio.get_running_loop().call_later(FINAL_REQUEST_SECONDS, self._abort, 128 + number)
             return
         self.stop_at = time.monotonic() + self.settings.stop_seconds
+        self._is_busy.set()
         if not self.sessions:
             return self._exit(0)
         log.info(DRAINING_MESSAGE, self.settings.stop_seconds)
