@@ -82,7 +82,7 @@ def test_a_node_with_a_stalled_disk_stays_alive(disk, tmp_path):
                 # The polling interval.
                 time.sleep(0.05)
         print(f"the slowest /livez took {slowest:.3f} s")
-        assert slowest < 1
+        assert slowest < STALL_SECONDS / 3, "/livez waited for the disk"
 
         # A submission that needs the stalled disk may time out.
         responses = [submission.result() for submission in submissions]

@@ -49,6 +49,12 @@ extension ProcessTests {
             #expect(count <= 45_000)
         }
 
+        @Test func theBenchmarksPageStaysWithinItsWordLimit() throws {
+            let page = try Manual.text(of: "Sources/Apus/Documentation.docc/Benchmarks.md")
+            let count = page.split(whereSeparator: \.isWhitespace).count
+            #expect(count <= 1300)
+        }
+
         /// Readers search for these terms, and conclude that a feature is missing if no heading contains them.
         @Test(arguments: [
             "authentication", "security", "architecture", "autoscaling", "deduplication", "failover",

@@ -38,7 +38,7 @@ PORTABLE_PYTHON = (
     "django_backend", "timeouts", "connections",
 )
 PYTEST_OPTIONS = ("-q", "-p", "no:cacheprovider", "--disable-plugin-autoload", "--durations=10")
-#: Suites and files that assert how long something takes.
+#: Suites and files whose results depend on timeouts, such as those of failure detection.
 TIMED = {"WorkStealing", "Crash", "LocalClusterCommands", "Partition", "Leave", "Browser", "test_stalled_disk", "test_failover"}
 #: `apus up --ports auto` takes the first free ports, which may belong to a killed node of another test.
 AUTO_PORTS = {

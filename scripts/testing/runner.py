@@ -23,7 +23,7 @@ class Load(enum.Enum):
     COMPUTE = enum.auto()
     #: Mostly waits for sockets, timers and other processes.
     WAITING = enum.auto()
-    #: Asserts how long something takes, so only COMPUTE steps run beside it.
+    #: Depends on timeouts, so only COMPUTE steps run beside it.
     TIMED = enum.auto()
 
 

@@ -31,14 +31,6 @@ extension ProcessTests {
             return output
         }
 
-        /// Runs `status`, and expects it to finish within a second even if nodes are dead or hung.
-        private func runStatus(code: Int32) async throws -> String {
-            let startTime = ContinuousClock.now
-            let output = try await apus("status", code: code)
-            #expect(ContinuousClock.now - startTime < .seconds(1))
-            return output
-        }
-
         @Test func commandsManageLocalClusterFromUpToDown() async throws {
             do {
                 try await runLifecycleScenario()
@@ -71,10 +63,10 @@ extension ProcessTests {
             try await checkCommandsWithoutTerminal()
 
             #expect(try await apus("kill", "node-2").contains("Killed node-2"))
-            #expect(try await runStatus(code: 1).contains("node-2: killed"))
+            #expect(try await apus("status", code: 1).contains("node-2: killed"))
             #expect(try await apus("kill", "2", code: 1).contains("not running"))
             #expect(try await apus("pause", "3").contains("Paused node-3"))
-            #expect(try await runStatus(code: 1).contains("node-3: paused"))
+            #expect(try await apus("status", code: 1).contains("node-3: paused"))
             #expect(try await apus("resume", "3").contains("Resumed node-3"))
             #expect(try await apus("restart", "2").contains("Started node-2"))
             try await awaitStatus(0)

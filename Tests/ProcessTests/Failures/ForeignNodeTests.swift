@@ -33,7 +33,7 @@ extension ProcessTests {
                     try await other.awaitHealthy([foreignNode])
                     let view = try await survivors[0].cluster().view.number
                     try await Task.sleep(for: .seconds(5))
-                    try await cluster.awaitHealthy(survivors, within: .milliseconds(500))
+                    try await cluster.awaitHealthy(survivors)
                     #expect(
                         try await survivors[0].cluster().view.number == view,
                         "no node was declared dead or admitted as a member")

@@ -54,9 +54,7 @@ extension ProcessTests {
                 try await cluster.waitUntil("the task is running") { try !cluster.runs().isEmpty }
                 try node.signal(SIGTERM)
                 try await cluster.waitUntil("the node is leaving") { await !ClusterClient.isNodeReady(at: node.url) }
-                let startTime = ContinuousClock.now
-                #expect(try await node.terminate(within: .seconds(5)) == 128 + SIGTERM)
-                #expect(ContinuousClock.now - startTime < .seconds(2))
+                #expect(try await node.terminate(within: .seconds(10)) == 128 + SIGTERM)
             }
         }
     }

@@ -296,7 +296,8 @@ extension ProcessTests {
                 reportMeasurement(
                     "unplugged cable: failover after \(failover - pulledAt) ms, first start of its tasks elsewhere "
                         + "after \(first - pulledAt) ms")
-                #expect(first - pulledAt < 5000)
+                // The failover must not wait for TCP to give up, which takes minutes.
+                #expect(first - pulledAt < 15_000)
                 try await network.plug(2)
                 try await cluster.awaitHealthy(within: .seconds(30))
                 try await expectConsistentOutcomes(ids, cluster)

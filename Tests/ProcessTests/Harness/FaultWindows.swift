@@ -67,6 +67,7 @@ final class FaultWindows: Sendable {
         for (task, all) in byTask.sorted(by: { $0.key < $1.key }) where all.count > 1 {
             repeated += all.count - 1
             var explanations: [String] = []
+            let lastStart = sizeSamples.first { $0.bytes >= all[all.count - 1].end }?.at ?? .now
             let explainedCount = all.count { end, run in
                 // The run started between the last sample that excludes its line and the first sample that includes it.
                 let latest = sizeSamples.first { $0.bytes >= end }?.at ?? .now
@@ -78,10 +79,13 @@ final class FaultWindows: Sendable {
                     "\(run.token) on \(run.node) "
                         + (lastFault.map { "\(formatDuration(latest - $0.startTime)) after \($0.label) began" }
                             ?? "before any fault"))
-                return windows.contains { window in
-                    window.nodes.contains(run.node) && latest >= window.startTime - Self.marginBefore
-                        && earliest <= (window.endTime ?? .now) + Self.marginAfter
+                let concurrent = windows.filter {
+                    latest >= $0.startTime - Self.marginBefore && earliest <= ($0.endTime ?? .now) + Self.marginAfter
                 }
+                // A fault on the task's owner or its replica can delay the outcome until a later fault hits this node.
+                let later =
+                    concurrent.isEmpty ? [] : windows.filter { earliest < $0.startTime && $0.startTime < lastStart }
+                return (concurrent + later).contains { $0.nodes.contains(run.node) }
             }
             // One run of each task is expected and needs no explanation.
             if explainedCount < all.count - 1 { unexplained.append("\(task): \(explanations.joined(separator: "; "))") }
