@@ -34,8 +34,6 @@ def connect(index):
         prefix = "APUS_BENCH_EARLIER" if is_earlier else "APUS_BENCH"
         self.executable = os.path.abspath(os.environ.get(f"{prefix}_BINARY") or ROOT / "cluster")
         self.library = os.path.abspath(os.environ.get(f"{prefix}_LIBRARY") or ROOT / "Sources/Clients/python")
-        #: The number of messages between nodes during the last measurement.
-        self.message_count = 0.0
 
     def start_servers(self) -> None:
         self.environment |= {"APUS_HOME": f"{self.home}/cluster", "PYTHONPATH": self.library, "PYTHONPYCACHEPREFIX": f"{self.home}/bytecode"}
@@ -61,12 +59,6 @@ def connect(index):
     def await_workers(self) -> None:
         self.wait_until("the workers", lambda: len(json.loads(self.get("/api/workers", self.ports[0]))["workers"]) >= self.worker_count, 900)
 
-    def _messages_sent(self) -> float:
+    def message_count(self) -> float:
         metrics = "".join(self.get("/metrics", port) for port in self.ports)
         return sum(map(float, re.findall(r"^apus_peer_messages_total (\S+)$", metrics, re.MULTILINE)))
-
-    def begin_measurement(self) -> None:
-        self.message_count = -self._messages_sent()
-
-    def end_measurement(self) -> None:
-        self.message_count += self._messages_sent()

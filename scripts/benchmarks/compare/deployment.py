@@ -44,6 +44,22 @@ class Result:
     client_us: float
     worker_us: float
     job_count: int
+    usage: "Usage"
+
+
+@dataclasses.dataclass(frozen=True)
+class Usage:
+    """Totals since the processes started, or the difference of two such totals."""
+
+    seconds: float
+    server_cpu: float
+    worker_cpu: float
+    #: Messages between servers, if the queue counts them. Their period also includes the time to read the counters.
+    message_seconds: float
+    messages: float
+
+    def __sub__(self, earlier: "Usage") -> "Usage":
+        return Usage(*(now - before for now, before in zip(dataclasses.astuple(self), dataclasses.astuple(earlier), strict=True)))
 
 
 class Deployment(abc.ABC):
@@ -60,6 +76,8 @@ class Deployment(abc.ABC):
         self.name = name
         self.python = python
         self.environment = {key: value for key, value in os.environ.items() if not key.startswith("APUS_")}
+        # Without cached bytecode, each of hundreds of workers would compile the standard library.
+        self.environment.pop("PYTHONDONTWRITEBYTECODE", None)
         self.environment |= {"BENCH_SLOTS": f"{SLOTS}", "BENCH_PREFETCH": f"{prefetch}", "PYTHONWARNINGS": "ignore"}
         self.ports: list[int] = []
         self.server_pids: list[int] = []
@@ -135,29 +153,35 @@ class Deployment(abc.ABC):
         os.truncate(self.home / "jobs.log", 0)
         self._command_clients(json.dumps(dataclasses.asdict(load)))
         self._await_jobs(load.clients * clients.WARM_UP_JOBS, submitted_since=0)
-        groups = [processes.with_descendants(pids) for pids in (self.server_pids, self.worker_pids)]
-        self.begin_measurement()
-        cpu_before, start = list(map(processes.cpu_seconds, groups)), time.monotonic()
+        stop_meter = self.start_meter()
+        start = time.monotonic()
         reports = json.loads(self._command_clients("start"))
         count = sum(report["count"] for report in reports)
         jobs = self._await_jobs(count, submitted_since=start)
         # The last acknowledgements are still in flight.
         time.sleep(0.02)
-        server_cpu, worker_cpu = (processes.cpu_seconds(group) - before for group, before in zip(groups, cpu_before, strict=True))
-        self.end_measurement()
+        usage = stop_meter()
         self._command_clients("end")
         return Result(
             jobs_per_second=count / (max(started for _, started in jobs) - start),
             submit_ms=statistics.median(latency for report in reports for latency in report["latencies"]) * 1e3,
             start_ms=statistics.median(started - submitted for submitted, started in jobs) * 1e3,
-            server_us=server_cpu / count * 1e6, client_us=sum(report["cpu"] for report in reports) / count * 1e6,
-            worker_us=worker_cpu / count * 1e6, job_count=count)
+            server_us=usage.server_cpu / count * 1e6, client_us=sum(report["cpu"] for report in reports) / count * 1e6,
+            worker_us=usage.worker_cpu / count * 1e6, job_count=count, usage=usage)
 
-    def begin_measurement(self) -> None:  # noqa: B027
-        """Lets a subclass read its own counters."""
+    def start_meter(self) -> collections.abc.Callable[[], Usage]:
+        """Returns a function that returns the usage since now. Counting messages takes CPU time, which is left out."""
+        servers, workers = map(processes.with_descendants, (self.server_pids, self.worker_pids))
 
-    def end_measurement(self) -> None:  # noqa: B027
-        """See `begin_measurement`."""
+        def read_cpu() -> tuple[float, float, float]:
+            return time.monotonic(), processes.cpu_seconds(servers), processes.cpu_seconds(workers)
+
+        messages = time.monotonic(), self.message_count()
+        before = Usage(*read_cpu(), *messages)
+        return lambda: Usage(*read_cpu(), time.monotonic(), self.message_count()) - before
+
+    def message_count(self) -> float:
+        return 0
 
     def _command_clients(self, line: str) -> str:
         print(line, file=self._clients.stdin, flush=True)

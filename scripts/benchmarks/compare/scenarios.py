@@ -22,7 +22,7 @@ ROUNDS = int(os.environ.get("APUS_BENCH_ROUNDS", "5"))
 SECONDS = 1.5
 LOADS = {
     "1 client": Load(1, SECONDS), "4 clients": Load(4, SECONDS), "32 clients": Load(32, SECONDS),
-    "batches of 1,000": Load(1, SECONDS, batch=1000, max_jobs=5000), "one job every 10 ms": Load(1, SECONDS / 2, pause=0.01)}
+    "batches of 1,000": Load(1, SECONDS, batch=1000, max_jobs=5000), "one job every 10 ms": Load(1, SECONDS, pause=0.01)}
 CLIENT_LIBRARIES = ["nats-py", "pika", "redis", "psycopg[binary]", "greenstalk", "dramatiq", "celery", "packaging"]
 
 
@@ -35,9 +35,9 @@ def install_client_libraries() -> str:
     return str(python)
 
 
-def measure_in_turn(deployments: collections.abc.Sequence[Deployment], load: Load) -> dict[str, list[Result]]:
+def measure_in_turn(deployments: collections.abc.Sequence[Deployment], load: Load, rounds: int = ROUNDS) -> dict[str, list[Result]]:
     results: dict[str, list[Result]] = {deployment.name: [] for deployment in deployments}
-    for _ in range(ROUNDS):
+    for _ in range(rounds):
         for deployment in random.sample(deployments, len(deployments)):
             results[deployment.name].append(deployment.measure(load))
     return results
@@ -90,20 +90,3 @@ def compare_queues() -> None:
         with running(deployments) as started:
             for name, load in LOADS.items():
                 print_table(f"{group}, {name}", measure_in_turn(started, load))
-
-
-def measure_scaling() -> None:
-    """Applies the same load to clusters with more nodes, and with more workers."""
-    python = sys.executable
-    for placement, first_worker_node in (("on the clients' nodes", 0), ("on other nodes", 4)):
-        clusters = [Apus(f"{nodes} nodes", python, nodes, first_worker_node=first_worker_node) for nodes in (7 if first_worker_node else 3, 12, 30)]
-        with running(clusters):
-            print_table(f"4 clients, 3 workers {placement}", measure_in_turn(clusters, LOADS["4 clients"]))
-            print_table(f"batches, 3 workers {placement}", measure_in_turn(clusters, LOADS["batches of 1,000"]))
-            for name in ("4 clients", "one job every 10 ms"):
-                jobs = [cluster.measure(LOADS[name]).job_count for cluster in clusters]
-                counts = (f"{cluster.message_count / count:.1f} with {cluster.name}" for cluster, count in zip(clusters, jobs, strict=True))
-                print(f"messages per job, {name}: {', '.join(counts)}", flush=True)
-    clusters = [Apus(f"{workers} workers", python, 3, workers=workers) for workers in (4, 40, 400)]
-    with running(clusters):
-        print_table("3 nodes, 4 clients", measure_in_turn(clusters, LOADS["4 clients"]))

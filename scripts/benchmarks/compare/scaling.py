@@ -1,0 +1,59 @@
+"""Applies the same load to clusters with more nodes, and with more workers."""
+
+import dataclasses
+import statistics
+import sys
+import time
+
+from benchmarks.compare.apus_cluster import Apus
+from benchmarks.compare.deployment import Result, Usage
+from benchmarks.compare.scenarios import LOADS, ROUNDS, measure_in_turn, print_table, running
+
+
+def measure_idle_usage(clusters: list[Apus], seconds: float) -> dict[str, Usage]:
+    # The nodes are still storing the results of the warm-up.
+    time.sleep(3)
+    meters = {cluster.name: cluster.start_meter() for cluster in clusters}
+    time.sleep(seconds)
+    usages = {name: stop_meter() for name, stop_meter in meters.items()}
+    print()
+    for name, usage in usages.items():
+        print(f"idle, {name}: servers {usage.server_cpu / usage.seconds:.1%} of a core, workers {usage.worker_cpu / usage.seconds:.1%}, "
+              f"{usage.messages / usage.message_seconds:.0f} messages/s", flush=True)
+    return usages
+
+
+def without_idle_usage(result: Result, idle: Usage) -> Result:
+    """Each node gossips at a fixed rate, normally on a machine of its own. That is a cost per node, not per job."""
+    cpu_seconds = result.usage.server_cpu - idle.server_cpu / idle.seconds * result.usage.seconds
+    return dataclasses.replace(result, server_us=cpu_seconds / result.job_count * 1e6)
+
+
+def messages_per_job(result: Result, idle: Usage) -> float:
+    return (result.usage.messages - idle.messages / idle.message_seconds * result.usage.message_seconds) / result.job_count
+
+
+def measure_node_scaling(placement: str, clusters: list[Apus]) -> None:
+    with running(clusters):
+        idle = measure_idle_usage(clusters, 8)
+        for load in ("4 clients", "batches of 1,000", "one job every 10 ms"):
+            totals = measure_in_turn(clusters, LOADS[load])
+            results = {name: [without_idle_usage(result, idle[name]) for result in rounds] for name, rounds in totals.items()}
+            print_table(f"{load}, 3 workers {placement}, less the idle usage", results)
+            counts = {name: statistics.median(messages_per_job(result, idle[name]) for result in rounds) for name, rounds in results.items()}
+            print("messages per job: " + ", ".join(f"{count:.1f} with {name}" for name, count in counts.items()), flush=True)
+
+
+def measure_worker_scaling() -> None:
+    clusters = [Apus(f"{workers} workers", sys.executable, 3, workers=workers) for workers in (4, 400)]
+    with running(clusters):
+        # An idle worker renews its poll every 20 s.
+        measure_idle_usage(clusters, 20)
+        # The two rates differ by less than one round differs from the next, so this comparison needs more rounds.
+        print_table("3 nodes, 4 clients", measure_in_turn(clusters, LOADS["4 clients"], rounds=8 * ROUNDS))
+
+
+def measure_scaling() -> None:
+    measure_node_scaling("on the first nodes", [Apus(f"{nodes} nodes", sys.executable, nodes) for nodes in (3, 12, 30)])
+    measure_node_scaling("on nodes without clients", [Apus(f"{nodes} nodes", sys.executable, nodes, first_worker_node=4) for nodes in (7, 12, 30)])
+    measure_worker_scaling()
