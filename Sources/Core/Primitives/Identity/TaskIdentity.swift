@@ -87,10 +87,13 @@ public struct TaskID: Hashable, Comparable, Sendable, CustomStringConvertible {
     }
 
     /// Parses any UUID in 8-4-4-4-12 form, in upper or lower case. Returns nil for other input.
-    public init?(_ text: some StringProtocol) {
+    @inlinable public init?(_ text: some StringProtocol) { self.init(utf8: Substring(text).utf8) }
+
+    /// Not generic, because other modules would call an unspecialized version for every idempotency key and lease.
+    @usableFromInline init?(utf8: Substring.UTF8View) {
         var value: (UInt64, UInt64) = (0, 0)
         var position = 0
-        for byte in text.utf8 {
+        for byte in utf8 {
             if position == 8 || position == 13 || position == 18 || position == 23 {
                 guard byte == UInt8(ascii: "-") else { return nil }
             } else {
