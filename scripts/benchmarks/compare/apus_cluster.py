@@ -23,13 +23,18 @@ def work(submitted: float, payload: str) -> None:
     job.work(submitted, payload)
 
 def connect(index):
-    os.environ["APUS_URL"] = f"http://127.0.0.1:{job.PORTS[index % len(job.PORTS)]}"
+    port = job.PORTS[index % int(os.environ["BENCH_CLIENT_NODES"])]
+    os.environ["APUS_URL"] = f"http://127.0.0.1:{port}"
     return work.submit, lambda jobs: apus.submit_many(work.call(*each) for each in jobs)
 """
 
-    def __init__(self, name: str, python: str, nodes: int, *, workers: int = WORKERS, first_worker_node: int = 0, is_earlier: bool = False) -> None:
-        """With `is_earlier`, it runs the baseline executable and library instead of this checkout's."""
+    def __init__(
+        self, name: str, python: str, nodes: int, *, workers: int = WORKERS, first_worker_node: int = 0, client_nodes: int | None = None,
+        is_earlier: bool = False,
+    ) -> None:
+        """`client_nodes` limits the clients to that many nodes. With `is_earlier`, it runs the baseline executable and library."""
         super().__init__(name, python)
+        self.environment["BENCH_CLIENT_NODES"] = f"{client_nodes or nodes}"
         self.nodes, self.worker_count, self.first_worker_node = nodes, workers, first_worker_node
         prefix = "APUS_BENCH_EARLIER" if is_earlier else "APUS_BENCH"
         self.executable = os.path.abspath(os.environ.get(f"{prefix}_BINARY") or ROOT / "cluster")

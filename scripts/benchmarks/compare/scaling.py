@@ -6,7 +6,7 @@ import sys
 import time
 
 from benchmarks.compare.apus_cluster import Apus
-from benchmarks.compare.deployment import Result, Usage
+from benchmarks.compare.deployment import WORKERS, Result, Usage
 from benchmarks.compare.scenarios import LOADS, ROUNDS, measure_in_turn, print_table, running
 
 
@@ -39,7 +39,7 @@ def measure_node_scaling(placement: str, clusters: list[Apus]) -> None:
         for load in ("4 clients", "batches of 1,000", "one job every 10 ms"):
             totals = measure_in_turn(clusters, LOADS[load])
             results = {name: [without_idle_usage(result, idle[name]) for result in rounds] for name, rounds in totals.items()}
-            print_table(f"{load}, 3 workers {placement}, less the idle usage", results)
+            print_table(f"{load}, {placement}, less the idle usage", results)
             counts = {name: statistics.median(messages_per_job(result, idle[name]) for result in rounds) for name, rounds in results.items()}
             print("messages per job: " + ", ".join(f"{count:.1f} with {name}" for name, count in counts.items()), flush=True)
 
@@ -54,6 +54,12 @@ def measure_worker_scaling() -> None:
 
 
 def measure_scaling() -> None:
-    measure_node_scaling("on the first nodes", [Apus(f"{nodes} nodes", sys.executable, nodes) for nodes in (3, 12, 30)])
-    measure_node_scaling("on nodes without clients", [Apus(f"{nodes} nodes", sys.executable, nodes, first_worker_node=4) for nodes in (7, 12, 30)])
+    """A job costs more if its node has no worker, so each placement of the clients and workers is measured separately."""
+
+    def clusters(sizes: tuple[int, ...], *, first_worker_node: int = 0, client_nodes: int | None = None) -> list[Apus]:
+        return [Apus(f"{nodes} nodes", sys.executable, nodes, first_worker_node=first_worker_node, client_nodes=client_nodes) for nodes in sizes]
+
+    measure_node_scaling("local (every client's node has a worker)", clusters((3, 12, 30), client_nodes=WORKERS))
+    measure_node_scaling("remote (no client's node has a worker)", clusters((7, 12, 30), first_worker_node=4))
+    measure_node_scaling("mixed (beyond 3 nodes, the fourth client's node has no worker)", clusters((3, 4, 12, 30)))
     measure_worker_scaling()
