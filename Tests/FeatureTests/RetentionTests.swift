@@ -85,6 +85,23 @@ import Testing
         #expect(try cluster.get(short).status == 410 && cluster.get(long).status == 200)
     }
 
+    @Test(arguments: [false, true], ["completed", "failed"])
+    func evictionNeverLeavesAWorkflowWithMissingSteps(hasRedis: Bool, status: String) throws {
+        let cluster = try APICluster {
+            ($0.retention.cachedOutcomes, $0.retention.outcomesWithoutRegistry, $0.hasRedis) = (5, 5, hasRedis)
+            $0.retention.retryableWorkflowTasks = 0
+        }
+        let id = try cluster.submitWorkflow(["a": "", "b": "", "c": #""depends_on": ["a", "b"]"#])
+        try cluster.runReadyTasks(failing: status == "failed" ? ["c"] : [])
+        var responses: [String?] = []
+        for _ in 0..<8 {
+            let response = try cluster.request("GET", "/api/workflows/\(id)")
+            responses.append(response.status == 200 ? response["progress.total"] : "\(response.status)")
+            try cluster.completeUnrelatedTasks(1)
+        }
+        #expect(Set(responses) == (hasRedis ? ["3"] : ["3", "410"]))
+    }
+
     @Test func failoverDoesNotExtendResultTTLInRedis() throws {
         let cluster = try APICluster()
         let id = try cluster.submit(#""result_ttl": 8"#)

@@ -66,6 +66,14 @@ extension OwnedLedger {
         return !status.isFinal || hasRegistry && !workflows.isOutcomeStored(ofWorkflow: part.workflow)
     }
 
+    /// Returns whether a workflow's own record is in the ledger, and is needed neither for the registry nor for a retry.
+    func isEvictable(workflow root: TaskID) -> Bool {
+        guard let record = primary.state[root], record.status.isFinal, !recovery.awaitsScan(record) else {
+            return false
+        }
+        return !retention.isUnwritten(root) && !isRetainedForRetry(workflow: root)
+    }
+
     /// Returns whether the workflow has failed and its steps are kept so that it can be retried.
     func isRetainedForRetry(workflow root: TaskID) -> Bool {
         retention.isRetainedForRetry(workflow: root, in: primary.state.tasks)

@@ -56,6 +56,9 @@ struct RetentionIndex: Sendable {
     var oldestEvictableFile: TaskID? { evictableFiles.first }
     var oldestEvictableDeadLetter: DeadLetterKey? { evictableDeadLetters.first }
 
+    /// Returns whether a finished task, other than a dead letter, is not in the Redis registry yet.
+    func isUnwritten(_ id: TaskID) -> Bool { unwritten.position(of: id) != nil }
+
     // MARK: Adding and removing outcomes
 
     /// Adds a newly finished task, and lists its outcome as not yet written to the Redis registry.
@@ -144,7 +147,7 @@ struct RetentionIndex: Sendable {
     /// Returns whether the workflow has failed and its steps are kept so that it can be retried.
     func isRetainedForRetry(workflow: TaskID, in tasks: TaskTable) -> Bool {
         retryableWorkflows.contains(workflow)
-            || unwritten.position(of: workflow) != nil && tasks.withRecord(workflow, { $0.stepCount > 0 }) == true
+            || isUnwritten(workflow) && tasks.withRecord(workflow, { $0.stepCount > 0 }) == true
     }
 
     /// Makes a failed workflow and its steps evictable.
@@ -229,7 +232,7 @@ struct RetentionIndex: Sendable {
             // A finished workflow may retain its steps until its outcome is committed, even if the cluster has no Redis
             // registry.
             guard
-                isRetainedForRetry(workflow: workflow, in: state.tasks) || unwritten.position(of: workflow) != nil
+                isRetainedForRetry(workflow: workflow, in: state.tasks) || isUnwritten(workflow)
                     || steps.allSatisfy({ state[$0].map { ledger.isRetainedByWorkflow($0) } == true })
             else { return "steps of \(workflow) are retained, but the workflow does not need them" }
             kept.formUnion(steps)

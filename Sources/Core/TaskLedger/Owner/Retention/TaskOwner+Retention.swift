@@ -128,7 +128,10 @@ extension TaskOwner {
     /// was evicted, or no longer needs to be.
     private mutating func evictIfPossible(_ id: TaskID, inLedgerAt index: Int) -> Bool {
         let found = ledgers[index].primary.state.tasks.withRecord(id) {
-            (isOutcome: $0.status.isFinal && !$0.isDeadLetter, isHeld: ledgers[index].mustRetain($0))
+            (
+                isOutcome: $0.status.isFinal && !$0.isDeadLetter, isHeld: ledgers[index].mustRetain($0),
+                workflow: $0.spec.workflow?.workflow
+            )
         }
         // The ID may be stale: the task may already have been evicted for another reason, or may have been retried.
         guard let found, found.isOutcome else {
@@ -136,6 +139,10 @@ extension TaskOwner {
             return true
         }
         if found.isHeld { return false }
+        // A workflow lists its steps from the ledger, so it goes first. Lookups then use its complete registry document.
+        if let workflow = found.workflow, workflow != id, ledgers[index].isEvictable(workflow: workflow) {
+            guard evictIfPossible(workflow, inLedgerAt: index) else { return false }
+        }
         if !settings.hasRegistry { meters.counters.outcomesEvictedEarly += 1 }
         self.appendEvent(.evicted(id), inLedgerAt: index)
         return true
