@@ -93,7 +93,8 @@ final class QueueChecker: @unchecked Sendable {
         let changes = (settings.first ?? nil)?.applied ?? []
         for number in 0..<plan.options["queues"] {
             let queue = PlannedTask.queueName(number)
-            let all = settings.map { $0?.queueSettings(named: queue) }
+            // A node may have installed a newer view, granted credits under its limits and then died.
+            let all = (settings + [groundTruth.view?.settings]).map { $0?.queueSettings(named: queue) }
             guard let agreed, let first = all.first ?? nil, first.rate != nil || first.concurrency != nil,
                 all.allSatisfy({ $0?.rate == first.rate && $0?.concurrency == first.concurrency })
             else {
