@@ -104,7 +104,8 @@ let package = Package(
 
         target("Server/TaskExecution", ["ApusPrimitives", "ApusTaskLedger"]),
         target(
-            "Server/Service", ["ApusPrimitives", "ApusHistory", "ApusTaskLedger", "ApusViews", "ApusWire", logging],
+            "Server/Service",
+            ["ApusPrimitives", "ApusDigests", "ApusHistory", "ApusTaskLedger", "ApusViews", "ApusWire", logging],
             settings: singleObject),
         target(
             "Server/Node", module: "ApusNodeCore",
@@ -123,6 +124,7 @@ let package = Package(
                 "ApusEventLoop", "ApusRegistry",
                 "ApusPeers", "ApusSecurity", "ApusHistory",
                 "ApusJournal", "ApusTaskExecution", "ApusService", "ApusAPIModel", "ApusNodeCore", "ApusHTTPAPI",
+                "ApusSQS", "ApusWebServer", httpTypes,
                 collections, logging,
             ], path: "Tests/Simulator/Engine", swiftSettings: strict),
         .executableTarget(
@@ -169,6 +171,12 @@ let package = Package(
                 logging,
             ]),
         target(
+            "Server/SQS",
+            [
+                "ApusPrimitives", "ApusDigests", "ApusTaskLedger", "ApusViews", "ApusEventLoop", "ApusWebServer",
+                "ApusService", httpTypes, logging,
+            ], settings: singleObject),
+        target(
             "Server/Traces", ["ApusPrimitives", "ApusTaskLedger", "ApusWebClient", "ApusAPIModel", httpTypes, logging]),
         tests(
             "TracesTests",
@@ -193,7 +201,8 @@ let package = Package(
                 "ApusClientCommands",
                 "ApusPrimitives", "ApusTaskLedger", "ApusEventLoop", "ApusJournal", "ApusService", "ApusAPIModel",
                 "ApusRegistry", "ApusTaskExecution", "ApusNodeCore",
-                "ApusWebServer", "ApusWebClient", "ApusHTTPAPI", "ApusTaskHandlers", "ApusTraces", "ApusCChild",
+                "ApusWebServer", "ApusWebClient", "ApusHTTPAPI", "ApusSQS", "ApusTaskHandlers", "ApusTraces",
+                "ApusCChild",
                 "ApusSecurity",
                 httpTypes, arguments, logging,
             ], settings: unoptimized),
@@ -225,6 +234,8 @@ let package = Package(
                 httpTypes,
                 logging, "ApusMutator",
             ], exclude: ["Golden", "Released"]),
+
+        tests("SQSTests", ["ApusPrimitives", "ApusWebServer", "ApusSQS", "ApusMutator", httpTypes]),
 
         // Test support: generates inputs for parsers, and scales property tests.
         .target(

@@ -46,6 +46,19 @@ def test_a_queue_is_paused_by_keyboard_and_resumed_by_undo(cluster, page):
     assert page.errors() == []
 
 
+def test_limits_per_key_are_set_in_the_queue_panel_and_removed_by_undo(cluster, page):
+    cluster.request("node-1", "/api/queues/crawl", {"weight": 2}, "PATCH")
+    limits = lambda: cluster.request("node-1", "/api/queues/crawl")["settings"].get("per_key")
+    page.open(cluster.address["node-1"], "#queues/crawl")
+    page.await_text("aside", "Concurrency limit per key")
+    page.fill("Concurrency limit per key", "3", within="aside")
+    page.click("Save", within="aside")
+    wait_until(lambda: limits() == {"concurrency": 3, "rate_limit": None}, "the limit is saved")
+    wait_until(lambda: page.find(".toast button"), "the toast offers Undo")[0].click()
+    wait_until(lambda: limits() is None, "undo removes it")
+    assert page.errors() == []
+
+
 def test_filters_survive_reload_and_back_navigation(cluster, page):
     for queue in ("letters", "images"):
         cluster.request("node-1", "/api/tasks/batch", [{"task_type": "noop", "queue": queue, "delay": 600}] * 3)

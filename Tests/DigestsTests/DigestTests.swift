@@ -1,7 +1,7 @@
 import ApusDigests
 import Testing
 
-/// Checks SHA-256 and HMAC against the test vectors of FIPS 180-4 and RFC 4231.
+/// Checks SHA-256, HMAC and MD5 against the test vectors of FIPS 180-4, RFC 4231 and RFC 1321.
 struct DigestTests {
     private func hexadecimal(_ bytes: [UInt8]) -> String {
         bytes.map { ($0 < 16 ? "0" : "") + String($0, radix: 16) }.joined()
@@ -13,6 +13,17 @@ struct DigestTests {
     ])
     func digestMatchesTestVectors(text: String, digest: String) {
         #expect(hexadecimal(SHA256.digest(of: Array(text.utf8))) == digest)
+    }
+
+    /// The first three are from RFC 1321. The last two have lengths at which the padding needs another block.
+    @Test(arguments: [
+        ("", "d41d8cd98f00b204e9800998ecf8427e"), ("abc", "900150983cd24fb0d6963f7d28e17f72"),
+        (String(repeating: "1234567890", count: 8), "57edf4a22be3c955ac49da2e2107b67a"),
+        (String(repeating: "a", count: 56), "3b0c8ac703f828b04c6c197006d17218"),
+        (String(repeating: "a", count: 64), "014842d480b571495a4a0363793f7367"),
+    ])
+    func md5MatchesTestVectors(text: String, digest: String) {
+        #expect(hexadecimal(MD5.digest(of: Array(text.utf8))) == digest)
     }
 
     @Test func hmacMatchesTestVector() {

@@ -79,3 +79,53 @@ extension APICluster {
         world.run(for: .seconds(1))
     }
 }
+
+extension APICluster {
+    func createQueue(_ name: String, _ attributes: [String: String] = [:]) throws {
+        let all = attributes.merging(name.hasSuffix(".fifo") ? ["FifoQueue": "true"] : [:]) { given, _ in given }
+        let members = all.map { "\($0.key.debugDescription): \($0.value.debugDescription)" }.sorted().joined(
+            separator: ", ")
+        let response = try sqs("CreateQueue", name, #""Attributes": {\#(members)}"#)
+        try #require(response.status == 200, "\(response.text)")
+    }
+
+    /// Sends a message, and returns its ID. In a FIFO queue, the body is also the deduplication ID.
+    @discardableResult
+    func send(_ body: String, to queue: String, group: String? = nil, at node: Int? = nil) throws -> String {
+        let fields =
+            #""MessageBody": "\#(body)""# + (group.map { #", "MessageGroupId": "\#($0)""# } ?? "")
+            + (queue.hasSuffix(".fifo") ? #", "MessageDeduplicationId": "\#(body)""# : "")
+        let response = try sqs("SendMessage", queue, fields, at: node)
+        return try #require(response["MessageId"], "\(response.text)")
+    }
+
+    /// Receives up to 10 messages.
+    func receive(from queue: String, visibility: Int = 600, wait: Int = 0, at node: Int? = nil) throws
+        -> [ReceivedMessage]
+    {
+        try sqs(
+            "ReceiveMessage", queue,
+            #""VisibilityTimeout": \#(visibility), "WaitTimeSeconds": \#(wait), "MaxNumberOfMessages": 10, "AttributeNames": ["All"]"#,
+            at: node
+        ).messages
+    }
+
+    @discardableResult
+    func delete(_ message: ReceivedMessage, from queue: String) throws -> Response {
+        try sqs("DeleteMessage", queue, #""ReceiptHandle": "\#(message.handle)""#)
+    }
+
+    @discardableResult
+    func changeVisibility(of message: ReceivedMessage, in queue: String, to seconds: Int) throws -> Response {
+        try sqs(
+            "ChangeMessageVisibility", queue,
+            #""ReceiptHandle": "\#(message.handle)", "VisibilityTimeout": \#(seconds)"#)
+    }
+
+    /// Kills the node that owns a task, and waits for the failover.
+    func killOwner(of id: String) throws {
+        let owner = try get(id)["node"]
+        try #require(world.nodes.first { $0.name.rawValue == owner }).crash(.kill)
+        try waitUntilReplicated()
+    }
+}

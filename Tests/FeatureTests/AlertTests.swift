@@ -15,6 +15,17 @@ import Testing
         return (0..<20).compactMap { response["alerts.\($0).name"] }
     }
 
+    @Test func backlogOfAnSQSQueueIsBlamedOnItsConsumers() throws {
+        let cluster = try APICluster(nodes: 2)
+        try cluster.createQueue("mail")
+        try cluster.send("m", to: "mail")
+        cluster.world.run(for: .seconds(65))
+        #expect(try alerts(of: cluster).count == 1)
+        #expect(
+            try cluster.request("GET", "/api/alerts")["alerts.0.text"]
+                == "queue mail has too few SQS consumers; 1 task waiting")
+    }
+
     @Test func aStalledKeyIsReportedUntilItsHeadIsCancelled() throws {
         let cluster = try APICluster(nodes: 3)
         let tasks = try cluster.blockKey("shop-7", waiting: 2)

@@ -24,8 +24,8 @@ import Testing
         }
     }
 
-    /// The HTTP API reaches the node only through the protocols of `Service`, and client commands only over HTTP.
-    @Test(arguments: ["Server/HTTPAPI", "Server/Service", "Server/TaskHandlers", "CLI/ClientCommands"])
+    /// The HTTP and SQS APIs reach the node only through the protocols of `Service`, and client commands only over HTTP.
+    @Test(arguments: ["Server/HTTPAPI", "Server/SQS", "Server/Service", "Server/TaskHandlers", "CLI/ClientCommands"])
     func doesNotImportTheNode(_ directory: String) throws {
         #expect(try imports(in: directory).filter { $0.module == "ApusNodeCore" }.isEmpty)
     }

@@ -3333,6 +3333,13 @@ def is_main_module_copy(known: Handler, function: Handler) -> bool:
 
 # apus/policy.py
 
+class KeyLimits(typing.TypedDict, total=False):
+    """The limits that apply to each `fairness_key` of a queue: `apus.Queue("crawl", per_key={"concurrency": 3})`."""
+
+    concurrency: int
+    rate_limit: float
+
+
 class Queue(str):
     """A queue name with cluster-wide limits, which apply once they are declared: `apus.Queue("images", concurrency=4)`."""
 
@@ -3342,11 +3349,11 @@ class Queue(str):
     def __new__(
         cls, name: str, *, concurrency: int | None = None, rate_limit: float | None = None, max_length: int | None = None,
         max_bytes: int | None = None, max_retries: int | None = None, retry: dict[str, typing.Any] | None = None,
-        timeout: Duration | None = None, weight: int | None = None,
+        timeout: Duration | None = None, weight: int | None = None, per_key: KeyLimits | None = None,
     ) -> Queue:
         queue = super().__new__(cls, name)
         settings = {"concurrency": concurrency, "rate_limit": rate_limit, "max_length": max_length, "max_bytes": max_bytes,
-                    "max_retries": max_retries, "retry": retry, "timeout": timeout, "weight": weight}
+                    "max_retries": max_retries, "retry": retry, "timeout": timeout, "weight": weight, "per_key": per_key}
         queue.settings = options_to_json({setting: value for setting, value in settings.items() if value is not None})
         return queue
 

@@ -115,6 +115,18 @@ private struct StableHash {
         mix(UInt64(queue.weight))
         mix(queue.rate.map(UInt64.init))
         mix(queue.concurrency.map(UInt64.init))
+        if !queue.perKey.isEmpty {
+            mix(queue.perKey.concurrency.map(UInt64.init))
+            mix(queue.perKey.rate.map(UInt64.init))
+        }
+        guard let sqs = queue.sqs else { return }
+        mix(sqs.name)
+        mix(sqs.generation)
+        mix(UInt64(bitPattern: sqs.createdAt.milliseconds))
+        mix(UInt64(bitPattern: sqs.modifiedAt.milliseconds))
+        for pairs in [sqs.attributes, sqs.tags] {
+            mix(pairs.keys.sorted().flatMap { [$0, pairs[$0] ?? ""] }) { $0.mix($1) }
+        }
     }
 
     private mutating func mix(_ type: TypeSettings) {
@@ -153,6 +165,7 @@ private struct StableHash {
         mix(token.rate.map(UInt64.init))
         mix(UInt64(bitPattern: token.createdAt.milliseconds))
         mix(token.expiresAt.map { UInt64(bitPattern: $0.milliseconds) })
+        if let salt = token.accessKeySalt { mix(salt) }
     }
 
     private mutating func mix(_ schedule: ScheduleSettings) {

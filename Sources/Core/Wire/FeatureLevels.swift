@@ -1,4 +1,5 @@
 public import ApusPrimitives
+import ApusViews
 
 /// Feature levels: version numbers that state which newer messages and ledger entries a node can read. A node rejects a
 /// view whose level is higher than its own.
@@ -9,7 +10,7 @@ public import ApusPrimitives
 /// during an upgrade from 1.1.
 extension Limits {
     /// The highest feature level that this release supports.
-    public static let featureLevel = alertsFeatureLevel
+    public static let featureLevel = sqsFeatureLevel
     public static let appsFeatureLevel: UInt64 = 1
     public static let tokensFeatureLevel: UInt64 = 2
     /// The feature level that adds the requests for the metrics history, error groups and workflow steps.

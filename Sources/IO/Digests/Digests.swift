@@ -30,3 +30,29 @@ public enum SHA1 {
         }
     }
 }
+
+/// MD5, for protocols that require it. Do not use it for security.
+public enum MD5 {
+    public static func digest(of bytes: [UInt8]) -> [UInt8] {
+        [UInt8](unsafeUninitializedCapacity: 16) { digest, count in
+            digest.initialize(repeating: 0)
+            _ = EVP_Digest(bytes, bytes.count, digest.baseAddress, nil, EVP_md5(), nil)
+            count = 16
+        }
+    }
+}
+
+public enum Hex {
+    /// Returns two lowercase digits per byte.
+    public static func encode(_ bytes: ArraySlice<UInt8>) -> String {
+        String(unsafeUninitializedCapacity: 2 * bytes.count) { text in
+            for (index, byte) in bytes.enumerated() {
+                text[2 * index] = digit(byte >> 4)
+                text[2 * index + 1] = digit(byte & 15)
+            }
+            return 2 * bytes.count
+        }
+    }
+
+    private static func digit(_ value: UInt8) -> UInt8 { value + (value < 10 ? 48 : 87) }
+}

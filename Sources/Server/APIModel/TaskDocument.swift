@@ -215,7 +215,7 @@ public struct TaskDocument: Hashable, Sendable, Decodable {
         // A task that a schedule submitted has internally generated idempotency and ordering keys, which are hidden
         // from clients.
         idempotencyKey = firing == nil ? spec.idempotency?.key : nil
-        orderingKey = firing == nil && spec.unique == nil ? spec.orderingKey : nil
+        orderingKey = firing == nil && spec.unique == nil ? spec.displayedOrderingKey : nil
         fairnessKey = spec.fairnessKey
         submittedBy = spec.submittedBy
         createdAt = task.createdAt

@@ -118,6 +118,22 @@ public struct QueueSettingsDocument: ResponseDocument {
     @Field("rate_limit") public var rateLimit: Double?
     /// The maximum number of running tasks in the queue, across the cluster. Nil means no limit.
     @Field("concurrency") public var concurrency: Int?
+    @Field("per_key", "Limits for each `fairness_key`, if the queue has any.", whenNil: .omitted) public var perKey:
+        PerKey?
+    @Field("sqs_name", "The queue's name for SQS clients, if one has created it.", whenNil: .omitted) public
+        var sqsName: String?
+
+    public struct PerKey: ResponseDocument {
+        @Field("concurrency") public var concurrency: Int?
+        @Field("rate_limit") public var rateLimit: Double?
+
+        public init() {}
+
+        init(_ limits: KeyLimits) {
+            concurrency = limits.concurrency.map(Int.init)
+            rateLimit = limits.rate.map { Double($0) / 1000 }
+        }
+    }
 
     public static var schema: JSONValue { Schemas.reference(toSchema: "QueueSettings") }
 
@@ -133,5 +149,7 @@ public struct QueueSettingsDocument: ResponseDocument {
         weight = Int(settings.weight)
         rateLimit = settings.rate.map { Double($0) / 1000 }
         concurrency = settings.concurrency.map(Int.init)
+        perKey = settings.perKey.isEmpty ? nil : PerKey(settings.perKey)
+        sqsName = settings.sqs?.name
     }
 }

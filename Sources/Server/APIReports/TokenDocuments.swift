@@ -12,6 +12,8 @@ public struct TokenDocument: ResponseDocument {
     @Field("rate") public var rate: UInt32?
     @Field("created_at") public var createdAt: Timestamp
     @Field("expires_at") public var expiresAt: Timestamp?
+    @Field("aws", "True if the token is an access key for the SQS endpoint.", whenNil: .omitted) public var isAccessKey:
+        Bool?
 
     public static var schema: JSONValue { Schemas.reference(toSchema: "Token") }
 
@@ -25,18 +27,22 @@ public struct TokenDocument: ResponseDocument {
         rate = token.rate
         createdAt = token.createdAt
         expiresAt = token.expiresAt
+        isAccessKey = token.accessKeySalt == nil ? nil : true
     }
 }
 
 /// The response body of `POST /api/tokens/{name}`. This is the only response that contains the token's secret.
 public struct NewTokenDocument: ResponseDocument {
-    @Field("token", "The secret. Send it as `Authorization: Bearer TOKEN`.") public var token: String
+    @Field("token", "The secret. Send it as `Authorization: Bearer TOKEN`. With `aws`, it is the secret access key.")
+    public var token: String
+    @Field("access_key_id", "Present if `aws` was true.", whenNil: .omitted) public var accessKeyID: String?
     @Field("settings") public var settings: TokenDocument
 
     public init() {}
 
-    public init(_ token: String, _ settings: APITokenSettings) {
+    public init(_ token: String, _ settings: APITokenSettings, accessKeyID: String? = nil) {
         self.token = token
+        self.accessKeyID = accessKeyID
         self.settings = TokenDocument(settings)
     }
 }

@@ -45,6 +45,8 @@ public struct NodeConfiguration: Sendable {
     public var isTrustedNetwork = false
     /// A second HTTP address that rejects modifying requests, or nil if there is none.
     public var readOnlyHTTP: Address?
+    /// The address of the Amazon SQS endpoint, or nil if the endpoint is off.
+    public var sqs: Address?
     /// Whether this node requires API tokens regardless of the cluster's setting.
     public var alwaysRequiresTokens = false
     /// The size in bytes above which a result is stored as files on several nodes instead of in the ledger. At most

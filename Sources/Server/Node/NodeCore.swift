@@ -262,6 +262,9 @@ extension NodeCore {
         }
     }
 
+    /// The number of fairness keys for which this node keeps the state of a limit.
+    package var limitedKeyCount: Int { context.components.queue.onLoop { $0.owner.limitedKeyCount } }
+
     /// A description of the first internal invariant that the queue's state violates, or nil if all invariants hold.
     /// See `TaskOwner.firstInvariantViolation`.
     package var derivedFault: String? { context.components.queue.onLoop { $0.owner.firstInvariantViolation() } }

@@ -23,7 +23,7 @@ import Testing
         ),
         (
             .patch, "/api/queues/mail",
-            #"{"paused":true,"max_length":100,"max_bytes":1000000,"max_retries":7,"retry":{"backoff":"fixed","base":2},"timeout":1,"weight":3,"rate_limit":2,"concurrency":4}"#
+            #"{"paused":true,"max_length":100,"max_bytes":1000000,"max_retries":7,"retry":{"backoff":"fixed","base":2},"timeout":1,"weight":3,"rate_limit":2,"concurrency":4,"per_key":{"concurrency":3,"rate_limit":0.5}}"#
         ),
         (
             .put, "/api/schedules/nightly",

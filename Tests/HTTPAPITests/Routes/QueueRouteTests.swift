@@ -46,6 +46,10 @@ import Testing
         (#"{"weight":0}"#, "/weight"), (#"{"weight":1001}"#, "/weight"), (#"{"rate_limit":0}"#, "/rate_limit"),
         (#"{"rate_limit":1000001}"#, "/rate_limit"), (#"{"concurrency":0}"#, "/concurrency"),
         (#"{"pause":true}"#, "/pause"),
+        (#"{"per_key":3}"#, "/per_key"), (#"{"per_key":{}}"#, "/per_key"),
+        (#"{"per_key":{"weight":1}}"#, "/per_key/weight"),
+        (#"{"per_key":{"concurrency":0}}"#, "/per_key/concurrency"),
+        (#"{"per_key":{"rate_limit":1000001}}"#, "/per_key/rate_limit"),
         (#"{"paused":true,"paused":false}"#, "/paused"),
     ])
     func invalidSettingIsRejectedWithFieldPointer(body: String, pointer: String) async throws {

@@ -58,6 +58,8 @@ struct QueuesCommand: AsyncParsableCommand {
         if let rate = settings.rateLimit { parts.append("rate_limit=\(formatNumber(rate))") }
         if let concurrency = settings.concurrency { parts.append("concurrency=\(concurrency)") }
         if settings.weight != 1 { parts.append("weight=\(settings.weight)") }
+        if let limit = settings.perKey?.concurrency { parts.append("per_key.concurrency=\(limit)") }
+        if let rate = settings.perKey?.rateLimit { parts.append("per_key.rate_limit=\(formatNumber(rate))") }
         return parts.isEmpty ? "-" : parts.joined(separator: " ")
     }
 
@@ -161,7 +163,8 @@ extension QueuesCommand {
             let settings = QueuesCommand.formatSettings(queue.settings)
             let breakers = (queue.heldTypes ?? []).joined(separator: ", ")
             return alignedFieldLines([
-                ("name", queue.name), ("status", queue.settings.isPaused ? "paused" : "active"),
+                ("name", queue.name), ("SQS name", queue.settings.sqsName),
+                ("status", queue.settings.isPaused ? "paused" : "active"),
                 ("tasks", counts.isEmpty ? "none" : counts.joined(separator: ", ")),
                 ("waiting", TaskCountText.waitReasonSummary(queue.waiting ?? [:])),
                 ("oldest", queue.oldestAgeSeconds.map { formatAge(seconds: $0) }),
@@ -230,6 +233,10 @@ extension QueuesCommand {
                   max_retries  Default number of retries
                   backoff      Default backoff: exponential, linear, fixed or none
                   paused       true or false
+
+                Limits for each fairness key, which `per_key=` removes:
+                  per_key.concurrency  Maximum number of tasks running at once
+                  per_key.rate_limit   Maximum number of task starts per second
                 """, aliases: ["create"])
 
         @Argument(help: "The queue name.")
@@ -252,6 +259,7 @@ extension QueuesCommand {
                     "specify at least one setting, such as concurrency=4; see `\(programName) queues set --help`")
             }
             var fields: [String: JSONValue] = [:]
+            var keyLimits: [String: JSONValue] = [:]
             for setting in settings {
                 let parts = setting.split(separator: "=", maxSplits: 1, omittingEmptySubsequences: false)
                 guard parts.count == 2, let key = parts.first.map({ String($0).replacing("-", with: "_") }),
@@ -262,6 +270,9 @@ extension QueuesCommand {
                 let json = try parseValue(ofSetting: key, from: String(parts[1]))
                 if key == "backoff" {
                     fields["retry"] = json == .null ? .null : .object(["backoff": json])
+                } else if key.hasPrefix("per_key.") {
+                    keyLimits[String(key.dropFirst("per_key.".count))] = json
+                    fields["per_key"] = .object(keyLimits)
                 } else {
                     fields[key] = json
                 }

@@ -74,6 +74,9 @@ extension TokensCommand {
         @Option(help: "The maximum number of requests per second on each node. (default: no limit)")
         var rate: Int?
 
+        @Flag(help: "Create an access key ID and secret for Amazon SQS clients, instead of a bearer token.")
+        var aws = false
+
         @Option(
             help: ArgumentHelp(
                 "How long the token is valid, such as 12h or 90d. (default: no expiry)", valueName: "duration"),
@@ -94,9 +97,14 @@ extension TokensCommand {
                 fields[key] = TokensCommand.jsonArray(fromCommaSeparated: text)
             }
             if let rate { fields["rate"] = .integer(Int64(rate)) }
+            if aws { fields["aws"] = .bool(true) }
             let (document, response) = try await TokensCommand.createToken(
                 named: name, fields: fields, expiresInSeconds: expires, using: options.cluster)
-            options.printResponse(response, orMessage: document.token)
+            guard let id = document.accessKeyID else {
+                return options.printResponse(response, orMessage: document.token)
+            }
+            options.printResponse(
+                response, orLines: ["AWS_ACCESS_KEY_ID=\(id)", "AWS_SECRET_ACCESS_KEY=\(document.token)"])
         }
     }
 
@@ -121,7 +129,8 @@ extension TokensCommand {
                 let end = token.expiresAt.map {
                     $0 <= Timestamp.now ? "expired" : String(LocalTime.formatWithoutZone($0).dropLast(7))
                 }
-                let cells = [token.name] + lists + [token.rate.map { "\($0)/s" } ?? "-", end ?? "never"]
+                let name = token.name + (token.isAccessKey == true ? " (aws)" : "")
+                let cells = [name] + lists + [token.rate.map { "\($0)/s" } ?? "-", end ?? "never"]
                 table.rows.append(cells.map { Table.Cell(truncateText($0, to: 63)) })
             }
             let lines = table.renderLines(width: Terminal.output.columns ?? 120, terminal: .output)
@@ -156,7 +165,8 @@ extension TokensCommand {
             let expiry = token.expiresAt.map { LocalTime.format($0) } ?? "never"
             printOutput(
                 alignedFieldLines([
-                    ("name", token.name), ("scopes", joinedNamesOrAll(token.scopes)),
+                    ("name", token.name), ("kind", token.isAccessKey == true ? "SQS access key" : nil),
+                    ("scopes", joinedNamesOrAll(token.scopes)),
                     ("queues", joinedNamesOrAll(token.queues)),
                     ("types", joinedNamesOrAll(token.types)), ("rate", rate),
                     ("created", LocalTime.format(token.createdAt)),

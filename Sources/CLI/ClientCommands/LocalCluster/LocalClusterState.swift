@@ -26,6 +26,8 @@ struct LocalClusterState: Codable, Equatable, Sendable {
         var httpPort: UInt16
         /// The port for both peer links (TCP) and gossip (UDP).
         var peerPort: UInt16
+        /// The port of the SQS endpoint. Nil if the endpoint is off.
+        var sqsPort: UInt16?
         /// Additional node settings by key, such as `sync`, which are kept across restarts. Nil if none was ever given.
         var settings: [String: String]?
         /// The node's most recently started process, which may have exited since. Nil if the node was never started, or
@@ -63,7 +65,9 @@ struct LocalClusterState: Codable, Equatable, Sendable {
 
     /// All ports assigned to the cluster, including those of stopped processes.
     var ports: Set<UInt16> {
-        Set(nodes.flatMap { [$0.httpPort, $0.peerPort] } + (redis.map { [$0.port] } ?? []))
+        Set(
+            nodes.flatMap { [$0.httpPort, $0.peerPort] } + nodes.compactMap(\.sqsPort) + (redis.map { [$0.port] } ?? [])
+        )
     }
 }
 

@@ -47,6 +47,18 @@ struct LocalNodeLauncher {
         node.peerPort = fresh.peerPort
     }
 
+    /// Gives a stopped node a free port for its SQS endpoint. With the default HTTP ports, that is 9324 for the first
+    /// node. With `--ports`, the SQS ports keep their distance from the HTTP ports.
+    func assignSQSPort(to node: inout LocalClusterState.Node, in state: LocalClusterState, ports: PortChoice) throws {
+        let taken = state.ports.subtracting([node.sqsPort].compactMap(\.self))
+        let preferred = node.sqsPort ?? UInt16(clamping: Int(node.httpPort) + 9324 - 8000)
+        if ports != .automatic { try requireFreePort(preferred, forNodeNamed: node.name) }
+        guard let port = Ports.firstFreePort(from: preferred, except: taken) else {
+            throw CommandFailure("no free SQS port for \(node.name) at or above \(preferred)")
+        }
+        node.sqsPort = port
+    }
+
     /// Starts a node's process with its saved name, ports, directory and settings.
     func start(_ node: inout LocalClusterState.Node, in state: LocalClusterState) throws {
         try home.createDirectory(home.dataDirectory(of: node))
@@ -76,6 +88,7 @@ struct LocalNodeLauncher {
             "--cluster",
             state.cluster,
         ]
+        if let port = node.sqsPort { arguments += ["--sqs", "127.0.0.1:\(port)"] }
         if state.isPrivate == true {
             arguments += ["--cluster-key", home.keyFile, "--tokens", "required"]
         } else if let redis = state.redis {

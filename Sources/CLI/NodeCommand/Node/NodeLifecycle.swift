@@ -1,6 +1,7 @@
 import ApusClientCommands
 import ApusHTTPAPI
 import ApusNodeCore
+import ApusSQS
 import ApusTaskHandlers
 import Glibc
 import Logging
@@ -13,6 +14,7 @@ import Logging
 struct NodeLifecycle {
     let node: Node
     let servers: [APIServer]
+    let sqsServer: SQSServer?
     let endpoints: EndpointWorker
     let logger: Logger
     let format: LogFormat
@@ -26,7 +28,10 @@ struct NodeLifecycle {
 
     func run() async throws {
         // Open the HTTP ports before joining, because a node that clients cannot reach should not join.
-        try await node.start { for server in servers { _ = try await server.start() } }
+        try await node.start {
+            for server in servers { _ = try await server.start() }
+            try await sqsServer?.start()
+        }
         let listener = Task { await shutDownOnTerminationSignal() }
         defer { listener.cancel() }
         let endpointTask = Task { await endpoints.run() }
@@ -35,12 +40,13 @@ struct NodeLifecycle {
         // its tasks, and reports that the node is draining.
         endpointTask.cancel()
         if node.fatalFailure == nil {
-            let servedRequestCount = servers.first?.servedRequests
+            let servedRequestCount = servedRequests
             await node.leave(within: Self.shutdownTimeout) {
                 await waitForTrafficToStop(servedRequestCount: servedRequestCount)
                 // Close the HTTP port while this node is still a cluster member. The node forwards the submissions that
                 // it receives to its peers, and they reject submissions from non-members.
                 for server in servers { await server.shutdown() }
+                await sqsServer?.shutdown()
             }
             await endpointTask.value
         }
@@ -56,17 +62,19 @@ struct NodeLifecycle {
         await node.stop()
     }
 
+    private var servedRequests: UInt64 { (servers.first?.servedRequests ?? 0) + (sqsServer?.servedRequests ?? 0) }
+
     /// Waits until requests stop arriving, for at most `loadBalancerDelay`.
     ///
     /// A load balancer needs a few failed health checks to stop sending requests. A request that reaches the port just
     /// as it closes fails and cannot be retried, so a node with traffic keeps forwarding until that traffic ends.
     ///
     /// - Parameter servedRequestCount: The number of requests served when the node began to leave.
-    private func waitForTrafficToStop(servedRequestCount: UInt64?) async {
+    private func waitForTrafficToStop(servedRequestCount: UInt64) async {
         var servedRequestCount = servedRequestCount
         let deadline = ContinuousClock.now + Self.loadBalancerDelay
-        while servers.first?.servedRequests != servedRequestCount, ContinuousClock.now < deadline {
-            servedRequestCount = servers.first?.servedRequests
+        while servedRequests != servedRequestCount, ContinuousClock.now < deadline {
+            servedRequestCount = servedRequests
             try? await Task.sleep(for: .milliseconds(300))  // Dropped: a cancelled wait only closes the port sooner.
         }
     }

@@ -3,6 +3,7 @@ import ApusEventLoop
 import ApusHTTPAPI
 import ApusNodeCore
 import ApusPrimitives
+import ApusSQS
 import ApusSecurity
 import ApusService
 import ApusTaskExecution
@@ -97,13 +98,12 @@ struct NodeRunner {
         // directory. If this fails, the `email` handler reports the error later.
         if settings.mailServer.value == nil { mkdir(configuration.workDirectory + "/outbox", 0o700) }
         var limits = ServerSettings()
-        // If the node also has a read-only HTTP listener, split the connection limit evenly between the two listeners.
-        let addresses = configuration.readOnlyHTTP == nil ? 1 : 2
-        limits.connections = min(limits.connections, max(16, files.maxClientConnections / addresses))
+        // The open file limit is split evenly between the listeners.
+        let listeners = [configuration.http, configuration.readOnlyHTTP, configuration.sqs].compactMap(\.self)
+        limits.connections = min(limits.connections, max(16, files.maxClientConnections / listeners.count))
         let authenticator = TokenAuthenticator(
             node.service,
-            addresses: [configuration.http, configuration.readOnlyHTTP, configuration.peer, configuration.gossip]
-                .compactMap(\.self),
+            addresses: listeners + [configuration.peer, configuration.gossip],
             isAlwaysRequired: configuration.alwaysRequiresTokens)
         authenticator.setRootTokens(settings.clusterKey?.keys.rootTokens ?? [])
         let clients = certificateReloader?.secureNetwork(for: node) ?? node.clientNetwork
@@ -116,6 +116,12 @@ struct NodeRunner {
                     isSecure: certificateReloader != nil,
                     authenticator: authenticator, sibling: servers.first, logger: logger))
         }
+        let sqsServer = configuration.sqs.map { address in
+            SQSServer(
+                service: node.service, authority: authenticator, address: address, on: clients,
+                scheduler: node.scheduler, settings: limits, isSecure: certificateReloader != nil,
+                publicURLs: settings.publicURL.map(\.description), logger: logger)
+        }
         let endpoints = EndpointWorker(
             at: node.service, client: outbound, secrets: settings.webhookSecrets.value, logger: logger)
         let watch = Task { [logger] in
@@ -126,8 +132,10 @@ struct NodeRunner {
         }
         defer { keys.cancel() }
         do {
-            try await NodeLifecycle(node: node, servers: servers, endpoints: endpoints, logger: logger, format: format)
-                .run()
+            try await NodeLifecycle(
+                node: node, servers: servers, sqsServer: sqsServer, endpoints: endpoints, logger: logger, format: format
+            )
+            .run()
         } catch {
             await outbound.shutdown()
             throw error

@@ -90,6 +90,11 @@ struct NetworkFlags: SettingFlags {
     var readOnly: String?
 
     @Option(
+        help: ArgumentHelp(
+            "Listen address for Amazon SQS clients, such as 127.0.0.1:9324. (default: none)", valueName: "address"))
+    var sqs: String?
+
+    @Option(
         name: .customLong("public-url"),
         help: ArgumentHelp(
             """

@@ -14,7 +14,7 @@ import Logging
 extension NodeSetting {
     /// Every setting, in the order of `--print-config`.
     static let all: [NodeSetting] = [
-        name, http, peer, gossip, advertise, readOnly, httpCertificate, httpCertificateKey, publicURL,
+        name, http, peer, gossip, advertise, readOnly, sqs, httpCertificate, httpCertificateKey, publicURL,
         data, work, backups,
         redis, seeds, cluster, clusterKey, trustedNetwork,
         slots, queues, sync, ioUring, replicas, minReplicas, maxQueued, maxQueuedBytes, onPartition,
@@ -52,6 +52,8 @@ extension NodeSetting {
         "http", \.configuration.http, .listenAddress, default: Address(host: "127.0.0.1", port: 8000))
     static let readOnly = NodeSetting(
         "read-only", \.configuration.readOnlyHTTP, SettingFormat<Address>.listenAddress.optional, default: nil)
+    static let sqs = NodeSetting(
+        "sqs", \.configuration.sqs, SettingFormat<Address>.listenAddress.optional, default: nil)
     static let publicURL = NodeSetting("public-url", \.publicURL, .webOrigins, default: [])
     static let peer = NodeSetting(
         "peer", \.configuration.peer, .listenAddress, default: Address(host: "127.0.0.1", port: 9000))

@@ -122,7 +122,7 @@ struct SettingReader {
     private mutating func reportDuplicateListenAddresses() {
         let node = settings.configuration
         let listeners: [(NodeSetting, Address?)] = [
-            (.http, node.http), (.readOnly, node.readOnlyHTTP), (.peer, node.peer),
+            (.http, node.http), (.readOnly, node.readOnlyHTTP), (.sqs, node.sqs), (.peer, node.peer),
         ]
         for (index, (setting, address)) in listeners.enumerated() {
             guard let address, let other = listeners[..<index].first(where: { $0.1 == address }) else { continue }

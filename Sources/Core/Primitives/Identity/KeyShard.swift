@@ -14,6 +14,10 @@ public struct KeyShard: RawRepresentable, Hashable, Comparable, Sendable {
 
     public let rawValue: UInt8
 
+    /// The prefix of the ordering keys of FIFO queues, which continue with the queue, a NUL byte and the message group.
+    /// The group is not hashed, so all keys of a queue share one shard. Clients cannot submit keys that start with NUL.
+    public static let fifoPrefix = "\u{0}fifo/"
+
     public init(rawValue: UInt8) { self.rawValue = rawValue }
 
     /// Finds the shard of a key by hashing the namespace and the key with FNV-1a, folded to 8 bits.
@@ -21,7 +25,12 @@ public struct KeyShard: RawRepresentable, Hashable, Comparable, Sendable {
         var hash: UInt64 = 0xCBF2_9CE4_8422_2325
         func mixIntoHash(_ byte: UInt8) { hash = (hash ^ UInt64(byte)) &* 0x0000_0100_0000_01B3 }
         mixIntoHash(namespace.rawValue)
-        for byte in key.utf8 { mixIntoHash(byte) }
+        let isFIFOKey = key.utf8.first == 0 && key.utf8.starts(with: Self.fifoPrefix.utf8)
+        if isFIFOKey {
+            for byte in key.utf8.dropFirst().prefix(while: { $0 != 0 }) { mixIntoHash(byte) }
+        } else {
+            for byte in key.utf8 { mixIntoHash(byte) }
+        }
         hash ^= hash >> 32
         hash ^= hash >> 16
         rawValue = UInt8(truncatingIfNeeded: hash ^ (hash >> 8))

@@ -49,7 +49,14 @@ public struct TaskID: Hashable, Comparable, Sendable, CustomStringConvertible {
     static let tagShift: UInt64 = 62 - tagBits
 
     /// The ID's time in units of 1/4096 ms since 1970, the unit that `TaskIDGenerator` counts in.
-    var ticks: UInt64 { (high >> 16) << 12 | high & 0xFFF }
+    public var ticks: UInt64 { (high >> 16) << 12 | high & 0xFFF }
+
+    /// Returns this ID, with its time advanced if necessary to be later than that of `other`.
+    public func advanced(past other: TaskID) -> TaskID {
+        guard ticks <= other.ticks else { return self }
+        let next = other.ticks &+ 1
+        return TaskID(high: (next >> 12) << 16 | 0x7000 | next & 0xFFF, low: low)
+    }
 
     /// The time at which the ID was generated, by the clock of the generating node.
     public var createdAt: Timestamp { Timestamp(milliseconds: Int64(high >> 16)) }

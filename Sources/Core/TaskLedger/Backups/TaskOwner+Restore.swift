@@ -165,6 +165,13 @@ extension TaskOwner {
 }
 
 extension TaskRecord {
+    /// The record as it must be stored in a queue with limits per key, unless another key or its workflow decides its home.
+    public var routedByFairnessKey: TaskRecord {
+        var record = self
+        record.spec.isRoutedByFairnessKey = spec.orderingKey == nil && spec.workflow == nil
+        return record
+    }
+
     /// Whether this record is a workflow that is being restored from a backup, and whose last backup entry (the
     /// trailer) has not arrived.
     var awaitsSteps: Bool { isBeingRestored && !status.isFinal }

@@ -24,6 +24,7 @@ public struct KeyShipment: Hashable, Sendable {
 /// 1. A view lists a shard as moving (`LedgerRole.moves`). The shard still belongs to its old ledger.
 /// 2. The old primary **freezes** the shard, and accepts no more tasks with its keys. A shard is not frozen while it
 ///    has a task with an ordering key that is unfinished or could be retried, because the task's order would be lost.
+///    The same holds for a task with a limit per key, which two ledgers could not count together.
 /// 3. When all earlier entries are committed, the old primary **ships** the keys. The new primary binds them, and
 ///    responds once they are committed.
 /// 4. The old primary repeatedly notifies the voters, naming the current view. The next view moves the shards, and the

@@ -66,6 +66,8 @@ public struct WorkerLeaseRequest: Hashable, Sendable {
     /// The maximum number of tasks to lease in addition to `wanted`, which wait in the worker for a free slot. See
     /// `TaskOwner.mayPrefetch`.
     public var prefetch: UInt32 = 0
+    /// Whether new leases are fixed: they end after `leaseMilliseconds`, whether or not their holder is alive.
+    public var isFixed = false
 
     public init(
         worker: NodeName, leaseMilliseconds: UInt32, wanted: UInt32 = 0, taskTypes: [String] = [],
@@ -129,7 +131,8 @@ public struct WorkerGrant: Hashable, Sendable {
 
 /// Tracks the deadlines of the leases that an owner has granted to workers.
 ///
-/// The deadlines exist only in memory, so a new owner restarts each lease with its recorded duration.
+/// Except for fixed leases, the deadlines exist only in memory, so a new owner restarts each lease with its recorded
+/// duration.
 struct WorkerLeaseTracker: Sendable {
     struct TrackedLease: Sendable {
         let lease: WorkerLease
@@ -146,6 +149,8 @@ struct WorkerLeaseTracker: Sendable {
         /// changed.
         var durationChangeSequence: UInt64 = 0
         var isPrefetched = false
+        /// Whether `expiresAt` is the lease's recorded deadline, which no renewal changes.
+        var isFixed = false
 
         var nextDeadline: Instant { min(expiresAt, attemptDeadline) }
     }
@@ -168,7 +173,8 @@ struct WorkerLeaseTracker: Sendable {
         let id = tracked.lease.attempt.id
         removeLeaseReturningTimer(of: id)
         trackedLeases[id] = tracked
-        tasks[tracked.lease.holder.name, default: []].insert(id)
+        // A worker that happens to have the holder's name must not revoke fixed leases by omitting them from its list.
+        if !tracked.isFixed { tasks[tracked.lease.holder.name, default: []].insert(id) }
     }
 
     /// Extends the lease to `duration` from now, and updates the contact node if one is given.
@@ -221,7 +227,9 @@ struct WorkerLeaseTracker: Sendable {
     /// Extends every lease to its full duration from `now`. Used after a period in which workers could not renew their
     /// leases.
     mutating func renewAll(at now: Instant) {
-        for (id, tracked) in trackedLeases { trackedLeases[id]?.expiresAt = now + tracked.duration }
+        for (id, tracked) in trackedLeases where !tracked.isFixed {
+            trackedLeases[id]?.expiresAt = now + tracked.duration
+        }
     }
 
     /// Queues a notification to the worker that the task's lease has changed.

@@ -96,6 +96,8 @@ public enum LedgerEvent: Hashable, Sendable {
     /// If the ID is that of a workflow that is being retried, the event instead means that all of the workflow's steps
     /// have been restarted.
     case released(TaskID, at: Timestamp)
+    /// The holder of a fixed lease changed its deadline. See `TaskOwner+FixedLeases.swift`.
+    case leaseDeadlineChanged(TaskID, FencingToken, deadline: Instant)
 
     /// The task to which the event applies, or nil if it applies to none.
     public var task: TaskID? {
@@ -112,7 +114,7 @@ public enum LedgerEvent: Hashable, Sendable {
             .changed(let id, _, _, _), .retried(let id, _, _, _, _), .dependencyEnded(let id, _, _, _),
             .resultMoved(let id, _, _), .callbackCreated(let id, _), .amended(let id, _),
             .suspended(let id, _, _, _, _),
-            .released(let id, _):
+            .released(let id, _), .leaseDeadlineChanged(let id, _, _):
             id
         case .keysBound: nil
         }
@@ -142,7 +144,7 @@ public enum LedgerEvent: Hashable, Sendable {
         case .amended(_, let change): change.cost
         case .suspended(_, _, let suspension, _, _): suspension.cost
         case .leased, .started, .interrupted, .cancelRequested, .cancelled, .expired, .duplicateDiscarded, .evicted,
-            .changed, .retried, .workflowFailing, .released:
+            .changed, .retried, .workflowFailing, .released, .leaseDeadlineChanged:
             64
         case .keysBound(let bindings): bindings.reduce(64) { $0 + $1.cost }
         }
@@ -189,6 +191,9 @@ public struct Lease: Hashable, Sendable {
     public var isStarted: Bool
     /// Milliseconds for which the lease stays valid without contact from the worker. Nil if a node holds the lease.
     public var workerLeaseMilliseconds: UInt32?
+    /// When a fixed lease ends. Nil for a lease that lasts while its holder is alive. See
+    /// `TaskOwner+FixedLeases.swift`.
+    public var deadline: Instant?
 
     public init(
         token: FencingToken, holder: NodeID, at: Timestamp, isStarted: Bool, workerLeaseMilliseconds: UInt32? = nil

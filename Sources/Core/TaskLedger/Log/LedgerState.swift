@@ -23,7 +23,7 @@ public struct LedgerState: Sendable {
     /// The approximate size of all tasks and keys in bytes.
     public var liveCost: Int { usage.cost + keys.cost }
     private var lanes = OrderingLanes()
-    /// The number of tasks in each shard that have an ordering key and have not completed.
+    /// The number of tasks in each shard that have an ordering key or a limit per key, and have not completed.
     private var orderedTasksByShard: [KeyShard: Int] = [:]  // Bound: one entry per key shard.
     /// The task that the last applied event unblocked, by moving it to the front of the tasks that share its ordering
     /// key. Nil if that event unblocked no task.
@@ -211,12 +211,12 @@ public struct LedgerState: Sendable {
     ) {
         guard before != after else { return }
         usage.applyTaskChange(from: before, to: after)
-        if let key = grouping.orderingKey, before?.isOrdered ?? false != after?.isOrdered ?? false {
+        if let key = grouping.homeKey, before?.isOrdered ?? false != after?.isOrdered ?? false {
             let shard = KeyShard(of: key, in: .ordering)
             orderedTasksByShard[shard, default: 0] += after?.isOrdered ?? false ? 1 : -1
             if orderedTasksByShard[shard] == 0 { orderedTasksByShard[shard] = nil }
         }
-        if let key = grouping.orderingKey, before?.isFailedReplacement ?? false != after?.isFailedReplacement ?? false {
+        if let key = grouping.homeKey, before?.isFailedReplacement ?? false != after?.isFailedReplacement ?? false {
             let count = unsuccessfulReplacements[key, default: 0] + (after?.isFailedReplacement ?? false ? 1 : -1)
             unsuccessfulReplacements[key] = count == 0 ? nil : count
         }

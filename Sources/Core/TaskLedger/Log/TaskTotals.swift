@@ -14,7 +14,7 @@ struct TaskTotals: Equatable {
     let cost: Int
     /// The bytes that the task adds to its queue's size. Zero once the task has finished.
     let waitingCost: Int
-    /// Whether the task has an ordering key and has not completed, so that it may still run or be retried.
+    /// Whether the task has a `homeKey` and has not completed, so that it may still run or be retried.
     let isOrdered: Bool
     /// The size in bytes of the task's result file, or 0 if the result is not stored as a file.
     let fileBytes: Int
@@ -29,7 +29,7 @@ struct TaskTotals: Equatable {
             ? .unfinished : record.isDeadLetter ? .deadLetter : record.isStoredValue ? .storedValue : .outcome
         cost = record.cost
         waitingCost = kind == .unfinished ? record.spec.cost : 0
-        isOrdered = record.spec.orderingKey != nil && status != .completed
+        isOrdered = status != .completed && (record.spec.orderingKey != nil || record.spec.isRoutedByFairnessKey)
         fileBytes = record.result?.detached.map { max(1, Int($0.byteCount)) } ?? 0
         urgency = UrgentTaskKey(record)
         isRetrying = record.isRetrying
@@ -40,12 +40,12 @@ struct TaskTotals: Equatable {
 /// The attributes by which a task is grouped in its ledger's counters.
 struct TaskGrouping {
     let queue: String
-    let orderingKey: String?
+    let homeKey: String?
     let isWorkflow: Bool
 
     init(_ record: borrowing TaskRecord) {
         queue = record.spec.queue
-        orderingKey = record.spec.orderingKey
+        homeKey = record.spec.homeKey
         isWorkflow = record.spec.isWorkflow
     }
 }

@@ -24,7 +24,9 @@ extension TaskOwner {
                         return "\(record.id) is fenced before the recovery scan reached it"
                     }
                 } else if record.status == .pending {
-                    if leases.revoked[record.id] == nil { queued[record.spec.queue, default: 0] += 1 }
+                    if leases.revoked[record.id] == nil, !owned.keyLimiter.isHolding(record.id) {
+                        queued[record.spec.queue, default: 0] += 1
+                    }
                 } else if leases.revoked[record.id] != nil, record.status == .processing {
                     return "\(record.id) is running while fenced"
                 }
@@ -40,7 +42,9 @@ extension TaskOwner {
                 return
                     "the ready queue records \(owned.readyCountByQueue) tasks of \(owned.primary.id), but a recount gives \(queued)"
             }
-            if let violation = owned.retention.firstInvariantViolation(in: owned) ?? timerViolation(in: owned) {
+            if let violation = owned.retention.firstInvariantViolation(in: owned) ?? timerViolation(in: owned)
+                ?? keyLimiterViolation(in: owned)
+            {
                 return violation
             }
             if owned.fencedUntil == nil { unfenced.merge(queued, uniquingKeysWith: +) }
@@ -86,6 +90,32 @@ extension TaskOwner {
             for time in times.compactMap(\.self) { reasons.insert("\(record.id) \(time)") }
         }
         return timers.subtracting(reasons).min().map { "the timer \($0) has no deadline" }
+    }
+
+    /// Checks that the running and held tasks of each limited key match the ledger, and that a key with free slots and
+    /// no rate limit has a task in the ready queue. Returns a description of the first violation, or nil.
+    private func keyLimiterViolation(in owned: OwnedLedger) -> String? {
+        var counts: [KeyLimiter.Key: (running: Int, admitted: Int, held: Int)] = [:]
+        var held: [String: Int] = [:]
+        for record in owned.primary.state.tasks {
+            guard let key = limitedKey(of: record.spec) else { continue }
+            if record.status == .processing { counts[key, default: (0, 0, 0)].running += 1 }
+            guard record.status == .pending else { continue }
+            if owned.keyLimiter.isHolding(record.id) {
+                counts[key, default: (0, 0, 0)].held += 1
+                held[key.queue, default: 0] += 1
+            } else {
+                counts[key, default: (0, 0, 0)].admitted += 1
+            }
+        }
+        for (key, count) in counts {
+            if count.running != owned.keyLimiter.runningCount(of: key) { return "the running count of \(key) is wrong" }
+            guard let limits = scheduler.limits.keyLimits[key.queue], limits.rate == nil else { continue }
+            if count.held > 0, count.admitted == 0, count.running < limits.concurrency ?? 0 {
+                return "\(key) has a free slot, but all its tasks are held"
+            }
+        }
+        return held == owned.keyLimiter.heldCountByQueue ? nil : "the held counts of \(owned.primary.id) are wrong"
     }
 
     /// Checks that the ready queue holds exactly the ready tasks. Returns a description of the first violation, or nil.

@@ -18,10 +18,11 @@ extension TaskOwner {
     }
 
     /// The time at which `fireDueTimers` must next be called, or nil if nothing is scheduled. This is the earliest time
-    /// at which a task timer fires, a post-failover wait ends, or a circuit breaker's cooldown ends.
+    /// at which a task timer fires, a post-failover wait or a circuit breaker's cooldown ends, or a rate-limited
+    /// key gains a token.
     public var nextTimerDeadline: Instant? {
         let nextTimer = ledgers.lazy.compactMap(\.timers.first?.at).min()
-        return [nextTimer, nextFencingDelayEnd, scheduler.gates.nextCooldownEnd].compactMap { $0 }.min()
+        return [nextTimer, nextFencingDelayEnd, scheduler.gates.nextCooldownEnd, nextKeyRefill].compactMap { $0 }.min()
     }
 
     /// Handles the timers that are due. A task becomes ready when its delay has passed, or when the holder of its
@@ -31,6 +32,7 @@ extension TaskOwner {
     public mutating func fireDueTimers(at now: Instant, timestamp: Timestamp) {
         endElapsedFencingDelays(at: now)
         scheduler.endExpiredBreakerCooldowns(at: now)
+        refillKeyBuckets(at: now)
         var remaining = settings.tasksPerStep
         for index in ledgers.indices {
             while remaining > 0, let timer = ledgers[index].popDueTimer(at: now) {

@@ -241,6 +241,10 @@ public struct TaskOwner: ~Copyable, Sendable {
                 removeTimer(at: timer, for: record.id, inLedgerAt: index)
             }
             scheduler.scheduleLeaseCountReport(forQueue: record.spec.queue)
+            if let key = limitedKey(of: record.spec) {
+                ledgers[index].keyLimiter.removeRunningTask(record.id, under: key)
+                rebalance(key, inLedgerAt: index)
+            }
         }
         switch after {
         case .pending:

@@ -27,7 +27,11 @@ struct QueueLimits: Sendable {
 
     /// The rules of each queue that has non-default settings. Call `invalidateCreditsReturningLimitedQueues` after each
     /// change.
-    var rules: [String: QueueRules] = [:]  // Bound: one entry per configured queue.
+    var rules: [String: QueueRules] = [:] {  // Bound: one entry per configured queue.
+        didSet { keyLimits = rules.compactMapValues { $0.perKey.isEmpty ? nil : $0.perKey } }
+    }
+    /// The queues that have limits per key.
+    private(set) var keyLimits: [String: KeyLimits] = [:]  // Bound: one entry per configured queue.
     /// The credits (permissions to start one task each) that this owner holds for each queue with a rate or concurrency
     /// limit.
     private var credits: [String: Credits] = [:]  // Bound: one entry per configured queue.

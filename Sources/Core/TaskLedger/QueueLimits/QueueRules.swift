@@ -1,3 +1,5 @@
+public import ApusPrimitives
+
 /// The settings of one queue that an owner enforces.
 public struct QueueRules: Hashable, Sendable {
     /// Whether the queue is paused, so that none of its tasks start on any node or worker.
@@ -14,10 +16,11 @@ public struct QueueRules: Hashable, Sendable {
     public var hasRate: Bool
     /// Whether the queue has a cluster-wide limit on running tasks.
     public var hasConcurrency: Bool
+    public var perKey: KeyLimits
 
     public init(
         isPaused: Bool = false, weight: UInt16 = 1, maxLength: Int? = nil, maxBytes: Int? = nil, hasRate: Bool = false,
-        hasConcurrency: Bool = false
+        hasConcurrency: Bool = false, perKey: KeyLimits = KeyLimits()
     ) {
         self.isPaused = isPaused
         self.weight = weight
@@ -25,6 +28,7 @@ public struct QueueRules: Hashable, Sendable {
         self.maxBytes = maxBytes
         self.hasRate = hasRate
         self.hasConcurrency = hasConcurrency
+        self.perKey = perKey
     }
 
     /// Whether the queue has a rate or concurrency limit, so that each task start needs a credit from the node that

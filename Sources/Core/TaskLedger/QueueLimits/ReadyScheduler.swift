@@ -168,10 +168,11 @@ struct ReadyScheduler: Sendable {
 
     mutating func endExpiredBreakerCooldowns(at now: Instant) { gates.endExpiredCooldowns(at: now, readyQueue: &ready) }
 
-    /// Returns whether the task's queue has a rate or concurrency limit, or its type has a concurrency limit or a
+    /// Returns whether the task's queue or key has a rate or concurrency limit, or its type has a concurrency limit or a
     /// circuit breaker.
     func isLimited(_ spec: TaskSpec) -> Bool {
         limits.rules[spec.queue]?.isLimited == true || gates.byType[spec.type] != nil
+            || limits.keyLimits[spec.queue] != nil && spec.fairnessKey != nil
     }
 
     /// Returns why ready tasks of this queue and type are waiting.

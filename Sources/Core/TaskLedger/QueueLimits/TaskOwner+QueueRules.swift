@@ -3,7 +3,11 @@ public import ApusPrimitives
 /// Enforces the length limits of queues, and passes the other queue and type settings to `ReadyScheduler`.
 extension TaskOwner {
     /// Applies the queue settings of a new view. Queues that are not listed use the defaults.
-    public mutating func setQueueRules(_ newRules: [String: QueueRules]) { scheduler.setQueueRules(newRules) }
+    public mutating func setQueueRules(_ newRules: [String: QueueRules]) {
+        let old = scheduler.limits.keyLimits
+        scheduler.setQueueRules(newRules)
+        applyKeyLimits(replacing: old)
+    }
 
     /// Applies the type rules of a new view. Types that are not listed have no limits.
     public mutating func setTypeRules(_ newRules: [String: TypeRules]) {

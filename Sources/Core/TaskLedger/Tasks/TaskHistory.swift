@@ -160,6 +160,9 @@ public struct TaskTransition: Hashable, Sendable {
 }
 
 extension TaskRecord {
+    /// When the oldest attempt of this run that the history still has was leased. Nil if there is no such attempt.
+    var firstLeasedAt: Timestamp? { history.steps.first { $0.run == run && $0.leasedAt != nil }?.leasedAt }
+
     /// Returns all known events of the task, in order.
     ///
     /// - Parameter accepter: The node that accepted the task, which is the node for which its ledger was created. Nil

@@ -258,6 +258,9 @@ public struct TaskRecord: Hashable, Sendable {
             if let leaseMilliseconds { lease?.workerLeaseMilliseconds = leaseMilliseconds }
             lease?.isStarted = true
             startedAt = at
+        case .leaseDeadlineChanged(_, let token, let deadline):
+            guard lease?.token == token, lease?.deadline != nil else { return }
+            lease?.deadline = deadline
         case .checkpointSaved(_, let token, let checkpoint):
             guard lease?.token == token else { return }
             if checkpoint != self.checkpoint { interruptionsBeforeProgress = interruptions }

@@ -14,6 +14,12 @@ public struct SignalParent: Hashable, Sendable {
 /// The stored links from a task to related signals, steps and workflows. The owner needs these links when it retries or
 /// cancels the task.
 extension TaskSpec {
+    /// The status that a task has right after its owner accepts it. The value is derived from the spec alone, so it
+    /// ignores whether earlier tasks with the same ordering key block the task.
+    public var initialStatus: TaskStatus {
+        !dependencies.isEmpty || startsBlocked && !isWorkflow ? .blocked : delay > 0 ? .scheduled : .pending
+    }
+
     /// Indicates which workflow has compensation tasks that may undo a step: the step's own workflow or an outer one.
     /// Retrying such a step on its own is unsafe.
     public enum Saga: UInt8, Sendable, CaseIterable {

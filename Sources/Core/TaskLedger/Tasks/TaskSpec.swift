@@ -87,6 +87,7 @@ public struct TaskSpec: Hashable, Sendable {
         var callbackURL: String?
         var submittedBy: String?
         var unknownFields: [UInt8] = []
+        var isRoutedByFairnessKey = false
         var extendedFields = Boxed<ExtendedFields>()
         var relations = Boxed<Relations>()
     }
@@ -127,6 +128,13 @@ public struct TaskSpec: Hashable, Sendable {
         get { optionalFields.readField { $0.fairnessKey } }
         set { optionalFields.updateValue(isSettingDefault: newValue == nil) { $0.fairnessKey = newValue } }
     }
+    /// Whether the task must be stored at the home of its queue and fairness key, because the queue has limits per key.
+    /// See `KeyLimiter`.
+    public var isRoutedByFairnessKey: Bool {
+        get { optionalFields.readField { $0.isRoutedByFairnessKey } ?? false }
+        set { optionalFields.updateValue(isSettingDefault: !newValue) { $0.isRoutedByFairnessKey = newValue } }
+    }
+
     /// The URL that receives a webhook when the task finishes, or nil for no webhook. See `TaskOwner+Webhooks.swift`.
     public var callbackURL: String? {
         get { optionalFields.readField { $0.callbackURL } }
@@ -196,10 +204,15 @@ public struct TaskSpec: Hashable, Sendable {
     /// If the task has both an ordering key and an idempotency key, the ordering key determines the shard. The
     /// idempotency key is then unique only within that ordering key.
     public var homeShard: KeyShard? {
-        orderingKey.map { KeyShard(of: $0, in: .ordering) } ?? keyName?.shard
+        homeKey.map { KeyShard(of: $0, in: .ordering) } ?? keyName?.shard
     }
 
-    var keyName: KeyName? { idempotency.map { KeyName(key: $0.key, orderingKey: orderingKey) } }
+    /// The key that the task shares with other tasks that must be in the same ledger, or nil if it has none.
+    var homeKey: String? { orderingKey ?? (isRoutedByFairnessKey ? fairnessHomeKey : nil) }
+
+    var keyName: KeyName? {
+        idempotency.map { KeyName(key: $0.key, orderingKey: isFIFOMessage ? fifoKeyPrefix : homeKey) }
+    }
 
     /// The metadata as a dictionary.
     public var labels: [String: String] {

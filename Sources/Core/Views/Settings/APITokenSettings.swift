@@ -43,6 +43,9 @@ public struct APITokenSettings: Hashable, Sendable {
     public var rate: UInt32?
     public var createdAt: Timestamp
     public var expiresAt: Timestamp?
+    /// Nil unless the token is an access key for the SQS endpoint. `digest` is then the hash of the access key ID, and
+    /// the secret key is derived from that ID and this salt. Neither the ID nor these settings alone give access.
+    public var accessKeySalt: [UInt8]?
 
     public init(name: String, digest: [UInt8], scopes: TokenScopes, createdAt: Timestamp) {
         self.name = name
@@ -73,7 +76,9 @@ public struct APITokenSettings: Hashable, Sendable {
     }
 
     /// The approximate size that the token adds to every view, in bytes.
-    var cost: Int { (queues + types).reduce(64 + name.utf8.count) { $0 + 1 + $1.utf8.count } }
+    var cost: Int {
+        (queues + types).reduce(64 + name.utf8.count + (accessKeySalt?.count ?? 0)) { $0 + 1 + $1.utf8.count }
+    }
 
     func validate() throws(ViewError) {
         func require(_ condition: Bool, fieldName: String) throws(ViewError) {
@@ -81,6 +86,7 @@ public struct APITokenSettings: Hashable, Sendable {
         }
         guard NodeName.isValid(name) else { throw .malformed("invalid token name") }
         try require(digest.count == Limits.tokenDigestBytes, fieldName: "digest")
+        try require(accessKeySalt.map { $0.count == Limits.tokenDigestBytes } ?? true, fieldName: "salt")
         try require(!scopes.isEmpty && scopes.isSubset(of: .all), fieldName: "scopes")
         try require(max(queues.count, types.count) <= Limits.tokenPatterns, fieldName: "pattern count")
         try require((queues + types).allSatisfy(Self.isValidPattern), fieldName: "pattern")

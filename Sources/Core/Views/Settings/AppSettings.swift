@@ -202,6 +202,9 @@ extension QueueField {
         case .weight: .weight(nil)
         case .rate: .rate(nil)
         case .concurrency: .concurrency(nil)
+        case .keyConcurrency: .keyConcurrency(nil)
+        case .keyRate: .keyRate(nil)
+        case .sqs: .sqs(.replace(nil))
         }
     }
 }

@@ -97,6 +97,10 @@ public struct QueueSettings: Hashable, Sendable {
     public var rate: UInt32?
     /// The cluster-wide limit on concurrently running tasks, at least 1. Nil means no limit.
     public var concurrency: UInt32?
+    /// The limits that apply to each fairness key.
+    public var perKey = KeyLimits()
+    /// Nil unless an SQS client has created the queue.
+    public var sqs: SQSQueueSettings?
 
     public init(name: String) { self.name = name }
 
@@ -113,6 +117,10 @@ public struct QueueSettings: Hashable, Sendable {
         try require(maxBytes.map { $0 <= Limits.queueBytes } ?? true, fieldName: "bytes")
         try require(rate.map { (1...Limits.queueRate).contains($0) } ?? true, fieldName: "rate")
         try require(concurrency != 0, fieldName: "concurrency")
+        try require(perKey.rate.map { (1...Limits.queueRate).contains($0) } ?? true, fieldName: "rate per key")
+        try require(perKey.concurrency != 0, fieldName: "concurrency per key")
+        try require(
+            sqs == nil || (SQSQueueSettings.typePrefix + name).utf8.count <= Limits.nameBytes, fieldName: "SQS name")
     }
 }
 

@@ -39,6 +39,9 @@ public enum QueueField: Hashable, Sendable {
     case weight(UInt16?)
     case rate(UInt32?)
     case concurrency(UInt32?)
+    case keyConcurrency(UInt32?)
+    case keyRate(UInt32?)
+    case sqs(SQSQueueChange)
 }
 
 /// The reason why a settings operation was rejected.
@@ -62,6 +65,8 @@ public enum SettingsRejection: UInt8, Error, Hashable, Sendable, CaseIterable {
     case tooManyTokens = 15
     /// An unexpired API token with this name exists.
     case tokenExists = 16
+    /// The SQS attributes and tags would exceed their size limit.
+    case sqsSettingsTooLarge = 17
 }
 
 /// A node's request to apply a settings operation in the next view.
@@ -105,8 +110,10 @@ extension ClusterSettings {
         switch operation {
         case .queue(let name, let fields):
             var queue = queueSettings(named: name)
+            for case .sqs(let change) in fields where !change.isWithinLimits { throw .sqsSettingsTooLarge }
             for field in fields { queue.set(field) }
             try next.setQueueSettings(queue)
+            guard next.areSQSSettingsWithinLimits else { throw .sqsSettingsTooLarge }
         case .subscribe(let subscription): try next.setSubscription(subscription)
         case .unsubscribe(let name):
             next.subscriptions.removeAll { $0.name == name }
@@ -124,6 +131,7 @@ extension ClusterSettings {
         case .requireClusterKey(let requiresKey): next.requiresClusterKey = requiresKey
         case .featureLevel(let number): next.featureLevel = max(featureLevel, number)
         }
+        if operation.needsSQSFeatureLevel { next.featureLevel = max(featureLevel, Limits.sqsFeatureLevel) }
         do throws(ViewError) {
             try next.validate()
         } catch {
@@ -186,6 +194,9 @@ extension QueueSettings {
         case .weight(let value): weight = value ?? 1
         case .rate(let value): rate = value
         case .concurrency(let value): concurrency = value
+        case .keyConcurrency(let value): perKey.concurrency = value
+        case .keyRate(let value): perKey.rate = value
+        case .sqs(let change): change.apply(to: &sqs)
         }
     }
 }

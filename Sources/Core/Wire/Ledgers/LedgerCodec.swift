@@ -70,6 +70,7 @@ extension ByteWriter {
         writeField(3, value.awaited, unlessEqualTo: []) { $0.writeAwaitedTasks($1) }
         writeField(4, value.isLastAttempt, unlessEqualTo: false) { $0.writeBool($1) }
         writeField(5, value.wasReturnedUnstarted, unlessEqualTo: false) { $0.writeBool($1) }
+        writeField(6, value.firstLeasedAt) { $0.writeTimestamp($1) }
         writeEndOfFields()
     }
 
@@ -167,6 +168,7 @@ extension ByteReader {
             case 3: assignment.awaited = try reader.readAwaitedTasks()
             case 4: assignment.isLastAttempt = try reader.readBool()
             case 5: assignment.wasReturnedUnstarted = try reader.readBool()
+            case 6: assignment.firstLeasedAt = try reader.readTimestamp()
             default: return false
             }
             return true

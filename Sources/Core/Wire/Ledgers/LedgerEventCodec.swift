@@ -76,6 +76,9 @@ extension ByteWriter {
         case .checkpointSaved(_, let token, let checkpoint):
             self.writeFencingToken(token)
             writeByteString(checkpoint)
+        case .leaseDeadlineChanged(_, let token, let deadline):
+            self.writeFencingToken(token)
+            writeInstant(deadline)
         case .amended(_, let change):
             writeAmendment(change)
         case .suspended(_, let token, let suspension, let due, let at):
@@ -186,6 +189,7 @@ extension ByteReader {
                 try readTaskID(), try readBoundedFencingToken(), try readSuspension(), due: try readInstant(),
                 at: try readTimestamp())
         case 30: .released(try readTaskID(), at: try readTimestamp())
+        case 31: .leaseDeadlineChanged(try readTaskID(), try readBoundedFencingToken(), deadline: try readInstant())
         // An unknown event cannot be skipped, because later entries depend on it. A release therefore writes a new kind
         // of event only when all members can read it.
         default: throw .invalid("kind of ledger event")
@@ -223,6 +227,7 @@ extension LedgerEvent {
         case .amended: 28
         case .suspended: 29
         case .released: 30
+        case .leaseDeadlineChanged: 31
         }
     }
 }

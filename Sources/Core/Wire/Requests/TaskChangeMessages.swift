@@ -112,6 +112,7 @@ extension ByteWriter {
         case .breakerOpen(.halfOpen):
             writeUInt8(15)
             writeOptional(Instant?.none) { $0.writeInstant($1) }
+        case .keyLimited(let isRateLimit): writeUInt8(isRateLimit ? 18 : 17)
         case .typeLimited: writeUInt8(16)
         case .awaitingIsolation: writeUInt8(9)
         case .behind(let count, let isMore):
@@ -201,6 +202,8 @@ extension ByteReader {
         case 13: .queueLimited(try readCreditShortage(allowingNone: false) ?? .learning)
         case 15: .breakerOpen(try readOptionalInstant().map { .open(until: $0) } ?? .halfOpen)
         case 16: .typeLimited
+        case 17: .keyLimited(isRateLimit: false)
+        case 18: .keyLimited(isRateLimit: true)
         case 9: .awaitingIsolation
         case 10:
             .behind(

@@ -16,10 +16,12 @@ extension ByteWriter {
             if spec.round > 0 { writeField(20, isEssential: true) { $0.writeVarint(UInt64(spec.round)) } }
         }
         if spec.plan?.pausesOnFailure == true { writeField(21, isEssential: true) { $0.writeBool(true) } }
-        guard spec.workflow != nil || !spec.dependencies.isEmpty else { return }
-        writeField(22, spec.addedBy) { $0.writeTaskID($1) }
-        writeField(23, spec.saga) { $0.writeUInt8($1.rawValue) }
-        writeField(24, spec.signalParents, unlessEqualTo: []) { $0.writeSignalParents($1) }
+        if spec.workflow != nil || !spec.dependencies.isEmpty {
+            writeField(22, spec.addedBy) { $0.writeTaskID($1) }
+            writeField(23, spec.saga) { $0.writeUInt8($1.rawValue) }
+            writeField(24, spec.signalParents, unlessEqualTo: []) { $0.writeSignalParents($1) }
+        }
+        if spec.isRoutedByFairnessKey { writeField(25, isEssential: true) { $0.writeBool(true) } }
     }
 
     private mutating func writeSignalParents(_ values: [SignalParent]) {
@@ -137,6 +139,7 @@ extension ByteReader {
             guard let saga = TaskSpec.Saga(rawValue: try readUInt8()) else { throw .invalid("saga") }
             spec.saga = saga
         case 24: spec.signalParents = try readSignalParents()
+        case 25: spec.isRoutedByFairnessKey = try readBool()
         default: return false
         }
         return true

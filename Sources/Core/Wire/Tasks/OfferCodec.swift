@@ -14,6 +14,7 @@ extension ByteWriter {
         writeField(2, request.offerLimit, unlessEqualTo: 0) { $0.writeVarint(UInt64(max(0, $1))) }
         writeField(3, request.sortKeyLimit) { $0.writeInstant($1) }
         writeField(4, request.prefetch, unlessEqualTo: 0) { $0.writeVarint(UInt64($1)) }
+        if request.isFixed { writeField(5, isEssential: true) { $0.writeBool(true) } }
     }
 
     public mutating func writeWorkerGrantFields(_ grant: WorkerGrant) {
@@ -39,6 +40,7 @@ extension ByteReader {
     public mutating func readLeaseRequestFields(into request: inout WorkerLeaseRequest) throws(WireError) {
         var (chosen, offers, bound): ([TaskID], Int, Instant?) = ([], 0, nil)
         var prefetch: UInt32 = 0
+        var isFixed = false
         try readFields(untilEndOfInput: true) { reader, number throws(WireError) in
             switch number {
             case 1:
@@ -46,6 +48,7 @@ extension ByteReader {
             case 2: offers = Int(min(try reader.readVarint(), UInt64(Limits.offers.upperBound)))  // Holds: clamped.
             case 3: bound = try reader.readInstant()
             case 4: prefetch = UInt32(min(try reader.readVarint(), UInt64(Limits.prefetchTasks)))  // Holds: clamped.
+            case 5: isFixed = try reader.readBool()
             default: return false
             }
             return true
@@ -54,6 +57,7 @@ extension ByteReader {
         request.offerLimit = offers
         request.sortKeyLimit = bound
         request.prefetch = prefetch
+        request.isFixed = isFixed
     }
 
     public mutating func readWorkerGrantFields(into grant: inout WorkerGrant) throws(WireError) {

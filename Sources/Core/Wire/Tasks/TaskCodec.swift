@@ -85,6 +85,7 @@ extension ByteWriter {
         writeTimestamp(value.at)
         writeBool(value.isStarted)
         writeField(1, value.workerLeaseMilliseconds) { $0.writeVarint(UInt64($1)) }
+        if let deadline = value.deadline { writeField(2, isEssential: true) { $0.writeInstant(deadline) } }
         writeEndOfFields()
     }
 
@@ -290,8 +291,11 @@ extension ByteReader {
             token: try readBoundedFencingToken(), holder: try readNodeID(), at: try readTimestamp(),
             isStarted: try readBool())
         try readFields { (reader, number) throws(WireError) in
-            guard number == 1 else { return false }
-            lease.workerLeaseMilliseconds = try reader.readVarint32("lease duration")
+            switch number {
+            case 1: lease.workerLeaseMilliseconds = try reader.readVarint32("lease duration")
+            case 2 where lease.workerLeaseMilliseconds != nil: lease.deadline = try reader.readInstant()
+            default: return false
+            }
             return true
         }
         return lease

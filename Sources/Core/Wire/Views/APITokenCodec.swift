@@ -14,6 +14,7 @@ extension ByteWriter {
         writeArray(value.types) { $0.writeString($1) }
         writeOptional(value.rate) { $0.writeVarint(UInt64($1)) }
         writeOptional(value.expiresAt) { $0.writeTimestamp($1) }
+        if let salt = value.accessKeySalt { writeField(1, isEssential: true) { $0.writeByteString(salt) } }
         writeEndOfFields()
     }
 }
@@ -28,7 +29,11 @@ extension ByteReader {
         token.types = try readTokenPatterns()
         token.rate = try readOptionalVarint32("rate of a token")
         token.expiresAt = try readOptionalTimestamp()
-        try skipFields()
+        try readFields { reader, number throws(WireError) in
+            guard number == 1 else { return false }
+            token.accessKeySalt = try reader.readByteString(upTo: Limits.tokenDigestBytes, "salt of an access key")
+            return true
+        }
         return token
     }
 

@@ -82,6 +82,9 @@ extension ByteWriter {
         writeVarint(UInt64(value.weight))
         writeOptional(value.rate) { $0.writeVarint(UInt64($1)) }
         writeOptional(value.concurrency) { $0.writeVarint(UInt64($1)) }
+        writeField(1, value.perKey.concurrency) { $0.writeVarint(UInt64($1)) }
+        writeField(2, value.perKey.rate) { $0.writeVarint(UInt64($1)) }
+        writeField(3, value.sqs) { $0.writeSQSQueueSettings($1) }
         writeEndOfFields()
     }
 
@@ -162,6 +165,15 @@ extension ByteWriter {
         case .concurrency(let value):
             writeUInt8(8)
             writeOptional(value) { $0.writeVarint(UInt64($1)) }
+        case .keyConcurrency(let value):
+            writeUInt8(10)
+            writeOptional(value) { $0.writeVarint(UInt64($1)) }
+        case .keyRate(let value):
+            writeUInt8(11)
+            writeOptional(value) { $0.writeVarint(UInt64($1)) }
+        case .sqs(let change):
+            writeUInt8(12)
+            writeSQSQueueChange(change)
         }
     }
 }
@@ -262,7 +274,15 @@ extension ByteReader {
         queue.weight = UInt16(try readBoundedVarint(upTo: UInt64(Limits.queueWeight), "weight"))
         queue.rate = try readOptionalNumber("rate")
         queue.concurrency = try readOptionalNumber("concurrency")
-        try skipFields()
+        try readFields { reader, number throws(WireError) in
+            switch number {
+            case 1: queue.perKey.concurrency = try reader.readVarint32("concurrency per key")
+            case 2: queue.perKey.rate = try reader.readVarint32("rate per key")
+            case 3: queue.sqs = try reader.readSQSQueueSettings()
+            default: return false
+            }
+            return true
+        }
         return queue
     }
 
@@ -308,6 +328,9 @@ extension ByteReader {
         case 6: .weight(try readOptionalNumber("weight"))
         case 7: .rate(try readOptionalNumber("rate"))
         case 8: .concurrency(try readOptionalNumber("concurrency"))
+        case 10: .keyConcurrency(try readOptionalNumber("concurrency per key"))
+        case 11: .keyRate(try readOptionalNumber("rate per key"))
+        case 12: .sqs(try readSQSQueueChange())
         default: throw .invalid("setting of a queue")
         }
     }

@@ -34,12 +34,24 @@ import { historyCharts } from "./history.js";
 const settings = [
   ["concurrency", "Concurrency limit", "No limit"],
   ["rate_limit", "Rate limit (tasks/s)", "No limit"],
+  ["per_key.concurrency", "Concurrency limit per key", "No limit"],
+  ["per_key.rate_limit", "Rate limit per key (tasks/s)", "No limit"],
   ["weight", "Scheduling weight", "1"],
   ["max_length", "Max unfinished tasks", "No limit"],
   ["max_bytes", "Max size (bytes)", "No limit"],
   ["max_retries", "Default max retries", "3"],
   ["timeout", "Default timeout (seconds)", "300"],
 ];
+
+// Converts the form's `per_key.NAME` fields to the nested object of the API.
+function nestKeyLimits(fields) {
+  const body = {};
+  for (const [name, value] of Object.entries(fields)) {
+    if (name.startsWith("per_key.")) (body.per_key ??= {})[name.slice("per_key.".length)] = value;
+    else body[name] = value;
+  }
+  return body;
+}
 
 function pauseButton({ name, settings: { paused } }, kind) {
   const action = paused ? "Resume" : "Pause";
@@ -173,10 +185,17 @@ function queuePanel(name) {
         "Latency",
       ),
     );
+    const before = { per_key: null, ...saved };
     settingsForm(
       settings,
-      { ...saved, weight: saved.weight === 1 ? null : saved.weight },
-      (changes) => act.updateSettings(["queues", name], changes, saved, `Saved the settings of queue ${name}`),
+      {
+        ...saved,
+        weight: saved.weight === 1 ? null : saved.weight,
+        "per_key.concurrency": saved.per_key?.concurrency,
+        "per_key.rate_limit": saved.per_key?.rate_limit,
+      },
+      (changes) =>
+        act.updateSettings(["queues", name], nestKeyLimits(changes), before, `Saved the settings of queue ${name}`),
     )(settingsContainer);
   }, (error) => render(numbers, errorBox(error)));
   return h(

@@ -38,8 +38,7 @@ enum AppRoutes {
                 ],
                 problems: [
                     .malformedJSON, .contentTooLarge, .unsupportedMediaType, .invalidInput, .unknownTaskType,
-                    .tooManyApps,
-                    .olderMember, .unavailable,
+                    .tooManyApps, .wrongState, .olderMember, .unavailable,
                 ]),
             handler: { try await $0.handleDeclareApp($1) }),
         Route(
@@ -128,6 +127,7 @@ extension API {
                 "the cluster allows \(Limits.apps) apps with a total size of "
                     + "\(Limits.appsBytes) bytes; delete an app first; nothing was changed")
         case .rejected(let rejection): throw Problem.settingsRejected(rejection)
+        case .conflict(let conflict): throw Problem.settingsConflict(conflict)
         case .unavailable(let reason): throw Problem.changeNotApplied(reason)
         case .unconfirmed(let reason): throw Problem.changeUnconfirmed(reason)
         }

@@ -105,6 +105,7 @@ extension Problem {
         case .rejected(.tooManyApps):
             self.init(.tooManyApps, "the backup's apps would exceed the cluster's limit; delete other apps first")
         case .rejected(let rejection): self = .settingsRejected(rejection)
+        case .conflict(let conflict): self = .settingsConflict(conflict)
         case .full(let reason):
             self.init(
                 .full, "\(reason); send the same lines again when capacity is available", headers: [.retryAfter: "5"])

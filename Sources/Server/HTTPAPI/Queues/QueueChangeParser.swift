@@ -6,10 +6,38 @@ import ApusViews
 enum QueueChangeParser {
     static let fieldNames = [
         "paused", "max_length", "max_bytes", "max_retries", "retry", "timeout", "weight", "rate_limit", "concurrency",
+        "per_key",
     ]
 
     static func parse(_ body: [UInt8]) throws(Problem) -> [QueueField] {
-        try FieldReader.parseSettingsChange(body, allowedFieldNames: fieldNames, readField: readNullableSetting)
+        try FieldReader.parseSettingsChange(body, allowedFieldNames: fieldNames, readField: readSettings).flatMap(
+            \.self)
+    }
+
+    private static func readSettings(from reader: inout FieldReader, named key: String, at jsonPointer: String)
+        throws(JSONError) -> [QueueField]?
+    {
+        guard key == "per_key" else {
+            return try readNullableSetting(from: &reader, named: key, at: jsonPointer).map { [$0] }
+        }
+        let isNull = try reader.parser.peekValueKind() == .null
+        guard try reader.validateNextValueKind(.object, at: jsonPointer) else {
+            return isNull ? [.keyConcurrency(nil), .keyRate(nil)] : nil
+        }
+        try reader.parser.beginObject()
+        var members = FieldReader.Members(of: ["concurrency", "rate_limit"], at: jsonPointer)
+        var fields: [QueueField] = []
+        while let (key, jsonPointer) = try reader.nextMember(&members) {
+            switch try readNullableSetting(from: &reader, named: key, at: jsonPointer) {
+            case .concurrency(let value)?: fields.append(.keyConcurrency(value))
+            case .rate(let value)?: fields.append(.keyRate(value))
+            default: break
+            }
+        }
+        if members.seen.isEmpty, reader.errors.isEmpty {
+            reader.reportError(at: jsonPointer, "must set concurrency or rate_limit, or be null to remove the limits")
+        }
+        return fields
     }
 
     private static func fieldWithDefaultValue(named key: String) -> QueueField? {

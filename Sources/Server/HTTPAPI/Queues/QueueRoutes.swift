@@ -38,8 +38,8 @@ enum QueueRoutes {
                         schema: "QueueSettings")
                 ],
                 problems: [
-                    .malformedJSON, .contentTooLarge, .unsupportedMediaType, .invalidInput, .tooManyQueues,
-                    .unavailable,
+                    .malformedJSON, .contentTooLarge, .unsupportedMediaType, .invalidInput, .tooManyQueues, .wrongState,
+                    .olderMember, .unavailable,
                 ]),
             handler: { try await $0.handleChangeQueue($1) }),
     ]
@@ -112,6 +112,10 @@ extension Schemas {
         ]
     }
 
+    private static let rateLimit: JSONValue = [
+        "type": ["number", "null"], "minimum": .number(0.001), "maximum": .integer(Int64(Limits.queueRate / 1000)),
+    ]
+
     static let queueChange: JSONValue = [
         "type": "object", "additionalProperties": false, "minProperties": 1,
         "description": "Omitted fields are unchanged, and null resets a field.",
@@ -137,14 +141,22 @@ extension Schemas {
                 in: 1...Int(Limits.queueWeight),
                 description:
                     "The queue's share of task starts, relative to other queues with ready tasks of the same priority."),
-            "rate_limit": [
-                "type": ["number", "null"], "minimum": .number(0.001),
-                "maximum": .integer(Int64(Limits.queueRate / 1000)),
-                "description":
-                    "Maximum task starts per second across the cluster. Up to a tenth of this number can start in one burst.",
-            ],
+            "rate_limit": described(
+                rateLimit,
+                "Maximum task starts per second across the cluster. Up to a tenth of this number can start in one burst."
+            ),
             "concurrency": integerSchema(
                 in: 1...Int(UInt32.max), description: "Maximum number of running tasks across the cluster."),
+            "per_key": [
+                "type": ["object", "null"], "additionalProperties": false, "minProperties": 1,
+                "description":
+                    "Limits for each `fairness_key`. They can be added or removed only while the queue has no unfinished tasks.",
+                "properties": [
+                    "concurrency": integerSchema(
+                        in: 1...Int(UInt32.max), description: "Maximum number of running tasks per key."),
+                    "rate_limit": described(rateLimit, "Maximum task starts per second and key."),
+                ],
+            ],
         ],
     ]
 }

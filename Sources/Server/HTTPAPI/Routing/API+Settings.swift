@@ -16,6 +16,7 @@ extension API {
         switch await service.settings.changeSettings(operation) {
         case .applied(let settings): return settings
         case .rejected(let rejection): throw .settingsRejected(rejection)
+        case .conflict(let conflict): throw .settingsConflict(conflict)
         case .unavailable(let reason): throw .changeNotApplied(reason)
         case .unconfirmed(let reason): throw .changeUnconfirmed(reason)
         }
@@ -27,6 +28,11 @@ extension Problem {
 
     static func changeUnconfirmed(_ reason: String) -> Problem {
         .unavailable("\(reason); the change may still take effect", retryAfterSeconds: 2)
+    }
+
+    static func settingsConflict(_ conflict: SettingsConflict) -> Problem {
+        let kind: Kind = if case .memberTooOld = conflict { .olderMember } else { .wrongState }
+        return Problem(kind, "\(conflict.message); nothing was changed")
     }
 
     static func settingsRejected(_ rejection: SettingsRejection) -> Problem {
@@ -53,7 +59,7 @@ extension Problem {
             )
         case .tokenExists:
             Problem(.tokenExists, "a token with this name already exists; revoke it first or choose another name")
-        case .invalid, .tooManySchedules, .schedulesTooLarge, .unknownSchedule, .tooManyApps:
+        case .invalid, .tooManySchedules, .schedulesTooLarge, .unknownSchedule, .tooManyApps, .sqsSettingsTooLarge:
             Problem.invalid(at: "", "the resulting settings would be invalid or exceed a limit; nothing was changed")
         }
     }

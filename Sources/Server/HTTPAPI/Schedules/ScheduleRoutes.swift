@@ -97,6 +97,7 @@ extension API {
         case .unknownTaskType(let nearest):
             throw Problem.unknownTaskType(draft.task.type, closestMatch: nearest, at: "/task/task_type")
         case .rejected(let rejection): throw scheduleProblem(for: rejection, request: request)
+        case .conflict(let conflict): throw Problem.settingsConflict(conflict)
         case .unavailable(let reason): throw Problem.changeNotApplied(reason)
         case .unconfirmed(let reason): throw Problem.changeUnconfirmed(reason)
         }
@@ -109,6 +110,7 @@ extension API {
         switch await service.settings.changeSettings(.deleteSchedule(request.pathParameter)) {
         case .applied: return Response(status: .noContent)
         case .rejected(let rejection): throw scheduleProblem(for: rejection, request: request)
+        case .conflict(let conflict): throw Problem.settingsConflict(conflict)
         case .unavailable(let reason): throw Problem.changeNotApplied(reason)
         case .unconfirmed(let reason):
             throw Problem.unavailable(
@@ -128,7 +130,8 @@ extension API {
                 .tooManySchedules,
                 "schedules are limited to \(Limits.schedulesBytes) bytes in total; delete some or make their tasks smaller"
             )
-        case .invalid, .tooManyQueues, .tooManySubscriptions, .tooManyTypes, .tooManyApps, .tooManyTokens, .tokenExists:
+        case .invalid, .tooManyQueues, .tooManySubscriptions, .tooManyTypes, .tooManyApps, .tooManyTokens, .tokenExists,
+            .sqsSettingsTooLarge:
             .invalid(at: "", "the schedule is invalid or would exceed a limit; nothing was changed")
         }
     }

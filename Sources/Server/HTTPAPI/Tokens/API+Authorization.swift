@@ -47,10 +47,12 @@ extension API {
         guard route.mayLongPoll(for: request) else {
             return try await route.invokeHandlerRecordingMetrics(api: self, request: request)
         }
-        try authenticator.longPolls.registerPoll(request.client, of: caller) {
+        try authenticator.longPolls.registerPoll(
+            ObjectIdentifier(request.client), of: caller, end: request.client.endLongPoll
+        ) {
             authenticator.invalidTokenProblem(for: $0) != nil
         }
-        defer { authenticator.longPolls.unregisterPoll(request.client, of: caller) }
+        defer { authenticator.longPolls.unregisterPoll(ObjectIdentifier(request.client), of: caller) }
         do {
             return try await route.invokeHandlerRecordingMetrics(api: self, request: request)
         } catch let problem as Problem {

@@ -1,5 +1,4 @@
 import ApusPrimitives
-import ApusWebServer
 import Synchronization
 
 /// Tracks the open long polls of each API token, limits their number, and ends them when the token expires or is
@@ -7,7 +6,8 @@ import Synchronization
 final class LongPollTracker: Sendable {
     private struct Polls {
         let caller: Caller
-        var clients: [ObjectIdentifier: ClientPresence] = [:]  // Bound: at most `Limits.longPollsPerToken` entries.
+        /// The function that ends each poll.
+        var clients: [ObjectIdentifier: @Sendable () -> Void] = [:]  // Bound: `Limits.longPollsPerToken` entries.
     }
 
     private struct State {
@@ -22,12 +22,13 @@ final class LongPollTracker: Sendable {
     /// - Parameter isTokenInvalid: Returns whether a caller's token has expired or was revoked. Called periodically
     ///   while any poll is open.
     func registerPoll(
-        _ client: ClientPresence, of caller: Caller, isTokenInvalid: @escaping @Sendable (Caller) -> Bool
+        _ id: ObjectIdentifier, of caller: Caller, end: @escaping @Sendable () -> Void,
+        isTokenInvalid: @escaping @Sendable (Caller) -> Bool
     ) throws(Problem) {
         let digest = caller.token.digest
         let (hasCapacity, isFirst) = state.withLock { state -> (Bool, Bool) in
             guard state.byToken[digest]?.clients.count ?? 0 < Limits.longPollsPerToken else { return (false, false) }
-            state.byToken[digest, default: Polls(caller: caller)].clients[ObjectIdentifier(client)] = client
+            state.byToken[digest, default: Polls(caller: caller)].clients[id] = end
             defer { state.isCheckRunning = true }
             return (true, !state.isCheckRunning)
         }
@@ -39,10 +40,10 @@ final class LongPollTracker: Sendable {
         if isFirst { Task.detached { await self.endPollsOfInvalidTokens(isTokenInvalid: isTokenInvalid) } }
     }
 
-    func unregisterPoll(_ client: ClientPresence, of caller: Caller) {
+    func unregisterPoll(_ id: ObjectIdentifier, of caller: Caller) {
         let digest = caller.token.digest
         state.withLock { state in
-            state.byToken[digest]?.clients[ObjectIdentifier(client)] = nil
+            state.byToken[digest]?.clients[id] = nil
             if state.byToken[digest]?.clients.isEmpty == true { state.byToken[digest] = nil }
         }
     }
@@ -61,7 +62,7 @@ final class LongPollTracker: Sendable {
             guard !callers.isEmpty else { return }
             for caller in callers where isTokenInvalid(caller) {
                 let clients = state.withLock { $0.byToken[caller.token.digest]?.clients ?? [:] }
-                for client in clients.values { client.endLongPoll() }
+                for end in clients.values { end() }
             }
         }
     }

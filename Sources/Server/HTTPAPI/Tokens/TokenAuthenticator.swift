@@ -58,7 +58,7 @@ public final class TokenAuthenticator: Sendable {
         self.init(service, addresses: addresses, isAlwaysRequired: isAlwaysRequired, clock: currentWallClockTime)
     }
 
-    init(
+    package init(
         _ service: any ClusterService, addresses: [Address], isAlwaysRequired: Bool,
         clock: @escaping @Sendable () -> Timestamp
     ) {
@@ -89,9 +89,7 @@ public final class TokenAuthenticator: Sendable {
         guard scope != .none else { return nil }
         guard let tokenText = Caller.token(in: request.headers), isRequired || hasTokens(ofSameKindAs: tokenText) else {
             guard !isRequired else { throw .missingToken(at: service.nodeName) }
-            if !isOnLoopback, let host = request.client.host {
-                service.security.recordUnauthenticatedRequest(from: host)
-            }
+            recordUnauthenticatedRequest(from: request.client.host)
             return nil
         }
         let digest = Caller.digest(of: tokenText)
@@ -106,17 +104,7 @@ public final class TokenAuthenticator: Sendable {
         if known == nil, !hasCurrentSettings, !isRoot, Caller.hasValidChecksum(tokenText) {
             throw .cannotVerifyToken(on: service.nodeName)
         }
-        let host = request.client.host ?? ""
-        guard
-            state.withLock({
-                $0.invalidTokens.isWithinLimitAfterCountingEvent(
-                    for: host, limitPerSecond: Limits.invalidTokensPerSecond, at: now)
-            })
-        else {
-            throw .rateLimited(
-                "this address has sent more than \(Limits.invalidTokensPerSecond) invalid tokens per second; try again later"
-            )
-        }
+        try countInvalidToken(from: request.client.host, at: now)
         if let known { throw .tokenExpired(known) }
         guard Caller.hasValidChecksum(tokenText) else {
             throw .unauthorized("this token is truncated or mistyped; copy it again")
@@ -125,6 +113,43 @@ public final class TokenAuthenticator: Sendable {
             isRoot
                 ? "this root token is derived from a cluster key that \(service.nodeName) does not have"
                 : "this token was revoked or belongs to another cluster")
+    }
+
+    /// The equivalent of `authenticate` for an access key. AWS clients always send a key, so an ID that Apus did not
+    /// generate counts as no key at all.
+    func authenticate(accessKeyID id: String, from host: String?) throws(Problem) -> Caller? {
+        guard id.hasPrefix(AccessKey.prefix) else {
+            guard !isRequired else {
+                throw .unauthorized(
+                    "\(service.nodeName) requires an access key; create one with `apus tokens create NAME --aws`")
+            }
+            recordUnauthenticatedRequest(from: host)
+            return nil
+        }
+        let (hasCurrentSettings, now) = (service.security.hasLatestSettings, clock())
+        let known = service.security.tokenRules?.token(withDigest: Caller.digest(of: id))
+        if let known, !known.hasExpired(at: now) { return Caller(token: known) }
+        if known == nil, !hasCurrentSettings { throw .cannotVerifyToken(on: service.nodeName) }
+        try countInvalidToken(from: host, at: now)
+        throw known.map(Problem.tokenExpired)
+            ?? .unauthorized("this access key was revoked or belongs to another cluster")
+    }
+
+    private func recordUnauthenticatedRequest(from host: String?) {
+        if !isOnLoopback, let host { service.security.recordUnauthenticatedRequest(from: host) }
+    }
+
+    /// Throws if the host has sent too many invalid tokens.
+    private func countInvalidToken(from host: String?, at now: Timestamp) throws(Problem) {
+        let isWithinLimit = state.withLock {
+            $0.invalidTokens.isWithinLimitAfterCountingEvent(
+                for: host ?? "", limitPerSecond: Limits.invalidTokensPerSecond, at: now)
+        }
+        guard isWithinLimit else {
+            throw .rateLimited(
+                "this address has sent more than \(Limits.invalidTokensPerSecond) invalid tokens per second; try again later"
+            )
+        }
     }
 
     /// Returns whether this node knows any token of the same kind (root or regular) as `tokenText`.
@@ -178,7 +203,7 @@ public final class TokenAuthenticator: Sendable {
     }
 
     /// Counts a rejected request, and returns whether the audit log's rate limit allows logging it.
-    func mayLogRejection() -> Bool {
+    public func mayLogRejection() -> Bool {
         let now = clock()
         return state.withLock {
             $0.rejections.isWithinLimitAfterCountingEvent(

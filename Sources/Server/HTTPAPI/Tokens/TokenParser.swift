@@ -1,10 +1,11 @@
 import ApusAPIModel
 import ApusPrimitives
+import ApusSecurity
 import ApusViews
 
 /// Parses the body of `POST /api/tokens/{name}`: the new token's scopes, patterns, rate limit and lifetime.
 struct TokenParser {
-    private static let fieldNames = ["scopes", "queues", "types", "rate", "expires_in"]
+    private static let fieldNames = ["scopes", "queues", "types", "rate", "expires_in", "aws"]
 
     private var reader: FieldReader
     private var token: APITokenSettings
@@ -48,6 +49,8 @@ struct TokenParser {
                 token.types = try readStringArray(
                     at: fieldPointer, expectedFormat: "a task type, or a prefix followed by *",
                     isValid: APITokenSettings.isValidPattern)
+            case "aws":
+                if try reader.readBool(at: fieldPointer) == true { token.accessKeySalt = Secret.randomBytes() }
             case "rate":
                 token.rate = try reader.readInteger(at: fieldPointer, in: 1...Int(Limits.tokenRate)).map { UInt32($0) }
             default:

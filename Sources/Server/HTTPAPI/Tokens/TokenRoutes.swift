@@ -1,6 +1,7 @@
 import ApusAPIModel
 import ApusAPIReports
 import ApusPrimitives
+import ApusSecurity
 import ApusService
 import ApusViews
 import ApusWebServer
@@ -88,13 +89,18 @@ extension API {
         _ = try request.parseQuery(allowing: [])
         _ = try BodyFormat.validate(request.headers, allowsNDJSON: false)
         let name = try tokenName(from: request)
-        let secret = Caller.generateTokenSecret(named: name)
-        let token = try TokenParser.parse(
+        var secret = Caller.generateTokenSecret(named: name)
+        var accessKeyID: String?
+        var token = try TokenParser.parse(
             request.body,
             into: APITokenSettings(name: name, digest: Caller.digest(of: secret), scopes: [], createdAt: clock()))
+        if let salt = token.accessKeySalt {
+            let id = AccessKey.makeID(randomBytes: Secret.randomBytes())
+            (accessKeyID, secret, token.digest) = (id, AccessKey.secret(forID: id, salt: salt), Caller.digest(of: id))
+        }
         try await requireClusterTokenSupport()
         _ = try await changeSettings(.addToken(token))
-        return jsonResponse(NewTokenDocument(secret, token), status: .created)
+        return jsonResponse(NewTokenDocument(secret, token, accessKeyID: accessKeyID), status: .created)
     }
 
     /// Handles `DELETE /api/tokens/{name}`.
@@ -163,10 +169,13 @@ extension API {
         return jsonResponse(TokensDocument(try await changeSettings(.requireTokens(isRequired))))
     }
 
-    /// Returns the names of the unexpired tokens with the `admin` scope.
+    /// Returns the names of the unexpired tokens with the `admin` scope. Access keys do not count, because this API does
+    /// not accept them.
     private func adminTokenNames(in settings: ClusterSettings) -> [String] {
         let now = clock()
-        return settings.tokens.filter { $0.scopes.contains(.admin) && !$0.hasExpired(at: now) }.map(\.name)
+        return settings.tokens.filter {
+            $0.scopes.contains(.admin) && !$0.hasExpired(at: now) && $0.accessKeySalt == nil
+        }.map(\.name)
     }
 
     /// Throws unless all cluster members support API tokens. An older member would accept requests without a token, and
@@ -216,6 +225,8 @@ extension Schemas {
             ],
             "expires_in": secondsSchema(
                 description: "Seconds until the token expires.", maxSeconds: Limits.tokenLifetimeSeconds),
+            "aws": described(
+                nullable(boolean), "If true, creates an access key for the SQS endpoint instead of a bearer token."),
         ],
     ]
 }

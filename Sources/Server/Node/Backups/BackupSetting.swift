@@ -38,11 +38,17 @@ struct BackupSetting: Sendable {
         // reset such a queue to the defaults, and a restore must not bring back the app's values.
         for name in Set(settings.queues.map(\.name) + settings.apps.flatMap(\.queues).map(\.name)).sorted() {
             let queue = settings.queueSettings(named: name)
-            let fields: [QueueField] = [
+            var fields: [QueueField] = [
                 .isPaused(queue.isPaused), .maxLength(queue.maxLength), .maxBytes(queue.maxBytes),
                 .maxRetries(queue.maxRetries), .retry(queue.retry), .timeout(queue.timeout), .weight(queue.weight),
                 .rate(queue.rate), .concurrency(queue.concurrency),
             ]
+            // These settings are listed only if they are used, so that earlier releases can restore other backups.
+            let declared = settings.apps.flatMap(\.queues).filter { $0.name == name }.flatMap(\.fields)
+            if !queue.perKey.isEmpty || SettingsOperation.queue(name, declared).needsSQSFeatureLevel {
+                fields += [.keyConcurrency(queue.perKey.concurrency), .keyRate(queue.perKey.rate)]
+            }
+            if let sqs = queue.sqs { fields.append(.sqs(.replace(sqs))) }
             operations.append(.queue(name, fields))
         }
         for type in settings.types {
@@ -54,8 +60,10 @@ struct BackupSetting: Sendable {
     }
 
     /// Returns the operation that restores this setting. Schedules restart at `now`, so that they do not make up the
-    /// runs missed since the backup.
-    func operationForRestore(pausingQueue: Bool, at now: Timestamp) -> SettingsOperation {
+    /// runs missed since the backup. An SQS queue that already exists keeps its generation, so that the receipt handles
+    /// of its consumers stay valid.
+    func operationForRestore(into current: ClusterSettings?, pausingQueue: Bool, at now: Timestamp) -> SettingsOperation
+    {
         func scheduleStartingNow(_ schedule: ScheduleSettings) -> ScheduleSettings {
             var schedule = schedule
             schedule.since = now
@@ -66,8 +74,15 @@ struct BackupSetting: Sendable {
         case .app(var app):
             app.schedules = app.schedules.map(scheduleStartingNow)
             return .app(app)
-        case .queue(let name, let fields) where pausingQueue:
-            return .queue(name, fields.map { $0 == .isPaused(false) ? .isPaused(true) : $0 })
+        case .queue(let name, let fields):
+            return .queue(
+                name,
+                fields.map { field in
+                    if pausingQueue, field == .isPaused(false) { return .isPaused(true) }
+                    guard case .sqs(.replace(var sqs?)) = field else { return field }
+                    sqs.generation = current?.queueSettings(named: name).sqs?.generation ?? sqs.generation
+                    return .sqs(.replace(sqs))
+                })
         default: return operation
         }
     }

@@ -24,7 +24,10 @@ extension NodeBackupService {
         // Raise the cluster's feature level first, which succeeds only if no member is too old. A restored task is
         // recorded in a `restored` ledger entry, which nodes that run Apus 1.1 cannot read.
         if !lines.items.isEmpty || settings.contains(where: \.needsNewFeatureLevel) {
-            switch await settingsService.raiseFeatureLevel() {
+            let level =
+                lines.items.contains { $0.entry.needsSQSFeatureLevel }
+                ? Limits.sqsFeatureLevel : Limits.waitsFeatureLevel
+            switch await settingsService.raiseFeatureLevel(to: level) {
             case nil: break
             case .olderMember(let name)?: throw .memberTooOld(name)
             case .some:
@@ -44,7 +47,7 @@ extension NodeBackupService {
         .map(\.name)
         func operationToRestore(_ setting: BackupSetting) -> SettingsOperation {
             setting.operationForRestore(
-                pausingQueue: options.pausesQueues || stillPaused.contains(setting.name), at: now)
+                into: node.settings, pausingQueue: options.pausesQueues || stillPaused.contains(setting.name), at: now)
         }
         var changed: [SettingsOperation] = []
         for setting in settings where setting.kind == "app" {
@@ -92,6 +95,7 @@ extension NodeBackupService {
                 switch outcome {
                 case .applied: break
                 case .rejected(let rejection): throw .rejected(rejection)
+                case .conflict(let conflict): throw .conflict(conflict)
                 case .unavailable(let reason), .unconfirmed(let reason): throw .unavailable(reason)
                 }
             }
@@ -103,6 +107,12 @@ extension NodeBackupService {
         _ items: ArraySlice<BackupLines.Item>, in view: View, isFromOtherCluster: Bool,
         updating report: inout RestoreReport
     ) async throws(BackupFailure) {
+        var items = items
+        // The queue may have received its limits per key after the backup was made.
+        for index in items.indices {
+            guard case .task(let record) = items[index].entry, node.hasKeyLimits(record.spec) else { continue }
+            items[index].entry = .task(record.routedByFairnessKey)
+        }
         let routes = try await targetLedgers(for: items, in: view, isFromOtherCluster: isFromOtherCluster)
         for ledger in view.ledgers {
             var entries: [BackupEntry] = []
@@ -200,6 +210,11 @@ extension BackupEntry {
     /// The ID of the task or workflow that this entry restores. Nil for an idempotency key and for a workflow's end
     /// marker.
     fileprivate var restoredID: TaskID? { if case .workflowTrailer = self { nil } else { record?.id } }
+
+    fileprivate var needsSQSFeatureLevel: Bool {
+        if case .key(let binding) = self { return binding.name.orderingKey.map(TaskSpec.isFIFOKey) ?? false }
+        return record.map { $0.spec.isFIFOMessage || $0.spec.isRoutedByFairnessKey } ?? false
+    }
 
     /// The queues in which restoring this entry may start tasks.
     fileprivate var queues: [String] {

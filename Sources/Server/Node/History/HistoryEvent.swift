@@ -61,7 +61,7 @@ extension ArchiveEntry {
         workflow = record.spec.workflow?.workflow
         worker = record.worker?.rawValue ?? ""
         idempotencyKey = record.spec.idempotency?.key ?? ""
-        orderingKey = record.spec.unique?.key ?? record.spec.orderingKey ?? ""
+        orderingKey = record.spec.unique?.key ?? record.spec.displayedOrderingKey ?? ""
         submittedBy = record.spec.submittedBy ?? ""
         metadata = record.spec.metadata.map { Label(key: $0.key, value: $0.value) }
         guard let failure = record.failure else { return }

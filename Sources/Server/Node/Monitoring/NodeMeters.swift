@@ -54,7 +54,8 @@ final class NodeMeters: Sendable {
         case .queueFull: reason = .queueFull
         case .diskFull: reason = .diskFull
         case .unavailable, .keyPending: reason = .unavailable
-        case .unknownTaskType, .unknownNestedType, .unknownParents, .keyConflict, .late, .callbackUnsigned,
+        case .keyLimitConflict, .unknownTaskType, .unknownNestedType, .unknownParents, .keyConflict, .late,
+            .callbackUnsigned,
             .olderMember:
             reason = .invalid
         // A submission whose commit is unconfirmed may still have been accepted, so it does not count as rejected.

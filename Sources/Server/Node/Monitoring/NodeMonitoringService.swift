@@ -51,7 +51,7 @@ struct NodeMonitoringService: MonitoringService {
         let stalled = await fetchStalledOrderingKeys(from: statuses)
         evaluator.stalledKeys = stalled.keys.map { key in
             AlertEvaluator.StalledKeyReport(
-                key: key.head.spec.orderingKey ?? "",
+                key: key.head.spec.displayedOrderingKey ?? "",
                 head: blockerFinder.makeBlocker(for: blockerFinder.makeSnapshot(of: key.head, owner: nil)),
                 waiting: key.waiting,
                 age: key.age)

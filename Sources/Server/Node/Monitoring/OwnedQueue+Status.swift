@@ -122,8 +122,10 @@ extension OwnedQueue {
         for ledger in owner.ownedLedgers {
             for id in owner.ledgerCopy(of: ledger)?.state.leased ?? [] {
                 // Skip tasks that are leased to nodes instead of to external workers. Only a worker's lease has
-                // `workerLeaseMilliseconds`.
-                guard let record = owner.task(id), let lease = record.lease, lease.workerLeaseMilliseconds != nil else {
+                // `workerLeaseMilliseconds`. The holder of a fixed lease is anonymous.
+                guard let record = owner.task(id), let lease = record.lease, lease.workerLeaseMilliseconds != nil,
+                    lease.deadline == nil
+                else {
                     continue
                 }
                 runs[lease.holder.name, default: []].append(

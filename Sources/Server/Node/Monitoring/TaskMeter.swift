@@ -162,7 +162,7 @@ struct TaskMeter: Sendable {
                     else { continue }
                     countFinishedTask(record, status: record.status)
                 case .checkpointSaved, .cancelRequested, .duplicateDiscarded, .evicted, .changed, .keysBound, .retried,
-                    .workflowFailing, .workflowEnded, .resultMoved, .amended, .released:
+                    .workflowFailing, .workflowEnded, .resultMoved, .amended, .released, .leaseDeadlineChanged:
                     break
                 }
             }

@@ -24,14 +24,16 @@ extension OwnedQueue {
             view.settings.queues.map { queue in
                 func localShare(ofLimit limit: UInt64?) -> Int? {
                     limit.map(Int.init(clamping:)).map { limit in
-                        rank.map { limit / members.count + ($0 < limit % members.count ? 1 : 0) } ?? 0
+                        // One node stores all messages of a FIFO queue.
+                        if queue.sqs?.isFIFO == true { return limit }
+                        return rank.map { limit / members.count + ($0 < limit % members.count ? 1 : 0) } ?? 0
                     }
                 }
                 let rules = QueueRules(
                     isPaused: queue.isPaused, weight: queue.weight,
                     maxLength: localShare(ofLimit: queue.maxLength.map(UInt64.init)),
                     maxBytes: localShare(ofLimit: queue.maxBytes), hasRate: queue.rate != nil,
-                    hasConcurrency: queue.concurrency != nil)
+                    hasConcurrency: queue.concurrency != nil, perKey: queue.perKey)
                 return (queue.name, rules)
             }, uniquingKeysWith: { first, _ in first })
     }

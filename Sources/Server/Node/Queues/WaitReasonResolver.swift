@@ -39,8 +39,10 @@ struct WaitReasonResolver: Sendable {
             )
         }
         let workers = statuses.workerList.workers.filter { $0.state == .alive }
+        // The consumers of an SQS queue are anonymous, so their absence cannot be detected.
         return kinds.filter { kind in
-            !nodes.contains { $0.types.contains(kind.type) && $0.queues.includesQueue(kind.queue) }
+            statuses.view?.settings.isSQSTaskType(kind.type) != true
+                && !nodes.contains { $0.types.contains(kind.type) && $0.queues.includesQueue(kind.queue) }
                 && !workers.contains { $0.serves(kind) }
         }
     }
@@ -79,7 +81,7 @@ struct WaitReasonResolver: Sendable {
             case .dependencies, .order: .others
             case .fence, .ownerPaused: .moving
             case .queuePaused: .paused
-            case .queueLimited, .typeLimited: .limit
+            case .queueLimited, .keyLimited, .typeLimited: .limit
             case .breakerOpen: .breaker
             case .awaitingIsolation, .behind, .next: queue?.rate != nil || queue?.concurrency != nil ? .limit : .free
             }

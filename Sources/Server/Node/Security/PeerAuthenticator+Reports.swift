@@ -29,7 +29,9 @@ extension NodeContext {
         guard !configuration.alwaysRequiresTokens, !(tokenRules?.isRequired ?? (configuration.keys != nil)) else {
             return nil
         }
-        return [configuration.http, configuration.readOnlyHTTP].compactMap(\.self).first { !$0.isLoopback }
+        return [configuration.http, configuration.readOnlyHTTP, configuration.sqs].compactMap(\.self).first {
+            !$0.isLoopback
+        }
     }
 
     var unauthenticatedNotices: [String] { [unauthenticatedPeerNotice, unauthenticatedAPINotice].compactMap(\.self) }

@@ -59,19 +59,20 @@ extension NodeSettingsService {
             return .unavailable(
                 "cannot check whether \(name) supports app declarations, because it is not responding; try again")
         }
-        guard !isDryRun else {
-            do throws(SettingsRejection) {
-                let next = try view.settings.applying(operation, forViewNumber: view.number &+ 1)
-                return .applied(AppReport(app, from: view.settings, to: next))
-            } catch {
-                return .rejected(error)
-            }
-        }
-        switch await changeSettings(operation) {
+        switch isDryRun ? await preview(operation, in: view) : await changeSettings(operation) {
         case .applied(let settings): return .applied(AppReport(app, from: view.settings, to: settings))
         case .rejected(let rejection): return .rejected(rejection)
+        case .conflict(let conflict): return .conflict(conflict)
         case .unavailable(let reason): return .unavailable(reason)
         case .unconfirmed(let reason): return .unconfirmed(reason)
+        }
+    }
+
+    /// Returns the outcome that a settings change would have, without making it.
+    private func preview(_ operation: SettingsOperation, in view: View) async -> SettingsOutcome {
+        if let failure = await SettingsConflictFinder(node: node).failure(of: operation) { return failure }
+        do { return .applied(try view.settings.applying(operation, forViewNumber: view.number &+ 1)) } catch {
+            return .rejected(error)
         }
     }
 }

@@ -34,8 +34,18 @@ struct NodeSettingsService: SettingsService {
         return await components.queue.currentSettings
     }
 
-    func changeSettings(_ operation: SettingsOperation) async -> SettingsOutcome {
-        let outcome = await node.awaitCallbackOnLoop { [node] done in node.views.changeSettings(operation, done) }
+    func changeSettings(_ requested: SettingsOperation) async -> SettingsOutcome {
+        var operation = requested
+        // Below this level, no queue has limits per key. A request to remove them must not raise the level.
+        if case .queue(let name, let fields) = operation, let level = node.settings?.featureLevel,
+            level < Limits.sqsFeatureLevel
+        {
+            operation = .queue(name, fields.filter { $0 != .keyConcurrency(nil) && $0 != .keyRate(nil) })
+        }
+        if let failure = await SettingsConflictFinder(node: node).failure(of: operation) { return failure }
+        let outcome = await node.awaitCallbackOnLoop { [node, operation] done in
+            node.views.changeSettings(operation, done)
+        }
         guard case .applied = outcome, let view = node.view else { return outcome }
         return await confirmViewIsInEffect(view)
             ? outcome
@@ -59,13 +69,15 @@ struct NodeSettingsService: SettingsService {
     /// Raises the cluster's feature level when a new feature is first used. Until then, nodes write only data that Apus
     /// 1.1 can read, so a downgrade remains possible. Returns nil on success, or the reason why the level cannot be
     /// raised.
-    func raiseFeatureLevel() async -> SubmissionRejection? {
-        var isRaised: Bool { (node.settings?.featureLevel ?? 0) >= Limits.waitsFeatureLevel }
+    func raiseFeatureLevel() async -> SubmissionRejection? { await raiseFeatureLevel(to: Limits.waitsFeatureLevel) }
+
+    func raiseFeatureLevel(to level: UInt64) async -> SubmissionRejection? {
+        var isRaised: Bool { (node.settings?.featureLevel ?? 0) >= level }
         guard !isRaised else { return nil }
         guard let view = node.view else {
             return .unavailable(await healthService.notReadyReason() ?? "\(node.name) has not joined a cluster yet")
         }
-        switch await upgradeBlocker(for: Limits.waitsFeatureLevel, in: view) {
+        switch await upgradeBlocker(for: level, in: view) {
         case nil: break
         case .memberTooOld(let name): return .olderMember(name)
         case .unresponsive(let name):
@@ -75,7 +87,7 @@ struct NodeSettingsService: SettingsService {
         // already read the new kinds of ledger entries. The recorded level only serves to keep older nodes from joining
         // later.
         let outcome = await node.awaitCallbackOnLoop { [node] done in
-            node.views.changeSettings(.featureLevel(Limits.waitsFeatureLevel), done)
+            node.views.changeSettings(.featureLevel(level), done)
         }
         if case .applied = outcome { return nil }
         // This request did not raise the feature level, but a concurrent request may still do so, so wait briefly and

@@ -23,7 +23,7 @@ struct NodeSubmissionService: SubmissionService {
     var signsCallbacks: Bool { node.configuration.signsCallbacks }
 
     func submit(_ specs: [TaskSpec]) async -> [SubmissionOutcome] {
-        let outcomes = await validateAndSubmit(specs)
+        let outcomes = await validateAndSubmit(routedByFairnessKey(specs))
         for case .rejected(let rejection) in outcomes { node.meters.countRejection(rejection) }
         return outcomes
     }
@@ -39,6 +39,21 @@ struct NodeSubmissionService: SubmissionService {
     }
 
     func keyAdvice(after specs: [TaskSpec]) async -> KeyAdvice? { await components.queue.keyAdvice(after: specs) }
+
+    /// Marks the tasks whose limits per key require that they are stored at the home of their fairness key.
+    private func routedByFairnessKey(_ specs: [TaskSpec]) -> [TaskSpec] {
+        var specs = specs
+        for index in specs.indices where node.hasKeyLimits(specs[index]) && specs[index].orderingKey == nil {
+            specs[index].isRoutedByFairnessKey = true
+        }
+        return specs
+    }
+
+    /// Returns whether the task's ordering or deduplication key would store it apart from the other tasks of its limited
+    /// key. All messages of a FIFO queue have one home, so they can be limited.
+    private func conflictsWithKeyLimits(_ spec: TaskSpec) -> Bool {
+        node.hasKeyLimits(spec) && spec.orderingKey != nil && !spec.isFIFOMessage
+    }
 
     private func validateAndSubmit(_ specs: [TaskSpec]) async -> [SubmissionOutcome] {
         if specs.allSatisfy(canAcceptWithoutLookup) { return specs.isEmpty ? [] : await acceptOrForward(specs) }
@@ -56,6 +71,7 @@ struct NodeSubmissionService: SubmissionService {
         let validationFailures = zip(specs, required).map { spec, types -> SubmissionRejection? in
             if let nearest = nearest[spec.type] { return .unknownTaskType(nearest: nearest) }
             for type in types { if let nearest = nearest[type] { return .unknownNestedType(type, nearest: nearest) } }
+            if conflictsWithKeyLimits(spec) { return .keyLimitConflict(queue: spec.queue) }
             // Reject a task with a callback URL if this node cannot sign webhooks, because webhooks are never sent
             // unsigned.
             return spec.callbackURL != nil && !node.configuration.signsCallbacks ? .callbackUnsigned : nil
@@ -73,7 +89,9 @@ struct NodeSubmissionService: SubmissionService {
         spec.dependencies.isEmpty && spec.callbackURL == nil && !spec.hasExtendedFields
             && !spec.type.hasPrefix(TaskSpec.reservedTypePrefix)
             && (components.slots.hasHandler(forTaskType: spec.type)
-                || node.capabilities.taskTypesOfWorkers.contains(spec.type))
+                || node.capabilities.taskTypesOfWorkers.contains(spec.type)
+                || node.settings?.isSQSTaskType(spec.type) == true)
+            && !conflictsWithKeyLimits(spec)
     }
 
     /// Merges two lists of outcomes back into the order in which the tasks were submitted. `takingFromFirstWhere` has
@@ -162,6 +180,9 @@ struct NodeSubmissionService: SubmissionService {
             return .unknownTaskTypes(unknown, nearest: nearestName(to: first, among: known))
         }
         if workflow.hasCallbacks, !node.configuration.signsCallbacks { return .rejected(.callbackUnsigned, step: nil) }
+        if let step = workflow.steps.firstIndex(where: { node.hasKeyLimits($0.spec) }) {
+            return .rejected(.keyLimitConflict(queue: workflow.steps[step].spec.queue), step: step)
+        }
         if workflow.needsNewFeatureLevel, let rejection = await settingsService.raiseFeatureLevel() {
             return .rejected(rejection, step: nil)
         }

@@ -178,11 +178,3 @@ extension Limits {
     /// How long a node that reported a full disk is skipped as a forwarding target.
     static let fullDiskCacheTTL = Duration.seconds(1)
 }
-
-extension TaskSpec {
-    /// The status that a task has right after its owner accepts it. The value is derived from the spec alone, so it
-    /// ignores whether earlier tasks with the same ordering key block the task.
-    var initialStatus: TaskStatus {
-        !dependencies.isEmpty || startsBlocked && !isWorkflow ? .blocked : delay > 0 ? .scheduled : .pending
-    }
-}

@@ -23,7 +23,7 @@ struct BlockerFinder: Sendable {
                 ahead: 0)
         }
         let spec = inspection.record.spec
-        var scope = "with ordering key \"\(spec.orderingKey ?? "")\""
+        var scope = "with ordering key \"\(spec.displayedOrderingKey ?? "")\""
         if let unique = spec.unique {
             scope = spec.isSignal ? "for signal \"\(unique.key)\"" : "with deduplication key \"\(unique.key)\""
         }

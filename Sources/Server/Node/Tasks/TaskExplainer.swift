@@ -60,6 +60,7 @@ struct TaskExplainer: Sendable {
             return limitExplanation(
                 .queuePaused, detail: "Queue \"\(queue)\" is paused. Resume it to run the task.", queue: queue)
         case .queueLimited(let shortage): return await explainLimit(shortage, ofQueue: queue)
+        case .keyLimited(let isRateLimit): return explainKeyLimit(of: task.spec, isRateLimit: isRateLimit)
         case .breakerOpen(let state): return explainCircuitBreaker(state, ofTaskType: type, at: owner)
         case .typeLimited:
             let maximum = node.settings?.typeSettings(named: type).concurrency ?? 0
@@ -83,6 +84,11 @@ struct TaskExplainer: Sendable {
 
     private func explainReadyTaskWait(_ cause: WaitCause, of task: TaskSnapshot, owner: NodeName) async -> Explanation {
         let (queue, type) = (task.spec.queue, task.spec.type)
+        if node.settings?.isSQSTaskType(type) == true {
+            return explainWaitForWorker(
+                availabilityText: "Waiting for an SQS consumer to receive the message.",
+                tasksAhead: await tasksAhead(of: task, owner: owner))
+        }
         if let detail = await messageIfDeclaredButNeverServed(taskType: type) {
             return Explanation(reason: .next, detail: detail, ahead: 0)
         }
@@ -207,15 +213,31 @@ struct TaskExplainer: Sendable {
         }
     }
 
+    private func explainKeyLimit(of spec: TaskSpec, isRateLimit: Bool) -> Explanation {
+        let limits = node.settings?.queueSettings(named: spec.queue).perKey ?? KeyLimits()
+        let (rate, concurrency) = (Double(limits.rate ?? 0) / 1000, limits.concurrency ?? 0)
+        let state =
+            isRateLimit
+            ? Self.rateLimitText(perSecond: rate)
+            : "at its concurrency limit of \(MessageText.formatCount(concurrency, "task"))"
+        return limitExplanation(
+            isRateLimit ? .rateLimit : .concurrency,
+            detail: "Key \"\(spec.fairnessKey ?? "")\" of queue \"\(spec.queue)\" is \(state).", queue: spec.queue,
+            limitValue: isRateLimit ? rate : Double(concurrency))
+    }
+
+    private static func rateLimitText(perSecond: Double) -> String {
+        let number = perSecond == perSecond.rounded() ? "\(Int(perSecond))" : "\(perSecond)"
+        return "rate limited to \(number) \(perSecond == 1 ? "task" : "tasks") per second"
+    }
+
     private func explainLimit(_ shortage: CreditShortage, ofQueue queue: String) async -> Explanation {
         let limits = node.settings?.queueSettings(named: queue)
         let rate = limits?.rate.map { Double($0) / 1000 }
         switch shortage {
         case .rate:
             let perSecond = rate ?? 0
-            let number = perSecond == perSecond.rounded() ? "\(Int(perSecond))" : "\(perSecond)"
-            var detail =
-                "Queue \"\(queue)\" is rate limited to \(number) \(perSecond == 1 ? "task" : "tasks") per second."
+            var detail = "Queue \"\(queue)\" is \(Self.rateLimitText(perSecond: perSecond))."
             let ready =
                 await reportBuilder.queueSummaries(from: fanOut.collectStatuses()).first { $0.name == queue }?.depth[
                     .pending] ?? 0

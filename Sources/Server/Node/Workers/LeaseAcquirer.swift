@@ -46,6 +46,7 @@ struct LeaseAcquirer: Sendable {
                 preferredTasks: selection.preferredTasks, sortKeyLimit: selection.sortKeyLimit,
                 offerLimit: selection.offerLimit)
             ownerRequest.prefetch = UInt32(clamping: selection.prefetch)
+            ownerRequest.isFixed = request.isFixed
             return ownerRequest
         }
 
@@ -63,6 +64,7 @@ struct LeaseAcquirer: Sendable {
                     isLastAttempt: assignment.isLastAttempt)
                 if assignment.wasReturnedUnstarted, task.attemptNumber > 1 { task.attemptNumber -= 1 }
                 task.isPrefetched = index >= wanted
+                task.firstLeasedAt = assignment.firstLeasedAt
                 if task.isPrefetched { prefetched.append(task) } else { tasks.append(task) }
             }
         }

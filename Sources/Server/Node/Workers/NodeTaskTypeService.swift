@@ -3,7 +3,7 @@ import ApusService
 import ApusTaskLedger
 
 /// Lists, declares and deletes task types. A type can be submitted if a node has a handler for it, a worker has served
-/// it, it has an endpoint, or a client has declared it.
+/// it, it has an endpoint, it belongs to an SQS queue, or a client has declared it.
 struct NodeTaskTypeService: TaskTypeService {
     let node: NodeContext
 
@@ -20,7 +20,7 @@ struct NodeTaskTypeService: TaskTypeService {
         // effect, which happens on all nodes at once.
         let endpointTypes = (node.settings?.types ?? []).filter { $0.endpoint != nil }.map(\.name)
         let others = node.capabilities.taskTypesOfOthers.union(node.capabilities.taskTypesOfWorkers).union(
-            endpointTypes
+            endpointTypes + (node.settings?.sqsTaskTypes ?? [])
         ).subtracting(localTypes)
         return (others.isEmpty ? localTypes : (localTypes + others).sorted()).filter {
             !$0.hasPrefix(TaskSpec.reservedTypePrefix)
@@ -68,6 +68,9 @@ struct NodeTaskTypeService: TaskTypeService {
             } else {
                 reports[entry.name, default: TaskTypeReport(name: entry.name)].lastServedAt = entry.at
             }
+        }
+        for type in node.settings?.sqsTaskTypes ?? [] where reports[type] == nil {
+            reports[type] = TaskTypeReport(name: type)
         }
         for type in node.settings?.types ?? [] {
             reports[type.name, default: TaskTypeReport(name: type.name)].settings = type

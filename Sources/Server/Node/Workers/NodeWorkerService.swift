@@ -17,6 +17,7 @@ struct NodeWorkerService: WorkerService {
     private var largeResults: LargeResultClient { LargeResultClient(node: node) }
 
     func leaseTasks(_ request: LeaseRequest) async -> LeaseResponse {
+        guard !request.isFixed else { return await handleFixedLeaseRequest(request) }
         let requestID = node.workerPresence.recordRequest(request, at: node.now)
         if let app = request.info.app {
             components.history.addDeployAnnotation(workerVersion: app, taskTypes: request.taskTypes)
@@ -42,6 +43,16 @@ struct NodeWorkerService: WorkerService {
         if request.isForEndpoints, case .tasks(let tasks, _) = response, !tasks.isEmpty {
             _ = await components.workerRequests.registerServedTypes(tasks.map(\.spec.type))
         }
+        return response
+    }
+
+    private func handleFixedLeaseRequest(_ request: LeaseRequest) async -> LeaseResponse {
+        if let reason = await healthService.notReadyReason() { return .unavailable(reason) }
+        guard let poll = await components.workerRequests.beginAnonymousPoll() else {
+            return .unavailable("too many consumers are polling this node; use another node")
+        }
+        let response = await pollForTasks(request, for: poll)
+        await components.workerRequests.endPoll(poll)
         return response
     }
 
@@ -92,9 +103,10 @@ struct NodeWorkerService: WorkerService {
                 return .tasks(tasks, stopped: stopped)
             }
             let entry = WaitingWorkers.Entry(
-                worker: request.worker, interest: interest, wanted: wanted, isIdle: held.isEmpty)
+                worker: poll.worker, interest: interest, wanted: wanted, isIdle: held.isEmpty)
             needsRenewal = needsRenewal && !mustContactOwners
-            let timeout = min(remaining, request.leaseDuration / 3, needsRenewal ? Limits.leaseCacheTTL : remaining)
+            let renewalInterval = request.isFixed ? remaining : request.leaseDuration / 3
+            let timeout = min(remaining, renewalInterval, needsRenewal ? Limits.leaseCacheTTL : remaining)
             await components.workerRequests.waitForWakeup(poll, as: entry, atMost: timeout, misses: misses)
             let update = await components.workerRequests.takePollUpdates(poll)
             if !update.finished.isEmpty { misses = 0 }

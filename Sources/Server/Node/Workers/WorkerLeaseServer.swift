@@ -40,6 +40,10 @@ final class WorkerLeaseServer: @unchecked Sendable {
             timestamp: node.timestamp)
         queue.scheduleTurn()
         let extended = queue.owner.ledgersWithUncommittedDurationChanges(of: leaseRequest.held)
+        // A fixed lease whose deadline was moved to now must have ended by the time that its holder gets the response.
+        if !extended.isEmpty, leaseRequest.leaseMilliseconds == 0 {
+            queue.owner.fireDueTimers(at: node.now, timestamp: node.timestamp)
+        }
         guard !tasks.isEmpty || !extended.isEmpty else {
             return reply(
                 WorkerGrant(

@@ -90,6 +90,9 @@ actor WorkerRequests {
         return poll
     }
 
+    /// Registers a poll under a name of its own, so that it ends no other poll.
+    func beginAnonymousPoll() -> Poll? { NodeName("anonymous.\(lastPollNumber)").flatMap(beginPoll) }
+
     /// Returns whether `poll` is still active, that is, the node is running and the worker has not started a newer
     /// poll.
     func isCurrent(_ poll: Poll) -> Bool { !isStopped && polls[poll.worker]?.poll == poll }

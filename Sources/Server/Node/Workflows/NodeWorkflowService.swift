@@ -28,6 +28,9 @@ struct NodeWorkflowService: WorkflowService {
         if additionalSteps.hasCallbacks, !node.configuration.signsCallbacks {
             return .rejected(.callbackUnsigned, step: nil)
         }
+        if let step = additionalSteps.steps.firstIndex(where: { node.hasKeyLimits($0.spec) }) {
+            return .rejected(.keyLimitConflict(queue: additionalSteps.steps[step].spec.queue), step: step)
+        }
         if additionalSteps.needsNewFeatureLevel, let rejection = await settingsService.raiseFeatureLevel() {
             return .rejected(rejection, step: nil)
         }

@@ -112,6 +112,7 @@ struct WorkflowAnalysis {
         return switch cause {
         case .queuePaused: WorkflowBlocker(.paused, task, "queue \(queue) is paused")
         case .queueLimited: WorkflowBlocker(.limit, task, "queue \(queue) is at its rate or concurrency limit")
+        case .keyLimited: WorkflowBlocker(.limit, task, "its fairness key is at a limit")
         case .typeLimited: WorkflowBlocker(.limit, task, "type \(type) is at its concurrency limit")
         case .breakerOpen: WorkflowBlocker(.breaker, task, "the circuit breaker for type \(type) is open")
         case .fence, .ownerPaused: WorkflowBlocker(.moving, task, "moving to another node")

@@ -103,6 +103,7 @@ public enum BackupFailure: Error, Sendable, Hashable {
     /// This member runs a version that does not support backups (HTTP 409).
     case memberTooOld(NodeName)
     case rejected(SettingsRejection)
+    case conflict(SettingsConflict)
     case full(String)
     case unavailable(String)
 }

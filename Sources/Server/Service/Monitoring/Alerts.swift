@@ -230,7 +230,12 @@ public struct AlertEvaluator: Sendable {
             // Suppress the "too few slots" alert if slots are free and the median wait is short. In that case, the
             // oldest task may be waiting for some other reason.
             makeAlert(.tooFewSlots, cause: .capacity, for: .free, ifWaitingLongerThan: Limits.slotAlertDelay) { kinds in
-                kinds.allSatisfy(hasFreeSlot) && (queue.statistics.waits.quantile(0.5) ?? .zero) < Limits.slotAlertDelay
+                // SQS consumers are anonymous, so there may be none at all.
+                if kinds.map(\.type) == [SQSQueueSettings.typePrefix + queue.name] {
+                    return "queue \(queue.name) has too few SQS consumers"
+                }
+                return kinds.allSatisfy(hasFreeSlot)
+                    && (queue.statistics.waits.quantile(0.5) ?? .zero) < Limits.slotAlertDelay
                     ? nil : "queue \(queue.name) has too few slots\(busiestTypeSuffix)"
             },
         ].compactMap(\.self)

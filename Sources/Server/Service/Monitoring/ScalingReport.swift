@@ -73,8 +73,10 @@ extension ScalingReport.Queue {
         ready = summary.depth[.pending] ?? 0
         running = summary.depth[.processing] ?? 0
         let runSeconds = meanRunTime?.secondsValue ?? 0
+        // More slots would not start the tasks that a limit per key holds back.
+        let held = summary.settings.perKey.isEmpty ? 0 : min(ready, Int(clamping: summary.waiting?[.limit] ?? 0))
         let needed =
-            (arrivalRate + Double(ready) / Limits.backlogDrainTime.secondsValue) * runSeconds
+            (arrivalRate + Double(ready - held) / Limits.backlogDrainTime.secondsValue) * runSeconds
             / Limits.targetSlotUtilization
         // The last minute's statistics cover only finished tasks, so they miss tasks that have been running for over a
         // minute. Count one slot for each such task, as a lower bound on the load. If no run time is known, count all

@@ -72,6 +72,7 @@ public enum AppOutcome: Sendable, Hashable {
     /// This member runs a version that cannot read app declarations (HTTP 409).
     case memberTooOld(NodeName)
     case rejected(SettingsRejection)
+    case conflict(SettingsConflict)
     case unavailable(String)
     case unconfirmed(String)
 }

@@ -23,6 +23,10 @@ public struct LeaseRequest: Sendable, Hashable {
     /// type normally counts as served whenever a worker polls for it. `EndpointWorker` polls continuously, so its types
     /// count as served only when it actually leases a task.
     public var isForEndpoints = false
+    /// Whether the request comes from an anonymous consumer, such as an SQS client. Its leases end exactly
+    /// `leaseDuration` after they were granted or extended. It is not listed as a worker, and requests with the same
+    /// `worker` name do not end each other. The cluster must have `Limits.sqsFeatureLevel`.
+    public var isFixed = false
 
     public init(
         worker: NodeName, taskTypes: [String], queues: [String] = [], limit: Int = 1, wait: Duration = .zero,
@@ -55,6 +59,8 @@ public struct LeasedTask: Sendable, Hashable {
     public var isPrefetched = false
     /// The number of this attempt, from 1. Unlike the fencing token, it ignores a prefetched lease that was returned.
     public var attemptNumber: UInt32
+    /// When the task was first leased. Nil unless the lease is fixed.
+    public var firstLeasedAt: Timestamp?
 
     public init(
         lease: WorkerLease, spec: TaskSpec, parents: [ParentOutcome?], checkpoint: [UInt8] = [],

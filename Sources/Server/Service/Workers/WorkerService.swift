@@ -16,7 +16,8 @@ public protocol WorkerService: Sendable {
         _ outcomes: [(lease: WorkerLease, outcome: LeaseOutcome)], andLease request: LeaseRequest
     ) async -> (verdicts: [LeaseVerdict], tasks: [LeasedTask])
 
-    /// Renews leases so that they expire after `leaseDuration` without contact from the worker.
+    /// Renews leases so that they expire after `leaseDuration` without contact from the worker. The deadline of a fixed
+    /// lease moves to `leaseDuration` from now.
     ///
     /// - Returns: the leases that the worker no longer holds, or nil if an owner is unreachable.
     func extendLeases(_ leases: [WorkerLease], by leaseDuration: Duration) async -> [StoppedLease]?

@@ -391,7 +391,8 @@ struct ReadyList {
             pending.insert(id)
             // Leave a task out of `best` if it was leased before, because the node may hold it back until the previous
             // lease has certainly expired.
-            if !isFenced, record.attempts == 0, record.spec.type != type, record.spec.type != SimulatedWorkers.taskType
+            if !isFenced, record.attempts == 0, record.spec.type != type, record.spec.type != SimulatedWorkers.taskType,
+                !SQSClients.isMessage(record.spec)
             {
                 best.append(
                     Item(

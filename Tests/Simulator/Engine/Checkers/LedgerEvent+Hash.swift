@@ -59,6 +59,9 @@ extension LedgerEvent {
             mix(25)
             mix(token)
         case .released: mix(26)
+        case .leaseDeadlineChanged(_, let token, _):
+            mix(27)
+            mix(token)
         case .cancelled: mix(10)
         case .expired: mix(11)
         case .duplicateDiscarded: mix(12)

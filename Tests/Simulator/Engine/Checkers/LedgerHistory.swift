@@ -270,6 +270,12 @@ struct LedgerHistory {
         case .cancelRequested: history.isCancelRequested = true
         case .started, .duplicateDiscarded, .resultMoved, .callbackCreated, .keysBound:
             break
+        case .leaseDeadlineChanged(_, let token, _):
+            guard history.lease == token || isLeaseUnknown(for: id, history: history) else {
+                return (
+                    .staleFailure, "the deadline of \(id) was changed under \(token), which is not the current lease"
+                )
+            }
         case .checkpointSaved(_, let token, _):
             guard history.lease == token || isLeaseUnknown(for: id, history: history) else {
                 return (

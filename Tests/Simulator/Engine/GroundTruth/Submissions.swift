@@ -118,6 +118,8 @@ final class Submissions: @unchecked Sendable {
     ) -> Violation? {
         // `ScenarioChecker` checks scenario tasks.
         if spec.isScenarioTask { return nil }
+        // `MessageChecker` checks SQS messages.
+        if SQSClients.isMessage(spec) { return nil }
         if spec.workflow != nil {
             topics.recordLedgerTask(id, spec, at: now)
             // Do not match a workflow step with a submission here. Only the workflow's root task carries the workflow

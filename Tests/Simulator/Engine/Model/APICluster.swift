@@ -107,6 +107,21 @@ package final class APICluster: @unchecked Sendable {
         return Response(status: status, body: bytes)
     }
 
+    /// Sends a request about `queue` to a node's SQS endpoint, and runs the simulation until the response arrives.
+    /// - Parameter fields: Further members of the request's JSON object, without the braces.
+    @discardableResult
+    package func sqs(_ action: String, _ queue: String, _ fields: String = "", at nodeIndex: Int? = nil) throws
+        -> Response
+    {
+        let slot = ResultBox<Response>()
+        let name = #""\#(action == "CreateQueue" ? "QueueName" : "QueueUrl")": "\#(queue)""#
+        selectNode(at: nodeIndex).callSQS(action, fields.isEmpty ? name : name + ", " + fields) { slot.value = $0 }
+        requests += 1
+        world.run(until: { slot.value != nil }, atMost: .seconds(30))
+        guard let response = slot.value else { throw Failure("a node did not respond to \(action)") }
+        return response
+    }
+
     /// Leases every ready task of `workType`, without waiting.
     package func leaseReadyTasks(for duration: Duration = .seconds(600), at nodeIndex: Int? = nil) throws
         -> [LeasedTask]

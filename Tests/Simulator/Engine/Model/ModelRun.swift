@@ -37,17 +37,18 @@ package final class ModelRun {
 
     package static func plantBug(_ bug: String) {}
 
-    /// Runs the test for one seed.
+    /// Runs the test for one seed, followed by `QueueModelRun`.
     /// - Returns: The first difference from the model and the actions that led to it, or nil if there is no difference.
     package static func runAndDescribeFailure(seed: UInt64) -> String? {
         var run: ModelRun?
         do {
             run = try ModelRun(seed: seed)
             for _ in 0..<actionsPerRun { try run?.performRandomAction() }
-            return nil
         } catch {
             return (["seed \(seed): \(error), after:"] + (run?.log ?? [])).joined(separator: "\n  ")
         }
+        run = nil
+        return QueueModelRun.runAndDescribeFailure(seed: seed)
     }
 
     private init(seed: UInt64) throws {

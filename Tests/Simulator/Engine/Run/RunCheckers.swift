@@ -8,6 +8,7 @@ struct RunCheckers {
     let prefetch: PrefetchChecker
     let responses: ResponseChecker
     let schedules: ScheduleChecker
+    let messages: MessageChecker
 
     init(_ plan: SimulationPlan, _ groundTruth: GroundTruth, _ submissions: Submissions, _ eventLog: EventLog) {
         inspector = ClusterInspector(groundTruth, submissions, eventLog)
@@ -18,6 +19,7 @@ struct RunCheckers {
         runs = HandlerRunChecker(plan, groundTruth, inspector, submissions, connectivity)
         responses = ResponseChecker(groundTruth, inspector, submissions)
         schedules = ScheduleChecker(plan, groundTruth)
+        messages = MessageChecker(plan, groundTruth)
     }
 
     /// The number of times that each check applied, by its name in the report.
@@ -37,6 +39,8 @@ struct RunCheckers {
             "starts in paused queues": queues.pausedStarts,
             "pauses confirmed": queues.confirmedPauses,
             "firing checks": schedules.checkCount,
+            "SQS receives": messages.receiveCount,
+            "SQS dead letters": messages.deadLetterCount,
             "earlier states": responses.earlierStateCount,
             "fault-free earlier states": responses.faultFreeEarlierStateCount,
             "live stats checks": responses.liveStatsChecker.checkCount,

@@ -31,6 +31,7 @@ package final class SimulationRun: @unchecked Sendable {
     private let injector: FaultInjector
     private var clients: Clients?
     private var workers: SimulatedWorkers?
+    private var sqsClients: SQSClients?
     private var scenarioClients: ScenarioClients?
     private var checkedScenarioTasks = 0
     private var violation: Violation?
@@ -76,6 +77,7 @@ package final class SimulationRun: @unchecked Sendable {
         runFaultPhase()
         runHealedPhase()
         checkScenarios()
+        recordViolation(checkers.messages.finalViolation())
         checkTaskArchive()
         let report = makeReport()
         world.shutDown()
@@ -90,6 +92,7 @@ package final class SimulationRun: @unchecked Sendable {
             report: { [self] in checkClientResponse($0) })
         self.clients = clients
         scenarioClients = ScenarioClients(clients)
+        sqsClients = SQSClients(plan, world: world, checker: checkers.messages, eventLog: eventLog)
         workers = SimulatedWorkers(plan, world: world, prefetchChecker: checkers.prefetch, eventLog: eventLog)
         submissions.pauses.observer = { [self] in checkers.queues.recordConfirmedPause(ofQueue: $0) }
         injector.beforeCrash = { [self] in recordViolation(checkers.inspector.inspectAllNodes()) }
@@ -216,6 +219,7 @@ package final class SimulationRun: @unchecked Sendable {
             recordViolation(checkers.runs.firstViolation)
             checkers.prefetch.checkUnstartedLeases()
             recordViolation(checkers.prefetch.firstViolation)
+            recordViolation(checkers.messages.firstViolation)
             recordViolation(checkTasksPerStepLimit())
         }
         repeatEvery(.seconds(2)) { [self] in recordViolation(checkers.inspector.checkDerivedStateMatchesTasks()) }
@@ -258,6 +262,7 @@ package final class SimulationRun: @unchecked Sendable {
         clients?.scheduleOperations()
         scenarioClients?.scheduleOperations()
         workers?.start()
+        sqsClients?.start()
         // Check for overdue calls during the run, because a process exit ends the node's pending calls and would hide
         // them.
         repeatEvery(.seconds(5)) { [self] in
@@ -276,6 +281,7 @@ package final class SimulationRun: @unchecked Sendable {
         healedAt = world.now
         injector.healAll()
         workers?.stopFaults()
+        sqsClients?.stopFaults()
         repeatEvery(.milliseconds(500)) { [self] in
             if healthyAt == nil, violation == nil, finalChecker.viewDisagreement == nil { healthyAt = world.now }
         }

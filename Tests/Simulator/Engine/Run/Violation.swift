@@ -12,6 +12,7 @@ package import ApusPrimitives
 /// | Crash attribution | `startUnreported`, `endlessPoison`, `falsePrefetch` |
 /// | Keys and limits | `keyTwice`, `outOfOrder`, `overtaken`, `rateExceeded`, `concurrencyExceeded` |
 /// | Deduplication and waits | `uniqueTwice`, `payloadLost`, `falseSignal`, `tooEarly`, `retryUsed`, `startedBlocked`, `falseWorkflow` |
+/// | SQS queues | `visibleTooEarly`, `messageTwice`, and `lost`, `changeLost`, `outOfOrder` and the two limits per key |
 /// | Backups, authentication, formats | `notExported`, `forgeryAccepted`, `unreadable` |
 package enum Invariant: String, CaseIterable, Sendable {
     // Responses to clients
@@ -63,6 +64,8 @@ package enum Invariant: String, CaseIterable, Sendable {
     case outOfOrder = "out-of-order"
     case endlessPoison = "endless-poison"
     case startUnreported = "start-unreported"
+    case visibleTooEarly = "visible-too-early"
+    case messageTwice = "message-twice"
     // Views and ledgers
     case conflictingViews = "conflicting-views"
     case revokedToken = "revoked-token"
@@ -147,8 +150,8 @@ package enum Invariant: String, CaseIterable, Sendable {
         case .cancelIgnored: "a task was leased again despite a pending cancellation"
         case .checkpointLost: "an attempt did not receive the checkpoint of an earlier attempt"
         case .startedWhilePaused: "a task started although its queue's pause was known to the node or acknowledged"
-        case .rateExceeded: "a queue exceeded its rate limit"
-        case .concurrencyExceeded: "a queue or task type exceeded its concurrency limit"
+        case .rateExceeded: "a queue or key exceeded its rate limit"
+        case .concurrencyExceeded: "a queue, key or task type exceeded its concurrency limit"
         case .inversion: "a task started before a more urgent task that was ready on the same node"
         case .overtaken: "a worker received a task although an older task had long been ready on some node"
         case .falsePrefetch:
@@ -157,6 +160,8 @@ package enum Invariant: String, CaseIterable, Sendable {
         case .startUnreported:
             "an owner did not learn that a task started, so it could not attribute a crash to the task"
         case .endlessPoison: "a poison task crashed more nodes than the limit allows"
+        case .visibleTooEarly: "an SQS message was received again before its visibility timeout ended"
+        case .messageTwice: "an SQS message was stored twice despite deduplication, or in a dead-letter queue"
         case .conflictingViews: "two different views have the same number"
         case .revokedToken: "a node accepts an API token whose revocation was acknowledged"
         case .settingsTwice: "a settings change was applied twice"

@@ -6,6 +6,7 @@ package import ApusNodeCore
 import ApusPeers
 package import ApusPrimitives
 import ApusRegistry
+import ApusSQS
 import ApusSecurity
 package import ApusService
 import ApusTaskExecution
@@ -51,6 +52,7 @@ package final class SimulatedNode: @unchecked Sendable {
         let core: NodeCore
         let process: VirtualProcess
         let api: DirectAPI
+        let sqs: SQSEndpoint
         let links: PeerLinks
         let nestedHandler: NestedWorkflowHandler
         let volume: VirtualVolume
@@ -139,6 +141,7 @@ package final class SimulatedNode: @unchecked Sendable {
     var process: VirtualProcess? { running?.process }
     /// The HTTP API of the running process, called directly without a server. Nil while the node is down.
     package var api: DirectAPI? { running?.api }
+    var sqs: SQSEndpoint? { running?.sqs }
     /// The name and current generation of the node. Nil while the node is down.
     package var identity: NodeID? { core?.identity }
     package var isPaused: Bool { process?.state == .paused }
@@ -255,12 +258,16 @@ package final class SimulatedNode: @unchecked Sendable {
         let core = world.timeline.runInProcess(process, isOnLoop: true) {
             NodeCore(configuration, on: platform, stored: stored, handlers: handlers, logger: logger)
         }
-        let api = DirectAPI(service: core.service, logger: logger) { [clock] in
-            Timestamp(milliseconds: Int64(clock.microsecondsSince1970 / 1000))
-        }
+        let wallClock = { @Sendable [clock] in Timestamp(milliseconds: Int64(clock.microsecondsSince1970 / 1000)) }
+        let api = DirectAPI(service: core.service, logger: logger, clock: wallClock)
+        let sqs = SQSEndpoint(
+            service: core.service,
+            authority: TokenAuthenticator(core.service, addresses: [], isAlwaysRequired: false, clock: wallClock),
+            executor: process.poolExecutor, logger: logger, clock: wallClock,
+            randomNumber: { [clock, index] in clock.microsecondsSince1970 << 8 | UInt64(index) })
         nested.attach(to: api)
         running = RunningNode(
-            core: core, process: process, api: api, links: links, nestedHandler: nested, volume: volume,
+            core: core, process: process, api: api, sqs: sqs, links: links, nestedHandler: nested, volume: volume,
             results: results, registry: registry)
         state = .starting
         Task.detached(executorPreference: process.poolExecutor) { await self.runUntilExit(core, in: process) }

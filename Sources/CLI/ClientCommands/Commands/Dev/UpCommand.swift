@@ -71,6 +71,9 @@ struct UpCommand<Validator: NodeSettingsValidator>: AsyncParsableCommand {
         help: "Require authentication, to keep other users of this machine out. New clusters only.")
     var isPrivate = false
 
+    @Flag(help: "Accept Amazon SQS clients, on port 9324 for the first node and the following ports for the others.")
+    var sqs = false
+
     @OptionGroup var output: LocalOutput
 
     @OptionGroup var aliases: UpAliasOptions
@@ -166,6 +169,10 @@ struct UpCommand<Validator: NodeSettingsValidator>: AsyncParsableCommand {
                     + "`\(programName) tokens create`.")
         }
 
+        if sqs, let node = state.nodes.first(where: { $0.sqsPort == nil && $0.process?.isAlive == true }) {
+            throw CommandFailure(
+                "\(node.name) is running without --sqs; run `\(programName) down` first, which keeps all tasks")
+        }
         let nodes = try LocalNodeLauncher(home: home)
         var planned = state
         var nodesToStart: [LocalClusterState.Node] = []
@@ -196,6 +203,12 @@ struct UpCommand<Validator: NodeSettingsValidator>: AsyncParsableCommand {
             )
         }
 
+        if sqs || state.nodes.contains(where: { $0.sqsPort != nil }) {
+            for index in nodesToStart.indices {
+                try nodes.assignSQSPort(to: &nodesToStart[index], in: planned, ports: ports)
+                planned.insertOrReplace(nodesToStart[index])
+            }
+        }
         // Start Redis only now that every node has its ports, so that a port conflict fails the command before any
         // process has started.
         output.printMessage(try await LocalRedis(home: home).startIfNeededAndDescribe(updating: &planned))
@@ -211,6 +224,8 @@ struct UpCommand<Validator: NodeSettingsValidator>: AsyncParsableCommand {
             try home.save(planned)
         }
         if !nodesToStart.isEmpty { try await waitUntilReady(nodesToStart, launcher: nodes) }
+        let endpoints = planned.nodes.compactMap(\.sqsPort).map { "http://127.0.0.1:\($0)" }
+        if !endpoints.isEmpty { output.printMessage("SQS endpoints: \(endpoints.joined(separator: ", "))") }
         return planned
     }
 

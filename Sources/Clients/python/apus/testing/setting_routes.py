@@ -16,6 +16,7 @@ from .workflow_retries import new_payloads, retry_workflow
 from .workflows import Workflow
 
 _SETTINGS = ("paused", "max_length", "max_bytes", "max_retries", "retry", "timeout", "weight", "rate_limit", "concurrency")
+_KEY_LIMITS = ("concurrency", "rate_limit")
 _LARGEST = 2**32 - 1
 _PAGE = 1000
 
@@ -57,6 +58,8 @@ class SettingRoutes(RouteBase):
     def _settings(self, name: str) -> JSON:
         settings: JSON = {"paused": False, "weight": 1} | self.ledger.queues.get(name, {})
         values: JSON = {name: settings.get(name) for name in _SETTINGS}
+        if "per_key" in settings:
+            values["per_key"] = {limit: settings["per_key"].get(limit) for limit in _KEY_LIMITS}
         return values | {
             "retry": values["retry"].document if values["retry"] else None, "timeout": values["timeout"] / 1000 if values["timeout"] else None}
 
@@ -64,7 +67,7 @@ class SettingRoutes(RouteBase):
         self.check(query)
         if not NAME.fullmatch(name):
             raise Problem.at("queue", f"{NAME_RULE}, got {quoted(name)}")
-        reader, listed = Reader(), ", ".join(_SETTINGS)
+        reader, listed = Reader(), ", ".join((*_SETTINGS, "per_key"))
         changes: JSON = {}
         if not isinstance(body, dict):
             reader.report("", f"must be an object with any of {listed}, got {kind(body)}")
@@ -72,9 +75,12 @@ class SettingRoutes(RouteBase):
             reader.report("", f"must set at least one of {listed}")
         else:
             changes = {member: None if value is None else self._setting(member, value, place, reader)
-                       for member, value, place in reader.members(body, _SETTINGS)}
+                       for member, value, place in reader.members(body, (*_SETTINGS, "per_key"))}
         if reader.errors:
             raise Problem.of(reader.errors, "settings")
+        if changes.get("per_key"):
+            limits = self.ledger.queues.get(name, {}).get("per_key", {}) | changes["per_key"]
+            changes["per_key"] = {limit: value for limit, value in limits.items() if value is not None} or None
         known = self.ledger.queues.pop(name, {}) | changes
         settings = {member: value for member, value in known.items() if value is not None and value is not False}
         if settings:
@@ -101,6 +107,13 @@ class SettingRoutes(RouteBase):
                 return reader.fraction(value, place, 0.001, 1_000_000)
             case "concurrency":
                 return reader.whole(value, place, 1, _LARGEST)
+            case "per_key":
+                if not reader.a(dict, value, place, "an object"):
+                    return None
+                if not value:
+                    reader.report(place, "must set concurrency or rate_limit, or be null to remove the limits")
+                return {limit: None if number is None else SettingRoutes._setting(limit, number, inner, reader)
+                        for limit, number, inner in reader.members(value, _KEY_LIMITS, place)}
         raise NotInMemory("the queue setting max_bytes")
 
     # Schedules

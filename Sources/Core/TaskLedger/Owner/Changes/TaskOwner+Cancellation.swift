@@ -65,7 +65,8 @@ extension TaskOwner {
             cancelWorkflow(record, inLedgerAt: index, timestamp: timestamp)
             return .requested
         }
-        guard let lease = record.lease else {
+        // The holder of a fixed lease cannot be contacted, so there is no report to wait for.
+        guard let lease = record.lease, lease.deadline == nil else {
             cancelOrExpire(record, as: .cancelled, inLedgerAt: index, timestamp: timestamp)
             return .cancelled
         }

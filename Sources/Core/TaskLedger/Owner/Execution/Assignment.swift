@@ -22,6 +22,8 @@ public struct Assignment: Hashable, Sendable {
     public var isLastAttempt = false
     /// Whether the task's first lease was prefetched and returned unstarted, and therefore was no attempt.
     public var wasReturnedUnstarted = false
+    /// When the task was first leased in this run, as far as its history reaches. Nil unless the lease is fixed.
+    public var firstLeasedAt: Timestamp?
 
     public init(
         ledger: LedgerID, id: TaskID, token: FencingToken, spec: TaskSpec, isIsolated: Bool,

@@ -47,7 +47,7 @@ extension TaskOwner {
             self.appendEvent(
                 .leased(record.id, lease), inLedgerAt: index, afterCommit: waitsForCommit ? .start(assignment) : nil)
             meters.recordAttemptStart(of: record, attemptNumber: record.attempts + 1, at: now)
-            scheduler.consumeCredit(forQueue: record.spec.queue)
+            chargeLimits(forStartOf: record, inLedgerAt: index, at: now)
             if !waitsForCommit { effects.append(.start(assignment)) }
             slots.occupySlot(isReserved: waitsForCommit)
             if isIsolated {

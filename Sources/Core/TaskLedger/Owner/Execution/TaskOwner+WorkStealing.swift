@@ -82,9 +82,10 @@ extension TaskOwner {
             }
             let lease = addToGrant(record, inLedgerAt: index)
             self.appendEvent(.leased(record.id, lease), inLedgerAt: index)
-            scheduler.consumeCredit(forQueue: record.spec.queue)
+            chargeLimits(forStartOf: record, inLedgerAt: index, at: now)
         }
-        scheduler.ready.putBack(kept)
+        // A lease may have filled the key of a skipped task, which then must stay out of the ready queue.
+        scheduler.ready.putBack(kept.filter { item in !ledgers.contains { $0.keyLimiter.isHolding(item.id) } })
         while grantNeedsMoreTasks(),
             let item = scheduler.ready.popTaskOfNonLocalType(inQueues: queues, where: canRunType)
         {
@@ -95,7 +96,7 @@ extension TaskOwner {
             }
             let lease = addToGrant(record, inLedgerAt: index)
             self.appendEvent(.leased(record.id, lease), inLedgerAt: index)
-            scheduler.consumeCredit(forQueue: record.spec.queue)
+            chargeLimits(forStartOf: record, inLedgerAt: index, at: now)
         }
         for index in ledgers.indices {
             let assignments = granted.filter { $0.ledger == index }.map(\.assignment)

@@ -44,11 +44,16 @@ extension TaskOwner {
             size += record.cost
             var assignment = ledgers[index].makeAssignment(forNextAttemptOf: record)
             assignment.wasReturnedUnstarted = leases.workers.returnedPrefetches[record.id] != nil
-            let lease = Lease(
-                token: assignment.token, holder: holder, at: timestamp, isStarted: false,
+            var lease = Lease(
+                token: assignment.token, holder: holder, at: timestamp, isStarted: leaseRequest.isFixed,
                 workerLeaseMilliseconds: leaseRequest.leaseMilliseconds)
+            if leaseRequest.isFixed {
+                lease.deadline = now + .milliseconds(Int64(leaseRequest.leaseMilliseconds))
+                assignment.firstLeasedAt = record.firstLeasedAt ?? timestamp
+                meters.recordAttemptStart(of: record, attemptNumber: record.attempts + 1, at: now)
+            }
             self.appendEvent(.leased(record.id, lease), inLedgerAt: index)
-            scheduler.consumeCredit(forQueue: record.spec.queue)
+            chargeLimits(forStartOf: record, inLedgerAt: index, at: now)
             trackWorkerLease(lease, of: assignment.attempt, spec: record.spec, at: now, contactNode: contactNode)
             if assignments.count >= leaseRequest.wanted { leases.workers.markPrefetched(record.id) }
             assignments.append(assignment)
@@ -174,10 +179,15 @@ extension TaskOwner {
         _ lease: Lease, of attempt: AttemptID, spec: TaskSpec, at now: Instant, contactNode: NodeName? = nil
     ) {
         guard let duration = lease.workerLeaseMilliseconds else { return }
-        let tracked = WorkerLeaseTracker.TrackedLease(
+        var tracked = WorkerLeaseTracker.TrackedLease(
             lease: WorkerLease(attempt: attempt, holder: lease.holder), duration: .milliseconds(Int64(duration)),
             expiresAt: now + .milliseconds(Int64(duration)), attemptDeadline: now + .milliseconds(Int64(spec.timeout)),
             contactNode: contactNode)
+        if let deadline = lease.deadline {
+            (tracked.isFixed, tracked.expiresAt, tracked.attemptDeadline, tracked.contactNode) = (
+                true, deadline, deadline, nil
+            )
+        }
         leases.workers.startTracking(tracked)
         updateLeaseTimer(for: attempt)
     }
@@ -192,7 +202,7 @@ extension TaskOwner {
     }
 
     /// Stops tracking a worker's lease and cancels its timer, without notifying the worker.
-    private mutating func stopTrackingLease(of id: TaskID, inLedgerAt index: Int) {
+    mutating func stopTrackingLease(of id: TaskID, inLedgerAt index: Int) {
         if let timer = leases.workers.removeLeaseReturningTimer(of: id) {
             removeTimer(at: timer, for: id, inLedgerAt: index)
         }
@@ -214,6 +224,14 @@ extension TaskOwner {
             guard let record, let current = record.lease, current.token == attempt.token, current.holder == lease.holder
             else {
                 stopped.append(StoppedLease(lease, record.map { stopReason(for: attempt, task: $0) } ?? .lost))
+                continue
+            }
+            guard current.deadline == nil else {
+                if !leaseRequest.isDisconnected {
+                    changeDeadline(
+                        ofFixedLease: current, of: record,
+                        to: now + .milliseconds(Int64(leaseRequest.leaseMilliseconds)), inLedgerAt: index, at: now)
+                }
                 continue
             }
             let duration = Duration.milliseconds(Int64(leaseRequest.leaseMilliseconds))
@@ -253,8 +271,8 @@ extension TaskOwner {
 
     /// Handles any message from an attempt's executor: marks the attempt as started, and renews a worker's lease.
     mutating func recordExecutorActivity(of attempt: AttemptID, at now: Instant, timestamp: Timestamp) {
-        if let duration = leases.workers[attempt.id]?.duration {
-            leases.workers.renewLease(of: attempt.id, for: duration, at: now, contactNode: nil)
+        if let tracked = leases.workers[attempt.id], !tracked.isFixed {
+            leases.workers.renewLease(of: attempt.id, for: tracked.duration, at: now, contactNode: nil)
             updateLeaseTimer(for: attempt)
         }
         recordAttemptsStarted([attempt], at: now, timestamp: timestamp)
@@ -307,7 +325,10 @@ extension TaskOwner {
         guard let tracked = leases.workers.takeLeaseIfTimerIsDue(of: record.id, at: now), let lease = record.lease,
             lease.token == tracked.lease.attempt.token
         else { return }
-        if isPaused {
+        if tracked.isFixed {
+            interruptAttempt(
+                of: record, lease: lease, countsAgainstTask: false, inLedgerAt: index, timestamp: timestamp)
+        } else if isPaused {
             // This node is paused, possibly because of a network partition. The worker may be renewing the lease with a
             // new owner, so postpone the deadlines instead of enforcing them.
             leases.workers.postponeDeadlines(of: record.id, to: now + Limits.pausedLeaseCheckInterval)
@@ -368,6 +389,10 @@ extension TaskOwner {
                     leases.workers.returnedPrefetches[attempt.id] = attempt.ledger
                 }
                 stopTrackingLease(of: attempt.id, inLedgerAt: index)
+            } else if record.spec.isFIFOMessage, !record.status.isFinal {
+                // Completing the message would release its successor while another consumer may be processing it.
+                acknowledgeAfterCommit(requestID: requestID, in: attempt.ledger)
+                return true
             }
         }
         receive(report, from: holder, at: now, timestamp: timestamp, into: &effects)

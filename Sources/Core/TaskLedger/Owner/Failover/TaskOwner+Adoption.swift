@@ -148,7 +148,7 @@ extension TaskOwner {
                 .cancelled, .expired, .duplicateDiscarded, .evicted, .changed, .retried, .dependencyEnded,
                 .acceptedTogether, .workflowFailing, .workflowEnded, .resultMoved, .callbackCreated, .checkpointSaved,
                 .amended,
-                .suspended, .released:
+                .suspended, .released, .leaseDeadlineChanged:
                 break
             }
         }

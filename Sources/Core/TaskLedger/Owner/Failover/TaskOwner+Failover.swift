@@ -81,6 +81,7 @@ extension TaskOwner {
             if ledgers[position].fencedUntil != nil { scheduler.ready.setFenced(true, ledger: role.ledger) }
             resultFiles.incrementChangeCount()
             countRunningTasksTowardTypeLimits(inLedgerAt: position)
+            countRunningTasksTowardKeyLimits(inLedgerAt: position)
             let recovered = ledgers[position].primary.state.usage.unfinishedCount
             if role.term.rawValue >= copy.last.term.rawValue &+ Limits.forcedFailoverTermGap {
                 ledgers[position].recordPossiblyLostTaskRange(at: now, timestamp: timestamp)

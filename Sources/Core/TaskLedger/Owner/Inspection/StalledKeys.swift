@@ -48,7 +48,8 @@ extension LedgerInspector {
                     key, first, count in
                     // Skip the reserved ordering keys that schedules, signals and deduplication use, because tasks are
                     // expected to wait behind those keys.
-                    guard !TaskSpec.isReserved(key: key), let head = first.first.flatMap({ task($0) }),
+                    guard !TaskSpec.isReserved(key: key) || TaskSpec.isFIFOKey(key),
+                        let head = first.first.flatMap({ task($0) }),
                         let age = stallDuration(
                             behindFirstTask: head, waitingTasks: first.dropFirst().compactMap { task($0) },
                             at: now, timestamp: timestamp),

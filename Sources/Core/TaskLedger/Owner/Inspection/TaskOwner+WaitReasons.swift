@@ -14,6 +14,7 @@ extension TaskOwner {
         guard !isPaused, let index = ledgerIndex(of: record.id), ledgers[index].fencedUntil == nil,
             leases.revoked[record.id] == nil, !ledgers[index].recovery.awaitsScan(record)
         else { return .moving }
+        if ledgers[index].keyLimiter.isHolding(record.id) { return .limit }
         return scheduler.waitReasonForReadyTasks(queue: record.spec.queue, type: record.spec.type)
     }
 
@@ -36,6 +37,9 @@ extension TaskOwner {
                 addWaitingCount(reason: .paused, count: pending)
                 continue
             }
+            let held = ledgers.reduce(0) { $0 + ($1.keyLimiter.heldCountByQueue[queue] ?? 0) }
+            addWaitingCount(reason: .limit, count: held)
+            pending -= held
             // Limit the per-type counts below to the number of tasks that can start now. The ready queue also holds
             // tasks that must wait after a failover, and `readyCountByQueue` excludes those tasks.
             var remaining = isPaused ? 0 : min(pending, scheduler.readyCountByQueue[queue] ?? 0)
@@ -80,6 +84,7 @@ extension TaskOwner {
         if isPaused { return .ownerPaused }
         if let cause = scheduler.gates.waitCause(ofType: record.spec.type) { return cause }
         guard let index = ledgerIndex(of: record.id) else { return .next }
+        if let cause = keyLimitCause(of: record, inLedgerAt: index) { return cause }
         if let shortage = scheduler.limits.creditShortage(ofQueue: record.spec.queue) { return .queueLimited(shortage) }
         let items = scheduler.ready.itemsAhead(
             of: readyQueueItem(for: record, in: ledgers[index].primary.id), limit: Limits.countedAhead + 1)

@@ -24,6 +24,8 @@ public enum WaitCause: Hashable, Sendable {
     /// The task's queue has a rate or concurrency limit, and the task's owner has used up its share (credit) of that
     /// limit.
     case queueLimited(CreditShortage)
+    /// The task's fairness key has reached the rate limit or the concurrency limit that its queue sets per key.
+    case keyLimited(isRateLimit: Bool)
     /// The circuit breaker of the task's type is open or half-open.
     case breakerOpen(BreakerState)
     /// The task's type has reached its concurrency limit on this owner.

@@ -14,6 +14,7 @@ struct OwnedLedger: Sendable {
     var recovery: LedgerRecovery
     var retention = RetentionIndex()
     var workflows = WorkflowTable()
+    var keyLimiter = KeyLimiter()
     private(set) var shards: LedgerShards
     /// Whether outcomes are written to a registry.
     let hasRegistry: Bool

@@ -117,6 +117,9 @@ extension TaskOwner {
         }
         guard spec.expiry != 0 else { return .late(id) }
         guard prefixLengthWithinQueueLimits(of: [spec]) == 1 else { return .queueFull(id) }
+        // A FIFO message's sequence number is the time in its ID, so the IDs must ascend in the order of acceptance,
+        // whichever nodes generated them. A resent message is still recognized, by its idempotency key.
+        let id = spec.isFIFOMessage ? ledgers[index].primary.state.tasks.newest.map(id.advanced) ?? id : id
         let acceptance = Acceptance(id: id, spec: spec, at: now)
         appendEvent(.accepted(acceptance), inLedgerAt: index)
         // Make sure that the deduplication key points to the new task. The ledger keeps whichever record of a key
