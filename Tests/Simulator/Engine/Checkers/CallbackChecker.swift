@@ -134,7 +134,7 @@ struct CallbackChecker {
         }
         if let known = submissions.workflows[id] {
             return Subject(url: known.draft.callbackURL, sentAt: known.sentAt) {
-                $0 == 1 ? known.reportedStatus?.name : nil
+                $0 == 1 ? known.reportedStatuses[1]?.name : nil
             }
         }
         guard let record, let part = record.spec.workflow else { return nil }

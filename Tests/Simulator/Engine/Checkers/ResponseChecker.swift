@@ -226,7 +226,8 @@ final class ResponseChecker: @unchecked Sendable {
             return Violation(.denied, "node \(node) reported the workflow \(id) as unknown", at: world.now)
         case .success(let workflow):
             guard workflow.root.status.isFinal else { return nil }
-            return submissions.workflows.recordAndCheckFinalStatus(of: id, status: workflow.root.status, at: world.now)
+            return submissions.workflows.recordAndCheckFinalStatus(
+                of: id, run: workflow.root.run, status: workflow.root.status, at: world.now)
         case .failure: return nil
         }
     }

@@ -11,7 +11,8 @@ final class SubmittedWorkflows: @unchecked Sendable {
         let sentAt: Instant
         var acceptedAt: Instant?
         var isCancelRequested = false
-        var reportedStatus: TaskStatus?
+        /// The final status that clients saw for each run. Retrying a step starts a new run of its workflow.
+        var reportedStatuses: [UInt32: TaskStatus] = [:]
         /// The names (`ref`) of the steps that clients have requested to add to the workflow.
         var addable: Set<String> = []
     }
@@ -64,10 +65,10 @@ final class SubmittedWorkflows: @unchecked Sendable {
     func recordCancelRequest(_ id: TaskID) { known[id]?.isCancelRequested = true }
 
     /// Records the final status of a workflow that was reported to a client.
-    /// - Returns: A violation if a different final status was reported before.
-    func recordAndCheckFinalStatus(of id: TaskID, status: TaskStatus, at now: Instant) -> Violation? {
-        guard let reportedStatus = known[id]?.reportedStatus else {
-            known[id]?.reportedStatus = status
+    /// - Returns: A violation if a different final status was reported for the same run.
+    func recordAndCheckFinalStatus(of id: TaskID, run: UInt32, status: TaskStatus, at now: Instant) -> Violation? {
+        guard let reportedStatus = known[id]?.reportedStatuses[run] else {
+            known[id]?.reportedStatuses[run] = status
             return nil
         }
         guard reportedStatus != status else { return nil }
