@@ -54,7 +54,7 @@ def test_limits_per_key_are_set_in_the_queue_panel_and_removed_by_undo(cluster, 
     page.fill("Concurrency limit per key", "3", within="aside")
     page.click("Save", within="aside")
     wait_until(lambda: limits() == {"concurrency": 3, "rate_limit": None}, "the limit is saved")
-    wait_until(lambda: page.find(".toast button"), "the toast offers Undo")[0].click()
+    page.click("Undo", within=".toast")
     wait_until(lambda: limits() is None, "undo removes it")
     assert page.errors() == []
 
