@@ -97,6 +97,8 @@ def test_a_tunnel_checks_the_certificate_and_hides_the_token(new_client, url, pr
 @both_clients
 @pytest.mark.parametrize("scheme", ["http", "https"])
 def test_a_failure_of_the_proxy_is_reported(new_client, scheme, proxy, monkeypatch):
+    # Loading the certificate authorities takes CPU time, which must not use up the single attempt of `timeout=0`.
+    apus.transport.http.tls_context()
     with Server(silent) as quiet:
         for proxy_url, timeout, reason in ((proxy.url, 0, "status 407"), (quiet.url, 0.2, rf"timed out \(through the proxy {quiet.url[7:]}")):
             monkeypatch.setenv("APUS_PROXY", proxy_url)

@@ -2,6 +2,7 @@
 
 # ruff: noqa: F811  Imported fixtures are shadowed by the parameters that request them.
 
+import itertools
 import uuid
 import zlib
 
@@ -40,7 +41,11 @@ def waits_in_rows(signal: str) -> list[int]:
 @apus.task(max_retries=0)
 def waits_in_steps(signal: str) -> list[object]:
     early = apus.step("early", lambda: apus.current.wait(signal, SHORT))
-    apus.sleep("pause", SHORT)
+    # A sleep that has already ended when it is saved does not suspend the task, so longer ones follow until one does.
+    for doublings in itertools.count():
+        apus.sleep(f"pause {doublings}", SHORT * 2**doublings)
+        if apus.current.attempt > 2:
+            break
     return [early, apus.step("late", lambda: apus.current.wait(signal, 600))]
 
 
