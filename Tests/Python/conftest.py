@@ -5,6 +5,7 @@
 Requires pytest. Tests poll for conditions instead of sleeping, with timeouts long enough for a busy machine.
 """
 
+import compileall
 import contextlib
 import json
 import os
@@ -24,6 +25,24 @@ import pytest
 PROJECT = pathlib.Path(__file__).resolve().parents[2]
 LIBRARY = PROJECT / "Sources/Clients/python/apus.py"
 BINARY = os.path.abspath(os.environ.get("APUS_TEST_BINARY", PROJECT / ".build/debug/apus"))
+# Otherwise `apus.testing.Node` would run an installed executable, or the newest build.
+os.environ["APUS_PROGRAM"] = BINARY
+#: The temporary files of another pytest process that is compiling the library.
+UNFINISHED_BYTECODE = shutil.ignore_patterns("*.pyc.*")
+
+
+def pytest_configure():
+    """Compiles the library once. Otherwise each program of each test would compile it, which doubles its start-up time."""
+    assert compileall.compile_file(LIBRARY, quiet=1) and compileall.compile_dir(LIBRARY.with_suffix(""), quiet=1)
+
+
+def copy_library(directory, library=LIBRARY, with_package=False):
+    """Copies the single file, and optionally the package. Their bytecode stays valid, because the modification times are kept."""
+    shutil.copy2(library, directory / "apus.py")
+    if library == LIBRARY:
+        shutil.copytree(LIBRARY.with_name("__pycache__"), directory / "__pycache__", ignore=UNFINISHED_BYTECODE, dirs_exist_ok=True)
+    if with_package:
+        shutil.copytree(LIBRARY.with_suffix(""), directory / "apus", ignore=UNFINISHED_BYTECODE, dirs_exist_ok=True)
 
 
 def until(condition, description, seconds=30):
@@ -131,9 +150,7 @@ class Program:
 
     def __init__(self, directory, source, *arguments, python=sys.executable, with_package=False, library=LIBRARY):
         self.directory = directory
-        shutil.copy(library, directory / "apus.py")
-        if with_package:
-            shutil.copytree(LIBRARY.with_suffix(""), directory / "apus", ignore=shutil.ignore_patterns("__pycache__"))
+        copy_library(directory, library, with_package)
         (directory / "program.py").write_text(textwrap.dedent(source))
         self.log = directory / "output"
         with open(self.log, "wb") as log:

@@ -3,7 +3,6 @@
 import contextlib
 import os
 import pathlib
-import shutil
 import signal
 import subprocess
 import sys
@@ -11,7 +10,7 @@ import textwrap
 import time
 
 import pytest
-from conftest import LIBRARY, Program, line_buffered_environment, until
+from conftest import Program, copy_library, line_buffered_environment, until
 
 
 class Worker(Program):
@@ -19,8 +18,7 @@ class Worker(Program):
 
     def __init__(self, directory, source, url, *arguments, before=()):
         self.directory = directory
-        shutil.copy(LIBRARY, directory / "apus.py")
-        shutil.copytree(LIBRARY.parent / "apus", directory / "apus", ignore=shutil.ignore_patterns("__pycache__"), dirs_exist_ok=True)
+        copy_library(directory, with_package=True)
         (directory / "tasks.py").write_text(textwrap.dedent(source))
         self.log = directory / "output"
         with open(self.log, "wb") as log:
