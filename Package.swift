@@ -140,7 +140,10 @@ let package = Package(
         // Features in combination, through the HTTP API of a simulated cluster.
         tests(
             "FeatureTests",
-            ["ApusPrimitives", "ApusViews", "ApusTaskLedger", "ApusService", "ApusNodeCore", "ApusSimulator"]),
+            [
+                "ApusPrimitives", "ApusViews", "ApusTaskLedger", "ApusService", "ApusNodeCore", "ApusSimulator",
+                "ApusMutator",
+            ]),
 
         target(
             "Server/TaskHandlers",

@@ -12,8 +12,7 @@ import Testing
     @Test(arguments: [1, 2]) func releasedInterfaceIsStillSupported(version: Int) async throws {
         let released = try JSONDecoder().decode(
             JSONValue.self, from: try Data(contentsOf: Self.directory.appending(path: "\(version).json")))
-        let response = try await RouteHarness()(.get, "/openapi.json")
-        let current = try JSONDecoder().decode(JSONValue.self, from: Data(response.body))
+        let current = try await servedOpenAPIDocument.value
         let releasedFeatures = Interface(document: released).features
         #expect(releasedFeatures.count > 2000)
         #expect(releasedFeatures.subtracting(Interface(document: current).features).sorted() == [])

@@ -90,7 +90,7 @@ let syncPolicies: [SyncPolicy] = [.always, .interval(.milliseconds(400)), .never
             guard case .append(let file, let bytes) = kind else { continue }
             let (volume, result) = try runUntilCrash(workload, at: operation, .crashAfter)
             let length = volume.contents[file]?.count ?? 0
-            for torn in length - bytes.count...length {
+            for torn in TestScale.sample(length - bytes.count...length, every: 5) {
                 await Task.yield()
                 let disk = volume.afterCrash(.prefix(of: file, bytes: torn), VirtualScheduler())
                 let context =

@@ -106,27 +106,27 @@ final class MemoryVolume: Volume, @unchecked Sendable {
     // MARK: - Operations
 
     private func performWithFaults(_ operation: FileOperation) throws(SystemError) {
-        guard !isCrashed else { throw SystemError(operation: "\(operation)", code: ECANCELED) }
+        guard !isCrashed else { throw SystemError(operation: operation.summary, code: ECANCELED) }
         let number = log.count
         let fault = faults.removeValue(forKey: number)
         if fault == .crashBefore {
             isCrashed = true
-            throw SystemError(operation: "\(operation)", code: ECANCELED)
+            throw SystemError(operation: operation.summary, code: ECANCELED)
         }
         log.append(operation)
         if case .error(let code, let kept) = fault {
             if case .append(let name, let bytes) = operation { files[name]?.content += bytes.prefix(kept) }
             if case .sync(let name) = operation { markUnsyncedBytesLost(name) }
-            throw SystemError(operation: "\(operation)", code: code)
+            throw SystemError(operation: operation.summary, code: code)
         }
         if fault == nil, let code = errorInjector(number, operation) {
             if case .sync(let name) = operation { markUnsyncedBytesLost(name) }
-            throw SystemError(operation: "\(operation)", code: code)
+            throw SystemError(operation: operation.summary, code: code)
         }
         try apply(operation)
         if fault == .crashAfter {
             isCrashed = true
-            throw SystemError(operation: "\(operation)", code: ECANCELED)
+            throw SystemError(operation: operation.summary, code: ECANCELED)
         }
     }
 
@@ -137,14 +137,14 @@ final class MemoryVolume: Volume, @unchecked Sendable {
 
     private func apply(_ operation: FileOperation) throws(SystemError) {
         func file(_ name: String) throws(SystemError) -> File {
-            guard let file = files[name] else { throw SystemError(operation: "\(operation)", code: ENOENT) }
+            guard let file = files[name] else { throw SystemError(operation: operation.summary, code: ENOENT) }
             return file
         }
         switch operation {
         case .create(let name, let space):
-            guard files[name] == nil else { throw SystemError(operation: "\(operation)", code: EEXIST) }
+            guard files[name] == nil else { throw SystemError(operation: operation.summary, code: EEXIST) }
             let space = ignoresReservations ? 0 : space
-            guard usedBytes + space <= capacity else { throw SystemError(operation: "\(operation)", code: ENOSPC) }
+            guard usedBytes + space <= capacity else { throw SystemError(operation: operation.summary, code: ENOSPC) }
             let created = File()
             created.reserved = space
             files[name] = created
@@ -162,7 +162,7 @@ final class MemoryVolume: Volume, @unchecked Sendable {
         case .pad: break
         case .truncate(let name, let length):
             let file = try file(name)
-            guard length <= file.content.count else { throw SystemError(operation: "\(operation)", code: EINVAL) }
+            guard length <= file.content.count else { throw SystemError(operation: operation.summary, code: EINVAL) }
             file.content.removeLast(file.content.count - length)
             file.reserved = 0
             file.lostRange = min(file.lostRange.lowerBound, length)..<min(file.lostRange.upperBound, length)
@@ -275,4 +275,11 @@ final class MemoryVolume: Volume, @unchecked Sendable {
     }
 
     var contents: [String: [UInt8]] { files.mapValues(\.content) }
+}
+
+extension FileOperation {
+    /// A description without the appended bytes, which can be megabytes.
+    fileprivate var summary: String {
+        if case .append(let name, let bytes) = self { "append(\(name), \(bytes.count) bytes)" } else { "\(self)" }
+    }
 }

@@ -46,12 +46,15 @@ import Testing
         let root = Self.sources.appending(path: directory)
         let files = try FileManager.default.subpathsOfDirectory(atPath: root.path).filter { $0.hasSuffix(".swift") }
         try #require(!files.isEmpty)
-        return try files.flatMap { file in
-            try String(contentsOf: root.appending(path: file), encoding: .utf8).split(separator: "\n")
-                .prefix { !$0.hasSuffix("{") }
-                .map { $0.split(separator: " ") }
-                .filter { $0.first?.hasPrefix("//") == false && $0.dropLast().last == "import" }
-                .compactMap { words in words.last.map { (file, String($0)) } }
+        var found: [(file: String, module: String)] = []
+        for file in files {
+            let lines = try String(contentsOf: root.appending(path: file), encoding: .utf8).split(separator: "\n")
+            for line in lines.prefix(while: { !$0.hasSuffix("{") }) {
+                let words: [Substring] = line.split(separator: " ")
+                guard words.count >= 2, !words[0].hasPrefix("//"), words[words.count - 2] == "import" else { continue }
+                found.append((file, String(words[words.count - 1])))
+            }
         }
+        return found
     }
 }

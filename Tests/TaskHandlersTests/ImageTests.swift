@@ -147,9 +147,15 @@ import Testing
     }
 
     private static func crc32(_ bytes: [UInt8]) -> UInt32 {
-        ~bytes.reduce(UInt32.max) { sum, byte in
-            (0..<8).reduce(sum ^ UInt32(byte)) { sum, _ in sum & 1 == 1 ? sum >> 1 ^ 0xEDB8_8320 : sum >> 1 }
+        var sum = UInt32.max
+        for byte in bytes {
+            sum ^= UInt32(byte)
+            for _ in 0..<8 {
+                let polynomial: UInt32 = sum.isMultiple(of: 2) ? 0 : 0xEDB8_8320
+                sum = sum >> 1 ^ polynomial
+            }
         }
+        return ~sum
     }
 
     @Test func oversizedInputFileIsRejected() async throws {

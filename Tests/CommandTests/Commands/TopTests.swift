@@ -157,7 +157,7 @@ import Testing
         var list = TopList()
         list.updateRows((0..<100).map(String.init), at: 0, forceReorder: true)
         list.moveSelection(by: 12, visibleRowCount: 10)
-        #expect(Array(list.visibleRowNames(maxCount: 10)) == (2..<12).map(String.init))
+        #expect(Array(list.visibleRowNames(maxCount: 10)) == (2..<12).map { "\($0)" })
         list.moveSelection(by: .max / 2, visibleRowCount: 10)
         #expect(list.selected == "99" && list.visibleRowNames(maxCount: 10).first == "90")
         list.moveSelection(by: -.max / 2, visibleRowCount: 10)

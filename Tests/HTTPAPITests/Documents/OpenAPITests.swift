@@ -73,9 +73,7 @@ private func isType(_ value: JSONValue, _ type: JSONValue) -> Bool {
         }
     }
 
-    private func document() async throws -> JSONValue {
-        try await api(.get, "/openapi.json").decoded(as: JSONValue.self)
-    }
+    private func document() async throws -> JSONValue { try await servedOpenAPIDocument.value }
 
     private func operations(_ document: JSONValue) throws -> [(path: String, method: String, operation: JSONValue)] {
         guard case .object(let paths) = document["paths"] else { return [] }

@@ -46,7 +46,7 @@ private actor RecordingActor {
         let events = EventRecorder()
         for number in 0..<100 { fixture.process.execute { events.add("\(number)") } }
         fixture.run(.seconds(1))
-        #expect(events.all == (0..<100).map(String.init))
+        #expect(events.all == (0..<100).map { "\($0)" })
     }
 
     @Test func timerIsNeverEarlyAndAtMostTwoMillisecondsLate() {
@@ -75,7 +75,7 @@ private actor RecordingActor {
             }
         }
         fixture.run(.seconds(1))
-        #expect(events.all == (0..<10).map(String.init))
+        #expect(events.all == (0..<10).map { "\($0)" })
     }
 
     @Test func cancelledTimerDoesNotFire() {

@@ -1,3 +1,4 @@
+import ApusMutator
 import ApusPrimitives
 import Testing
 
@@ -138,7 +139,7 @@ import Testing
         }
     }
 
-    @Test(arguments: [(3, 1), (3, 2), (50, 3)] as [(Int, UInt64)])
+    @Test(arguments: TestScale.sample([(3, 1), (3, 2), (50, 3)] as [(Int, UInt64)], every: 3))
     func tasksAreLeasedOutOfOrderOnlyWithinTheRefreshInterval(owners: Int, seed: UInt64) throws {
         var model = Model(owners: owners, seed: seed)
         let urgent = try #require(Priority(10))
