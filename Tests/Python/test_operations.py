@@ -264,3 +264,9 @@ def test_status_does_not_wait_for_nodes_that_are_back_with_empty_disks(nodes, tm
 
     text = until(warning, "the new disks are named")
     assert "cannot recover by itself" in text and "voters are back" not in text
+
+
+def test_nodes_under_test_check_invariants(nodes):
+    """A release build checks them only if TEST_APUS_INVARIANTS is set, which `scripts/test` does."""
+    nodes.start("a", options=["--log-level", "debug"])
+    until(lambda: "invariant checks are enabled" in (nodes.directory / "a.log").read_text(), "the node logs that it checks invariants")

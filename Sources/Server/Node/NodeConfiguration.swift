@@ -71,8 +71,8 @@ public struct NodeConfiguration: Sendable {
     /// million.
     public var tasksPerStep = Limits.tasksPerStep
     /// Whether each record and message is decoded right after it is encoded. The node stops if decoding fails, which
-    /// exposes the bug before a reader needs the data. Enabled in debug builds and in the simulator.
-    public var verifiesEncoding = Self.isDebugBuild
+    /// exposes the bug before a reader needs the data. Enabled together with invariant checks.
+    public var verifiesEncoding = InvariantChecks.isEnabled
     /// The approximate size limit for one ledger's idempotency keys. Nil derives the limit from `maxQueuedBytes`.
     public var maxKeyBytes: Int?
     /// The number of ledgers from departed nodes that the cluster keeps before it reuses them. If there are more, a
@@ -97,14 +97,6 @@ public struct NodeConfiguration: Sendable {
     /// A callback that runs on the event loop when the outcome of a task that this node owns is committed. After a
     /// failover, it can run again for the same task. Nil if there is no callback.
     public var onTaskFinished: (@Sendable (TaskRecord, _ now: Timestamp) -> Void)?
-
-    private static var isDebugBuild: Bool {
-        #if DEBUG
-        true
-        #else
-        false
-        #endif
-    }
 
     public enum PartitionPolicy: String, Sendable, CaseIterable {
         /// Continues alone, but only if the other node's process has provably exited.

@@ -50,7 +50,7 @@ extension ProcessTests {
             try await supervisor.tearDown()
         }
 
-        @Test(.enabled(if: Binary.Version.hasEarlier)) func rollingUpgradeUnderLoadLosesNoTasksOrFields() async throws {
+        @Test func rollingUpgradeUnderLoadLosesNoTasksOrFields() async throws {
             try await LocalCluster.run(.init(version: .earlier)) { cluster in
                 let load = LoadGenerator(cluster)
                 var submitted: [(id: TaskID, step: Int)] = []

@@ -4,9 +4,17 @@ import Foundation
 
 /// The `apus` executable under test.
 enum Binary {
-    /// Returns `APUS_TEST_BINARY`, or the path of the `apus` that was built with the tests.
-    static func path() throws -> String {
-        if let configured = ProcessInfo.processInfo.environment["APUS_TEST_BINARY"] { return configured }
+    /// Environment variables that only a debug build reads.
+    private static let debugVariables: Set = ["TEST_APUS_TRAP", "TEST_APUS_KNOWN_TASK_FIELDS"]
+
+    /// Returns `APUS_TEST_BINARY`. If that is not set, or if the node's `environment` needs a debug build, returns the
+    /// path of the `apus` that was built with the tests.
+    static func path(for environment: [String: String] = [:]) throws -> String {
+        if debugVariables.isDisjoint(with: environment.keys),
+            let configured = ProcessInfo.processInfo.environment["APUS_TEST_BINARY"]
+        {
+            return configured
+        }
         // The executable is in the same directory as the test bundle, regardless of which tool loaded the bundle.
         let bundlePaths = [CommandLine.arguments[0]] + CommandLine.arguments.filter { $0.hasSuffix(".xctest") }
         for bundlePath in bundlePaths {
@@ -20,20 +28,15 @@ enum Binary {
     /// The version of `apus` that a node runs.
     enum Version {
         case tested
-        /// The executable at `APUS_TEST_EARLIER_BINARY`, or otherwise the tested debug build with the newest task field
+        /// The executable at `APUS_TEST_EARLIER_BINARY`, or otherwise the debug build with the newest task field
         /// disabled.
         case earlier
 
         private static var earlierPath: String? { ProcessInfo.processInfo.environment["APUS_TEST_EARLIER_BINARY"] }
-        static var hasEarlier: Bool {
-            earlierPath != nil || ProcessInfo.processInfo.environment["APUS_TEST_BINARY"] == nil
-        }
 
-        var path: String {
-            get throws {
-                if self == .earlier, let path = Self.earlierPath { return path }
-                return try Binary.path()
-            }
+        func path(for environment: [String: String]) throws -> String {
+            if self == .earlier, let path = Self.earlierPath { return path }
+            return try Binary.path(for: environment)
         }
 
         var environment: [String: String] {

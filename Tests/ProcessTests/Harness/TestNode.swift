@@ -117,8 +117,9 @@ final class TestNode: Sendable {
     }
 
     func start(_ version: Binary.Version = .tested) throws {
+        let environment = environment.merging(version.environment) { $1 }
         let process = try launchContext.launch(
-            version.path, arguments, environment: environment.merging(version.environment) { $1 }, log: log)
+            version.path(for: environment), arguments, environment: environment, log: log)
         try supervisor.adopt(process)
         currentProcess.withLock { $0 = process }
     }

@@ -66,7 +66,7 @@ extension ProcessTests {
         /// If `APUS_TEST_EARLIER_BINARY` is set, the nodes initially run that version.
         @Test func clusterKeyIsEnabledRotatedAndDisabledUnderLoad() async throws {
             let keys = (0..<3).map { _ in ClusterKey.random() }
-            try await LocalCluster.run(.init(version: Binary.Version.hasEarlier ? .earlier : .tested)) { cluster in
+            try await LocalCluster.run(.init(version: .earlier)) { cluster in
                 let load = LoadGenerator(cluster)
                 var nodes = cluster.nodes
                 try await load.run {

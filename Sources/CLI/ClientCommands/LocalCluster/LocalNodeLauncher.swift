@@ -15,7 +15,7 @@ struct LocalNodeLauncher {
     func makeNode(number index: Int, in state: LocalClusterState, ports: PortChoice) throws -> LocalClusterState.Node {
         let taken = state.ports
         let http = try ports.httpPort(nodeNumber: index, takenPorts: taken)
-        let preferredPeerPort = 9000 + UInt16(clamping: index - 1)
+        let preferredPeerPort = Ports.firstPeer + UInt16(clamping: index - 1)
         guard let peer = Ports.firstFreePort(from: preferredPeerPort, includingUDP: true, except: taken.union([http]))
         else {
             throw CommandFailure("no free peer port for node-\(index) at or above \(preferredPeerPort)")

@@ -48,8 +48,8 @@ struct LocalRedis {
             }
         }
         // Avoid the default port, so that this server is not mistaken for the machine's own Redis.
-        guard let port = Ports.firstFreePort(from: 6400, except: state.ports) else {
-            throw CommandFailure("no free port for Redis at or above 6400")
+        guard let port = Ports.firstFreePort(from: Ports.firstRedis, except: state.ports) else {
+            throw CommandFailure("no free port for Redis at or above \(Ports.firstRedis)")
         }
         return port
     }

@@ -31,8 +31,8 @@ enum PortChoice: Equatable, Sendable {
     func httpPort(nodeNumber: Int, takenPorts: Set<UInt16>) throws -> UInt16 {
         switch self {
         case .automatic:
-            guard let port = Ports.firstFreePort(from: 8000, except: takenPorts) else {
-                throw CommandFailure("no free HTTP port at or above 8000")
+            guard let port = Ports.firstFreePort(from: Ports.firstHTTP, except: takenPorts) else {
+                throw CommandFailure("no free HTTP port at or above \(Ports.firstHTTP)")
             }
             return port
         case .fixed(let start):

@@ -2,6 +2,15 @@ import Foundation
 
 /// Finds free ports on the loopback address, and the processes that use the other ports.
 enum Ports {
+    /// The ports at which the searches for a free HTTP, peer and Redis port start.
+    static let firstHTTP = 8000 + testOffset
+    static let firstPeer = 9000 + testOffset
+    static let firstRedis = 6400 + testOffset
+
+    /// Gives parallel tests separate port ranges. Otherwise, one test could take the port of another's killed node.
+    private static let testOffset =
+        ProcessInfo.processInfo.environment["TEST_APUS_PORT_OFFSET"].flatMap { UInt16($0) }.map { min($0, 1000) } ?? 0
+
     /// Returns whether a TCP listener, and optionally a UDP socket, can bind the port on 127.0.0.1. Connections in
     /// TIME_WAIT do not count.
     static func isFree(_ port: UInt16, includingUDP: Bool = false) -> Bool {

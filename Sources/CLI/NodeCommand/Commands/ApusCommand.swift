@@ -12,6 +12,8 @@ public enum Program {
     /// orphaned processes.
     public static func run() -> Never {
         child_settle()
+        // The second test tier runs release builds, which must check invariants as debug builds do.
+        if getenv("TEST_APUS_INVARIANTS") != nil { InvariantChecks.isEnabled = true }
         Task {
             await ApusCommand.main()
             exit(0)

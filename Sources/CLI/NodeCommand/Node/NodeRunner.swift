@@ -61,6 +61,7 @@ struct NodeRunner {
 
     private func assembleAndRunNode() async throws {
         let configuration = settings.configuration
+        if InvariantChecks.isEnabled { logger.debug("invariant checks are enabled") }
         let files = OpenFileLimit.raiseToMaximum()
         if settings.programs != nil, files.maxPrograms < configuration.slots {
             logger.warning(
