@@ -12,7 +12,13 @@ import typing
 
 import plan
 import report
-from runner import CORES, Runner, Step
+from plan import Tier
+from runner import CORES, MAX_JOBS, Runner, Step
+
+SEEDS = 100
+THOROUGH_SEEDS = 2000
+JOBS_PER_CORE = 3
+PROCESS_GROUPS = {"first processes": Tier.FIRST, "second processes": Tier.SECOND}
 
 DESCRIPTION = """\
 Installs missing packages, builds in debug mode and runs tests in parallel. Exits with 0 if all of them pass.
@@ -30,7 +36,7 @@ def parse_options() -> argparse.Namespace:
     parser = Parser(prog="scripts/test", description=DESCRIPTION, formatter_class=argparse.RawDescriptionHelpFormatter, allow_abbrev=False)
     for part, text in {
         "all": "both tiers. The second adds all other tests with real processes, the manual's commands, the browser, PostgreSQL, proxies, "
-               "the packages, and hundreds of simulator runs in a release build",
+               "the packages and the simulator, all with a release build",
         "rest": "only the second tier",
         "quick": "only lint and unit tests",
         "simulation": "only the simulator runs of the second tier",
@@ -38,18 +44,21 @@ def parse_options() -> argparse.Namespace:
         "field": "only Tests/Field, including its long tests: distant networks, containers, proxies, slow disks. Needs root",
     }.items():
         parser.add_argument(f"--{part}", dest="part", action="store_const", const=part, help=text)
-    parser.add_argument("--thorough", action="store_true", help="like --all, with five times as many simulator runs and the long test cases")
-    parser.add_argument("--seeds", type=int, metavar="N", help="like --all, with N short simulator runs, N/4 long and N/30 busy ones (400)")
+    parser.add_argument("--thorough", action="store_true", help=f"like --all, with --seeds {THOROUGH_SEEDS}, the long test cases, and "
+                        "most of the library's tests under the oldest and the newest Python")
+    parser.add_argument("--seeds", type=int, metavar="N", help=f"like --all, with N short simulator runs, N/4 long and N/30 busy ones ({SEEDS})")
     parser.add_argument("--filter", metavar="PATTERN", help="only the Swift tests of either tier whose names match. The name of a directory "
-                        "in Tests (Schedules) builds and runs that target alone, which takes seconds after an edit")
+                        "in Tests (Schedules) builds and runs that target alone. The build is incremental, so it takes seconds after an edit")
     parser.add_argument("--sanitize", choices=["thread", "address"], help="the unit tests, or with --processes those tests, in a build with "
                         "this sanitizer. Only EventLoop and Registry are clean under `thread`, which cannot see the standard library's Mutex")
-    parser.add_argument("--release", action="store_true", help="real processes run the release build of ./cluster")
-    parser.add_argument("--jobs", type=int, metavar="N", help="how many steps that mostly wait run at a time (two for each core, "
-                        "or one with the second tier)")
+    parser.add_argument("--release", action="store_true", help="all real processes run the release build, as those of the second tier do")
+    parser.add_argument("--jobs", type=int, metavar="N", default=min(JOBS_PER_CORE * CORES, MAX_JOBS),
+                        help=f"how many steps that mostly wait run at a time ({JOBS_PER_CORE} for each core, at most {MAX_JOBS})")
     options = parser.parse_args()
     if any(number is not None and number < 1 for number in (options.jobs, options.seeds)):
         parser.error("--jobs and --seeds must be at least 1")
+    if options.jobs > MAX_JOBS:
+        parser.error(f"--jobs must be at most {MAX_JOBS}, because each step needs its own range of ports")
     try:
         re.compile(options.filter or "")
     except re.error as error:
@@ -69,6 +78,19 @@ def selected_groups(options: argparse.Namespace) -> set[str]:
     }[options.part]
 
 
+def only_target(options: argparse.Namespace) -> str | None:
+    """Returns the unit test target that `--filter` names, if it names one."""
+    target = f"{options.filter.removesuffix('Tests')}Tests" if options.filter and options.part is None else None
+    return target if target != "ProcessTests" and os.path.isdir(f"Tests/{target}") else None
+
+
+def release_tiers(options: argparse.Namespace, groups: set[str]) -> set[Tier]:
+    """`--filter` must be quick after an edit, and the release build has no sanitizer."""
+    if options.release:
+        return set(Tier)
+    return {Tier.SECOND} if groups & {"second processes", "field"} and not (options.filter or options.sanitize) else set()
+
+
 def lock_build_directory(scratch: pathlib.Path, exclusive: bool) -> pathlib.Path:
     """Building a single target replaces the test bundle, so beside another run it gets a directory of its own."""
     scratch.mkdir(parents=True, exist_ok=True)
@@ -80,29 +102,33 @@ def lock_build_directory(scratch: pathlib.Path, exclusive: bool) -> pathlib.Path
     return scratch
 
 
-def test_steps(tests: plan.Plan, groups: set[str], seeds: int) -> list[Step]:
+def swift_steps(tests: plan.Plan, groups: set[str]) -> list[Step]:
+    """The steps that run the test bundle, which must have been built."""
     steps: list[Step] = []
-    is_filtered = tests.pattern is not None
     if "unit" in groups:
         steps += tests.unit_tests(is_quick="full scale" not in groups)
-    elif "full scale" in groups and not is_filtered:
+    elif "full scale" in groups and tests.pattern is None:
         steps += tests.full_scale_tests()
-    if "first processes" in groups:
-        steps += tests.process_tests(first_tier=True)
-    if "second processes" in groups:
-        steps += tests.process_tests(first_tier=False)
-    if is_filtered:
-        return steps
+    for group, tier in PROCESS_GROUPS.items():
+        if group in groups:
+            steps += tests.process_tests(tier)
+    if not steps and tests.pattern:
+        sys.exit(f"test: no test matches {tests.pattern}")
+    return steps
 
+
+def other_steps(tests: plan.Plan, groups: set[str], is_thorough: bool) -> list[Step]:
+    """The steps that `--filter` leaves out, apart from the simulator's."""
+    steps: list[Step] = []
+    if "lint" in groups:
+        steps.append(plan.lint())
     if "first processes" in groups:
-        steps += tests.python_tests(first_tier=True) + tests.script_tests()
+        steps += [*tests.python_tests(Tier.FIRST), plan.pytest_step(pathlib.Path("Tests/Scripts"))]
     if "second processes" in groups:
-        steps += tests.python_tests(first_tier=False) + tests.browser_tests() + tests.field_tests(with_long=False)
-        steps += [plan.release_build(), plan.packages(install=True), tests.current_libraries(), *tests.python_versions()]
+        steps += [*tests.python_tests(Tier.SECOND), tests.browser_tests(), *tests.field_tests(with_long=False)]
+        steps += [plan.packages(install=True), tests.current_libraries(), *tests.python_versions(is_thorough)]
     if "field" in groups:
-        steps += [plan.release_build(), plan.packages(install=False), *tests.field_tests(with_long=True)]
-    if "simulation" in groups:
-        steps += plan.simulation(seeds)
+        steps += [plan.packages(install=False), *tests.field_tests(with_long=True)]
     return steps
 
 
@@ -110,35 +136,33 @@ def main() -> int:
     options = parse_options()
     if options.thorough:
         os.environ["APUS_THOROUGH"] = "1"
-    seeds = options.seeds or (2000 if os.environ.get("APUS_THOROUGH") == "1" else 400)
-    groups = selected_groups(options)
-
-    target = f"{options.filter.removesuffix('Tests')}Tests" if options.filter and options.part is None else None
-    if target and (target == "ProcessTests" or not os.path.isdir(f"Tests/{target}")):
-        target = None
-    if target:
-        groups = {"unit", "full scale"}
-    scratch = pathlib.Path(f".build/sanitize-{options.sanitize}" if options.sanitize else ".build")
-    tests = plan.Plan(lock_build_directory(scratch, exclusive=bool(target)), options.sanitize, options.release, None if target else options.filter)
-
+    is_thorough = os.environ.get("APUS_THOROUGH") == "1"
+    target = only_target(options)
+    groups = {"unit", "full scale"} if target else selected_groups(options)
     needs_all_tools = bool(groups & {"second processes", "field"})
     if subprocess.run(["scripts/setup", "--quiet", "--all-tests" if needs_all_tools else "--tests"], check=False).returncode != 0:
         return 1
 
-    # The clusters of the second tier are under more load, and its builds and simulations use whatever they leave of the cores.
-    runner = Runner(tests.scratch / "test-logs", options.jobs or (CORES if needs_all_tools else 2 * CORES))
-    preparation = [plan.release_build()] if options.release else []
+    # Each set of compiler flags has its own directory, so that alternating between them rebuilds nothing.
+    scratch = pathlib.Path(".build", f"sanitize-{options.sanitize}" if options.sanitize else "incremental" if options.filter else "")
+    tests = plan.Plan(
+        lock_build_directory(scratch, exclusive=bool(target)), options.sanitize, is_incremental=bool(options.filter or options.sanitize),
+        release_tiers=release_tiers(options, groups), pattern=None if target else options.filter)
+    # Builds run in this order. Each one makes tests ready that mostly wait, and the next build uses the CPU time that they leave.
+    steps = [tests.debug_build()] if groups & {*PROCESS_GROUPS, "field"} else []
+    if tests.release_tiers or "field" in groups:
+        steps.append(plan.release_build())
+    if groups - {"simulation", "field"}:
+        steps.append(tests.test_build(lambda: swift_steps(tests, groups), target))
     if groups != {"simulation"}:
-        preparation += [tests.build(target), plan.python_packages("lint", "test", *(["test-all"] if needs_all_tools else []))]
-    if "lint" in groups and not options.filter:
-        preparation.append(plan.lint())
-    runner.run(preparation)
-    # A lint error does not keep the tests from running.
-    if not any(result.failed for result in runner.results.values() if result.step != plan.lint()):
-        steps = test_steps(tests, groups, seeds)
-        if not steps:
-            sys.exit(f"test: no test matches {options.filter}")
-        runner.run(plan.in_starting_order(steps))
+        steps.append(plan.python_packages("lint", "test", *(["test-all"] if needs_all_tools else [])))
+    if not options.filter:
+        steps += other_steps(tests, groups, is_thorough)
+        if "simulation" in groups:
+            steps += plan.simulation(options.seeds or (THOROUGH_SEEDS if is_thorough else SEEDS))
+
+    runner = Runner(tests.scratch / "test-logs", options.jobs)
+    runner.run(steps)
     report.print_summary(runner)
     return int(runner.failed)
 

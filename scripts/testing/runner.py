@@ -1,17 +1,29 @@
 """Runs test steps in parallel, each as a process with a log file of its own."""
 
+import collections.abc
+import contextlib
 import dataclasses
 import enum
+import functools
 import os
 import pathlib
 import re
+import shutil
 import signal
 import subprocess
 import time
 
+from activity import read_activity
+
 CORES = len(os.sched_getaffinity(0))
-PROGRESS_INTERVAL_SECONDS = 30
+PROGRESS_INTERVAL_SECONDS = 60
 KILL_GRACE_SECONDS = 10
+#: How often a silent step's processes are examined during its `silence_limit_seconds`.
+SAMPLES_PER_SILENCE_LIMIT = 60
+#: The size of each WAITING step's range of ports for `apus up --ports auto`.
+PORTS_PER_STEP = 16
+#: With more ranges, the peer ports (from 9000) would reach the SQS ports (from 9324).
+MAX_JOBS = 19
 #: A step exits with this code (EX_TEMPFAIL) if the machine lacks something that it needs.
 NOT_RUN = 75
 
@@ -23,8 +35,6 @@ class Load(enum.Enum):
     COMPUTE = enum.auto()
     #: Mostly waits for sockets, timers and other processes.
     WAITING = enum.auto()
-    #: Depends on timeouts, so only COMPUTE steps run beside it.
-    TIMED = enum.auto()
 
 
 @dataclasses.dataclass(frozen=True)
@@ -37,7 +47,12 @@ class Step:
     #: Steps with the same lock do not run at the same time.
     lock: str | None = None
     environment: dict[str, str] = dataclasses.field(default_factory=dict)
-    timeout_seconds: int = 900
+    #: Returns the steps that are known only once this one has passed, such as the suites in a test bundle.
+    follow_ups: collections.abc.Callable[[], list["Step"]] = list
+    #: Steps with a lower rank start first.
+    rank: int = 0
+    #: The step is considered hung after this much time without output; see `HangDetector`.
+    silence_limit_seconds: float = 900
 
 
 @dataclasses.dataclass
@@ -58,33 +73,91 @@ class Result:
         return self.log.read_text(errors="replace")
 
 
+class HangDetector:
+    """Detects a process that has stopped producing output, because it is blocked or loops forever.
+
+    A step has no deadline, which would depend on the machine's speed. Only the time since its last output counts, and of that only
+    the time that it computed or slept: a step that waits for a core behind other processes is not hung.
+    """
+
+    def __init__(self, pid: int, log: pathlib.Path, limit_seconds: float) -> None:
+        self._pid = pid
+        self._log = log
+        self._limit_seconds = limit_seconds
+        self._sampled_at = time.monotonic()
+        self._log_size = 0
+        self._cpu_seconds = 0.0
+        self._silent_seconds = 0.0
+
+    def is_hung(self) -> bool:
+        elapsed = time.monotonic() - self._sampled_at
+        if elapsed >= self._limit_seconds / SAMPLES_PER_SILENCE_LIMIT:
+            self._sampled_at += elapsed
+            activity, log_size = read_activity(self._pid), self._log.stat().st_size
+            computed = min(elapsed, max(0, activity.cpu_seconds - self._cpu_seconds))
+            self._silent_seconds += computed if activity.is_runnable else elapsed
+            if log_size != self._log_size:
+                self._silent_seconds = 0
+            self._cpu_seconds, self._log_size = activity.cpu_seconds, log_size
+        return self._silent_seconds >= self._limit_seconds
+
+
+@functools.cache
+def low_priority_prefix() -> list[str]:
+    """`swift build` resets its compilers to normal priority if it is allowed to, so root gives up that capability.
+
+    At niceness 10, a step still gets a tenth of the CPU time of each competing process.
+    """
+    drop = ["setpriv", "--bounding-set=-sys_nice", "--inh-caps=-sys_nice"]
+    can_drop = shutil.which("setpriv") and subprocess.run([*drop, "true"], capture_output=True, check=False).returncode == 0
+    return [*(drop if can_drop else []), "nice", "-n", "10"]
+
+
 class RunningStep:
     """A step's process. It leads a process group, so that stopping the step also stops its children."""
 
-    def __init__(self, step: Step, logs: pathlib.Path) -> None:
+    def __init__(self, step: Step, logs: pathlib.Path, port_offset: int) -> None:
         self.step = step
+        self.port_offset = port_offset
         self.log = logs / (re.sub(r"\W+", "-", step.name) + ".log")
         self.started = time.monotonic()
-        priority = ["nice", "-n", "19"] if step.load is Load.COMPUTE else []
-        # `timeout` creates the process group, and forwards signals to it.
-        command = ["timeout", "--verbose", f"--kill-after={KILL_GRACE_SECONDS}", str(step.timeout_seconds), *priority, *step.command]
-        with self.log.open("wb") as log:
-            self.process = subprocess.Popen(command, env=os.environ | step.environment, stdin=subprocess.DEVNULL, stdout=log, stderr=log)
+        priority = low_priority_prefix() if step.load is Load.COMPUTE else []
+        # Without a duration, `timeout` only creates the process group, forwards signals to it, and follows them with SIGKILL.
+        command = ["timeout", f"--kill-after={KILL_GRACE_SECONDS}", "0", *priority, *step.command]
+        environment = os.environ | {"TEST_APUS_PORT_OFFSET": str(port_offset)} | step.environment
+        self.log.unlink(missing_ok=True)
+        with self.log.open("ab") as log:
+            self.process = subprocess.Popen(command, env=environment, stdin=subprocess.DEVNULL, stdout=log, stderr=log)
+        self._hang_detector = HangDetector(self.process.pid, self.log, step.silence_limit_seconds)
+        self._is_hung = False
 
     @property
     def seconds(self) -> float:
         return time.monotonic() - self.started
 
-    def result(self) -> Result | None:
+    def stop(self) -> None:
+        with contextlib.suppress(ProcessLookupError):
+            os.kill(self.process.pid, signal.SIGTERM)
+
+    def poll(self) -> Result | None:
+        """Returns the result once the process has exited. Stops the process if it hangs."""
         pid, status, usage = os.wait4(self.process.pid, os.WNOHANG)
         if pid == 0:
+            if not self._is_hung and self._hang_detector.is_hung():
+                self._is_hung = True
+                self.stop()
             return None
         self.process.returncode = os.waitstatus_to_exitcode(status)
-        return Result(self.step, self.log, self.process.returncode, self.seconds, usage.ru_utime + usage.ru_stime)
+        if self._is_hung:
+            with self.log.open("a") as log:
+                log.write(f"\nerror: the step was stopped because it printed nothing for {self.step.silence_limit_seconds:g} s\n")
+        # A process that handles SIGTERM may exit with 0.
+        code = 128 + signal.SIGTERM if self._is_hung else self.process.returncode
+        return Result(self.step, self.log, code, self.seconds, usage.ru_utime + usage.ru_stime)
 
 
 class Runner:
-    """Starts steps in the order given, as soon as their prerequisites have passed and their load fits."""
+    """Starts steps by rank and then in the order given, as soon as their prerequisites have passed and their load fits."""
 
     def __init__(self, logs: pathlib.Path, jobs: int) -> None:
         """`jobs` is the number of WAITING steps that run at a time."""
@@ -92,6 +165,7 @@ class Runner:
         self.jobs = jobs
         self.results: dict[str, Result] = {}
         self.started = time.monotonic()
+        self._pending: list[Step] = []
         self._running: list[RunningStep] = []
         logs.mkdir(parents=True, exist_ok=True)
 
@@ -100,15 +174,15 @@ class Runner:
         return any(result.failed for result in self.results.values())
 
     def run(self, steps: list[Step]) -> None:
-        """Returns when all steps have finished. A step is skipped if one of its prerequisites has failed."""
-        pending = list(steps)
+        """Returns when all steps have finished. A step is skipped unless all of its prerequisites pass."""
+        self._pending = list(steps)
         last_output = time.monotonic()
         try:
             while True:
-                self._start_ready(pending)
+                self._start_ready()
                 if not self._running:
                     break
-                time.sleep(0.05)
+                time.sleep(0.1)
                 if self._collect():
                     last_output = time.monotonic()
                 elif time.monotonic() - last_output >= PROGRESS_INTERVAL_SECONDS:
@@ -116,41 +190,40 @@ class Runner:
                     self._print_progress("running: " + ", ".join(f"{each.step.name} ({each.seconds:.0f} s)" for each in self._running))
         finally:
             for each in self._running:
-                each.process.send_signal(signal.SIGTERM)
+                each.stop()
             for each in self._running:
                 each.process.wait()
-        for step in pending:
+        for step in self._pending:
             self._print_progress(f"skipped {step.name}: it needs {', '.join(step.after)}")
-        assert self.failed or not pending, "a step names a prerequisite that does not exist"
+        assert self.failed or not self._pending, "a step names a prerequisite that does not exist"
 
-    def _start_ready(self, pending: list[Step]) -> None:
-        is_timed_step_next = False
-        for step in list(pending):
-            if not all(name in self.results and not self.results[name].failed for name in step.after):
-                continue
-            if self._fits(step) and (step.load is Load.COMPUTE or not is_timed_step_next):
-                pending.remove(step)
-                self._running.append(RunningStep(step, self.logs))
-            elif step.load is Load.TIMED:
-                # Hold back later steps, which could otherwise starve the timed step.
-                is_timed_step_next = True
+    def _start_ready(self) -> None:
+        for step in sorted(self._pending, key=lambda step: step.rank):
+            if self._fits(step) and all(name in self.results and not self.results[name].failed for name in step.after):
+                self._pending.remove(step)
+                self._running.append(RunningStep(step, self.logs, self._free_port_offset() if step.load is Load.WAITING else 0))
 
     def _fits(self, step: Step) -> bool:
         if step.lock and any(each.step.lock == step.lock for each in self._running):
             return False
-        loads = [each.step.load for each in self._running]
-        if step.load is Load.COMPUTE:
-            return loads.count(Load.COMPUTE) < CORES
-        return Load.TIMED not in loads and loads.count(Load.WAITING) < (1 if step.load is Load.TIMED else self.jobs)
+        return sum(each.step.load is step.load for each in self._running) < (CORES if step.load is Load.COMPUTE else self.jobs)
+
+    def _free_port_offset(self) -> int:
+        """The first range is never used, because the developer's own cluster may be running there."""
+        offsets = {PORTS_PER_STEP * (index + 1) for index in range(self.jobs)}
+        return min(offsets - {each.port_offset for each in self._running})
 
     def _collect(self) -> bool:
         """Reports the steps that have finished, and returns whether there were any."""
-        finished = [(each, result) for each in self._running if (result := each.result())]
+        finished = [(each, result) for each in self._running if (result := each.poll())]
         for each, result in finished:
             self._running.remove(each)
             self.results[result.step.name] = result
             verdict = "FAILED " if result.failed else "not run" if result.code == NOT_RUN else "passed "
             self._print_progress(f"{verdict} {result.step.name} ({result.seconds:.0f} s, CPU {result.cpu_seconds:.0f} s)")
+        for _, result in finished:
+            if result.code == 0:
+                self._pending += result.step.follow_ups()
         return bool(finished)
 
     def _print_progress(self, text: str) -> None:

@@ -98,31 +98,31 @@ struct Campaign {
     }
 }
 
-/// A progress line that is updated in place if standard output is a terminal.
+/// A progress line that is updated in place if standard output is a terminal. Otherwise it is printed once a minute,
+/// which shows `scripts/test` that a long campaign does not hang.
 final class ProgressLine: Sendable {
     private let total: Int
     private let isShown = isatty(STDOUT_FILENO) == 1
     private let began = Date()
-    private let last = Mutex(Date.distantPast)
+    private let last = Mutex(Date())
 
     init(total: Int) { self.total = total }
 
     func show(finishedCount done: Int, failureCount: Int) {
-        guard isShown else { return }
         last.withLock { last in
             let now = Date()
-            guard now.timeIntervalSince(last) > 0.2 else { return }
+            guard now.timeIntervalSince(last) > (isShown ? 0.2 : 60) else { return }
             last = now
             let rate = Double(done) / max(0.001, now.timeIntervalSince(began))
             let remainingSeconds = Int(Double(total - done) / max(rate, 0.001))
             let line =
                 "\(done) of \(total) seeds, \(ReportFormatter.formatNumber(rate)) per second, \(remainingSeconds)s remaining, \(failureCount) failing"
-            FileHandle.standardOutput.write(Data("\r\(line)\u{1B}[K".utf8))
+            FileHandle.standardOutput.write(Data((isShown ? "\r\(line)\u{1B}[K" : line + "\n").utf8))
         }
     }
 
-    /// Prints a line immediately if standard output is not a terminal. Without this line, a log file would show nothing
-    /// until the campaign ends.
+    /// Prints a line immediately if standard output is not a terminal, so that a log file shows it before the campaign
+    /// ends.
     func printIfNotTerminal(_ line: String) { if !isShown { ReportFormatter.printAndFlush(line) } }
 
     func clear() { if isShown { FileHandle.standardOutput.write(Data("\r\u{1B}[K".utf8)) } }
