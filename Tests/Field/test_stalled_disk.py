@@ -11,14 +11,14 @@ from machines import Network, await_healthy, wait_until
 
 STALL_SECONDS = 14
 # `inner` is an ext4 file system on a loop device whose image lies in `outer`, so freezing `outer` stalls that device. The script
-# thaws and unmounts when its input ends, even if the test process was killed.
+# thaws and unmounts when its input ends or stays silent, because a frozen file system blocks every `sync` on the machine.
 DISK = """
 trap 'mountpoint -q outer && fsfreeze --unfreeze outer 2>/dev/null; umount --lazy inner outer; rm -f image' EXIT
 trap exit HUP INT TERM PIPE
 make() { truncate --size "$1" "$2" && mkfs.ext4 -q -E lazy_itable_init=0 "$2" && mkdir "$3" && mount -o loop "$2" "$3"; }
 make 600M image outer && make 400M outer/image inner && fsfreeze --freeze outer && fsfreeze --unfreeze outer || exit
 echo mounted
-while read -r action; do fsfreeze "--$action" outer && echo done || exit; done
+while read -r -t 300 action; do fsfreeze "--$action" outer && echo done || exit; done
 """
 
 
@@ -30,6 +30,11 @@ class Disk:
         print(action, file=self.script.stdin, flush=True)
         assert self.script.stdout.readline() == "done\n"
 
+    def touch_and_commit(self):
+        for file in self.path.glob("*/*"):
+            os.utime(file)
+        subprocess.run(["sync", "--file-system", self.path], check=True)
+
     @contextlib.contextmanager
     def stalled(self):
         """A journal commit is in flight during the stall, so any update of an inode waits for the device."""
@@ -38,9 +43,8 @@ class Disk:
         with concurrent.futures.ThreadPoolExecutor() as pool:
             self.run_fsfreeze("freeze")
             try:
-                for file in self.path.glob("*/*"):
-                    os.utime(file)
-                commit = pool.submit(subprocess.run, ["sync", "--file-system", self.path], check=True)
+                # This thread must stay away from the file system: reading an uncached block would wait for the thaw.
+                commit = pool.submit(self.touch_and_commit)
                 yield
                 assert not commit.done(), "the device did not stall"
             finally:
@@ -50,7 +54,7 @@ class Disk:
 @pytest.fixture
 def disk(tmp_path):
     with subprocess.Popen(
-            ["sh", "-c", DISK], cwd=tmp_path, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True,
+            ["bash", "-c", DISK], cwd=tmp_path, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True,
             start_new_session=True) as script:
         if script.stdout.readline() != "mounted\n":
             pytest.skip(f"loop devices, mkfs.ext4 or fsfreeze are not available: {script.stderr.readline().strip()}")
