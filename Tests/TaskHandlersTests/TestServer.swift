@@ -60,8 +60,11 @@ final class TestServer: Sendable {
         self.received = received
         loop = try EventLoop(name: "test-server")
         loop.start()
+        var settings = ServerSettings()
+        // The client keeps its idle connection open, so `stop` always waits this long.
+        settings.linger = .milliseconds(100)
         server = HTTPServer(
-            on: TCPNetwork(on: loop, keepAlive: nil), scheduler: loop, settings: ServerSettings(),
+            on: TCPNetwork(on: loop, keepAlive: nil), scheduler: loop, settings: settings,
             runsInline: { _ in false }, faultResponse: { _ in Response(status: .badRequest) },
             handler: { inbound in
                 let request = Request(

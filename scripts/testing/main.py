@@ -44,9 +44,10 @@ def parse_options() -> argparse.Namespace:
         "field": "only Tests/Field, including its long tests: distant networks, containers, proxies, slow disks. Needs root",
     }.items():
         parser.add_argument(f"--{part}", dest="part", action="store_const", const=part, help=text)
-    parser.add_argument("--thorough", action="store_true", help=f"like --all, with --seeds {THOROUGH_SEEDS}, the long test cases, and "
-                        "most of the library's tests under the oldest and the newest Python")
-    parser.add_argument("--seeds", type=int, metavar="N", help=f"like --all, with N short simulator runs, N/4 long and N/30 busy ones ({SEEDS})")
+    parser.add_argument("--thorough", action="store_true", help=f"like --all, with --seeds {THOROUGH_SEEDS}, the long test cases, "
+                        "all cases of the property tests, and most of the library's tests under the oldest and the newest Python")
+    parser.add_argument("--seeds", type=int, metavar="N", help=f"like --all, with N short simulator runs, N/4 long, N/30 busy "
+                        f"and N/2 model runs ({SEEDS})")
     parser.add_argument("--filter", metavar="PATTERN", help="only the Swift tests of either tier whose names match. The name of a directory "
                         "in Tests (Schedules) builds and runs that target alone. The build is incremental, so it takes seconds after an edit")
     parser.add_argument("--sanitize", choices=["thread", "address"], help="the unit tests, or with --processes those tests, in a build with "
@@ -67,7 +68,7 @@ def parse_options() -> argparse.Namespace:
 
 
 def selected_groups(options: argparse.Namespace) -> set[str]:
-    first, second = {"lint", "unit", "first processes"}, {"full scale", "second processes", "simulation"}
+    first, second = {"lint", "unit", "first processes"}, {"second processes", "simulation"}
     if options.part is None and options.sanitize:
         return {"unit"}
     if options.part is None and (options.thorough or options.seeds or options.filter):
@@ -102,13 +103,9 @@ def lock_build_directory(scratch: pathlib.Path, exclusive: bool) -> pathlib.Path
     return scratch
 
 
-def swift_steps(tests: plan.Plan, groups: set[str]) -> list[Step]:
+def swift_steps(tests: plan.Plan, groups: set[str], is_quick: bool) -> list[Step]:
     """The steps that run the test bundle, which must have been built."""
-    steps: list[Step] = []
-    if "unit" in groups:
-        steps += tests.unit_tests(is_quick="full scale" not in groups)
-    elif "full scale" in groups and tests.pattern is None:
-        steps += tests.full_scale_tests()
+    steps = tests.unit_tests(is_quick) if "unit" in groups else []
     for group, tier in PROCESS_GROUPS.items():
         if group in groups:
             steps += tests.process_tests(tier)
@@ -138,7 +135,7 @@ def main() -> int:
         os.environ["APUS_THOROUGH"] = "1"
     is_thorough = os.environ.get("APUS_THOROUGH") == "1"
     target = only_target(options)
-    groups = {"unit", "full scale"} if target else selected_groups(options)
+    groups = {"unit"} if target else selected_groups(options)
     needs_all_tools = bool(groups & {"second processes", "field"})
     if subprocess.run(["scripts/setup", "--quiet", "--all-tests" if needs_all_tools else "--tests"], check=False).returncode != 0:
         return 1
@@ -153,7 +150,7 @@ def main() -> int:
     if tests.release_tiers or "field" in groups:
         steps.append(plan.release_build())
     if groups - {"simulation", "field"}:
-        steps.append(tests.test_build(lambda: swift_steps(tests, groups), target))
+        steps.append(tests.test_build(lambda: swift_steps(tests, groups, is_quick=not (is_thorough or options.filter)), target))
     if groups != {"simulation"}:
         steps.append(plan.python_packages("lint", "test", *(["test-all"] if needs_all_tools else [])))
     if not options.filter:

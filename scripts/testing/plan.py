@@ -89,17 +89,7 @@ class Plan:
 
     def unit_tests(self, is_quick: bool) -> list[Step]:
         targets = sorted({test.split(".")[0] for test in self._swift_tests()} - {"ProcessTests"})
-        return [self._unit_step(target, target, rf"^{target}\.", is_quick) for target in targets]
-
-    def full_scale_tests(self) -> list[Step]:
-        """The tests that a quick run shortens. The identifier of a test ends with its file name and line."""
-        steps = []
-        for target in sorted(pathlib.Path("Tests").glob("*Tests")):
-            files = sorted(file.stem for file in target.rglob("*.swift") if "TestScale." in file.read_text())
-            if files:
-                selection = rf"^{target.name}\..*/({'|'.join(files)})\.swift:"
-                steps.append(self._unit_step(f"{target.name} at full scale", target.name, selection, is_quick=False))
-        return steps
+        return [self._unit_step(target, is_quick) for target in targets]
 
     def process_tests(self, tier: Tier) -> list[Step]:
         tests = [test for test in self._swift_tests() if test.startswith("ProcessTests.")]
@@ -153,8 +143,8 @@ class Plan:
             options += ["-Xswiftc", flag]
         return ["scripts/packaging/swift-build", *selection, "--scratch-path", str(self.scratch), *options]
 
-    def _unit_step(self, name: str, target: str, selection: str, is_quick: bool) -> Step:
-        step = self._swift_step(name, selection, Load.WAITING if target.removesuffix("Tests") in WAITING_TARGETS else Load.COMPUTE)
+    def _unit_step(self, target: str, is_quick: bool) -> Step:
+        step = self._swift_step(target, rf"^{target}\.", Load.WAITING if target.removesuffix("Tests") in WAITING_TARGETS else Load.COMPUTE)
         step.environment["APUS_QUICK"] = str(int(is_quick))
         # Targets already run in parallel. In one process, tests that compute would hold the threads that others' timers need.
         step.command.append("--no-parallel")
@@ -215,9 +205,9 @@ def packages(install: bool) -> Step:
 
 
 def simulation(seeds: int) -> list[Step]:
-    """Short, long and busy runs each find some of the planted bugs much sooner than the other two."""
+    """Short, long and busy runs each find some of the planted bugs much sooner than the others. Model runs find different bugs."""
     runs = [("short", seeds, ["--minutes", "1"]), ("long", (seeds + 3) // 4, ["--minutes", "6"]),
-            ("busy", (seeds + 29) // 30, ["--minutes", "6", "load=400", "intensity=90"])]
+            ("busy", (seeds + 29) // 30, ["--minutes", "6", "load=400", "intensity=90"]), ("model", (seeds + 1) // 2, ["--model"])]
     runner = str(RELEASE_BINARY.with_name("SimulatorRunner"))
     return [build_step(SIMULATOR_BUILD, ["scripts/packaging/build", "SimulatorRunner"])] + [
         Step(f"simulator, {kind} runs", [runner, "--seeds", str(count), *options], Load.COMPUTE, after=(SIMULATOR_BUILD,))

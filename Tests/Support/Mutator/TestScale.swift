@@ -1,8 +1,8 @@
 import Glibc
 
-/// Shortens the slowest property tests and simulations in the first tier of `scripts/test`, which sets `APUS_QUICK=1`.
+/// Shortens the slowest property tests and simulations if `APUS_QUICK` is 1.
 ///
-/// Use it in the file that declares the test: the second tier finds the files that mention it, and runs their tests at full scale.
+/// `scripts/test` sets that variable, except with `--thorough` or `--filter`.
 public enum TestScale {
     public static let isQuick = getenv("APUS_QUICK").map { String(cString: $0) } == "1"
 
