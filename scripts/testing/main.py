@@ -106,6 +106,8 @@ def lock_build_directory(scratch: pathlib.Path, exclusive: bool) -> pathlib.Path
 def swift_steps(tests: plan.Plan, groups: set[str], is_quick: bool) -> list[Step]:
     """The steps that run the test bundle, which must have been built."""
     steps = tests.unit_tests(is_quick) if "unit" in groups else []
+    if "second processes" in groups and tests.pattern is None and (is_quick or "unit" not in groups):
+        steps.append(tests.second_tier_unit_tests())
     for group, tier in PROCESS_GROUPS.items():
         if group in groups:
             steps += tests.process_tests(tier)

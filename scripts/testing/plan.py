@@ -34,6 +34,8 @@ WHOLE_MODULE_FLAGS = (
 WAITING_TARGETS = {"EventLoop", "Security", "WebServer", "Journal", "Registry", "Peers", "Node", "HTTPAPI", "TaskHandlers", "Traces", "Command"}
 #: The suites of `Tests/ProcessTests` in the first tier: submit anywhere, steal, kill, restart, status, and the README.
 FIRST_TIER_SUITES = {"AnyNode", "WorkStealing", "Crash", "Restart", "LocalClusterCommands", "ReadmeCommands", "DocumentedLayout"}
+#: The unit tests that disable themselves in a quick run. The second tier runs them.
+SECOND_TIER_UNIT_TESTS = ("retainedStateDoesNotGrowOverAYear", "orderHoldsWithFiftyOwnersWhenOneIsSlow")
 #: The files of `Tests/Python` in the second tier: they need a database server or a web framework, build packages, or mainly test the server.
 SECOND_TIER_PYTHON = {
     "test_outbox", "test_backup", "test_error_causes", "test_large_workflows", "test_packages", "test_history", "test_checkpoint_recovery",
@@ -90,6 +92,11 @@ class Plan:
     def unit_tests(self, is_quick: bool) -> list[Step]:
         targets = sorted({test.split(".")[0] for test in self._swift_tests()} - {"ProcessTests"})
         return [self._unit_step(target, is_quick) for target in targets]
+
+    def second_tier_unit_tests(self) -> Step:
+        for name in SECOND_TIER_UNIT_TESTS:
+            assert any(f"/{name}(" in test for test in self._swift_tests()), f"this test does not exist: {name}"
+        return self._swift_step("SimulationTests of the second tier", "|".join(SECOND_TIER_UNIT_TESTS), Load.COMPUTE)
 
     def process_tests(self, tier: Tier) -> list[Step]:
         tests = [test for test in self._swift_tests() if test.startswith("ProcessTests.")]

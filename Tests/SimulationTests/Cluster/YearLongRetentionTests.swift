@@ -1,3 +1,4 @@
+import ApusMutator
 import ApusNodeCore
 import ApusPrimitives
 import ApusService
@@ -150,7 +151,7 @@ import Testing
         "queues_with_metrics": 10, "task_types_of_nodes": 5, "lost_links": 2,
     ]
 
-    @Test
+    @Test(.enabled(if: !TestScale.isQuick, "runs in the second test tier"))
     func retainedStateDoesNotGrowOverAYear() {
         let workload = DailyWorkload(Self.settings)
         workload.world.run(for: .seconds(10))

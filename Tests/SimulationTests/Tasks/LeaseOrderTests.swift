@@ -86,7 +86,7 @@ import Testing
     }
 
     /// With 50 owners, a node's information about the other owners is at most 250 ms old.
-    @Test(.enabled(if: !TestScale.isQuick, "runs only with the thorough tests"))
+    @Test(.enabled(if: !TestScale.isQuick, "runs in the second test tier"))
     func orderHoldsWithFiftyOwnersWhenOneIsSlow() throws {
         let cluster = try Self.makeCluster(57, nodes: 50)
         for node in 0..<50 { try Self.submit(cluster, at: node, 8, key: "large") }
