@@ -149,7 +149,7 @@ def main() -> int:
         release_tiers=release_tiers(options, groups), pattern=None if target else options.filter)
     # Builds run in this order. Each one makes tests ready that mostly wait, and the next build uses the CPU time that they leave.
     steps = [tests.debug_build()] if groups & {*PROCESS_GROUPS, "field"} else []
-    if tests.release_tiers or "field" in groups:
+    if tests.release_tiers or (needs_all_tools and not options.filter):
         steps.append(plan.release_build())
     if groups - {"simulation", "field"}:
         steps.append(tests.test_build(lambda: swift_steps(tests, groups, is_quick=not (is_thorough or options.filter)), target))
