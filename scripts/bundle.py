@@ -16,9 +16,9 @@ import sys
 ROOT = pathlib.Path(__file__).resolve().parents[1] / "Sources/Clients/python"
 NOTICE = "# Generated from the package `apus` by scripts/bundle.py. Do not edit.\n"
 #: `python apus.py worker ...` runs the package's command line, if the package is next to the file.
-MAIN = '''if __name__ == "__main__":
+MAIN = """if __name__ == "__main__":
     sys.exit(importlib.import_module("apus.__main__").main())
-'''
+"""
 
 
 class Module:
@@ -34,16 +34,22 @@ class Module:
         functions = [node for node in ast.walk(self.tree) if isinstance(node, (ast.FunctionDef, ast.AsyncFunctionDef)) and not is_eager]
         statements = [*self.tree.body, *(inner for function in functions for inner in ast.walk(function))]
         for node in statements:
-            if isinstance(node, ast.Import) and any(is_in_package(alias.name) for alias in node.names) or isinstance(node, ast.ImportFrom) and (
-                    node.level or is_in_package(node.module) and ROOT.joinpath(*f"{node.module}".split(".")).is_dir()):
+            if (
+                isinstance(node, ast.Import)
+                and any(is_in_package(alias.name) for alias in node.names)
+                or isinstance(node, ast.ImportFrom)
+                and (node.level or is_in_package(node.module) and ROOT.joinpath(*f"{node.module}".split(".")).is_dir())
+            ):
                 sys.exit(f"{self.path}:{node.lineno}: a module of the single file must import as `from apus.MODULE import NAME`")
         return [f"{node.module}" for node in statements if isinstance(node, ast.ImportFrom) and is_in_package(node.module)]
 
     def standard_imports(self) -> list[ast.Import | ast.ImportFrom]:
         """Returns the module's top-level imports from the standard library."""
-        return [node for node in self.tree.body
-                if isinstance(node, ast.Import)
-                or isinstance(node, ast.ImportFrom) and not is_in_package(node.module) and node.module != "__future__"]
+        return [
+            node
+            for node in self.tree.body
+            if isinstance(node, ast.Import) or isinstance(node, ast.ImportFrom) and not is_in_package(node.module) and node.module != "__future__"
+        ]
 
     def defined_names(self) -> set[str]:
         """Returns the names that the module defines at the top level."""

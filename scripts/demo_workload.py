@@ -31,13 +31,20 @@ Job = dict[str, typing.Any]
 Table = tuple[str, str, str, bool, list[str], str | None]
 
 OPERATIONS: dict[str, Callable[[typing.Any], typing.Any]] = {
-    "count": len, "sum": math.fsum, "mean": numpy.mean, "min": numpy.min, "max": numpy.max,
-    "median": numpy.median, "std": numpy.std, "var": numpy.var,
+    "count": len,
+    "sum": math.fsum,
+    "mean": numpy.mean,
+    "min": numpy.min,
+    "max": numpy.max,
+    "median": numpy.median,
+    "std": numpy.std,
+    "var": numpy.var,
 }
 
 
 def sample_tables() -> list[Table]:
     """Returns, for each sample CSV file: its name, text, delimiter, whether it has a header, its columns, and the column to group by."""
+
     def read_csv(name: str) -> str:
         path = os.path.join(DATA, name)
         content = pathlib.Path(path).read_bytes()
@@ -56,8 +63,7 @@ def sample_tables() -> list[Table]:
         ("diabetes_data_raw.csv", read_csv("diabetes_data_raw.csv.gz"), " ", False, diabetes, "sex"),
         ("diabetes_target.csv", read_csv("diabetes_target.csv.gz"), ",", False, ["progression"], None),
         ("linnerud_exercise.csv", read_csv("linnerud_exercise.csv"), " ", True, ["Chins", "Situps", "Jumps"], None),
-        ("linnerud_physiological.csv", read_csv("linnerud_physiological.csv"), " ", True, ["Weight", "Waist", "Pulse"],
-         None),
+        ("linnerud_physiological.csv", read_csv("linnerud_physiological.csv"), " ", True, ["Weight", "Waist", "Pulse"], None),
     ]
 
 
@@ -74,8 +80,7 @@ def data_jobs() -> Iterator[Job]:
             threshold = float(numpy.mean(values[:, columns.index(column)]))
             for filtered in (False, True):
                 payload = {
-                    "input": {"format": "csv", "text": text, "delimiter": delimiter, "header": header,
-                              "columns": columns},
+                    "input": {"format": "csv", "text": text, "delimiter": delimiter, "header": header, "columns": columns},
                     "aggregate": [{"op": op, "column": column, "as": op} for op in OPERATIONS],
                 }
                 if group:
@@ -83,8 +88,13 @@ def data_jobs() -> Iterator[Job]:
                 if filtered:
                     payload["filter"] = [{"column": column, "op": ">", "value": threshold}]
                 yield {
-                    "type": "data", "payload": payload, "values": values, "columns": columns, "group": group,
-                    "column": column, "threshold": threshold if filtered else None,
+                    "type": "data",
+                    "payload": payload,
+                    "values": values,
+                    "columns": columns,
+                    "group": group,
+                    "column": column,
+                    "threshold": threshold if filtered else None,
                     "name": f"{name}: {column}{' above its mean' if filtered else ''}",
                 }
 
@@ -96,22 +106,39 @@ def image_jobs() -> Iterator[Job]:
         for kind in ("jpeg", "png", "webp"):
             for side in (48, 64, 96, 128, 256):
                 yield {
-                    "type": "image", "path": path, "side": side, "name": f"{photograph}: {side} {kind}",
-                    "payload": {"operation": "thumbnail", "input": {"base64": content}, "width": side, "height": side,
-                                "format": kind, **({} if kind == "png" else {"quality": 90})},
+                    "type": "image",
+                    "path": path,
+                    "side": side,
+                    "name": f"{photograph}: {side} {kind}",
+                    "payload": {
+                        "operation": "thumbnail",
+                        "input": {"base64": content},
+                        "width": side,
+                        "height": side,
+                        "format": kind,
+                        **({} if kind == "png" else {"quality": 90}),
+                    },
                 }
 
 
 def email_jobs(count: int) -> Iterator[Job]:
     for number in range(count):
         yield {
-            "type": "email", "name": f"email {number}",
+            "type": "email",
+            "name": f"email {number}",
             "payload": {
-                "to": [f"Käufer {number} <buyer{number}@example.com>"], "from": "Apus <shop@example.com>",
-                "subject": f"Your order {number} – thank you ✓", "text": f"Grüße, order {number} is on its way.\n",
+                "to": [f"Käufer {number} <buyer{number}@example.com>"],
+                "from": "Apus <shop@example.com>",
+                "subject": f"Your order {number} – thank you ✓",
+                "text": f"Grüße, order {number} is on its way.\n",
                 "html": f"<p>Grüße, order <b>{number}</b> is on its way.</p>\n",
-                "attachments": [{"filename": f"order-{number}.csv", "content_type": "text/csv",
-                                 "content_base64": base64.b64encode(f"order\n{number}\n".encode()).decode()}],
+                "attachments": [
+                    {
+                        "filename": f"order-{number}.csv",
+                        "content_type": "text/csv",
+                        "content_base64": base64.b64encode(f"order\n{number}\n".encode()).decode(),
+                    }
+                ],
             },
         }
 
@@ -127,8 +154,7 @@ def check_data(job: Job, relative_errors: list[float]) -> None:
     filtered = values if job["threshold"] is None else values[values[:, column] > job["threshold"]]
     keys = [None] if job["group"] is None else list(dict.fromkeys(filtered[:, job["columns"].index(job["group"])]))
     if result["input_rows"] != len(values) or len(result["rows"]) != len(keys):
-        raise ValueError(
-            f"{result['input_rows']} rows in {len(result['rows'])} groups, expected {len(values)} in {len(keys)}")
+        raise ValueError(f"{result['input_rows']} rows in {len(result['rows'])} groups, expected {len(values)} in {len(keys)}")
     for key, row in zip(keys, result["rows"]):
         if key is not None and row[job["group"]] != key:
             raise ValueError(f"group {row[job['group']]}, expected {key}")
@@ -189,7 +215,11 @@ def check_email(job: Job, work: str) -> None:
 
 
 def report(
-    jobs: list[Job], cluster: typing.Any, options: argparse.Namespace, killed_at: float | None, seconds: float,
+    jobs: list[Job],
+    cluster: typing.Any,
+    options: argparse.Namespace,
+    killed_at: float | None,
+    seconds: float,
 ) -> int:
     """Checks every result, prints a summary, and returns the exit code."""
     relative_errors: list[float] = []
@@ -213,20 +243,22 @@ def report(
     tasks = [job["task"] for job in jobs]
     total = collections.Counter(job["type"] for job in jobs)
     outcomes = collections.Counter(task["status"] for task in tasks)
-    print(f"\nTasks      {len(jobs)} in {seconds:.1f} s: "
-          + ", ".join(f"{n} {status}" for status, n in outcomes.most_common()))
-    print("Accepted   " + ", ".join(f"{n} by {node}" for node, n in sorted(
-        collections.Counter(job["accepted_by"] for job in jobs).items())))
-    print("Ran        " + ", ".join(f"{n} on {worker}" for worker, n in sorted(
-        collections.Counter(str(task.get("worker")) for task in tasks).items()))
-        + f"; {sum(task.get('stolen_by') is not None for task in tasks)} were stolen")
+    print(f"\nTasks      {len(jobs)} in {seconds:.1f} s: " + ", ".join(f"{n} {status}" for status, n in outcomes.most_common()))
+    print("Accepted   " + ", ".join(f"{n} by {node}" for node, n in sorted(collections.Counter(job["accepted_by"] for job in jobs).items())))
+    print(
+        "Ran        "
+        + ", ".join(f"{n} on {worker}" for worker, n in sorted(collections.Counter(str(task.get("worker")) for task in tasks).items()))
+        + f"; {sum(task.get('stolen_by') is not None for task in tasks)} were stolen"
+    )
     print(
         f"Retries    {sum((task.get('attempt') or 1) > 1 for task in tasks)} tasks needed more than one attempt, "
         f"{sum(task.get('interruptions') or 0 for task in tasks)} attempts were interrupted, "
-        f"{sum(task.get('duplicates_discarded') or 0 for task in tasks)} duplicate results were discarded")
+        f"{sum(task.get('duplicates_discarded') or 0 for task in tasks)} duplicate results were discarded"
+    )
     print(
         f"Requests   {cluster.refused} refused connections, {cluster.no_response} without a response, {cluster.busy} rejected as busy; each was "
-        "retried on the next node")
+        "retried on the next node"
+    )
     if killed_at is not None:
         victim = options.nodes[options.kill - 1]
         before = [job for job in jobs if job["accepted_at"] < killed_at]
@@ -234,15 +266,18 @@ def report(
         done = sum(job["task"]["status"] == "completed" for job in orphans)
         print(
             f"Killed     node {options.kill} ({victim}) after {len(before)} tasks were accepted; it had accepted {len(orphans)} of them, of which "
-            f"{done} completed")
+            f"{done} completed"
+        )
     if relative_errors:
         print(
             f"Aggregates {correct['data']} of {total['data']} correct: {len(relative_errors)} values compared with numpy "
-            f"{numpy.__version__}, largest relative error {max(relative_errors):.1e} (allowed {AGGREGATE_TOLERANCE:.0e})")
+            f"{numpy.__version__}, largest relative error {max(relative_errors):.1e} (allowed {AGGREGATE_TOLERANCE:.0e})"
+        )
     if color_differences:
         print(
             f"Thumbnails {correct['image']} of {total['image']} correct: same sizes as Pillow {PIL.__version__}, largest mean color difference "
-            f"{max(color_differences):.2f} of 255 (allowed {COLOR_TOLERANCE})")
+            f"{max(color_differences):.2f} of 255 (allowed {COLOR_TOLERANCE})"
+        )
     print(f"Emails     {correct['email']} of {total['email']} correct: Python's parser found no defects")
     for problem in problems[:20]:
         print(f"WRONG      {problem}")

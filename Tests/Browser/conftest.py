@@ -141,8 +141,9 @@ class Page:
     def await_row(self, *parts, seconds=30):
         """Waits for a row that has all of these texts."""
         with self.describing_page_on_failure():
-            return wait_until(
-                lambda: next((row for row in self.rows() if all(part in row for part in parts)), None), f"a row with {parts}", seconds)[0]
+            return wait_until(lambda: next((row for row in self.rows() if all(part in row for part in parts)), None), f"a row with {parts}", seconds)[
+                0
+            ]
 
     def await_text(self, selector, text):
         with self.describing_page_on_failure():
@@ -190,11 +191,15 @@ class Page:
 
         Returns a function that waits for the match and returns its time.
         """
-        self.script("""const [selector, pattern] = arguments;
+        self.script(
+            """const [selector, pattern] = arguments;
             window.seen = null;
             const check = () => new RegExp(pattern).test(document.querySelector(selector)?.innerText)
                 ? window.seen = Date.now() / 1000 : setTimeout(check, 5);
-            check();""", selector, pattern)
+            check();""",
+            selector,
+            pattern,
+        )
         return lambda: wait_until(lambda: self.script("return window.seen"), f"{selector} shows {pattern}")[0]
 
     def press(self, *keys):

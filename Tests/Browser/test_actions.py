@@ -52,16 +52,22 @@ def next_second():
 
 
 def test_approve_a_waiting_step(cluster, page):
-    workflow, ids = submit_workflow(cluster, "refund", [
-        {"ref": "review", "task_type": "apus.wait", "queue": "refunds", "payload": f"Refund {MARKUP}?"},
-        {"ref": "audit", "task_type": "apus.wait", "queue": "refunds", "depends_on": ["review"]},
-        {"ref": "pay", "task_type": "noop", "depends_on": ["audit"]}])
+    workflow, ids = submit_workflow(
+        cluster,
+        "refund",
+        [
+            {"ref": "review", "task_type": "apus.wait", "queue": "refunds", "payload": f"Refund {MARKUP}?"},
+            {"ref": "audit", "task_type": "apus.wait", "queue": "refunds", "depends_on": ["review"]},
+            {"ref": "pay", "task_type": "noop", "depends_on": ["audit"]},
+        ],
+    )
     page.open(cluster.address["node-1"])
     page.click("Tasks", "#pages")
     page.click("Awaiting approval")
     page.fill("Queue", "refunds" + Keys.ENTER, "main")
     wait_until(
-        lambda: [row.split()[:4] for row in page.rows()] == [["Awaiting", "approval", "apus.wait", "refunds"]], "only the first step is listed")
+        lambda: [row.split()[:4] for row in page.rows()] == [["Awaiting", "approval", "apus.wait", "refunds"]], "only the first step is listed"
+    )
     page.click("apus.wait", "tbody")
     page.click("Approve", ".panel")
     page.await_text("dialog", f"Refund {MARKUP}?")
@@ -113,9 +119,15 @@ def test_send_a_signal(cluster, page):
 
 
 def test_retry_a_paused_workflow_with_a_corrected_payload(cluster, page):
-    workflow, ids = submit_workflow(cluster, "order 7", [
-        {"ref": "pack", "task_type": "sleep", "payload": {"seconds": "soon"}, "max_retries": 0},
-        {"ref": "ship", "task_type": "noop", "depends_on": ["pack"]}], on_task_failure="pause")
+    workflow, ids = submit_workflow(
+        cluster,
+        "order 7",
+        [
+            {"ref": "pack", "task_type": "sleep", "payload": {"seconds": "soon"}, "max_retries": 0},
+            {"ref": "ship", "task_type": "noop", "depends_on": ["pack"]},
+        ],
+        on_task_failure="pause",
+    )
     submit_workflow(cluster, "order 8", [{"ref": "wait", "task_type": "noop", "delay": HOUR}])
     wait_for_status(cluster, workflow, "paused")
     page.open(cluster.address["node-1"])
@@ -251,10 +263,26 @@ def test_create_a_schedule(cluster, page):
 
 
 def test_editing_a_schedule_keeps_the_fields_that_the_form_does_not_show(cluster, page):
-    hidden = {"max_retries": 7, "retry": {"backoff": "fixed", "base": 5}, "timeout": 12, "expires_in": 90, "delivery": "at_least_once",
-              "result_ttl": 60, "metadata": {"payload": "x"}, "fairness_key": "tenant-1", "submitted_by": "ops"}
-    body = {"cron": "@yearly", "time_zone": "Asia/Tokyo", "paused": True, "overlap": "queue", "catch_up": "one", "jitter": 1.5,
-            "task": {"task_type": "echo", "queue": "digests", "priority": 8, "payload": "PAYLOAD", **hidden}}
+    hidden = {
+        "max_retries": 7,
+        "retry": {"backoff": "fixed", "base": 5},
+        "timeout": 12,
+        "expires_in": 90,
+        "delivery": "at_least_once",
+        "result_ttl": 60,
+        "metadata": {"payload": "x"},
+        "fairness_key": "tenant-1",
+        "submitted_by": "ops",
+    }
+    body = {
+        "cron": "@yearly",
+        "time_zone": "Asia/Tokyo",
+        "paused": True,
+        "overlap": "queue",
+        "catch_up": "one",
+        "jitter": 1.5,
+        "task": {"task_type": "echo", "queue": "digests", "priority": 8, "payload": "PAYLOAD", **hidden},
+    }
     payload = EXACT.replace(",", ", ")
     before = json.loads(cluster.request_text("/api/schedules/digest", json.dumps(body).replace('"PAYLOAD"', payload), "PUT"))
     read = lambda: cluster.request("node-1", "/api/schedules/digest")

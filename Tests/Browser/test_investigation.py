@@ -94,8 +94,11 @@ def test_search_finds_a_task_by_metadata_and_shows_why_it_waits(shop, page):
 
 def test_search_matches_substrings_and_opens_a_full_id(shop, page):
     page.open(shop.url)
-    for text, parts in [("TRANSL", ["translate", "No worker serves"]), ("order 27 exp", ["charge", "order 27 expired"]),
-                         (shop.paused[0][:23], ["order=A-4700"])]:
+    for text, parts in [
+        ("TRANSL", ["translate", "No worker serves"]),
+        ("order 27 exp", ["charge", "order 27 expired"]),
+        (shop.paused[0][:23], ["order=A-4700"]),
+    ]:
         page.press("/", text, Keys.ENTER)
         page.await_row(*parts)
     page.press("/", shop.flow, Keys.ENTER)
@@ -109,8 +112,14 @@ def test_search_matches_substrings_and_opens_a_full_id(shop, page):
 
 
 def test_wait_reasons_have_the_same_label_in_all_views(shop, page):
-    reasons = {LONG_QUEUE_NAME: ("Paused", 60), "later": ("Delayed", 1), "after": ("Blocked", 2), "flaky": ("Retrying", 3),
-               "texts": ("No worker", 4), "slow": ("Throttled", 5)}
+    reasons = {
+        LONG_QUEUE_NAME: ("Paused", 60),
+        "later": ("Delayed", 1),
+        "after": ("Blocked", 2),
+        "flaky": ("Retrying", 3),
+        "texts": ("No worker", 4),
+        "slow": ("Throttled", 5),
+    }
     page.open(shop.url, "#queues")
     for queue, (word, count) in reasons.items():
         page.await_row(queue[-12:], f" {count} {word.lower()} ".replace("no worker", "without a worker"))
@@ -120,7 +129,8 @@ def test_wait_reasons_have_the_same_label_in_all_views(shop, page):
         page.click(word, ".toolbar")
         page.await_text(".chip[aria-current]", word)
         wait_until(
-            lambda word=word, count=count: [row.strip().startswith(word) for row in page.rows()] == [True] * min(50, count), f"{count} are {word}")
+            lambda word=word, count=count: [row.strip().startswith(word) for row in page.rows()] == [True] * min(50, count), f"{count} are {word}"
+        )
     page.navigate("#overview")
     page.await_text(".stats", "Paused 60")
     assert page.errors() == []
@@ -165,7 +175,8 @@ def test_list_shows_its_age_when_requests_fail(shop, page):
     page.driver.execute_cdp_cmd("Network.setBlockedURLs", {"urls": ["*/api/queues*"]})
     try:
         wait_until(
-            lambda: page.find(".list.stale") and re.fullmatch(r"Updated \d+ s ago", page.text(".age")), "the list is grayed out and shows its age")
+            lambda: page.find(".list.stale") and re.fullmatch(r"Updated \d+ s ago", page.text(".age")), "the list is grayed out and shows its age"
+        )
     finally:
         page.driver.execute_cdp_cmd("Network.setBlockedURLs", {"urls": []})
     page.await_text(".age", "Live")
@@ -253,8 +264,10 @@ def test_history_shows_the_task_type_that_was_slow_last_night(shop, page):
     page.await_text(".stats", "last night")
     tab_to(page, "last night")
     page.press(Keys.ENTER)
-    wait_until(lambda: page.rows() and re.match(r"report .* slower 12 s 1\.?0? s (\w+ )?21:\d\d", page.rows()[0].strip()),
-        "the slower task type is listed first")
+    wait_until(
+        lambda: page.rows() and re.match(r"report .* slower 12 s 1\.?0? s (\w+ )?21:\d\d", page.rows()[0].strip()),
+        "the slower task type is listed first",
+    )
     page.press("j", Keys.ARROW_RIGHT, Keys.ENTER)
     page.await_text("main h1", "report")
     page.await_text(".chip[aria-current]", "Hour")
@@ -326,11 +339,25 @@ LOADED_TEXT = "return document.querySelector('main:not(:has([aria-busy]))')?.tex
 
 @pytest.mark.parametrize(("width", "theme"), [(1440, "light"), (1150, "dark"), (390, "dark")])
 def test_each_view_fits_its_window(shop, page, width, theme):
-    views = {"#overview": LONG_QUEUE_NAME[-12:], "#tasks": "tasks", f"#tasks?queue={LONG_QUEUE_NAME}": "A-4759", f"#tasks/{shop.paused[2]}": "A-4702",
-             "#errors": "KeyError", "#queues": LONG_QUEUE_NAME[-12:], f"#queues/{LONG_QUEUE_NAME}": "Completed per minute",
-             "#types?span=week": "report", "#types/mail": "Deploys",
-             "#workflows": "catalogue", f"#workflows/{shop.flow}": "50 steps", "#workers": "web-1", "#schedules": "nightly",
-             "#topics": "orders.#", "#messages": "50 messages", "#nodes": "Unfinished tasks on disk", "#nodes/node-2": "Journal"}
+    views = {
+        "#overview": LONG_QUEUE_NAME[-12:],
+        "#tasks": "tasks",
+        f"#tasks?queue={LONG_QUEUE_NAME}": "A-4759",
+        f"#tasks/{shop.paused[2]}": "A-4702",
+        "#errors": "KeyError",
+        "#queues": LONG_QUEUE_NAME[-12:],
+        f"#queues/{LONG_QUEUE_NAME}": "Completed per minute",
+        "#types?span=week": "report",
+        "#types/mail": "Deploys",
+        "#workflows": "catalogue",
+        f"#workflows/{shop.flow}": "50 steps",
+        "#workers": "web-1",
+        "#schedules": "nightly",
+        "#topics": "orders.#",
+        "#messages": "50 messages",
+        "#nodes": "Unfinished tasks on disk",
+        "#nodes/node-2": "Journal",
+    }
     page.emulate_screen(width, theme)
     page.open(shop.url)
     for fragment, text in views.items():
@@ -370,9 +397,12 @@ def test_on_a_phone_the_header_is_short_and_times_do_not_wrap(shop, page):
     page.open(shop.url, "#types/mail")
     page.await_row("mailer 7")
     assert page.script("return document.querySelector('main').getBoundingClientRect().top") < 110
-    assert page.script("""const range = document.createRange();
+    assert (
+        page.script("""const range = document.createRange();
         range.selectNodeContents(document.querySelector("[aria-label=Deploys] tbody td:nth-child(2)"));
-        return range.getClientRects().length""") == 1
+        return range.getClientRects().length""")
+        == 1
+    )
 
 
 def test_on_a_phone_no_bar_covers_another(shop, page):
@@ -385,7 +415,10 @@ def test_on_a_phone_no_bar_covers_another(shop, page):
     page.await_row("A-4759")
     page.find("td.pick")[0].click()
     page.await_text(".bulk", "1 selected")
-    assert page.script("""return [...document.querySelectorAll(".bulk button")].map(button => {
+    assert (
+        page.script("""return [...document.querySelectorAll(".bulk button")].map(button => {
         const {x, y, width, height} = button.getBoundingClientRect();
         return [2, height - 2].every(dy => document.elementFromPoint(x + width / 2, y + dy) === button);
-    })""") == [True] * 3
+    })""")
+        == [True] * 3
+    )

@@ -122,11 +122,13 @@ def test_bulk_retry_skips_tasks_that_fail_after_the_preview(cluster, page):
     page.open(cluster.address["node-1"], "#errors?queue=accounts")
     wait_until(lambda: len(page.rows()) == 6, "two groups and four tasks")
     # The preview excludes tasks that failed within the last second, so reopen it until it counts all three.
-    wait_until(lambda: page.script("""const dialog = document.querySelector("dialog");
+    wait_until(
+        lambda: page.script("""const dialog = document.querySelector("dialog");
         if (dialog?.innerText.includes("3 tasks")) return true;
         if (dialog) dialog.close();
         else [...document.querySelectorAll("tbody tr")].find(row => row.innerText.includes("account")).querySelector("button").click();"""),
-        "the preview counts them")
+        "the preview counts them",
+    )
     late = cluster.create_dead_letter("no such account 9", queue="accounts")
     page.find("dialog .primary")[0].click()
     runs = lambda id: cluster.request("node-1", f"/api/tasks/{id}")["run"]

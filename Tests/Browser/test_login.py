@@ -20,8 +20,20 @@ class SecuredNode:
             addresses = [f"127.0.0.1:{listener.getsockname()[1]}" for listener in (http, peer, read_only)]
         self.url = f"http://{addresses[0]}"
         self.read_only_url = f"http://{addresses[2]}"
-        self.command = [BINARY, "node", "--http", addresses[0], "--peer", addresses[1], "--read-only", addresses[2], "--data", directory / "data",
-                        "--log-level", "error"]
+        self.command = [
+            BINARY,
+            "node",
+            "--http",
+            addresses[0],
+            "--peer",
+            addresses[1],
+            "--read-only",
+            addresses[2],
+            "--data",
+            directory / "data",
+            "--log-level",
+            "error",
+        ]
         self.token = ""
 
     def start(self, *options):
@@ -96,8 +108,12 @@ def test_read_only_address_allows_search_but_no_actions(secured_node, page):
     headers = {"Content-Type": "application/json", "Authorization": f"Bearer {secured_node.token}"}
     urllib.request.urlopen(urllib.request.Request(f"{secured_node.url}/api/tasks?wait=20", task, headers), timeout=30).close()
     page.open(secured_node.read_only_url, f"#token={secured_node.token}")
-    for fragment, text in {"#tasks?text=SUCH": "no such order", "#errors": "1 dead letter", "#queues/default": "Last minute",
-                         "#types/fail": "Served by"}.items():
+    for fragment, text in {
+        "#tasks?text=SUCH": "no such order",
+        "#errors": "1 dead letter",
+        "#queues/default": "Last minute",
+        "#types/fail": "Served by",
+    }.items():
         page.navigate(fragment)
         page.await_text("main", text)
         assert page.buttons() <= {"Table", "Copy"}, fragment
@@ -107,6 +123,7 @@ def test_read_only_address_allows_search_but_no_actions(secured_node, page):
 @pytest.fixture(scope="module")
 def write_buttons(secured_node):
     """For each view with write actions: its link, a text that shows it has loaded, and its buttons for the submit and admin scopes."""
+
     def send(path, body, method="POST"):
         headers = {"Content-Type": "application/json", "Authorization": f"Bearer {secured_node.token}"}
         request = urllib.request.Request(secured_node.url + path, json.dumps(body).encode(), headers, method=method)
@@ -123,12 +140,15 @@ def write_buttons(secured_node):
     ]
 
 
-@pytest.mark.parametrize(("address", "scopes", "label", "explanation"), [
-    ("read_only_url", "admin", "Read-only", "This address is read-only"),
-    ("url", "read", "Read-only", "require the submit scope"),
-    ("url", "read,submit", "Limited access", "require the admin scope"),
-    ("url", "admin", None, None),
-])
+@pytest.mark.parametrize(
+    ("address", "scopes", "label", "explanation"),
+    [
+        ("read_only_url", "admin", "Read-only", "This address is read-only"),
+        ("url", "read", "Read-only", "require the submit scope"),
+        ("url", "read,submit", "Limited access", "require the admin scope"),
+        ("url", "admin", None, None),
+    ],
+)
 def test_only_permitted_actions_are_offered(secured_node, write_buttons, page, address, scopes, label, explanation):
     token = secured_node.token_command("add", f"{address}-{scopes.replace(',', '-')}", "--scopes", scopes)
     page.open(getattr(secured_node, address), f"#token={token}")

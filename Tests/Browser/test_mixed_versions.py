@@ -32,9 +32,18 @@ def test_dashboard_works_after_failing_over_to_an_older_node(mixed_cluster, page
     page.await_row("sleep", "Starts in")
     mixed_cluster.request("node-2", f"/api/tasks/{later}", {"run_at": None}, "PATCH")
     page.await_row("Completed", "sleep")
-    for fragment, text in {"#overview": "billing", "#tasks?text=fail": "no such account", "#errors": "Retry 1", "#queues/billing": "Last minute",
-                         "#types": "sleep", "#types/sleep": "Served by", "#workflows": "order", f"#workflows/{flow}": "2 steps",
-                         "#workers": "No worker", "#nodes/node-1": "New owner"}.items():
+    for fragment, text in {
+        "#overview": "billing",
+        "#tasks?text=fail": "no such account",
+        "#errors": "Retry 1",
+        "#queues/billing": "Last minute",
+        "#types": "sleep",
+        "#types/sleep": "Served by",
+        "#workflows": "order",
+        f"#workflows/{flow}": "2 steps",
+        "#workers": "No worker",
+        "#nodes/node-1": "New owner",
+    }.items():
         page.navigate(fragment)
         page.await_text("main", text)
         wait_until(lambda: not page.find("main [role=alert]"), f"{fragment} sends no request that the older node rejects")

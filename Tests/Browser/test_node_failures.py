@@ -38,11 +38,16 @@ def test_dashboard_leaves_a_paused_node_and_returns_when_it_resumes(disposable_c
 
 
 def test_dashboard_falls_back_to_server_sent_events(disposable_cluster, page):
-    script = page.driver.execute_cdp_cmd("Page.addScriptToEvaluateOnNewDocument", {"source": """
+    script = page.driver.execute_cdp_cmd(
+        "Page.addScriptToEvaluateOnNewDocument",
+        {
+            "source": """
         window.WebSocket = class extends EventTarget {
           constructor() { super(); setTimeout(() => this.onclose?.(new Event("close"))); }
           close() {}
-        };"""})
+        };"""
+        },
+    )
     try:
         page.open(disposable_cluster.address["node-1"])
         matched_at = page.watch(".source", "Connected to node-[23]")
@@ -90,7 +95,8 @@ def test_loss_of_quorum_is_reported(quorum_cluster, page):
     for node in ("node-2", "node-3"):
         quorum_cluster.signal_node(node)
     wait_until(
-        lambda: "Degraded: no quorum, 1 of 3 voting nodes reachable" in page.text(".health-summary"), "the status bar reports the loss of quorum")
+        lambda: "Degraded: no quorum, 1 of 3 voting nodes reachable" in page.text(".health-summary"), "the status bar reports the loss of quorum"
+    )
     page.find(".health-summary a")[0].click()
     wait_until(lambda: "Missing: node-2 and node-3" in page.text("main"), "the recovery view lists the missing nodes")
     assert page.errors() == []

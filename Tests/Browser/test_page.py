@@ -8,8 +8,21 @@ from conftest import wait_until
 from selenium.webdriver.common.keys import Keys
 
 MARKUP = "<img src=x onerror=alert(1)><b>&amp;"
-VIEWS = ("#overview", "#tasks", "#errors", "#queues", "#queues/default", "#types", "#workflows", "#workers", "#schedules", "#topics", "#nodes",
-          "#nodes/node-1", "#nodes?missing")
+VIEWS = (
+    "#overview",
+    "#tasks",
+    "#errors",
+    "#queues",
+    "#queues/default",
+    "#types",
+    "#workflows",
+    "#workers",
+    "#schedules",
+    "#topics",
+    "#nodes",
+    "#nodes/node-1",
+    "#nodes?missing",
+)
 CONTROLS = ("button", "link", "searchbox", "combobox", "textbox", "checkbox", "spinbutton", "menuitem")
 
 
@@ -19,8 +32,15 @@ def test_markup_in_user_data_is_rendered_as_text(cluster, page):
     page.open(cluster.address["node-1"])
     page.script("window.violations = []; addEventListener('securitypolicyviolation', event => violations.push(event.violatedDirective))")
     quoted = urllib.parse.quote(MARKUP, safe="")
-    for fragment in ("#errors", f"#tasks/{id}", f"#tasks?text={quoted}", f"#tasks?since={quoted}", "#workflows", f"#workflows/{flow}",
-                  f"#queues/{quoted}"):
+    for fragment in (
+        "#errors",
+        f"#tasks/{id}",
+        f"#tasks?text={quoted}",
+        f"#tasks?since={quoted}",
+        "#workflows",
+        f"#workflows/{flow}",
+        f"#queues/{quoted}",
+    ):
         page.script("location.hash = arguments[0]", fragment)
         wait_until(lambda: MARKUP in page.script("return document.querySelector('main').textContent"), f"{fragment} shows it as it is")
         assert not page.find("main img"), fragment
@@ -39,15 +59,18 @@ def test_requests_go_only_to_cluster_members(cluster, page):
     assert hosts and hosts <= {urllib.parse.urlsplit(a).netloc for a in cluster.address.values()}
 
 
-@pytest.mark.parametrize(("link", "view", "field", "value"), [
-    ("#now", "Overview", None, None),
-    ("#failed?queue=billing", "Errors", "queue", "billing"),
-    ("#failed?sort=since", "Errors", "sort", "first-seen"),
-    ("#plans", "Schedules", None, None),
-    ("#messages", "Topics", None, None),
-    ("#tasks?in=register", "Tasks", "in", "archive"),
-    ("#queues?sort=run-95", "Queues", "sort", "p95-run-time"),
-])
+@pytest.mark.parametrize(
+    ("link", "view", "field", "value"),
+    [
+        ("#now", "Overview", None, None),
+        ("#failed?queue=billing", "Errors", "queue", "billing"),
+        ("#failed?sort=since", "Errors", "sort", "first-seen"),
+        ("#plans", "Schedules", None, None),
+        ("#messages", "Topics", None, None),
+        ("#tasks?in=register", "Tasks", "in", "archive"),
+        ("#queues?sort=run-95", "Queues", "sort", "p95-run-time"),
+    ],
+)
 def test_former_links_still_work(cluster, page, link, view, field, value):
     page.open(cluster.address["node-1"], link)
     page.await_text("#pages [aria-current=page]", view)

@@ -27,8 +27,14 @@ class HostImage:
     """An image that consists of the host's file system and the executable under test."""
 
     root, user, workdir, entrypoint = "/", "", "/tmp", (BINARY, "node")
-    environment = {"PATH": os.environ["PATH"], "HOME": "/tmp", "APUS_HTTP": "0.0.0.0:8000", "APUS_PEER": "0.0.0.0:9000", "APUS_ADVERTISE": "auto",
-                   "APUS_NAME": "auto"}
+    environment = {
+        "PATH": os.environ["PATH"],
+        "HOME": "/tmp",
+        "APUS_HTTP": "0.0.0.0:8000",
+        "APUS_PEER": "0.0.0.0:9000",
+        "APUS_ADVERTISE": "auto",
+        "APUS_NAME": "auto",
+    }
 
 
 class Container(Node):
@@ -43,13 +49,27 @@ class Container(Node):
         if files:
             inside = ["sh", "-c", f'ulimit -n {files}; exec "$@"', "sh", *inside]
         # `unshare` stays outside the container, and exits when its child does.
-        self.command = ["unshare", "--mount", "--pid", "--fork", "--kill-child", "sh", "-ec", ENTER_CONTAINER, "sh", image.root, cpu, image.user,
-            *inside]
+        self.command = [
+            "unshare",
+            "--mount",
+            "--pid",
+            "--fork",
+            "--kill-child",
+            "sh",
+            "-ec",
+            ENTER_CONTAINER,
+            "sh",
+            image.root,
+            cpu,
+            image.user,
+            *inside,
+        ]
         self.start()
 
     def await_ready(self):
         wait_until(
-            lambda: self.process.poll() is not None or self.request("GET", "/readyz")[0] == 200, lambda: f"ready: {self.log.read_text()[-3000:]}")
+            lambda: self.process.poll() is not None or self.request("GET", "/readyz")[0] == 200, lambda: f"ready: {self.log.read_text()[-3000:]}"
+        )
         assert self.process.poll() is None, self.log.read_text()
         return self
 

@@ -57,6 +57,26 @@ class Image:
     def run(self, command):
         variables = [f"{name}={value}" for name, value in self.environment.items()]
         result = subprocess.run(
-            ["unshare", "--mount", "--pid", "--fork", "--kill-child", "sh", "-ec", 'mount -t proc proc "$0/proc"; exec chroot "$0" "$@"', self.root,
-             "env", "-i", "DEBIAN_FRONTEND=noninteractive", *variables, "sh", "-c", command], capture_output=True, text=True, check=False)
+            [
+                "unshare",
+                "--mount",
+                "--pid",
+                "--fork",
+                "--kill-child",
+                "sh",
+                "-ec",
+                'mount -t proc proc "$0/proc"; exec chroot "$0" "$@"',
+                self.root,
+                "env",
+                "-i",
+                "DEBIAN_FRONTEND=noninteractive",
+                *variables,
+                "sh",
+                "-c",
+                command,
+            ],
+            capture_output=True,
+            text=True,
+            check=False,
+        )
         assert result.returncode == 0, f"{command}\n{result.stdout[-2000:]}{result.stderr[-2000:]}"

@@ -101,7 +101,10 @@ class Network:
         with open(self.directory / "relay.log", "wb") as log:
             process = subprocess.Popen(
                 [sys.executable, pathlib.Path(__file__).with_name("delay_relay.py"), str(milliseconds), str(loss), *namespaces],
-                stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=log)
+                stdin=subprocess.PIPE,
+                stdout=subprocess.PIPE,
+                stderr=log,
+            )
         self.processes.append(process)
         assert process.stdout.readline() == b"ready\n", (self.directory / "relay.log").read_text()
         return process
@@ -133,15 +136,27 @@ class Node:
         self.machine, self.network, self.name = machine, machine.network, name
         self.log = self.network.directory / f"{name}.log"
         self.command = [
-            BINARY, "node", "--name", name, "--http", f"{machine.address}:8000", "--data", data or self.network.directory / name, "--slots", "4",
-            *(() if "--peer" in arguments else ("--peer", f"{machine.address}:9000")), *arguments]
+            BINARY,
+            "node",
+            "--name",
+            name,
+            "--http",
+            f"{machine.address}:8000",
+            "--data",
+            data or self.network.directory / name,
+            "--slots",
+            "4",
+            *(() if "--peer" in arguments else ("--peer", f"{machine.address}:9000")),
+            *arguments,
+        ]
         self.environment, self.options = environment, options
         self.start()
 
     def start(self):
         with open(self.log, "ab") as log:
             self.process = self.network.start(
-                self.command, self.machine.namespace, env={**os.environ, **self.environment}, **{"stdout": log, "stderr": log, **self.options})
+                self.command, self.machine.namespace, env={**os.environ, **self.environment}, **{"stdout": log, "stderr": log, **self.options}
+            )
 
     def kill(self):
         self.process.kill()
@@ -176,7 +191,9 @@ class Node:
         """Waits for a cluster warning that contains `text`, and returns it."""
         return wait_until(
             lambda: next((warning for warning in self.warnings if text in warning), None),
-            lambda: f"{self.name} warns about {text!r}: {self.warnings}", seconds)
+            lambda: f"{self.name} warns about {text!r}: {self.warnings}",
+            seconds,
+        )
 
     def is_healthy(self, members):
         report = self.cluster
@@ -192,7 +209,9 @@ class Node:
         for id in ids:
             wait_until(
                 lambda: self.request("GET", f"/api/tasks/{id}?wait=5")[1]["status"] == "completed",  # noqa: B023
-                lambda: f"{id} has completed: {self.request('GET', f'/api/tasks/{id}')}", seconds)  # noqa: B023
+                lambda: f"{id} has completed: {self.request('GET', f'/api/tasks/{id}')}",  # noqa: B023
+                seconds,
+            )
 
 
 def await_healthy(nodes, seconds=60):

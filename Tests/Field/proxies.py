@@ -80,8 +80,11 @@ class Proxy:
         """Returns the status code, the lowercased headers and the body of the response."""
         body_options = [] if body is None else ["--json", "@-"]
         result = subprocess.run(
-            ["curl", "-sS", "--max-time", "100", "--dump-header", "-", *self.options, *body_options, *options, self.url + path], input=body,
-            capture_output=True, check=False)
+            ["curl", "-sS", "--max-time", "100", "--dump-header", "-", *self.options, *body_options, *options, self.url + path],
+            input=body,
+            capture_output=True,
+            check=False,
+        )
         assert result.returncode == 0, f"{self.name}: {result.stderr.decode()}{result.stdout[:500]!r}"
         head, response = b"", result.stdout
         # Skip interim responses such as "100 Continue".
@@ -112,9 +115,27 @@ def adapt_config(text, nodes, port, tls_port=None, directory=None):
 
 def create_credentials(directory):
     subprocess.run(
-        ["openssl", "req", "-x509", "-newkey", "rsa:2048", "-nodes", "-days", "2", "-subj", f"/CN={HOST}", "-addext",
-         f"subjectAltName=DNS:{HOST},IP:127.0.0.1", "-keyout", directory / "key.pem", "-out", directory / "certificate.pem"],
-        check=True, capture_output=True)
+        [
+            "openssl",
+            "req",
+            "-x509",
+            "-newkey",
+            "rsa:2048",
+            "-nodes",
+            "-days",
+            "2",
+            "-subj",
+            f"/CN={HOST}",
+            "-addext",
+            f"subjectAltName=DNS:{HOST},IP:127.0.0.1",
+            "-keyout",
+            directory / "key.pem",
+            "-out",
+            directory / "certificate.pem",
+        ],
+        check=True,
+        capture_output=True,
+    )
     name, password = LOGIN.split(":")
     digest = subprocess.run(["openssl", "passwd", "-apr1", password], check=True, capture_output=True, text=True).stdout
     (directory / "users").write_text(f"{name}:{digest}")
@@ -125,8 +146,10 @@ def start_nginx(proxy, site):
     directory = proxy.directory
     main = pathlib.Path("/etc/nginx/nginx.conf").read_text()
     for old, new in (
-        (r"^user .*;", "user root;" if os.geteuid() == 0 else ""), (r"^pid .*;", f"pid {directory}/pid;"),
-        (r"(error|access)_log \S+;", rf"\1_log {directory}/\1.log;"), (r"include /etc/nginx/conf\.d/.*;", f"include {directory}/site.conf;"),
+        (r"^user .*;", "user root;" if os.geteuid() == 0 else ""),
+        (r"^pid .*;", f"pid {directory}/pid;"),
+        (r"(error|access)_log \S+;", rf"\1_log {directory}/\1.log;"),
+        (r"include /etc/nginx/conf\.d/.*;", f"include {directory}/site.conf;"),
         (r"include /etc/nginx/sites-enabled/.*;", "".join(f"{kind}_temp_path {directory}/{kind};" for kind in ("client_body", "proxy"))),
     ):
         main, count = re.subn(old, new, main, flags=re.MULTILINE)
@@ -138,15 +161,28 @@ def start_nginx(proxy, site):
 
 def start_haproxy(proxy, site):
     packaged = pathlib.Path("/etc/haproxy/haproxy.cfg").read_text()
-    (proxy.directory / "haproxy.cfg").write_text(packaged[packaged.index("\ndefaults"):] + "\n" + site)
+    (proxy.directory / "haproxy.cfg").write_text(packaged[packaged.index("\ndefaults") :] + "\n" + site)
     return proxy.start("haproxy", "-db", "-f", proxy.directory / "haproxy.cfg")
 
 
 def start_varnish(proxy, site):
     (proxy.directory / "site.vcl").write_text(site)
     return proxy.start(
-        "varnishd", "-F", "-j", "none", "-n", proxy.directory / "work", "-T", "none", "-a", f"127.0.0.1:{proxy.port}", "-s", "malloc,64m",
-        "-f", proxy.directory / "site.vcl")
+        "varnishd",
+        "-F",
+        "-j",
+        "none",
+        "-n",
+        proxy.directory / "work",
+        "-T",
+        "none",
+        "-a",
+        f"127.0.0.1:{proxy.port}",
+        "-s",
+        "malloc,64m",
+        "-f",
+        proxy.directory / "site.vcl",
+    )
 
 
 def missing_programs():
@@ -177,13 +213,16 @@ class ProxiedCluster:
         (directory / "home").mkdir()
         self.cluster = Cluster(directory / "home", [proxy.url for proxy in self.proxies.values() if HOST in proxy.url])
         nodes, proxies = self.cluster.ports, self.proxies
-        start_nginx(proxies["nginx"],
-            adapt_config("\n".join(documented_configs("nginx")), nodes, proxies["nginx"].port, proxies["tls"].port, proxies["tls"].directory))
+        start_nginx(
+            proxies["nginx"],
+            adapt_config("\n".join(documented_configs("nginx")), nodes, proxies["nginx"].port, proxies["tls"].port, proxies["tls"].directory),
+        )
         start_haproxy(proxies["haproxy"], adapt_config(documented_configs("haproxy")[0], nodes, proxies["haproxy"].port))
         start_varnish(proxies["varnish"], adapt_config(documented_configs("vcl")[0], nodes, proxies["varnish"].port))
         node = f"127.0.0.1:{nodes[0]}"
         start_nginx(
-            proxies["plain-nginx"], f"server {{ listen 127.0.0.1:{proxies['plain-nginx'].port}; location / {{ proxy_pass http://{node}; }} }}")
+            proxies["plain-nginx"], f"server {{ listen 127.0.0.1:{proxies['plain-nginx'].port}; location / {{ proxy_pass http://{node}; }} }}"
+        )
         start_haproxy(proxies["plain-haproxy"], f"listen apus\n    bind 127.0.0.1:{proxies['plain-haproxy'].port}\n    server node {node}\n")
         start_varnish(proxies["plain-varnish"], pathlib.Path("/etc/varnish/default.vcl").read_text().replace('"8080"', f'"{nodes[0]}"'))
 

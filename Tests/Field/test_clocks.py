@@ -20,8 +20,7 @@ def test_skewed_clock_is_reported_in_a_warning(network):
     preload = network.preload(CLOCK_AHEAD)
     machines = [network.machine() for _ in range(3)]
     seeds = f"{machines[0].address}:9000"
-    nodes = [
-        machine.node("--seeds", seeds, environment=preload if machine.number == 2 else {}) for machine in machines]
+    nodes = [machine.node("--seeds", seeds, environment=preload if machine.number == 2 else {}) for machine in machines]
     message = nodes[0].await_warning("the clock of node-2 is")
     assert "ahead of most other nodes" in message and message.split(" is ")[1][:4] in ("599s", "600s"), message
     assert sum("clock" in warning for warning in nodes[0].warnings) == 1

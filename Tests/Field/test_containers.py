@@ -35,7 +35,8 @@ def check_orphans_are_reaped(machine, programs, count, **options):
     ids += [id for number in range(count) for id in node.submit({"task_type": "exec", "payload": {"program": "leave", "arguments": [str(number)]}})]
     results = [
         wait_until(lambda id=id: (task := node.request("GET", f"/api/tasks/{id}?wait=20")[1])["status"] in ("completed", "failed") and task, id)
-        for id in ids]
+        for id in ids
+    ]
     assert "exited with code 65" in json.dumps(results[0]["error"])
     assert [task["result"] for task in results[1:]] == list(range(count)), "the node received every program's exit code"
     # Only PID 1, the node, and the shell that kills the programs' process groups may remain.
@@ -92,8 +93,23 @@ def test_cluster_scales_down_and_up_on_a_shared_volume(network):
     run("ip", "-n", network.hub, "link", "add", "front", "type", "bridge")
     machines = [network.machine() for _ in range(5)]
     for number, machine in enumerate(machines, 1):
-        run("ip", "-n", network.hub, "link", "add", f"f{number}", "master", "front", "type", "veth", "peer", "name", "eth1", "netns",
-            machine.namespace)
+        run(
+            "ip",
+            "-n",
+            network.hub,
+            "link",
+            "add",
+            f"f{number}",
+            "master",
+            "front",
+            "type",
+            "veth",
+            "peer",
+            "name",
+            "eth1",
+            "netns",
+            machine.namespace,
+        )
         run("ip", "-n", machine.namespace, "addr", "add", f"10.61.0.{number}/24", "dev", "eth1")
         run("ip", "-n", machine.namespace, "link", "set", "eth1", "up")
     with open(network.directory / "redis", "wb") as log:

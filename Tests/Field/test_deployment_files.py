@@ -56,8 +56,10 @@ def poll(node, trigger):
     metadata = trigger["metadata"]
     assert trigger["type"] == "metrics-api" and metadata["authMode"] == "bearer"
     (authentication,) = (
-        resource for resource in resources("keda.yaml", "TriggerAuthentication")
-        if resource["metadata"]["name"] == trigger["authenticationRef"]["name"])
+        resource
+        for resource in resources("keda.yaml", "TriggerAuthentication")
+        if resource["metadata"]["name"] == trigger["authenticationRef"]["name"]
+    )
     (secret,) = (reference for reference in authentication["spec"]["secretTargetRef"] if reference["parameter"] == "token")
     url = urllib.parse.urlsplit(metadata["url"])
     (service,) = (service for service in resources("kubernetes.yaml", "Service") if url.hostname.startswith(service["metadata"]["name"] + "."))
@@ -77,8 +79,10 @@ def test_keda_reads_zero_for_an_unused_queue_and_more_after_its_first_task(node)
     triggers = [trigger for scaled in resources("keda.yaml", "ScaledObject") for trigger in scaled["spec"]["triggers"]]
     assert [poll(node, trigger) for trigger in triggers] == [0, 0]
     submit = node.network.start(
-        [BINARY, "submit", "sleep", '{"seconds": 60}', "--queue", "thumbnails", "--node", "http://127.0.0.1:8000"], node.machine.namespace,
-        env={"PATH": os.environ["PATH"], "APUS_CLUSTER_KEY": (node.network.directory / "cluster-key").read_text()})
+        [BINARY, "submit", "sleep", '{"seconds": 60}', "--queue", "thumbnails", "--node", "http://127.0.0.1:8000"],
+        node.machine.namespace,
+        env={"PATH": os.environ["PATH"], "APUS_CLUSTER_KEY": (node.network.directory / "cluster-key").read_text()},
+    )
     assert submit.wait(30) == 0
     wait_until(lambda: all(poll(node, trigger) >= 1 for trigger in triggers), "both triggers request a slot")
 
@@ -93,18 +97,28 @@ def test_prometheus_scrapes_a_pod_with_its_token(node):
     assert job.pop("kubernetes_sd_configs") == [{"role": "pod"}]
     pod = {f"__meta_kubernetes_pod_label_{name}": value for name, value in STATEFUL_SET["spec"]["template"]["metadata"]["labels"].items()}
     job["static_configs"] = [
-        {"targets": [f"{node.machine.address}:{port['containerPort']}"],
-         "labels": {**pod, "__meta_kubernetes_pod_name": "apus-0", "__meta_kubernetes_pod_container_port_name": port["name"]}}
-        for port in CONTAINER["ports"]]
+        {
+            "targets": [f"{node.machine.address}:{port['containerPort']}"],
+            "labels": {**pod, "__meta_kubernetes_pod_name": "apus-0", "__meta_kubernetes_pod_container_port_name": port["name"]},
+        }
+        for port in CONTAINER["ports"]
+    ]
     (network.directory / "prometheus.yml").write_text(yaml.safe_dump({"global": {"scrape_interval": "1s"}, "scrape_configs": [job]}))
     network.start(
-        ["prometheus", "--config.file=prometheus.yml", "--storage.tsdb.path=series", "--web.listen-address=127.0.0.1:9090"], network.hub,
-        cwd=network.directory, stderr=subprocess.DEVNULL)
+        ["prometheus", "--config.file=prometheus.yml", "--storage.tsdb.path=series", "--web.listen-address=127.0.0.1:9090"],
+        network.hub,
+        cwd=network.directory,
+        stderr=subprocess.DEVNULL,
+    )
 
     def scraped():
         try:
-            with network.on_bridge(), urllib.request.build_opener(urllib.request.ProxyHandler({})).open(
-                    "http://127.0.0.1:9090/api/v1/query?query=up", timeout=5) as response:
+            with (
+                network.on_bridge(),
+                urllib.request.build_opener(urllib.request.ProxyHandler({})).open(
+                    "http://127.0.0.1:9090/api/v1/query?query=up", timeout=5
+                ) as response,
+            ):
                 return json.load(response)["data"]["result"]
         except OSError:
             return None

@@ -43,8 +43,7 @@ def test_backup_replica_with_a_slow_disk_is_replaced_and_reported(network):
     preload = network.preload(SLOW_SYNC)
     machines = [network.machine() for _ in range(3)]
     seeds = f"{machines[0].address}:9000"
-    nodes = [
-        machine.node("--seeds", seeds, environment=preload if machine.number == 2 else {}) for machine in machines]
+    nodes = [machine.node("--seeds", seeds, environment=preload if machine.number == 2 else {}) for machine in machines]
     wait_until(lambda: all(len(node.cluster["members"]) == 3 and node.cluster["view"]["agree"] for node in nodes), "three members")
 
     def accepts_quickly(node):
@@ -80,7 +79,9 @@ __attribute__((constructor)) static void restrict_calls(void) {
         ("RULE(SYS_fallocate, SECCOMP_RET_ERRNO | EINVAL)", {}),
         # Files are synced with fdatasync, so this affects only directories.
         ("RULE(SYS_fsync, SECCOMP_RET_ERRNO | EINVAL)", {}),
-    ], ids=["io_uring", "fallocate", "directory-fsync"])
+    ],
+    ids=["io_uring", "fallocate", "directory-fsync"],
+)
 def test_a_node_works_without_an_optional_system_call(network, rule, environment):
     node = network.machine().node(environment={**network.preload(RESTRICTED % rule), **environment})
     wait_until(lambda: node.process.poll() is not None or node.request("GET", "/readyz")[0] == 200, "the node is ready")

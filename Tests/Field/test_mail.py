@@ -40,8 +40,24 @@ while True:
 
 
 def create_certificate(file, key):
-    run("openssl", "req", "-x509", "-newkey", "rsa:2048", "-nodes", "-days", "2", "-subj", f"/CN={file.stem}", "-addext",
-        "subjectAltName=IP:10.77.0.254", "-keyout", key, "-out", file)
+    run(
+        "openssl",
+        "req",
+        "-x509",
+        "-newkey",
+        "rsa:2048",
+        "-nodes",
+        "-days",
+        "2",
+        "-subj",
+        f"/CN={file.stem}",
+        "-addext",
+        "subjectAltName=IP:10.77.0.254",
+        "-keyout",
+        key,
+        "-out",
+        file,
+    )
 
 
 @pytest.fixture
@@ -91,7 +107,8 @@ def test_email_that_takes_over_a_minute_is_sent_once(node):
 def test_recipient_rejection_appears_in_the_task_error(node):
     (id,) = submit_email(node, 0, "nobody@example.org")
     task = wait_until(
-        lambda: (task := node.request("GET", f"/api/tasks/{id}?wait=5")[1])["status"] == "failed" and task, "the task fails permanently")
+        lambda: (task := node.request("GET", f"/api/tasks/{id}?wait=5")[1])["status"] == "failed" and task, "the task fails permanently"
+    )
     assert "550 5.1.1 no such user here (nobody@example.org)" in task["error"]["message"]
 
 
@@ -108,6 +125,7 @@ def test_ca_file_replaces_the_system_trust_store(network, server, option, is_sen
     wait_until(lambda: node.request("GET", "/readyz")[0] == 200, "the node is ready")
     (id,) = node.submit({"task_type": "email", "payload": {"to": "ann@example.org", "subject": "0"}, "max_retries": 0})
     task = wait_until(
-        lambda: (task := node.request("GET", f"/api/tasks/{id}?wait=5")[1])["status"] in ("completed", "failed") and task, "the task finishes")
+        lambda: (task := node.request("GET", f"/api/tasks/{id}?wait=5")[1])["status"] in ("completed", "failed") and task, "the task finishes"
+    )
     assert ("takes 0" in server_log(network)) == is_sent
     assert is_sent or "only the certificates in" in task["error"]["message"]

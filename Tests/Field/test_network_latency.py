@@ -25,21 +25,25 @@ def test_cluster_forms_and_fails_over_at_any_round_trip_time(network, round_trip
     begin = time.monotonic()
     nodes[2].kill()
     replaced = wait_until(
-        lambda: all(len(node.cluster["view"]["voters"]) == 2 for node in nodes[:2]) and time.monotonic() - begin, "a view without node-3")
+        lambda: all(len(node.cluster["view"]["voters"]) == 2 for node in nodes[:2]) and time.monotonic() - begin, "a view without node-3"
+    )
     nodes[0].await_completed(delayed)
     nodes[2].start()
     rejoined = await_healthy(nodes)
     metrics = "".join(node.request("GET", "/metrics")[1] for node in nodes[:2]).splitlines()
     suspicions = [line.split()[-1] for line in metrics if line.startswith("apus_gossip_suspicions")]
     assert all("declared this node dead" not in node.log.read_text() for node in nodes), "no live node is declared dead"
-    print(f"measured: round trips of {round_trip} ms: healthy {formed:.1f} s after the start, a killed node replaced after {replaced:.1f} s, healthy "
-          f"{rejoined:.1f} s after its return, suspicions {suspicions}")
+    print(
+        f"measured: round trips of {round_trip} ms: healthy {formed:.1f} s after the start, a killed node replaced after {replaced:.1f} s, healthy "
+        f"{rejoined:.1f} s after its return, suspicions {suspicions}"
+    )
 
 
 def test_encrypted_connections_succeed_despite_the_extra_round_trip(network):
     keyed = {
         "APUS_CLUSTER_KEY": "apuskey_AAECAwQFBgcICQoLDA0ODxAREhMUFRYXGBkaGxwdHh8NFEv3",
-        "APUS_TOKEN": "apus_root_9BG4r_eED3Z-8_6X5ExBmwN19PgRJxTFqlQzBZZIalhRltao"}
+        "APUS_TOKEN": "apus_root_9BG4r_eED3Z-8_6X5ExBmwN19PgRJxTFqlQzBZZIalhRltao",
+    }
     nodes, _ = start_distant_nodes(network, 300, environment=keyed)
     await_healthy(nodes)
     nodes[1].await_completed(nodes[0].submit({"task_type": "noop"}, 20))

@@ -15,7 +15,8 @@ from selenium.webdriver.chrome.service import Service
 
 NAMES = ("nginx", "haproxy", "varnish", "tls", "plain-nginx", "plain-haproxy", "plain-varnish")
 pytestmark = pytest.mark.skipif(
-    bool(proxies.missing_programs()), reason=f"scripts/setup --all-tests installs {', '.join(proxies.missing_programs())}")
+    bool(proxies.missing_programs()), reason=f"scripts/setup --all-tests installs {', '.join(proxies.missing_programs())}"
+)
 
 
 @pytest.fixture(scope="module")
@@ -29,8 +30,14 @@ def cluster(tmp_path_factory):
 def browser():
     options = webdriver.ChromeOptions()
     options.binary_location = shutil.which("chromium")
-    for argument in ("--headless=new", "--no-sandbox", "--disable-gpu", "--disable-dev-shm-usage", "--window-size=1440,1000",
-                     f"--host-resolver-rules=MAP {proxies.HOST} 127.0.0.1"):
+    for argument in (
+        "--headless=new",
+        "--no-sandbox",
+        "--disable-gpu",
+        "--disable-dev-shm-usage",
+        "--window-size=1440,1000",
+        f"--host-resolver-rules=MAP {proxies.HOST} 127.0.0.1",
+    ):
         options.add_argument(argument)
     options.accept_insecure_certs = True
     options.set_capability("goog:loggingPrefs", {"browser": "ALL"})
@@ -78,8 +85,10 @@ def test_long_polls_and_idle_streams_outlast_proxy_timeouts(cluster):
             status, task = submit(proxy, 70)
             assert status == 202, task
             pending[name] = (
-                pool.submit(stream_until_completed, proxy, task["id"]), pool.submit(proxy.request, f"/api/tasks/{task['id']}?wait=60"),
-                pool.submit(submit, proxy, 54, 60))
+                pool.submit(stream_until_completed, proxy, task["id"]),
+                pool.submit(proxy.request, f"/api/tasks/{task['id']}?wait=60"),
+                pool.submit(submit, proxy, 54, 60),
+            )
         for name, (stream, wait, submission) in pending.items():
             status, task = wait.result()
             assert (status, task["status"]) == (200, "processing"), name
@@ -146,7 +155,11 @@ for id in ("../export", "x/../../cluster"):
         assert error.status == 404
 """
     result = subprocess.run(
-        [sys.executable, "-B", "-c", program, f"https://{proxies.LOGIN}@127.0.0.1:{tls.port}/apus/"], capture_output=True, text=True,
-        timeout=60, check=False,
-        env={**os.environ, "SSL_CERT_FILE": str(tls.directory / "certificate.pem"), "PYTHONPATH": str(PROJECT / "Sources/Clients/python")})
+        [sys.executable, "-B", "-c", program, f"https://{proxies.LOGIN}@127.0.0.1:{tls.port}/apus/"],
+        capture_output=True,
+        text=True,
+        timeout=60,
+        check=False,
+        env={**os.environ, "SSL_CERT_FILE": str(tls.directory / "certificate.pem"), "PYTHONPATH": str(PROJECT / "Sources/Clients/python")},
+    )
     assert result.stdout == "42\n", result.stderr

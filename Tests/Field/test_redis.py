@@ -14,14 +14,20 @@ class Redis:
         with open(network.directory / "redis.log", "ab") as log:
             network.start(
                 ["redis-server", "--port", "6379", "--bind", self.machine.address, "--dir", network.directory, "--save", "", *options],
-                self.machine.namespace, stdout=log, stderr=log)
+                self.machine.namespace,
+                stdout=log,
+                stderr=log,
+            )
         self.url = f"redis://{self.machine.address}:6379"
         wait_until(lambda: self.command("PING", check=False).returncode == 0, "Redis responds")
 
     def command(self, *arguments, check=True):
         result = subprocess.run(
-            ["ip", "netns", "exec", self.machine.namespace, "redis-cli", "-h", self.machine.address, *arguments], capture_output=True, text=True,
-            check=False)
+            ["ip", "netns", "exec", self.machine.namespace, "redis-cli", "-h", self.machine.address, *arguments],
+            capture_output=True,
+            text=True,
+            check=False,
+        )
         assert not check or result.stdout.strip() == "OK", f"{arguments}: {result.stdout}{result.stderr}"
         return result
 
@@ -37,7 +43,9 @@ def start_nodes(network, url, count=2):
         ([], (), "protected mode"),
         (["--protected-mode", "no"], ("CONFIG", "SET", "maxmemory", "1"), "OOM"),
         (["--protected-mode", "no"], ("REPLICAOF", "127.0.0.1", "1"), "READONLY"),
-    ], ids=["password", "protected", "full", "read-only"])
+    ],
+    ids=["password", "protected", "full", "read-only"],
+)
 def test_warning_quotes_the_redis_error(network, options, change, error):
     redis = Redis(network, *options)
     first = network.machine().node("--registry", redis.url)

@@ -54,8 +54,8 @@ class Disk:
 @pytest.fixture
 def disk(tmp_path):
     with subprocess.Popen(
-            ["bash", "-c", DISK], cwd=tmp_path, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True,
-            start_new_session=True) as script:
+        ["bash", "-c", DISK], cwd=tmp_path, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True, start_new_session=True
+    ) as script:
         if script.stdout.readline() != "mounted\n":
             pytest.skip(f"loop devices, mkfs.ext4 or fsfreeze are not available: {script.stderr.readline().strip()}")
         yield Disk(tmp_path, script)

@@ -27,8 +27,26 @@ class Nodes:
         for name in names:
             with open(self.directory / f"{name}.log", "ab") as log:
                 self.processes[name] = subprocess.Popen(
-                    [binary, "node", "--name", name, "--http", f"127.0.0.1:{self.http[name]}", "--peer", f"127.0.0.1:{self.peer[name]}",
-                     "--seeds", seeds, "--data", self.directory / name, "--slots", "4", *options], stdout=log, stderr=log)
+                    [
+                        binary,
+                        "node",
+                        "--name",
+                        name,
+                        "--http",
+                        f"127.0.0.1:{self.http[name]}",
+                        "--peer",
+                        f"127.0.0.1:{self.peer[name]}",
+                        "--seeds",
+                        seeds,
+                        "--data",
+                        self.directory / name,
+                        "--slots",
+                        "4",
+                        *options,
+                    ],
+                    stdout=log,
+                    stderr=log,
+                )
 
     def wait_until_healthy(self):
         """Waits until all running nodes are members and every ledger is fully replicated."""
@@ -103,7 +121,8 @@ class Nodes:
         status, response, _ = self.send(method, path, body)
         assert status >= 400, response
         return status, " ".join(
-            [response["type"], response["detail"], *(f"{each['pointer']}: {each['detail']}" for each in response.get("errors", []))])
+            [response["type"], response["detail"], *(f"{each['pointer']}: {each['detail']}" for each in response.get("errors", []))]
+        )
 
     def submit(self, task_type, payload=None, *, at=None, **fields):
         return self.call("POST", "/api/tasks", {"task_type": task_type, "payload": payload, **fields}, at=at)

@@ -81,8 +81,10 @@ class Node:
             self.url = f"http://127.0.0.1:{free_port()}"
             with open(directory / "log", "ab") as log:
                 self.process = subprocess.Popen(
-                    [binary, "node", "--http", self.url[7:], "--peer", f"127.0.0.1:{free_port()}", "--data", directory / "data",
-                     "--slots", "4"], stdout=log, stderr=log)
+                    [binary, "node", "--http", self.url[7:], "--peer", f"127.0.0.1:{free_port()}", "--data", directory / "data", "--slots", "4"],
+                    stdout=log,
+                    stderr=log,
+                )
             # The gossip port is not reserved. If another process has it, the node exits and the loop tries new ports.
             until(lambda: self.process.poll() is not None or self.is_ready(), "the node is ready")
             if self.process.poll() is None:
@@ -155,8 +157,13 @@ class Program:
         self.log = directory / "output"
         with open(self.log, "wb") as log:
             self.process = subprocess.Popen(
-                [python, "-u", "-B", "program.py", *arguments], cwd=directory, stdout=log, stderr=log, start_new_session=True,
-                env=line_buffered_environment())
+                [python, "-u", "-B", "program.py", *arguments],
+                cwd=directory,
+                stdout=log,
+                stderr=log,
+                start_new_session=True,
+                env=line_buffered_environment(),
+            )
         self.pid = self.process.pid
 
     @property

@@ -33,8 +33,14 @@ FILES = {
 def postgres_database(server, **settings):
     """The `DATABASES` entry for the database `postgres` of a server."""
     url = urllib.parse.urlsplit(server.server)
-    return {"ENGINE": "django.db.backends.postgresql", "NAME": "postgres", "USER": url.username, "PASSWORD": url.password,
-            "HOST": url.hostname, "PORT": url.port} | settings
+    return {
+        "ENGINE": "django.db.backends.postgresql",
+        "NAME": "postgres",
+        "USER": url.username,
+        "PASSWORD": url.password,
+        "HOST": url.hostname,
+        "PORT": url.port,
+    } | settings
 
 
 class Project:
@@ -53,16 +59,27 @@ class Project:
 
     def create(self, files, **settings):
         """Writes a project with the app `shop`."""
-        settings = {"SECRET_KEY": "x", "INSTALLED_APPS": ["apus.django", "shop"], "DATABASES": {"default": SQLITE},
-                    "DEFAULT_AUTO_FIELD": "django.db.models.BigAutoField"} | settings
+        settings = {
+            "SECRET_KEY": "x",
+            "INSTALLED_APPS": ["apus.django", "shop"],
+            "DATABASES": {"default": SQLITE},
+            "DEFAULT_AUTO_FIELD": "django.db.models.BigAutoField",
+        } | settings
         self.write(FILES | {"shop/settings.py": "".join(f"{name} = {value!r}\n" for name, value in settings.items())} | files)
         self.environment["DJANGO_SETTINGS_MODULE"] = "shop.settings"
 
     def run(self, *arguments, code=0):
         """Runs Python, checks its exit code, and returns its output."""
         completed = subprocess.run(
-            [self.python, *arguments], cwd=self.directory, env=self.environment, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True,
-            timeout=120, check=False)
+            [self.python, *arguments],
+            cwd=self.directory,
+            env=self.environment,
+            stdout=subprocess.PIPE,
+            stderr=subprocess.STDOUT,
+            text=True,
+            timeout=120,
+            check=False,
+        )
         assert completed.returncode == code, completed.stdout + self.log
         return completed.stdout
 
@@ -74,8 +91,9 @@ class Project:
 
     def start(self, *arguments):
         with open(self.directory / "log", "ab") as log:
-            self.processes.append(subprocess.Popen(
-                [self.python, *arguments], cwd=self.directory, env=self.environment, stdout=log, stderr=log, start_new_session=True))
+            self.processes.append(
+                subprocess.Popen([self.python, *arguments], cwd=self.directory, env=self.environment, stdout=log, stderr=log, start_new_session=True)
+            )
         return self.processes[-1]
 
     @property

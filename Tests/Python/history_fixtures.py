@@ -28,10 +28,20 @@ def write_history(data, node, rows, deploys=(), process=1):
         segments[minute // 60] += encode_block(encode_row(minute, cells))
     files = {f"{hour}.{node}.{process:x}.minutes": content for hour, content in segments.items()}
     if deploys:
-        files["marks"] = encode_block(encode_list([
-            encode_record(b"\0" + encode_string(version) * 2 + encode_varint(at * 1000)
-                          + encode_list([encode_string(name) for name in types]) + encode_varint(at * 1000))
-            for at, version, types in deploys]))
+        files["marks"] = encode_block(
+            encode_list(
+                [
+                    encode_record(
+                        b"\0"
+                        + encode_string(version) * 2
+                        + encode_varint(at * 1000)
+                        + encode_list([encode_string(name) for name in types])
+                        + encode_varint(at * 1000)
+                    )
+                    for at, version, types in deploys
+                ]
+            )
+        )
     for name, content in files.items():
         (directory / "partial").write_bytes(content)
         (directory / "partial").rename(directory / name)
@@ -40,14 +50,30 @@ def write_history(data, node, rows, deploys=(), process=1):
 def encode_row(minute, cells):
     at = encode_varint(minute * 60_000)
     records = [
-        encode_record(encode_string(task_type) + encode_string(queue) + b"".join(encode_varint(values.get(name, 0)) for name in COUNTS)
-                      + encode_varint(values.get("wait", 0) * 1000) + encode_varint(values.get("paused", False))
-                      + encode_sketch(values, "wait") + encode_sketch(values, "run"))
-        for task_type, queue, values in cells]
+        encode_record(
+            encode_string(task_type)
+            + encode_string(queue)
+            + b"".join(encode_varint(values.get(name, 0)) for name in COUNTS)
+            + encode_varint(values.get("wait", 0) * 1000)
+            + encode_varint(values.get("paused", False))
+            + encode_sketch(values, "wait")
+            + encode_sketch(values, "run")
+        )
+        for task_type, queue, values in cells
+    ]
     errors = [
-        encode_record(encode_varint(checksum(encode_string(task_type + values["error"]))) + encode_string(task_type)
-                      + encode_string(queue) + encode_string(values["error"]) + encode_varint(values["failed_attempts"]) + at + at)
-        for task_type, queue, values in cells if "error" in values]
+        encode_record(
+            encode_varint(checksum(encode_string(task_type + values["error"])))
+            + encode_string(task_type)
+            + encode_string(queue)
+            + encode_string(values["error"])
+            + encode_varint(values["failed_attempts"])
+            + at
+            + at
+        )
+        for task_type, queue, values in cells
+        if "error" in values
+    ]
     return at + encode_varint(1 << minute % 60) + encode_list(records) + encode_list(errors)
 
 
@@ -82,7 +108,7 @@ def encode_block(body):
 
 def checksum(body):
     total, word_count = len(body) + 1, len(body) // 8
-    for word in (*struct.unpack_from(f"<{word_count}Q", body), *body[8 * word_count:]):
+    for word in (*struct.unpack_from(f"<{word_count}Q", body), *body[8 * word_count :]):
         total = (total ^ word) * 0x9E3779B97F4A7C15 % 2**64
         total ^= total >> 32
     return total % 2**32

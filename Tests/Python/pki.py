@@ -45,14 +45,35 @@ class Authority:
         self.root = directory / "root.pem"
         (directory / "settings").write_text(OPENSSL_CONFIG)
         (directory / "index").touch()
-        self.openssl("req", "-x509", *EC_KEY_OPTIONS, "-nodes", "-days", "2", "-subj", "/CN=root", "-addext", "keyUsage=critical,keyCertSign",
-                     "-keyout", "root.key", "-out", "root.pem")
+        self.openssl(
+            "req",
+            "-x509",
+            *EC_KEY_OPTIONS,
+            "-nodes",
+            "-days",
+            "2",
+            "-subj",
+            "/CN=root",
+            "-addext",
+            "keyUsage=critical,keyCertSign",
+            "-keyout",
+            "root.key",
+            "-out",
+            "root.pem",
+        )
         self.sign("signer", "root", EC_KEY_OPTIONS, ["basicConstraints=critical,CA:true", "keyUsage=critical,keyCertSign"], -1, 365)
 
     def intermediate(self, valid_from_days, valid_until_days):
         """Issues another certificate for the intermediate's key and returns it as PEM."""
-        self.sign("other", "root", ["-key", "signer.key"], ["basicConstraints=critical,CA:true", "keyUsage=critical,keyCertSign"],
-                  valid_from_days, valid_until_days, subject="signer")
+        self.sign(
+            "other",
+            "root",
+            ["-key", "signer.key"],
+            ["basicConstraints=critical,CA:true", "keyUsage=critical,keyCertSign"],
+            valid_from_days,
+            valid_until_days,
+            subject="signer",
+        )
         return (self.directory / "other.pem").read_text()
 
     def openssl(self, *arguments):
@@ -61,10 +82,38 @@ class Authority:
     def sign(self, name, signer, key_options, extensions, valid_from_days, valid_until_days, subject=None):
         now = datetime.datetime.now(datetime.timezone.utc).replace(microsecond=0)
         not_before, not_after = (now + datetime.timedelta(days=days) for days in (valid_from_days, valid_until_days))
-        self.openssl("req", "-new", *key_options, "-nodes", "-subj", f"/CN={subject or name}", "-keyout", f"{name}.key", "-out", "request",
-                     *(word for extension in extensions for word in ("-addext", extension)))
-        self.openssl("ca", "-batch", "-notext", "-config", "settings", "-cert", f"{signer}.pem", "-keyfile", f"{signer}.key", "-in", "request",
-                     "-out", f"{name}.pem", "-startdate", f"{not_before:%Y%m%d%H%M%SZ}", "-enddate", f"{not_after:%Y%m%d%H%M%SZ}")
+        self.openssl(
+            "req",
+            "-new",
+            *key_options,
+            "-nodes",
+            "-subj",
+            f"/CN={subject or name}",
+            "-keyout",
+            f"{name}.key",
+            "-out",
+            "request",
+            *(word for extension in extensions for word in ("-addext", extension)),
+        )
+        self.openssl(
+            "ca",
+            "-batch",
+            "-notext",
+            "-config",
+            "settings",
+            "-cert",
+            f"{signer}.pem",
+            "-keyfile",
+            f"{signer}.key",
+            "-in",
+            "request",
+            "-out",
+            f"{name}.pem",
+            "-startdate",
+            f"{not_before:%Y%m%d%H%M%SZ}",
+            "-enddate",
+            f"{not_after:%Y%m%d%H%M%SZ}",
+        )
         return not_after
 
     def pair(self, names="IP:127.0.0.1,DNS:localhost", valid_from_days=-1, valid_until_days=89, key_options=EC_KEY_OPTIONS, common_name=None):

@@ -47,7 +47,11 @@ class Postgres:
         (self.directory / "password").chmod(0o644)
         initdb = subprocess.run(
             [_bin_directory() / "initdb", "-D", "data", "-U", "apus", "-A", "password", "--pwfile", "password", "-E", "UTF8", "--no-sync"],
-            capture_output=True, text=True, check=False, **self._popen_options)
+            capture_output=True,
+            text=True,
+            check=False,
+            **self._popen_options,
+        )
         assert initdb.returncode == 0, initdb.stdout + initdb.stderr
         self.port = free_port()
         self.server = f"postgresql://apus:{password}@127.0.0.1:{self.port}"
@@ -59,7 +63,10 @@ class Postgres:
         with open(log, "wb") as output:
             self.process = subprocess.Popen(
                 [_bin_directory() / "postgres", "-D", "data", "-h", "127.0.0.1", "-p", f"{self.port}", "-k", "", "-F"],
-                stdout=output, stderr=output, **self._popen_options)
+                stdout=output,
+                stderr=output,
+                **self._popen_options,
+            )
         until(lambda: self.process.poll() is not None or "ready to accept" in log.read_text(), "PostgreSQL is ready")
         assert self.process.poll() is None, log.read_text()
 

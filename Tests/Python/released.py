@@ -48,8 +48,7 @@ def nothing():
 
 
 if sys.argv[2:] == ["work"]:
-    work(
-        url, url.removeprefix("http://"), slots=3, name="released-work", queues=["default", "released"], lease_seconds=20, stop_seconds=5)
+    work(url, url.removeprefix("http://"), slots=3, name="released-work", queues=["default", "released"], lease_seconds=20, stop_seconds=5)
     print("work has returned")
     sys.exit()
 
@@ -73,8 +72,15 @@ async def about(payload, context: Context):
     context.progress(0.5)
     context.progress(0.75, "three quarters")
     return {
-        "payload": payload, "id": context.id, "task_type": context.task_type, "queue": context.queue, "attempt": context.attempt,
-        "token": context.token, "metadata": context.metadata, "parents": len(context.parents), "results": context.results(),
+        "payload": payload,
+        "id": context.id,
+        "task_type": context.task_type,
+        "queue": context.queue,
+        "attempt": context.attempt,
+        "token": context.token,
+        "metadata": context.metadata,
+        "parents": len(context.parents),
+        "results": context.results(),
     }
 
 
@@ -167,10 +173,19 @@ again.run(signals=False)
 
 # Positions and names of parameters.
 for function, names in {
-    Client.submit: "self task_type payload options", Client.task: "self id wait", Client.result: "self id timeout",
-    Client.call: "self method path body", Client.cancel: "self id", Context.progress: "self fraction note", Context.save: "self checkpoint",
-    Context.sleep: "self seconds", Worker.call: "self task_type payload context", Worker.run: "self signals",
-    Refused: "status problem", TaskFailed: "task", Failure: "message type retryable retry_after",
+    Client.submit: "self task_type payload options",
+    Client.task: "self id wait",
+    Client.result: "self id timeout",
+    Client.call: "self method path body",
+    Client.cancel: "self id",
+    Context.progress: "self fraction note",
+    Context.save: "self checkpoint",
+    Context.sleep: "self seconds",
+    Worker.call: "self task_type payload context",
+    Worker.run: "self signals",
+    Refused: "status problem",
+    TaskFailed: "task",
+    Failure: "message type retryable retry_after",
 }.items():
     assert list(inspect.signature(function).parameters) == names.split(), function
 print("all of it works")

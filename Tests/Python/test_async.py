@@ -10,7 +10,8 @@ HEAD = b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\nConnection: close\r\n\
 
 
 def test_concurrent_waits_need_no_extra_threads(run):
-    program = run("""
+    program = run(
+        """
     import asyncio, os, sys, threading, time
     import apus
 
@@ -66,7 +67,9 @@ def test_concurrent_waits_need_no_extra_threads(run):
         asyncio.run(main())
         asyncio.run(main())
     print("all of it works")
-    """, with_package=True)
+    """,
+        with_package=True,
+    )
     assert program.wait_for_exit() == 0 and "all of it works" in program.output, program.output
     assert "Warning" not in program.output and "Traceback" not in program.output, program.output
 
@@ -76,7 +79,8 @@ def test_every_response_yields_a_result_refused_or_unavailable(run):
     cases = [(502, b"", "Unavailable"), (200, b"<html>", "Unavailable"), (422, b'{"detail": "no"}', "Refused"), (200, b'{"id": "1"}', "ok")]
     for status, text, kind in cases:
         with StubServer((status, text)) as stub:
-            program = run("""
+            program = run(
+                """
             import asyncio, sys
             import apus
 
@@ -89,7 +93,10 @@ def test_every_response_yields_a_result_refused_or_unavailable(run):
                     print(type(error).__name__)
 
             asyncio.run(main())
-            """, url=stub.url, with_package=True)
+            """,
+                url=stub.url,
+                with_package=True,
+            )
             assert program.wait_for_exit() == 0 and program.output.strip() == kind, program.output
             assert all(body["payload"] == {"a": 1} for _, body in stub.requests) and len({json.dumps(body) for _, body in stub.requests}) == 1
 
@@ -97,6 +104,7 @@ def test_every_response_yields_a_result_refused_or_unavailable(run):
 def test_a_chunked_response_is_decoded(run):
     """A proxy may use chunked transfer encoding."""
     with socket.create_server(("127.0.0.1", 0)) as server:
+
         def respond():
             for _ in range(2):
                 connection, _ = server.accept()
@@ -104,10 +112,11 @@ def test_a_chunked_response_is_decoded(run):
                     connection.settimeout(30)
                     while b"\r\n\r\n" not in connection.recv(65536):
                         pass
-                    connection.sendall(HEAD + b"7\r\n{\"a\": 1\r\n1;x=y\r\n}\r\n0\r\n\r\n")
+                    connection.sendall(HEAD + b'7\r\n{"a": 1\r\n1;x=y\r\n}\r\n0\r\n\r\n')
 
         threading.Thread(target=respond, daemon=True).start()
-        program = run("""
+        program = run(
+            """
         import asyncio, sys
         import apus
 
@@ -116,7 +125,10 @@ def test_a_chunked_response_is_decoded(run):
             print(await client.call("GET", "/x"), await client.call("GET", "/x"))
 
         asyncio.run(main())
-        """, url=f"http://127.0.0.1:{server.getsockname()[1]}", with_package=True)
+        """,
+            url=f"http://127.0.0.1:{server.getsockname()[1]}",
+            with_package=True,
+        )
         assert program.wait_for_exit() == 0 and program.output.strip() == "{'a': 1} {'a': 1}", program.output
 
 

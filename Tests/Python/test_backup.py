@@ -93,8 +93,10 @@ def settings_of(client):
 
     queue = client.call("GET", "/api/queues/mail")["settings"]
     return [
-        {name: value for name, value in queue.items() if name != "paused"}, client.call("GET", "/api/apps"),
-        client.call("GET", "/api/subscriptions"), fields("/api/schedules", "schedules", "cron", "task"),
+        {name: value for name, value in queue.items() if name != "paused"},
+        client.call("GET", "/api/apps"),
+        client.call("GET", "/api/subscriptions"),
+        fields("/api/schedules", "schedules", "cron", "task"),
     ]
 
 
@@ -109,12 +111,16 @@ def populate(source):
     bulk_ids = []
     for number, url in enumerate(source.urls):
         bulk_ids += submit_batch(url, [{"task_type": "noop", "payload": "x" * 1000, "queue": "later", "delay": 86_400}] * 900)
-        bulk_ids += submit_batch(url,
-            [{"task_type": "noop", "queue": "later", "delay": 86_400, "idempotency_key": f"{number}/{key}"} for key in range(100)])
+        bulk_ids += submit_batch(
+            url, [{"task_type": "noop", "queue": "later", "delay": 86_400, "idempotency_key": f"{number}/{key}"} for key in range(100)]
+        )
     named = {
-        "large": client.submit("echo", LARGE), "dead letter": client.submit("fail", {"retryable": False}),
-        "parent": client.submit("echo", 7, queue="held"), "once": client.submit("noop", queue="held", delivery="at_most_once"),
-        "keyed": client.submit("echo", 1, queue="held", idempotency_key="order-7"), "leased": client.submit("resize", 1),
+        "large": client.submit("echo", LARGE),
+        "dead letter": client.submit("fail", {"retryable": False}),
+        "parent": client.submit("echo", 7, queue="held"),
+        "once": client.submit("noop", queue="held", delivery="at_most_once"),
+        "keyed": client.submit("echo", 1, queue="held", idempotency_key="order-7"),
+        "leased": client.submit("resize", 1),
     }
     named["child"] = client.submit("gather", depends_on=[named["parent"]])
     named |= {f"lane {number}": client.submit("sleep", {"milliseconds": 2}, queue="held", ordering_key="a") for number in range(5)}
@@ -167,7 +173,7 @@ def test_backup_and_repeated_restore_lose_nothing_when_nodes_are_killed(tmp_path
     file.write_bytes(b"".join(pages))
     exported = collections.Counter(line["id"] for line in backup_lines(file, "task", "workflow"))
     assert len(pages) > 4 and expected_ids <= exported.keys() and set(exported.values()) == {1}
-    end, = backup_lines(file, "end")
+    (end,) = backup_lines(file, "end")
     assert end["tasks"] + end["workflows"] == len(exported)
     assert end["crc32"] == zlib.crc32(b"".join(file.read_bytes().splitlines(keepends=True)[:-1]))
 
@@ -186,8 +192,9 @@ def test_backup_and_repeated_restore_lose_nothing_when_nodes_are_killed(tmp_path
 
         client.backup(second_file)
         assert collections.Counter(line["id"] for line in backup_lines(second_file, "task", "workflow")) == exported
-        assert {(line["key"], line["id"]) for line in backup_lines(second_file, "key")} == {(line["key"], line["id"])
-            for line in backup_lines(file, "key")}
+        assert {(line["key"], line["id"]) for line in backup_lines(second_file, "key")} == {
+            (line["key"], line["id"]) for line in backup_lines(file, "key")
+        }
         assert settings_of(client) == settings
         for id, document in documents.items():
             restored = client.task(id)
@@ -206,11 +213,12 @@ def test_backup_and_repeated_restore_lose_nothing_when_nodes_are_killed(tmp_path
         client.result(named["lane 4"])
         lane = [client.task(named[f"lane {number}"]) for number in range(5)]
         assert all(one["finished_at"] <= other["started_at"] for one, other in zip(lane, lane[1:], strict=False))
-        workflow = until(lambda: (seen := client.call("GET", f"/api/workflows/{named['workflow']}"))["finished_at"] and seen,
-                         "the workflow finishes", 60)
+        workflow = until(
+            lambda: (seen := client.call("GET", f"/api/workflows/{named['workflow']}"))["finished_at"] and seen, "the workflow finishes", 60
+        )
         assert workflow["status"] == "completed" and [step["status"] for step in workflow["tasks"]] == ["completed"] * 48
         lease_request = {"worker": "w", "task_types": ["resize"], "wait": 5}
-        leased, = until(lambda: client.call("POST", "/api/leases", lease_request)["leases"], "a lease")
+        (leased,) = until(lambda: client.call("POST", "/api/leases", lease_request)["leases"], "a lease")
         assert (leased["task"]["id"], leased["task"]["checkpoint"]) == (named["leased"], {"row": 7})
 
 
@@ -243,8 +251,11 @@ def test_an_invalid_backup_file_changes_nothing(own_node, tmp_path):
     task = json.loads(lines[-2])
     flipped = task["data"][:40] + ("B" if task["data"][40] == "A" else "A") + task["data"][41:]
     for last, message in (
-        (json.dumps(task | {"data": flipped}).encode(), b"corrupt"), (b'{"kind":"token"}', b"kind"), (b"[1]", b"not a valid backup line"),
-        (b'{"kind":"backup","version":2}', b"unsupported backup version"), (lines[-1], b"checksum"),
+        (json.dumps(task | {"data": flipped}).encode(), b"corrupt"),
+        (b'{"kind":"token"}', b"kind"),
+        (b"[1]", b"not a valid backup line"),
+        (b'{"kind":"backup","version":2}', b"unsupported backup version"),
+        (lines[-1], b"checksum"),
     ):
         status, text = send_request(own_node.url, "/api/import", lines[0] + lines[1] + last)
         assert status == 422 and b"line 3" in text and message in text, text
@@ -336,7 +347,8 @@ def test_only_a_schedule_can_back_up_to_a_directory_or_a_server(tmp_path):
             client.call("POST", "/api/workflows", {"tasks": [{"ref": "a", "task_type": "apus.backup"}]})
         waiting = client.submit("noop", delay=3600)
         payloads = {
-            "folder": {"folder": "hourly", "keep": 2}, "outside": {"folder": "../work"},
+            "folder": {"folder": "hourly", "keep": 2},
+            "outside": {"folder": "../work"},
             "server": {"url": f"http://127.0.0.1:{store.server_port}/{{name}}.{{part}}", "headers": {"X-Key": "k"}},
         }
         for name, payload in payloads.items():

@@ -31,8 +31,9 @@ def node(tmp_path_factory):
 
 def run_cli(node, *arguments, code=0, stdin=b""):
     environment = {name: value for name, value in os.environ.items() if not name.startswith("APUS_")}
-    completed = subprocess.run([BINARY, *arguments], env={**environment, "APUS_URL": node.url}, input=stdin, capture_output=True,
-                               timeout=120, check=False)
+    completed = subprocess.run(
+        [BINARY, *arguments], env={**environment, "APUS_URL": node.url}, input=stdin, capture_output=True, timeout=120, check=False
+    )
     assert completed.returncode == code, completed
     return completed.stdout if arguments[0] == "download" and code == 0 else (completed.stdout + completed.stderr).decode().strip()
 
@@ -93,7 +94,9 @@ def test_handlers_read_and_write_cluster_files(node, tmp_path):
     path = run_task(node, "email", {"to": "ann@example.org", "attachments": attachments})["result"]["path"]
     parts = email.message_from_bytes(next(node.directory.glob(f"**/{path}")).read_bytes()).walk()
     assert [(part.get_filename(), part.get_content_type(), part.get_payload(decode=True)) for part in parts if part.get_filename()] == [
-        ("a+b.csv", "text/csv", b"n\n1\n2\n"), ("dot.png", "image/png", image)]
+        ("a+b.csv", "text/csv", b"n\n1\n2\n"),
+        ("dot.png", "image/png", image),
+    ]
 
     large = run_cli(node, "upload", "-", stdin=bytes(4 * 2**20 + 1))
     no_file = run_task(node, "echo", 1)["id"]
@@ -177,13 +180,19 @@ def test_a_paused_workflow_and_a_dead_letter_are_retried_with_payloads(node):
 ORIGINAL_REQUEST = {"task_type": "echo", "payload": {"a": 1, "b": [{"c": "é", "d": None}]}, "metadata": {"x": "1", "y": "2"}, "delay": 3600}
 
 
-@pytest.mark.parametrize("change, is_same", [
-    ({"payload": {"b": [{"d": None, "c": "é"}], "a": 1}}, True),
-    ({"priority": 5, "queue": "default", "max_retries": 3, "timeout": 300, "idempotency_window": 86400}, True),
-    ({"metadata": {"y": "2", "x": "1"}, "delay": 3600.0}, True),
-    ({"payload": {"a": 1.0, "b": [{"c": "é", "d": None}]}}, False),
-    ({"priority": 6}, False), ({"metadata": {"x": "1"}}, False), ({"delay": 3601}, False), ({"idempotency_window": 60}, False),
-])
+@pytest.mark.parametrize(
+    "change, is_same",
+    [
+        ({"payload": {"b": [{"d": None, "c": "é"}], "a": 1}}, True),
+        ({"priority": 5, "queue": "default", "max_retries": 3, "timeout": 300, "idempotency_window": 86400}, True),
+        ({"metadata": {"y": "2", "x": "1"}, "delay": 3600.0}, True),
+        ({"payload": {"a": 1.0, "b": [{"c": "é", "d": None}]}}, False),
+        ({"priority": 6}, False),
+        ({"metadata": {"x": "1"}}, False),
+        ({"delay": 3601}, False),
+        ({"idempotency_window": 60}, False),
+    ],
+)
 def test_an_idempotent_resubmission_is_compared_by_content_not_formatting(node, change, is_same):
     first = {**ORIGINAL_REQUEST, "idempotency_key": json.dumps(change)}
     id = post(node, "/api/tasks", first, traceparent=f"00-{'1' * 32}-{'2' * 16}-01")[1]["id"]
@@ -195,8 +204,9 @@ def test_an_idempotent_resubmission_is_compared_by_content_not_formatting(node, 
 
 
 def test_reusing_the_idempotency_key_of_another_token_is_a_conflict(node):
-    ann, bob = ({"Authorization": "Bearer " + node.request("POST", f"/api/tokens/{name}", {"scopes": ["submit"]})["token"]}
-                for name in ("ann", "bob"))
+    ann, bob = (
+        {"Authorization": "Bearer " + node.request("POST", f"/api/tokens/{name}", {"scopes": ["submit"]})["token"]} for name in ("ann", "bob")
+    )
     first = {**ORIGINAL_REQUEST, "idempotency_key": "of ann"}
     id = post(node, "/api/tasks", first, **ann)[1]["id"]
     assert post(node, "/api/tasks", {**first, "priority": 5}, **ann)[1]["id"] == id

@@ -48,15 +48,27 @@ def test_every_response_yields_a_result_refused_or_unavailable(run):
     """Each case lists the expected outcome of `submit`, `task`, `result` and `call`."""
     refused, unavailable, only_call_succeeds = ["Refused"] * 4, ["Unavailable"] * 4, ["Unavailable"] * 3 + ["ok"]
     cases = [
-        (502, b"", unavailable), (503, b"[]", unavailable), (500, b'"oops"', unavailable), (502, b"<html>", unavailable), (301, b"", unavailable),
-        (404, b"404 page not found", unavailable), (404, b"", unavailable), (422, b"{}", unavailable), (413, b"<html>", refused),
-        (400, b'{"errors": ["x"], "detail": "no"}', refused), (400, b'{"errors": null}', refused),
-        (200, b"<html>", unavailable), (200, b"[" * 100_000, unavailable), (200, b"", only_call_succeeds), (200, b"[1]", only_call_succeeds),
+        (502, b"", unavailable),
+        (503, b"[]", unavailable),
+        (500, b'"oops"', unavailable),
+        (502, b"<html>", unavailable),
+        (301, b"", unavailable),
+        (404, b"404 page not found", unavailable),
+        (404, b"", unavailable),
+        (422, b"{}", unavailable),
+        (413, b"<html>", refused),
+        (400, b'{"errors": ["x"], "detail": "no"}', refused),
+        (400, b'{"errors": null}', refused),
+        (200, b"<html>", unavailable),
+        (200, b"[" * 100_000, unavailable),
+        (200, b"", only_call_succeeds),
+        (200, b"[1]", only_call_succeeds),
         (200, b'{"id": null, "status": 7}', only_call_succeeds),
     ]
     with contextlib.ExitStack() as stack:
         servers = [stack.enter_context(StubServer((status, text))) for status, text, _ in cases]
-        program = run("""
+        program = run(
+            """
             import concurrent.futures, sys
             import apus
 
@@ -74,14 +86,18 @@ def test_every_response_yields_a_result_refused_or_unavailable(run):
 
             with concurrent.futures.ThreadPoolExecutor(len(sys.argv)) as pool:
                 print(*pool.map(outcomes, sys.argv[1:]), sep="\\n")
-            """, *[server.url for server in servers[1:]], url=servers[0].url)
+            """,
+            *[server.url for server in servers[1:]],
+            url=servers[0].url,
+        )
         assert program.wait_for_exit() == 0, program.output
     assert program.output.splitlines() == [str(kinds) for _, _, kinds in cases]
 
 
 def test_the_path_prefix_and_credentials_of_a_url_are_sent_with_each_request(run):
     with StubServer((202, b'{"id": "1"}')) as stub:
-        program = run("""
+        program = run(
+            """
             import sys
             import apus
 
@@ -92,7 +108,9 @@ def test_the_path_prefix_and_credentials_of_a_url_are_sent_with_each_request(run
                 apus.Client("ftp://127.0.0.1")
             except ValueError as error:
                 print(error)
-            """, url=stub.url)
+            """,
+            url=stub.url,
+        )
         assert program.wait_for_exit() == 0, program.output
     assert [path for path, _ in stub.requests] == ["/api/queues", "/api/queues", "/apus/api/queues", "/a/b/api/queues"]
     assert stub.authorization_headers == [None, None, None, "Basic bWU6cEBzcw=="]
@@ -101,7 +119,8 @@ def test_the_path_prefix_and_credentials_of_a_url_are_sent_with_each_request(run
 
 def test_an_untrusted_task_id_cannot_reach_another_route(run):
     with StubServer((200, b'{"status": "completed", "recorded": true}')) as stub:
-        program = run("""
+        program = run(
+            """
             import sys
             import apus
 
@@ -113,7 +132,9 @@ def test_an_untrusted_task_id_cannot_reach_another_route(run):
                     except apus.Refused as error:
                         assert error.status == 404 and repr(id) in f"{error}"
                 send("1/why?x#%2e")
-            """, url=stub.url)
+            """,
+            url=stub.url,
+        )
         assert program.wait_for_exit() == 0, program.output
     assert [path.split("/")[3].removesuffix("?wait=0") for path, _ in stub.requests] == ["1%2Fwhy%3Fx%23%252e"] * 6
 
@@ -124,7 +145,8 @@ def test_a_worker_keeps_running_after_invalid_responses(run):
     invalid = [(502, b""), (200, b""), (503, b"[]"), (200, b"<html>"), (200, b"{}"), (404, b"")]
     last = b'{"leases": [], "stop": [], "outcomes": [{"lease": "a.b", "error": null}]}'
     with StubServer(*invalid, (200, json.dumps(leased).encode()), *invalid, (200, last)) as stub:
-        program = run("""
+        program = run(
+            """
             import sys, threading, time
             import apus
 
@@ -148,7 +170,9 @@ def test_a_worker_keeps_running_after_invalid_responses(run):
                 return payload
 
             worker.run()
-            """, url=stub.url)
+            """,
+            url=stub.url,
+        )
         assert program.wait_for_exit() == 0, program.output
     assert [{"lease": "a.b", "result": 1}] in [body.get("outcomes") if path == "/api/leases" else body for path, body in stub.requests]
 
@@ -160,8 +184,10 @@ def test_an_unavailable_large_result_is_not_returned_as_none(run):
     with contextlib.ExitStack() as stack:
         servers = [
             stack.enter_context(StubServer(*[(200, json.dumps(task).encode()) for task in tasks]))
-            for tasks in [(unreachable, unreachable, available), (unreachable,), (lost,), (unreachable | {"result_bytes": 4},)]]
-        program = run("""
+            for tasks in [(unreachable, unreachable, available), (unreachable,), (lost,), (unreachable | {"result_bytes": 4},)]
+        ]
+        program = run(
+            """
             import sys
             import apus
 
@@ -170,17 +196,24 @@ def test_an_unavailable_large_result_is_not_returned_as_none(run):
                     print(apus.Client(url).result("1", timeout=0.5))
                 except (apus.TaskFailed, apus.Unavailable) as error:
                     print(type(error).__name__, error)
-            """, *[server.url for server in servers[1:]], url=servers[0].url)
+            """,
+            *[server.url for server in servers[1:]],
+            url=servers[0].url,
+        )
         assert program.wait_for_exit() == 0, program.output
     assert program.output.splitlines() == [
-        "x", "Unavailable task 1 is completed, but the nodes that store its result do not respond: ['node-1']",
-        "TaskFailed task 1 is completed: result_lost: its result (100000 bytes) is no longer stored on any node", "None"]
+        "x",
+        "Unavailable task 1 is completed, but the nodes that store its result do not respond: ['node-1']",
+        "TaskFailed task 1 is completed: result_lost: its result (100000 bytes) is no longer stored on any node",
+        "None",
+    ]
 
 
 def test_the_default_idempotency_window_depends_on_the_client_timeout(run):
     """Nodes store at most a million keys, so keeping each generated key for a day would be too long."""
     with StubServer((202, b'{"id": "1"}')) as stub:
-        program = run("""
+        program = run(
+            """
             import sys
             import apus
 
@@ -191,7 +224,9 @@ def test_the_default_idempotency_window_depends_on_the_client_timeout(run):
             client.submit("t", idempotency_key=None)
             apus.Client(sys.argv[1], timeout=3600).submit("t")
             apus.Client(sys.argv[1], timeout=float("inf")).submit("t")
-            """, url=stub.url)
+            """,
+            url=stub.url,
+        )
         assert program.wait_for_exit() == 0, program.output
     bodies = [body for _, body in stub.requests]
     assert [body.get("idempotency_window") for body in bodies] == [600, 5, None, None, 7200, 31_536_000]

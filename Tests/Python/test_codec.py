@@ -75,7 +75,8 @@ def redis(tmp_path_factory):
     for _ in range(5):
         port = free_port()
         server = subprocess.Popen(
-            ["redis-server", "--bind", "127.0.0.1", "--port", f"{port}", "--dir", directory, "--appendonly", "yes", "--logfile", "log"])
+            ["redis-server", "--bind", "127.0.0.1", "--port", f"{port}", "--dir", directory, "--appendonly", "yes", "--logfile", "log"]
+        )
         try:
             until(lambda server=server: server.poll() is not None or b"Ready to accept" in read_all_files(directory), "Redis is ready")
             if server.poll() is None:
@@ -103,8 +104,9 @@ def test_no_plain_text_reaches_the_disk_of_a_node_or_redis(redis, tmp_path_facto
         monkeypatch.setenv("APUS_URL", node.url)
         directory = tmp_path_factory.mktemp("worker")
         (directory / "shop.py").write_text(textwrap.dedent(SHOP))
-        worker = Program(directory, "import runpy; runpy.run_module('apus', run_name='__main__')", "worker", "shop", "--slots", "1",
-                         with_package=True)
+        worker = Program(
+            directory, "import runpy; runpy.run_module('apus', run_name='__main__')", "worker", "shop", "--slots", "1", with_package=True
+        )
         stack.callback(worker.kill)
         until(lambda: {"open", "pay.raw"} <= {each["name"] for each in node.request("GET", "/api/task-types")["task_types"]}, "the worker has polled")
         client = Program(tmp_path_factory.mktemp("client"), SHOP, "client", with_package=True)
@@ -113,8 +115,10 @@ def test_no_plain_text_reaches_the_disk_of_a_node_or_redis(redis, tmp_path_facto
         assert node.wait_for_task(client.wait_for_output("last").split()[1])["result"] == "everybody reads this"
         for location in (node.directory, redis[1]):
             # Finding the unencoded payload proves that the search works.
-            written = until(lambda location=location: b"everybody reads this" in (written := read_all_files(location)) and written,
-                            f"{location} has the last task")
+            written = until(
+                lambda location=location: b"everybody reads this" in (written := read_all_files(location)) and written,
+                f"{location} has the last task",
+            )
             assert b"apus:encoded" in written and b"sesame" not in written
         assert "must be str, got ['sesame']" in worker.output
 
@@ -142,7 +146,9 @@ def test_the_encoded_format_is_portable_and_the_test_cluster_shows_decoded_value
     after = double.submit(2)
     assert (before.result(), after.result(), shop.client.result(shop.client.submit("echo", 3))) == (2, 4, 3)
     assert [json.loads(zlib.decompress(base64.b64decode(stored_task(shop, after.id)[name]["apus:encoded"]))) for name in ("payload", "result")] == [
-        {"number": 2}, 4]
+        {"number": 2},
+        4,
+    ]
     assert stored_task(shop, shop.tasks[2]["id"])["payload"] == 3
     assert shop.submitted(double) == [double.call(1), double.call(2)] and shop.tasks[1]["result"] == 4
 

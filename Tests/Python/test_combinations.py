@@ -50,9 +50,11 @@ def test_for_each_handles_the_items_of_the_retry(nodes):
     for task_type in ("reserve", "confirm"):
         lease(nodes, task_type, wait=0)
     id, _ = submit_workflow(
-        nodes, {"ref": "reserve", "task_type": "reserve", "compensate": {"task_type": "noop"}},
+        nodes,
+        {"ref": "reserve", "task_type": "reserve", "compensate": {"task_type": "noop"}},
         {"ref": "each", "task_type": "for_each", "depends_on": ["reserve"], "payload": {"task_type": "echo", "then": "gather"}},
-        {"ref": "confirm", "task_type": "confirm", "depends_on": ["each"], "max_retries": 0})
+        {"ref": "confirm", "task_type": "confirm", "depends_on": ["each"], "max_retries": 0},
+    )
     nodes.call("POST", f"/api/leases/{lease(nodes, 'reserve')['lease']}/complete", {"result": [1, 2, 3]})
     nodes.call("POST", f"/api/leases/{lease(nodes, 'confirm')['lease']}/fail", {"message": "sold out"})
     wait_for_status(nodes, id, "failed")
@@ -68,8 +70,11 @@ def test_a_restricted_worker_reads_a_large_result_of_its_parent_and_nothing_else
     lease(nodes, "mail", wait=0)
     worker = create_token_headers(nodes, "mailer", scopes=["work"], queues=["mail.*"])
     _, steps = submit_workflow(
-        nodes, {"ref": "a", "task_type": "echo", "queue": "billing", "payload": "x" * 100_000},
-        {"ref": "other", "task_type": "echo", "queue": "billing"}, {"ref": "b", "task_type": "mail", "queue": "mail.eu", "depends_on": ["a"]})
+        nodes,
+        {"ref": "a", "task_type": "echo", "queue": "billing", "payload": "x" * 100_000},
+        {"ref": "other", "task_type": "echo", "queue": "billing"},
+        {"ref": "b", "task_type": "mail", "queue": "mail.eu", "depends_on": ["a"]},
+    )
     assert lease(nodes, "mail", worker, at="a", queues=["mail.eu"])["task"]["id"] == steps["b"]
     for node in ("a", "b"):
         status, parent, _ = nodes.send("GET", f"/api/tasks/{steps['a']}", headers=worker, at=node)
@@ -124,7 +129,8 @@ def test_a_rolling_restart_behind_haproxy_fails_no_submission(nodes, tmp_path):
     servers = "".join(f"  server {name} 127.0.0.1:{http} check inter 500ms\n" for name, http in nodes.http.items())
     (tmp_path / "haproxy.cfg").write_text(
         "defaults\n  mode http\n  timeout connect 1s\n  timeout client 30s\n  timeout server 30s\n  option redispatch\n"
-        f"listen apus\n  bind 127.0.0.1:{port}\n  option httpchk GET /readyz\n{servers}")
+        f"listen apus\n  bind 127.0.0.1:{port}\n  option httpchk GET /readyz\n{servers}"
+    )
     accepted, errors, is_done = [], [], threading.Event()
 
     def submit(client):

@@ -41,19 +41,30 @@ def test_several_schedules_keep_their_names_when_reordered(tmp_path, node):
 
 
 INVALID_OPTIONS = {
-    'schedule=apus.cron("0 25 * * *")': '"25"', 'schedule=apus.cron("0 6 * * *", "Europe/Zuerich")': "unknown time zone",
-    'schedule=apus.cron("0 6 * * *", "Europe")': "time zone", "schedule=apus.every(0.1)": "interval",
-    'schedule=apus.every(60, overlap="never")': "overlap", 'schedule=apus.every(60, name="Not Valid")': "lowercase letters",
-    'schedule=apus.every(60), idempotency_key="k"': "idempotency_key", 'schedule=apus.every(60, args=["x" * 9000])': "payload",
-    "timeout=-1": "timeout", 'priority="soon"': "priority", "max_retries=-1": "max_retries", 'queue="My Queue"': "queue",
-    'retry={"backoff": "sometimes"}': "backoff", "concurrency=0": "concurrency", 'queue=apus.Queue("q", max_bytes=-1)': "max_bytes",
-    f'task_type="{"x" * 64}"': "bytes", 'task_type="apus.mine"': "name",
+    'schedule=apus.cron("0 25 * * *")': '"25"',
+    'schedule=apus.cron("0 6 * * *", "Europe/Zuerich")': "unknown time zone",
+    'schedule=apus.cron("0 6 * * *", "Europe")': "time zone",
+    "schedule=apus.every(0.1)": "interval",
+    'schedule=apus.every(60, overlap="never")': "overlap",
+    'schedule=apus.every(60, name="Not Valid")': "lowercase letters",
+    'schedule=apus.every(60), idempotency_key="k"': "idempotency_key",
+    'schedule=apus.every(60, args=["x" * 9000])': "payload",
+    "timeout=-1": "timeout",
+    'priority="soon"': "priority",
+    "max_retries=-1": "max_retries",
+    'queue="My Queue"': "queue",
+    'retry={"backoff": "sometimes"}': "backoff",
+    "concurrency=0": "concurrency",
+    'queue=apus.Queue("q", max_bytes=-1)': "max_bytes",
+    f'task_type="{"x" * 64}"': "bytes",
+    'task_type="apus.mine"': "name",
 }
 
 
 def test_offline_check_rejects_the_same_options_as_a_node(tmp_path, node):
     source = "import apus\n" + "".join(
-        f"@apus.task({options})\ndef f{number}(text: str = ''): pass\n" for number, options in enumerate(INVALID_OPTIONS))
+        f"@apus.task({options})\ndef f{number}(text: str = ''): pass\n" for number, options in enumerate(INVALID_OPTIONS)
+    )
     code, output = declare(tmp_path, source, url="", command="check")
     assert code == 78 and len(output.splitlines()) == len(INVALID_OPTIONS), output
     for number, (options, expected) in enumerate(INVALID_OPTIONS.items()):

@@ -34,12 +34,15 @@ FILES = {
 }
 
 
-@pytest.mark.parametrize(("setting", "message"), [
-    ({"URLS": "http://127.0.0.1:1"}, "APUS has the unknown key 'URLS'; the valid keys are URL, TOKEN"),
-    ({"URL": [8000]}, "APUS['URL'] must be a URL or a list of URLs"),
-    ({"MODULES": "jobs"}, "APUS['MODULES'] must be a list of module names"),
-    ("http://127.0.0.1:1", "APUS must be a dict"),
-])
+@pytest.mark.parametrize(
+    ("setting", "message"),
+    [
+        ({"URLS": "http://127.0.0.1:1"}, "APUS has the unknown key 'URLS'; the valid keys are URL, TOKEN"),
+        ({"URL": [8000]}, "APUS['URL'] must be a URL or a list of URLs"),
+        ({"MODULES": "jobs"}, "APUS['MODULES'] must be a list of module names"),
+        ("http://127.0.0.1:1", "APUS must be a dict"),
+    ],
+)
 def test_an_invalid_setting_is_rejected_by_name(project, setting, message):
     project.create({}, APUS=setting)
     assert message in project.manage("check", code=1)
@@ -78,15 +81,17 @@ def test_declare_and_check_use_the_project(project, node):
 
 
 def test_worker_and_relay_use_the_given_settings_and_the_supervisor_holds_no_connection(project, node, postgres):
-    project.create(FILES | {
-        "elsewhere/production.py": f"""
+    project.create(
+        FILES
+        | {
+            "elsewhere/production.py": f"""
             from shop.settings import *
             SHOP_NAME = "production"
             APUS = {{"URL": {node.url!r}}}
             DATABASES["orders"] = {postgres_database(postgres)!r}
             TASKS = {{"default": {{"BACKEND": "apus.django.Backend", "OUTBOX": "orders"}}}}
         """,
-        "shop/apps.py": """
+            "shop/apps.py": """
             import sys
             from django.apps import AppConfig
             from django.db import connections
@@ -98,14 +103,20 @@ def test_worker_and_relay_use_the_given_settings_and_the_supervisor_holds_no_con
                     if "apus_worker" in sys.argv:
                         connections["orders"].ensure_connection()
         """,
-    })
+        }
+    )
     flags = "--settings", "production", "--pythonpath", "elsewhere", "--skip-checks"
     project.manage("migrate", "--database", "orders", *flags)
-    project.manage("shell", *flags[:4], "-c", """if True:
+    project.manage(
+        "shell",
+        *flags[:4],
+        "-c",
+        """if True:
         from django.db import connections, transaction
         from shop.tasks import shop_name
         with transaction.atomic("orders"), connections["orders"].cursor() as cursor:
-            shop_name.submit_in(cursor)""")
+            shop_name.submit_in(cursor)""",
+    )
     project.manage("apus_relay", "--once", *flags)
     assert "'typo'" in project.manage("apus_relay", "typo", "--once", *flags, code=2)
     worker = project.start("manage.py", "apus_worker", "--slots", "1", *flags)
@@ -152,10 +163,19 @@ def test_the_admin_page_lists_rows_and_retries_them_only_with_permission(project
     middleware = ["sessions.middleware.SessionMiddleware", "auth.middleware.AuthenticationMiddleware", "messages.middleware.MessageMiddleware"]
     project.create(
         {"shop/urls.py": "from django.contrib import admin\nfrom django.urls import path\nurlpatterns = [path('admin/', admin.site.urls)]"},
-        INSTALLED_APPS=[*contrib, "apus.django"], ROOT_URLCONF="shop.urls", ALLOWED_HOSTS=["testserver"], STATIC_URL="/static/",
+        INSTALLED_APPS=[*contrib, "apus.django"],
+        ROOT_URLCONF="shop.urls",
+        ALLOWED_HOSTS=["testserver"],
+        STATIC_URL="/static/",
         MIDDLEWARE=[f"django.contrib.{name}" for name in middleware],
-        TEMPLATES=[{"BACKEND": "django.template.backends.django.DjangoTemplates", "APP_DIRS": True,
-                    "OPTIONS": {"context_processors": ["django.contrib.auth.context_processors.auth"]}}])
+        TEMPLATES=[
+            {
+                "BACKEND": "django.template.backends.django.DjangoTemplates",
+                "APP_DIRS": True,
+                "OPTIONS": {"context_processors": ["django.contrib.auth.context_processors.auth"]},
+            }
+        ],
+    )
     project.script("""
         from apus.django.models import OutboxEntry
         from django.contrib.auth.models import Permission, User

@@ -55,7 +55,9 @@ PRELUDE = """
 def test_task_options_override_backend_options(project, codec):
     project.create({"shop/tasks.py": TASKS}, TASKS=BACKEND)
     project.manage("migrate")
-    project.script(PRELUDE + f"""
+    project.script(
+        PRELUDE
+        + f"""
         {codec}
         with apus.testing.Cluster() as cluster:
             assert tasks.export.enqueue(7).id == tasks.export.enqueue(7).id
@@ -80,12 +82,15 @@ def test_task_options_override_backend_options(project, codec):
             # This is not a test database, so the in-memory cluster must leave its outbox alone.
             cluster.run()
             assert django.apps.apps.get_model("apus.OutboxEntry").objects.count() == 1
-    """)
+    """
+    )
 
 
 def test_invalid_options_are_rejected_by_name(project):
     project.create({"shop/tasks.py": TASKS}, TASKS=BACKEND)
-    project.script(PRELUDE + """
+    project.script(
+        PRELUDE
+        + """
         for options, message in [({"timeot": 1}, "did you mean 'timeout'"), ({"queue": "a"}, "queue_name"), ({"chunk": 2}, "chunk"),
                                  ({"unique": {"key": "a", "on_repeat": "append"}}, "append")]:
             with pytest.raises(TypeError, match=message):
@@ -94,12 +99,15 @@ def test_invalid_options_are_rejected_by_name(project):
             apus.django.options(timeout=1)(tasks.greet)
         with pytest.raises(django.core.exceptions.ImproperlyConfigured, match="OUTBOX.*'orders'"):
             apus.django.Backend("other", {"OUTBOX": "orders"})
-    """)
+    """
+    )
 
 
 def test_signal_receivers_may_use_the_database_and_see_the_outcome(project):
     project.create({"shop/tasks.py": TASKS}, TASKS=BACKEND)
-    project.script(PRELUDE + """
+    project.script(
+        PRELUDE
+        + """
         seen = []
 
         def record(task_result, **_):
@@ -114,18 +122,22 @@ def test_signal_receivers_may_use_the_database_and_see_the_outcome(project):
             cluster.advance(seconds=10)
         started = "RUNNING", []
         assert seen == [started, ("SUCCESSFUL", "hello Ann"), started, ("FAILED", [KeyError]), started, started, ("SUCCESSFUL", "found")], seen
-    """)
+    """
+    )
 
 
 def test_a_token_restricted_to_one_type_cannot_run_or_import_other_code(project, node):
     worker_token = node.request("POST", "/api/tokens/worker", {"scopes": ["submit", "work", "read"]})["token"]
     token = node.request("POST", "/api/tokens/greeter", {"scopes": ["submit"], "types": ["shop.tasks.greet"]})["token"]
-    project.create({"shop/tasks.py": TASKS, "unrelated.py": "open('imported', 'w').close()"}, TASKS=BACKEND,
-                   APUS={"URL": node.url, "TOKEN": worker_token})
+    project.create(
+        {"shop/tasks.py": TASKS, "unrelated.py": "open('imported', 'w').close()"}, TASKS=BACKEND, APUS={"URL": node.url, "TOKEN": worker_token}
+    )
     project.start("manage.py", "apus_worker", "--slots", "1")
     try:
         plain = node.wait_for_task(node.submit("shop.tasks.greet", {"task": "shop.tasks.greet", "args": [], "kwargs": {}}))["id"]
-        project.script(PRELUDE + f"""
+        project.script(
+            PRELUDE
+            + f"""
         assert apus.Client().call("GET", "/api/whoami")["name"] == "worker"
         client = apus.Client(token={token!r})
         with pytest.raises(apus.Refused):
@@ -139,7 +151,8 @@ def test_a_token_restricted_to_one_type_cannot_run_or_import_other_code(project,
         for payload in ([], dict(args="ab"), dict(name="Ann")):
             with pytest.raises(apus.TaskFailed, match="invalid_payload"):
                 client.result(client.submit("shop.tasks.greet", payload))
-        """)
+        """
+        )
         # `get_result` imports the module of the task type when it has to.
         project.script(f"""
         from shop.framework import default_task_backend

@@ -94,8 +94,14 @@ def start(project, postgres, node):
 
     def start(worker, **database):
         project.create(
-            {"shop/tasks.py": TASKS}, INSTALLED_APPS=["shop"], DEBUG=True, TIME_ZONE="UTC", APUS={"URL": node.url},
-            DATABASES={"default": postgres_database(postgres, **database)}, TASKS={"default": {"BACKEND": "apus.django.Backend"}})
+            {"shop/tasks.py": TASKS},
+            INSTALLED_APPS=["shop"],
+            DEBUG=True,
+            TIME_ZONE="UTC",
+            APUS={"URL": node.url},
+            DATABASES={"default": postgres_database(postgres, **database)},
+            TASKS={"default": {"BACKEND": "apus.django.Backend"}},
+        )
         project.start(*WORKERS[worker])
 
     yield start

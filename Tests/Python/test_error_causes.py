@@ -61,7 +61,9 @@ def shop(tmp_path_factory, node):
     directory = tmp_path_factory.mktemp("causes")
     (directory / "shop").mkdir()
     (directory / "shop/pay.py").write_text(textwrap.dedent(PAY))
-    program = Program(directory, """
+    program = Program(
+        directory,
+        """
         import sys, apus, shop.pay
         worker = apus.Worker(sys.argv[1], app="shop 42")
 
@@ -70,22 +72,32 @@ def shop(tmp_path_factory, node):
             getattr(shop.pay, payload[0])(payload[1])
 
         worker.run()
-        """, node.url)
+        """,
+        node.url,
+    )
     yield lambda *payload: node.wait_for_task(node.submit("pay", payload, max_retries=0))
     program.kill()
 
 
-@pytest.mark.parametrize("function, argument, cause, location", [
-    ("charge", "card expired", "card expired", "7 in charge"),
-    ("charge", "", "", "7 in charge"),
-    ("charge", "two\r\n  at a.py:1 in lines", "two at a.py:1 in lines", "7 in charge"),
-    ("chain", None, "card expired [KeyError: 'valid_until']", "13 in chain"),
-    ("hidden", None, "card expired", "19 in hidden"),
-    ("parse", None, "'utf-16-le' codec can't decode byte 0x00 in position 2: truncated data", "22 in parse"),
-    pytest.param("group", None, "some have failed (2 sub-exceptions) [PaymentError: first]", "7 in charge",
-                 marks=pytest.mark.skipif(sys.version_info < (3, 11), reason="ExceptionGroup needs Python 3.11")),
-    ("circle", None, "one [KeyError]", "34 in circle"),
-])
+@pytest.mark.parametrize(
+    "function, argument, cause, location",
+    [
+        ("charge", "card expired", "card expired", "7 in charge"),
+        ("charge", "", "", "7 in charge"),
+        ("charge", "two\r\n  at a.py:1 in lines", "two at a.py:1 in lines", "7 in charge"),
+        ("chain", None, "card expired [KeyError: 'valid_until']", "13 in chain"),
+        ("hidden", None, "card expired", "19 in hidden"),
+        ("parse", None, "'utf-16-le' codec can't decode byte 0x00 in position 2: truncated data", "22 in parse"),
+        pytest.param(
+            "group",
+            None,
+            "some have failed (2 sub-exceptions) [PaymentError: first]",
+            "7 in charge",
+            marks=pytest.mark.skipif(sys.version_info < (3, 11), reason="ExceptionGroup needs Python 3.11"),
+        ),
+        ("circle", None, "one [KeyError]", "34 in circle"),
+    ],
+)
 def test_an_error_starts_with_its_cause_and_location(shop, function, argument, cause, location):
     first, second, empty, trace = shop(function, argument)["error"]["message"].split("\n", 3)
     assert (first, second, empty) == (cause, f"  at shop/pay.py:{location}, shop 42", "")
@@ -110,7 +122,9 @@ def test_a_long_traceback_is_truncated_in_the_middle_and_events_keep_the_cause(s
 @pytest.mark.parametrize("options, version", [((), ""), (("--app", "shop 43"), ", shop 43")])
 def test_the_error_location_includes_the_app_version_if_set(tmp_path, node, options, version):
     names = [f"{kind}{len(options)}" for kind in ("plain", "awaited")]
-    worker = Worker(tmp_path, f"""\
+    worker = Worker(
+        tmp_path,
+        f"""\
         import apus
 
         @apus.task
@@ -120,7 +134,10 @@ def test_the_error_location_includes_the_app_version_if_set(tmp_path, node, opti
         @apus.task
         async def {names[1]}():
             raise OSError("no way")
-        """, node.url, *options)
+        """,
+        node.url,
+        *options,
+    )
     try:
         for name, line in zip(names, (5, 9)):
             message = node.wait_for_task(node.submit(name, {}, max_retries=0))["error"]["message"]

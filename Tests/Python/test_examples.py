@@ -42,8 +42,14 @@ def test_the_example_handles_commits_rollbacks_and_a_database_restart(example, n
         web = stack.enter_context(httpx.Client(base_url=f"http://127.0.0.1:{port}", timeout=30, trust_env=False))
 
         def start(arguments):
-            process = subprocess.Popen([sys.executable, "-B", *arguments.split()], cwd=EXAMPLES / example, env=environment,
-                                       stdout=output, stderr=output, start_new_session=True)
+            process = subprocess.Popen(
+                [sys.executable, "-B", *arguments.split()],
+                cwd=EXAMPLES / example,
+                env=environment,
+                stdout=output,
+                stderr=output,
+                start_new_session=True,
+            )
             stack.callback(stop, process)
             return process
 
@@ -88,6 +94,12 @@ def test_the_example_handles_commits_rollbacks_and_a_database_restart(example, n
 def test_the_example_is_short_and_passes_strict_type_checks(example, tmp_path):
     source = EXAMPLES / example / "shop.py"
     assert len(source.read_text().splitlines()) < 150
-    result = subprocess.run([sys.executable, "-m", "mypy", "--strict", "--follow-imports=silent", "--cache-dir", tmp_path, source], cwd=tmp_path,
-                            env=os.environ | {"MYPYPATH": f"{LIBRARY.parent}"}, capture_output=True, text=True, check=False)
+    result = subprocess.run(
+        [sys.executable, "-m", "mypy", "--strict", "--follow-imports=silent", "--cache-dir", tmp_path, source],
+        cwd=tmp_path,
+        env=os.environ | {"MYPYPATH": f"{LIBRARY.parent}"},
+        capture_output=True,
+        text=True,
+        check=False,
+    )
     assert result.returncode == 0, result.stdout + result.stderr

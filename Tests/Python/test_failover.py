@@ -53,7 +53,7 @@ def test_a_response_that_keeps_arriving_is_not_cut_off(new_client):
         server.read_request(connection)
         data = response({"status": "completed", "result": "x" * 500_000})
         for start in range(0, len(data), 20_000):
-            connection.sendall(data[start:start + 20_000])
+            connection.sendall(data[start : start + 20_000])
             server.stopped.wait(0.04)
 
     with Server(slow_network) as server, Server(silent) as spare, new_client(server.url, spare.url) as client:

@@ -8,7 +8,9 @@ from conftest import Program, until
 
 @pytest.fixture(scope="module")
 def shop(tmp_path_factory, node):
-    program = Program(tmp_path_factory.mktemp("shop"), """
+    program = Program(
+        tmp_path_factory.mktemp("shop"),
+        """
         import datetime, decimal, sys
         import apus
 
@@ -56,14 +58,26 @@ def shop(tmp_path_factory, node):
             return RESULTS[name]
 
         worker.run()
-        """, node.url)
+        """,
+        node.url,
+    )
     yield program
     program.kill()
 
 
-@pytest.mark.parametrize("name, seconds", [
-    ("negative", 0), ("two days", 86400), ("endless", 86400), ("timedelta", 300), ("decimal", 7.5), ("no number", 1), ("a text", 1), ("null", 1),
-])
+@pytest.mark.parametrize(
+    "name, seconds",
+    [
+        ("negative", 0),
+        ("two days", 86400),
+        ("endless", 86400),
+        ("timedelta", 300),
+        ("decimal", 7.5),
+        ("no number", 1),
+        ("a text", 1),
+        ("null", 1),
+    ],
+)
 def test_retry_after_is_clamped_to_the_range_that_nodes_accept(shop, node, name, seconds):
     """If `retry_after` is not a valid duration, the task's retry policy applies."""
     id = node.submit("rest", name, max_retries=1, retry={"backoff": "fixed", "base": 1, "jitter": 0})
@@ -83,28 +97,38 @@ def test_retry_after_is_clamped_to_the_range_that_nodes_accept(shop, node, name,
         assert node.wait_for_task(id)["attempt"] == 2, "the task was retried"
 
 
-@pytest.mark.parametrize("name, type, message", [
-    ("surrogate", "no \\udce9", "caf\\udce9"), ("long", "ö" * 31, "the end"), ("types", "failure", "7"),
-    ("subclass", "failure", "UnprintableFailure (converting it to a string raised ValueError)"), ("nul", "ValueError", "a\0b\\udce9"),
-    ("class", "Ö" * 31, "x"),
-    ("exit", "SystemExit", "3"), ("neither", "Failure", "which cannot be shown: neither true nor false"),
-])
+@pytest.mark.parametrize(
+    "name, type, message",
+    [
+        ("surrogate", "no \\udce9", "caf\\udce9"),
+        ("long", "ö" * 31, "the end"),
+        ("types", "failure", "7"),
+        ("subclass", "failure", "UnprintableFailure (converting it to a string raised ValueError)"),
+        ("nul", "ValueError", "a\0b\\udce9"),
+        ("class", "Ö" * 31, "x"),
+        ("exit", "SystemExit", "3"),
+        ("neither", "Failure", "which cannot be shown: neither true nor false"),
+    ],
+)
 def test_unusual_exceptions_are_reported_and_retried(shop, node, name, type, message):
     task = node.wait_for_task(node.submit("error", name, max_retries=1, retry={"backoff": "fixed", "base": 0.01}))
     assert task["error"]["type"] == type and task["error"]["message"].strip().endswith(message), task["error"]
     assert task["attempt"] == 2, "the task was retried"
 
 
-@pytest.mark.parametrize("name, message", [
-    ("nan", "result[3].price is NaN, which JSON cannot represent"),
-    ("infinity", "result['a b'][0] is -Infinity, which JSON cannot represent"),
-    ("set", "result.tags is of type set, which JSON cannot represent"),
-    ("date", "result is of type date, which JSON cannot represent"),
-    ("surrogate", "result.file has an unpaired surrogate, which JSON cannot represent: 'caf\\udce9'"),
-    ("key", "result.rows has a key of type tuple, which JSON cannot represent: (1, 2)"),
-    ("bytes", "result[0] is of type bytes, which JSON cannot represent"),
-    ("itself", "result.a[0] contains itself"),
-])
+@pytest.mark.parametrize(
+    "name, message",
+    [
+        ("nan", "result[3].price is NaN, which JSON cannot represent"),
+        ("infinity", "result['a b'][0] is -Infinity, which JSON cannot represent"),
+        ("set", "result.tags is of type set, which JSON cannot represent"),
+        ("date", "result is of type date, which JSON cannot represent"),
+        ("surrogate", "result.file has an unpaired surrogate, which JSON cannot represent: 'caf\\udce9'"),
+        ("key", "result.rows has a key of type tuple, which JSON cannot represent: (1, 2)"),
+        ("bytes", "result[0] is of type bytes, which JSON cannot represent"),
+        ("itself", "result.a[0] contains itself"),
+    ],
+)
 def test_a_non_json_result_is_reported_with_its_path(shop, node, name, message):
     task = node.wait_for_task(node.submit("result", name))
     assert (task["status"], task["error"]["type"], task["error"]["message"]) == ("failed", "result_not_json", message)

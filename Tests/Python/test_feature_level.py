@@ -16,8 +16,11 @@ import apus
 EARLIER_BINARY = os.environ.get("APUS_TEST_EARLIER_BINARY")
 pytestmark = pytest.mark.skipif(not EARLIER_BINARY, reason="APUS_TEST_EARLIER_BINARY is not set")
 NEW_FEATURE_REQUESTS = [
-    ("/api/tasks", {"task_type": "echo", "unique": "k"}), ("/api/tasks", {"task_type": "apus.wait"}), ("/api/signals/paid", 1),
-    ("/api/tasks", {"task_type": "echo", "depends_on": [{"signal": "paid"}]}), ("/api/files", b"content"),
+    ("/api/tasks", {"task_type": "echo", "unique": "k"}),
+    ("/api/tasks", {"task_type": "apus.wait"}),
+    ("/api/signals/paid", 1),
+    ("/api/tasks", {"task_type": "echo", "depends_on": [{"signal": "paid"}]}),
+    ("/api/files", b"content"),
     ("/api/tasks", {"task_type": "apus.workflow", "payload": {"chain": [{"task_type": "echo"}]}}),
     ("/api/workflows", {"tasks": [{"ref": "a", "task_type": "echo", "group": "g"}]}),
     ("/api/workflows", {"chain": [{"task_type": "echo"}], "on_task_failure": "pause"}),

@@ -118,10 +118,21 @@ def test_the_standard_variables_are_opt_in(new_client, node, proxy, monkeypatch)
         assert client.submit("echo") and proxy.requests
 
 
-@pytest.mark.parametrize("node_url, no_proxy, proxy_port", [
-    ("http://a.test", "", 1), ("https://a.test", "", 2), ("http://a.test", "*", None), ("http://a.b.test", "x, .B.test", None),
-    ("http://ab.test", "b.test", 1), ("http://a.test:81", "a.test:81", None), ("http://a.test:82", "a.test:81", 1),
-    ("http://127.0.0.5", "127.0.0.0/8", None), ("http://127.0.0.5", "127.0.0.1", 1), ("http://[::1]", "::1", None)])
+@pytest.mark.parametrize(
+    "node_url, no_proxy, proxy_port",
+    [
+        ("http://a.test", "", 1),
+        ("https://a.test", "", 2),
+        ("http://a.test", "*", None),
+        ("http://a.b.test", "x, .B.test", None),
+        ("http://ab.test", "b.test", 1),
+        ("http://a.test:81", "a.test:81", None),
+        ("http://a.test:82", "a.test:81", 1),
+        ("http://127.0.0.5", "127.0.0.0/8", None),
+        ("http://127.0.0.5", "127.0.0.1", 1),
+        ("http://[::1]", "::1", None),
+    ],
+)
 def test_no_proxy_selects_nodes(node_url, no_proxy, proxy_port, monkeypatch):
     """Only checks the proxy selection. No request is sent."""
     for name, value in {"APUS_PROXY": "environment", "http_proxy": "127.0.0.1:1", "HTTPS_PROXY": "http://127.0.0.1:2/", "NO_PROXY": no_proxy}.items():

@@ -33,6 +33,7 @@ def test_the_in_memory_cluster_reports_progress():
     from apus.testing import Cluster
 
     with Cluster() as cluster:
+
         @cluster.task("convert")
         def convert():
             apus.current.progress(1)

@@ -60,11 +60,17 @@ def test_history_survives_a_full_restart_and_a_lost_disk(three_nodes):
     # One row every 10 minutes for almost a week. After the deploy, `charge` is slower and has failures.
     times = range(now - 7 * DAY + 7200, now, 600)
     slow = {"run": 2, "failed_attempts": 1, "error": "PaymentError: card expired"}
-    write_history(three_nodes.directory / "a", "a",
-                  [(at, "charge", "orders", {"completed": 3, **(slow if at >= deploy else {"run": 0.1})}) for at in times],
-                  deploys=[(deploy, "shop 42", ["charge"])])
-    write_history(three_nodes.directory / "b", "b",
-                  [(at, "mail", "post", {"completed": 2}) for at in times] + [(at, "", "post", {"waiting": 7}) for at in times])
+    write_history(
+        three_nodes.directory / "a",
+        "a",
+        [(at, "charge", "orders", {"completed": 3, **(slow if at >= deploy else {"run": 0.1})}) for at in times],
+        deploys=[(deploy, "shop 42", ["charge"])],
+    )
+    write_history(
+        three_nodes.directory / "b",
+        "b",
+        [(at, "mail", "post", {"completed": 2}) for at in times] + [(at, "", "post", {"waiting": 7}) for at in times],
+    )
 
     def check(node):
         week = three_nodes.history(node, seconds_back=7 * DAY, by="task_type")
@@ -75,8 +81,9 @@ def test_history_survives_a_full_restart_and_a_lost_disk(three_nodes):
         assert [row["run_p95"] > 1 for row in day["rows"]] == [False] * 132 + [True] * 12
         assert [(mark["version"], mark["at"][:19]) for mark in day["marks"] if mark["kind"] == "deploy"] == [("shop 42", format_time(deploy)[:19])]
         assert [(error["cause"], error["count"]) for error in day["errors"]] == [("PaymentError: card expired", 12)]
-        post = three_nodes.complete_response(node, "/api/history", **{"from": format_time(now - 3 * DAY)}, until=format_time(now), step=3600,
-                                             queue="post")
+        post = three_nodes.complete_response(
+            node, "/api/history", **{"from": format_time(now - 3 * DAY)}, until=format_time(now), step=3600, queue="post"
+        )
         assert [(row["completed"], row["waiting"]) for row in post["rows"]] == [(12, 7)] * 72
 
     def hourly_file_count(node):
@@ -119,8 +126,9 @@ def test_an_archived_task_is_found_after_it_expires_and_its_owner_loses_its_disk
         [found] = three_nodes.archived_tasks(node, text="shop-47")
         assert (found["id"], found["status"], found["queue"], found["metadata"]) == (order, "completed", "orders", {"order": "Shop-4711-b"})
         assert three_nodes.archived_tasks(node, text=order[:30]) == three_nodes.archived_tasks(node, **{"metadata.order": "Shop-4711-b"}) == [found]
-        assert [(task["id"], task["error"]["cause"])
-                for task in three_nodes.archived_tasks(node, status="failed")] == [(dead_letters[3], "card 3 expired")]
+        assert [(task["id"], task["error"]["cause"]) for task in three_nodes.archived_tasks(node, status="failed")] == [
+            (dead_letters[3], "card 3 expired")
+        ]
         first = three_nodes.complete_response(node, "/api/tasks/ended", task_type="noop", limit=2)
         rest = three_nodes.archived_tasks(node, task_type="noop", cursor=first["next_cursor"])
         assert len(first["tasks"]) == 2 and len({task["id"] for task in first["tasks"] + rest}) == 3

@@ -184,7 +184,8 @@ def test_a_worker_exits_if_a_lifespan_hook_fails_at_startup(run):
 
 def test_one_trace_covers_the_submission_and_the_attempt(run):
     pytest.importorskip("opentelemetry.sdk")
-    program = run("""
+    program = run(
+        """
     import asyncio, os, sys
     import apus
     from opentelemetry import trace
@@ -217,9 +218,16 @@ def test_one_trace_covers_the_submission_and_the_attempt(run):
     finished = spans.get_finished_spans()
     assert {format(span.context.trace_id, "032x") for span in finished} == {trace_id}
     print(*sorted(f"{span.name}: {span.status.status_code.name}" for span in finished), sep="\\n")
-    """, with_package=True)
+    """,
+        with_package=True,
+    )
     assert program.wait_for_exit() == 0, program.output
     # Skip the log lines of the failure, which precede the spans.
     assert [line for line in program.output.splitlines() if line.endswith((": UNSET", ": ERROR"))] == [
-        "order: UNSET", *["process inner: UNSET"] * 2, "process outer: ERROR", "process outer: UNSET", *["submit inner: UNSET"] * 2,
-        *["submit outer: UNSET"] * 2]
+        "order: UNSET",
+        *["process inner: UNSET"] * 2,
+        "process outer: ERROR",
+        "process outer: UNSET",
+        *["submit inner: UNSET"] * 2,
+        *["submit outer: UNSET"] * 2,
+    ]

@@ -65,8 +65,10 @@ BALANCE = """
     """
 
 
-@pytest.mark.parametrize("task_type, how", [
-    ("balance", "timeout"), ("balance", "cancel"), ("balance-async", "timeout"), ("balance-async", "cancel"), ("balance-thread", "timeout")])
+@pytest.mark.parametrize(
+    "task_type, how",
+    [("balance", "timeout"), ("balance", "cancel"), ("balance-async", "timeout"), ("balance-async", "cancel"), ("balance-thread", "timeout")],
+)
 def test_the_next_task_does_not_get_the_response_of_an_interrupted_one(start_worker, node, bank, task_type, how):  # noqa: F811
     worker = start_worker(BALANCE.replace("PORT", str(bank)), "--slots", "1", "--async-slots", "2" if "thread" in task_type else "1")
     slow = node.submit(task_type, "slow", timeout=1 if how == "timeout" else 600, max_retries=0)
@@ -109,14 +111,18 @@ def test_stopped_is_a_picklable_exception():
 
 
 def test_a_thread_left_by_an_interrupted_task_does_not_block_the_slot(start_worker, node):  # noqa: F811
-    worker = start_worker("""
+    worker = start_worker(
+        """
         import concurrent.futures, time
         import apus
 
         @apus.task("pooled")
         def pooled(seconds):
             return concurrent.futures.ThreadPoolExecutor().submit(time.sleep, seconds).result()
-        """, "--slots", "1")
+        """,
+        "--slots",
+        "1",
+    )
     node.wait_for_task(node.submit("pooled", 600, timeout=1, max_retries=0))
     assert node.wait_for_task(node.submit("pooled", 0), within=20)["status"] == "completed", worker.output
 

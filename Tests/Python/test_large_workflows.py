@@ -25,14 +25,15 @@ def run_counts(nodes, workflow):
 
 def test_a_workflow_can_be_a_step_of_another_workflow(nodes):
     inner = {"tasks": [step("a", payload=1), step("b", payload=2, depends_on=["a"]), step("c", payload=3)]}
-    outer = nodes.call("POST", "/api/workflows", {"tasks": [
-        step("inner", "apus.workflow", inner), step("after", "gather", depends_on=["inner"])]})
+    outer = nodes.call("POST", "/api/workflows", {"tasks": [step("inner", "apus.workflow", inner), step("after", "gather", depends_on=["inner"])]})
     outer = nodes.wait_for_workflow(outer["id"])
     inner_result = nodes.task(tasks_by_ref(outer)["after"]["id"])["result"]["parents"][0]["result"]
     assert inner_result["results"] == {"b": 2, "c": 3} and nodes.wait_for_workflow(inner_result["workflow"])["status"] == "completed"
     assert nodes.wait_for_task(nodes.submit("apus.workflow", {"tasks": [failing_step("a")]})["id"])["error"]["type"] == "workflow_failed"
-    assert "/payload/tasks/0/depends_on/0" in nodes.expect_rejection(
-        "POST", "/api/tasks", {"task_type": "apus.workflow", "payload": {"tasks": [step("a", depends_on=["b"])]}})[1]
+    assert (
+        "/payload/tasks/0/depends_on/0"
+        in nodes.expect_rejection("POST", "/api/tasks", {"task_type": "apus.workflow", "payload": {"tasks": [step("a", depends_on=["b"])]}})[1]
+    )
 
 
 def test_the_combined_results_of_an_inner_workflow_have_a_size_limit(nodes):
@@ -86,9 +87,18 @@ def test_3000_steps_are_added_in_parts_and_read_in_pages_across_a_failover(nodes
 
 
 def test_a_join_starts_with_partial_results_after_wait_at_most(nodes):
-    workflow = nodes.call("POST", "/api/workflows", {"tasks": [
-        step("slow", "apus.wait", group="offers"), step("fast", "apus.wait", group="offers"),
-        step("pick", "apus.wait"), step("best", "gather", after_group="offers", wait_at_most=0.1, depends_on=["pick"])]})
+    workflow = nodes.call(
+        "POST",
+        "/api/workflows",
+        {
+            "tasks": [
+                step("slow", "apus.wait", group="offers"),
+                step("fast", "apus.wait", group="offers"),
+                step("pick", "apus.wait"),
+                step("best", "gather", after_group="offers", wait_at_most=0.1, depends_on=["pick"]),
+            ]
+        },
+    )
     ids = {ref: task["id"] for ref, task in tasks_by_ref(workflow).items()}
     for ref in ("fast", "pick"):
         nodes.call("POST", f"/api/tasks/{ids[ref]}/complete", {"result": ref})
@@ -119,9 +129,20 @@ def test_retrying_a_failed_step_resumes_the_workflow(nodes):
 
 
 def test_compensated_steps_run_again_on_a_retry_after_a_failover(nodes):
-    workflow = nodes.call("POST", "/api/workflows", {"on_failure": {"task_type": "noop"}, "on_success": {"task_type": "noop"}, "tasks": [
-        step("look"), step("pay", depends_on=["look"], compensate={"task_type": "gather"}), step("pack", depends_on=["pay"]),
-        failing_step("send", depends_on=["pack"])]})
+    workflow = nodes.call(
+        "POST",
+        "/api/workflows",
+        {
+            "on_failure": {"task_type": "noop"},
+            "on_success": {"task_type": "noop"},
+            "tasks": [
+                step("look"),
+                step("pay", depends_on=["look"], compensate={"task_type": "gather"}),
+                step("pack", depends_on=["pay"]),
+                failing_step("send", depends_on=["pack"]),
+            ],
+        },
+    )
     failed = nodes.wait_for_workflow(workflow["id"])
     assert failed["status"] == "failed" and tasks_by_ref(failed, "compensation")["pay"]["status"] == "completed"
     nodes.kill(workflow["node"])
@@ -132,9 +153,15 @@ def test_compensated_steps_run_again_on_a_retry_after_a_failover(nodes):
 
 
 def test_a_paused_workflow_runs_no_compensation_until_it_is_cancelled(nodes):
-    body = {"on_task_failure": "pause", "tasks": [
-        step("pay", compensate={"task_type": "noop"}), *(step(f"{n}", group="parcels", depends_on=["pay"]) for n in range(30)),
-        failing_step("odd", group="parcels", depends_on=["pay"]), step("thank", "noop", after_group="parcels")]}
+    body = {
+        "on_task_failure": "pause",
+        "tasks": [
+            step("pay", compensate={"task_type": "noop"}),
+            *(step(f"{n}", group="parcels", depends_on=["pay"]) for n in range(30)),
+            failing_step("odd", group="parcels", depends_on=["pay"]),
+            step("thank", "noop", after_group="parcels"),
+        ],
+    }
     retried, cancelled = (nodes.call("POST", "/api/workflows", body)["id"] for _ in range(2))
     for id in (retried, cancelled):
         workflow = nodes.wait_for_workflow(id, "paused")

@@ -157,7 +157,8 @@ def test_sentry_gets_events_for_a_timeout_and_a_crashed_process(start_worker, no
 
 
 def test_stopping_while_a_process_imports_logs_no_error(start_worker, node):  # noqa: F811
-    worker = start_worker("""
+    worker = start_worker(
+        """
         import os, threading, time
         import apus
 
@@ -169,7 +170,12 @@ def test_stopping_while_a_process_imports_logs_no_error(start_worker, node):  # 
         @apus.task("slow-import")
         def slow_import():
             open("slow", "w").close()
-        """, "--slots", "1", "--max-tasks", "1")
+        """,
+        "--slots",
+        "1",
+        "--max-tasks",
+        "1",
+    )
     node.wait_for_task(node.submit("slow-import"))
     worker.wait_for_output("importing")
     worker.process.send_signal(signal.SIGTERM)

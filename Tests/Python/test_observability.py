@@ -155,7 +155,10 @@ def test_errors_are_grouped_by_cause_and_a_bulk_retry_reports_its_outcome(cluste
 
         until(lambda: sum(group["failed"] + group["retrying"] for group in groups().values()) == 91, "all have failed", 90)
         assert {name: (group["pattern"], group["failed"], group["retrying"], sum(group["minutes"])) for name, group in groups().items()} == {
-            "ValueError": ("card * expired", 30, 1, 31), "KeyError": ("'*'", 30, 0, 30), "NotImplementedError": ("", 30, 0, 30)}
+            "ValueError": ("card * expired", 30, 1, 31),
+            "KeyError": ("'*'", 30, 0, 30),
+            "NotImplementedError": ("", 30, 0, 30),
+        }
         cards = groups()["ValueError"]
         assert re.fullmatch(r".*program\.py:\d+ in charge", cards["place"])
         assert len(cluster.find_task_ids(f"group={cards['id']}")) == 31

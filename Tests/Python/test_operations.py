@@ -40,8 +40,9 @@ def nodes(tmp_path):
 
 def run_cli(url, *arguments):
     """Returns the exit code and all output, without translating line endings."""
-    completed = subprocess.run([BINARY, *map(str, arguments), *(["--node", url] if url else [])], stdout=subprocess.PIPE,
-                               stderr=subprocess.STDOUT, timeout=120, check=False)
+    completed = subprocess.run(
+        [BINARY, *map(str, arguments), *(["--node", url] if url else [])], stdout=subprocess.PIPE, stderr=subprocess.STDOUT, timeout=120, check=False
+    )
     return completed.returncode, completed.stdout.decode()
 
 
@@ -51,8 +52,17 @@ def test_no_command_prints_control_characters_from_task_data(own_node):
     workflow = own_node.request("POST", "/api/workflows", {"name": HOSTILE, "tasks": steps})["id"]
     own_node.wait_for_task(task)
     own_node.wait_for_task(workflow)
-    for arguments in (["get", task], ["events", task], ["dlq"], ["dlq", "list"], ["list"], ["workflow", "list"], ["workflow", "get", workflow],
-                      ["submit", "fail", json.dumps({"message": HOSTILE, "retryable": False}), "--wait"], ["get", HOSTILE]):
+    for arguments in (
+        ["get", task],
+        ["events", task],
+        ["dlq"],
+        ["dlq", "list"],
+        ["list"],
+        ["workflow", "list"],
+        ["workflow", "get", workflow],
+        ["submit", "fail", json.dumps({"message": HOSTILE, "retryable": False}), "--wait"],
+        ["get", HOSTILE],
+    ):
         _, output = run_cli(own_node.url, *arguments)
         assert "\\u{1b}" in output and not CONTROLS.search(output) and "\nforged" not in output, (arguments, output)
     _, output = run_cli(own_node.url, "get", task, "--json")
@@ -79,8 +89,14 @@ def test_an_api_that_is_open_to_the_network_is_reported(tmp_path):
         node = subprocess.Popen([*isolated, BINARY, "node", "--http", "0.0.0.0:8000", "--data", tmp_path / "data"], stderr=log)
 
     def run_in_namespace(*command, token=""):
-        return subprocess.run(["nsenter", f"--net=/proc/{node.pid}/ns/net", *command], capture_output=True, text=True, timeout=60, check=False,
-                              env=os.environ | {"APUS_URL": "http://127.0.0.1:8000", "APUS_TOKEN": token}).stdout
+        return subprocess.run(
+            ["nsenter", f"--net=/proc/{node.pid}/ns/net", *command],
+            capture_output=True,
+            text=True,
+            timeout=60,
+            check=False,
+            env=os.environ | {"APUS_URL": "http://127.0.0.1:8000", "APUS_TOKEN": token},
+        ).stdout
 
     try:
         until(lambda: "is unauthenticated, so anyone who can reach it" in (tmp_path / "log").read_text(), "the log warns")
@@ -132,8 +148,14 @@ def test_a_terminated_backup_leaves_no_temporary_file(tmp_path):
 
 def test_a_dry_run_verifies_a_file_without_a_cluster(tmp_path):
     original, file = pathlib.Path(__file__).with_name("backup-1.ndjson").read_bytes(), tmp_path / "file"
-    for saved in (original, original + b"\n \n", original[:-1], b"\xef\xbb\xbf" + original, original.replace(b"\n", b"\r\n"),
-                  original.decode().encode("utf-16")):
+    for saved in (
+        original,
+        original + b"\n \n",
+        original[:-1],
+        b"\xef\xbb\xbf" + original,
+        original.replace(b"\n", b"\r\n"),
+        original.decode().encode("utf-16"),
+    ):
         file.write_bytes(saved)
         code, output = run_cli(None, "restore", file, "--dry-run")
         assert code == 0 and "3 tasks, 1 workflow," in output and "held" in output, output
@@ -144,8 +166,10 @@ def test_a_dry_run_verifies_a_file_without_a_cluster(tmp_path):
 
     lines = original.splitlines(keepends=True)
     for broken, message in (
-        (b"".join(lines[:-1]), "is truncated"), (b"".join(lines[:1] + lines[2:]), "checksum mismatch"),
-        (original.replace(b'","name"', b'" "name"', 1), f"{file}:2:"), (with_checksum(lines[1:-1]), "header line is missing"),
+        (b"".join(lines[:-1]), "is truncated"),
+        (b"".join(lines[:1] + lines[2:]), "checksum mismatch"),
+        (original.replace(b'","name"', b'" "name"', 1), f"{file}:2:"),
+        (with_checksum(lines[1:-1]), "header line is missing"),
         (with_checksum([lines[0], lines[1].replace(b'"data":"AAIA', b'"data":"AAIB')]), 'line 2 has "data" that is corrupt'),
     ):
         file.write_bytes(broken)

@@ -96,8 +96,13 @@ each_driver = pytest.mark.parametrize("shop", ["psycopg", "psycopg2", "sqlite3"]
 
 def run_relay_command(*arguments, **environment):
     completed = subprocess.run(
-        [sys.executable, "-B", "-m", "apus", "relay", *arguments], env=os.environ | {"PYTHONPATH": f"{LIBRARY.parent}"} | environment,
-        capture_output=True, text=True, timeout=60, check=False)
+        [sys.executable, "-B", "-m", "apus", "relay", *arguments],
+        env=os.environ | {"PYTHONPATH": f"{LIBRARY.parent}"} | environment,
+        capture_output=True,
+        text=True,
+        timeout=60,
+        check=False,
+    )
     return completed.returncode, completed.stdout + completed.stderr
 
 
@@ -265,7 +270,8 @@ def test_a_relay_reconnects_when_its_connection_is_terminated(shop):
 
 @pytest.mark.parametrize("driver", ["psycopg", "psycopg2"])
 def test_a_forked_child_runs_its_own_relay_without_affecting_the_parent(shop, run, driver):
-    program = run(f"""
+    program = run(
+        f"""
         import gc, os, sys, time
         import apus, {driver} as driver
 
@@ -300,7 +306,12 @@ def test_a_forked_child_runs_its_own_relay_without_affecting_the_parent(shop, ru
                 assert os.waitpid(child, 0)[1] == 0
             add(6)
         assert connections == [os.getpid()], "the parent kept its connection"
-        """, shop.address, shop.queue, url=shop.node.url, with_package=True)
+        """,
+        shop.address,
+        shop.queue,
+        url=shop.node.url,
+        with_package=True,
+    )
     assert program.wait_for_exit() == 0, program.output
     assert shop.payloads() == list(range(7))
 

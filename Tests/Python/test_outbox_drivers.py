@@ -135,14 +135,17 @@ class ExecuteOnlyWrapper:
 
 
 @sync_drivers
-@pytest.mark.parametrize("source", [
-    pytest.param(lambda connection: connection, id="connection"),
-    pytest.param(lambda connection: connection.cursor(), id="cursor"),
-    pytest.param(TransparentProxy, id="proxied connection"),
-    pytest.param(lambda connection: TransparentProxy(connection.cursor()), id="proxied cursor"),
-    pytest.param(lambda connection: ExecuteOnlyWrapper(ForwardingWrapper(connection.cursor())), id="nested wrappers"),
-    pytest.param(lambda connection: types.SimpleNamespace(execute=connection.cursor().execute), id="bound method"),
-])
+@pytest.mark.parametrize(
+    "source",
+    [
+        pytest.param(lambda connection: connection, id="connection"),
+        pytest.param(lambda connection: connection.cursor(), id="cursor"),
+        pytest.param(TransparentProxy, id="proxied connection"),
+        pytest.param(lambda connection: TransparentProxy(connection.cursor()), id="proxied cursor"),
+        pytest.param(lambda connection: ExecuteOnlyWrapper(ForwardingWrapper(connection.cursor())), id="nested wrappers"),
+        pytest.param(lambda connection: types.SimpleNamespace(execute=connection.cursor().execute), id="bound method"),
+    ],
+)
 def test_submit_in_accepts_driver_connections_and_cursors(database, source):
     with contextlib.closing(database.connect()) as connection:
         check_commit_and_rollback(database, source(connection), connection.commit, connection.rollback)
@@ -154,23 +157,29 @@ def test_submit_in_accepts_a_psycopg_raw_cursor(database):
 
 
 @sync_drivers
-@pytest.mark.parametrize("open_source", [
-    pytest.param(orm.Session, id="Session"),
-    pytest.param(lambda engine: orm.scoped_session(orm.sessionmaker(engine)), id="scoped_session"),
-    pytest.param(lambda engine: engine.connect(), id="Connection"),
-    pytest.param(lambda engine: engine.raw_connection(), id="raw_connection"),
-])
+@pytest.mark.parametrize(
+    "open_source",
+    [
+        pytest.param(orm.Session, id="Session"),
+        pytest.param(lambda engine: orm.scoped_session(orm.sessionmaker(engine)), id="scoped_session"),
+        pytest.param(lambda engine: engine.connect(), id="Connection"),
+        pytest.param(lambda engine: engine.raw_connection(), id="raw_connection"),
+    ],
+)
 def test_submit_in_accepts_sqlalchemy_sessions_and_connections(database, open_source):
     with contextlib.closing(open_source(sqlalchemy.create_engine(database.url, poolclass=sqlalchemy.NullPool))) as source:
         check_commit_and_rollback(database, source, source.commit, source.rollback)
 
 
 @async_drivers
-@pytest.mark.parametrize("open_source", [
-    pytest.param(async_orm.AsyncSession, id="AsyncSession"),
-    pytest.param(lambda engine: async_orm.async_scoped_session(async_orm.async_sessionmaker(engine), asyncio.current_task), id="scoped"),
-    pytest.param(lambda engine: engine.connect(), id="AsyncConnection"),
-])
+@pytest.mark.parametrize(
+    "open_source",
+    [
+        pytest.param(async_orm.AsyncSession, id="AsyncSession"),
+        pytest.param(lambda engine: async_orm.async_scoped_session(async_orm.async_sessionmaker(engine), asyncio.current_task), id="scoped"),
+        pytest.param(lambda engine: engine.connect(), id="AsyncConnection"),
+    ],
+)
 def test_asubmit_in_accepts_async_sqlalchemy_sessions_and_connections(database, open_source):
     async def main():
         source = open_source(database.async_engine(poolclass=sqlalchemy.NullPool))
@@ -228,7 +237,8 @@ def test_asubmit_in_accepts_asyncpg_connections(database, is_pooled):
                 stack.push_async_callback(connection.close)
             await connection.execute("BEGIN")
             await check_async_commit_and_rollback(
-                database, connection, lambda: connection.execute("COMMIT AND CHAIN"), lambda: connection.execute("ROLLBACK AND CHAIN"))
+                database, connection, lambda: connection.execute("COMMIT AND CHAIN"), lambda: connection.execute("ROLLBACK AND CHAIN")
+            )
             await connection.execute("COMMIT")
             with pytest.warns(RuntimeWarning, match="autocommit"):
                 await note.asubmit_in(connection, "committed at once")
@@ -256,9 +266,13 @@ def run_program(source, *arguments):
 
 @pytest.mark.parametrize("database", ["postgresql+psycopg", "sqlite"], indirect=True)
 def test_submit_in_accepts_django_connections_with_debug_cursors_and_sentry(database):
-    settings = {"ENGINE": "django.db.backends.sqlite3", "NAME": database.address} if database.is_sqlite else {
-        "ENGINE": "django.db.backends.postgresql", "NAME": "postgres", "OPTIONS": psycopg.conninfo.conninfo_to_dict(database.address)}
-    output = run_program("""
+    settings = (
+        {"ENGINE": "django.db.backends.sqlite3", "NAME": database.address}
+        if database.is_sqlite
+        else {"ENGINE": "django.db.backends.postgresql", "NAME": "postgres", "OPTIONS": psycopg.conninfo.conninfo_to_dict(database.address)}
+    )
+    output = run_program(
+        """
         import json, warnings
         import apus, django, sentry_sdk
         from django.conf import settings
@@ -280,7 +294,9 @@ def test_submit_in_accepts_django_connections_with_debug_cursors_and_sentry(data
             apus.Client().submit_in(connection, "raw", "autocommit")
         except RuntimeWarning as warning:
             print(warning)
-        """, json.dumps(settings))
+        """,
+        json.dumps(settings),
+    )
     assert "autocommit mode" in output
     assert [payload for _, payload in database.committed()] == ["0 %s", "1 %s", "2 %s", "autocommit"]
 
@@ -342,7 +358,8 @@ def test_unsupported_objects_are_rejected_by_name(database):
 
 
 def test_no_other_database_library_is_imported():
-    assert run_program("""
+    assert (
+        run_program("""
         import sqlite3
         import apus, apus.flask
 
@@ -350,4 +367,6 @@ def test_no_other_database_library_is_imported():
         apus.create_outbox(connection)
         apus.Client().submit_in(connection, "raw")
         print(sorted({"aiosqlite", "asyncpg", "django", "flask", "psycopg", "psycopg2", "sqlalchemy"} & set(sys.modules)))
-        """) == "[]\n"
+        """)
+        == "[]\n"
+    )

@@ -24,7 +24,8 @@ def run(*command, directory, **environment):
     """Runs a command without this checkout's library on PYTHONPATH, and returns its stdout."""
     inherited = {name: value for name, value in os.environ.items() if name != "PYTHONPATH"}
     completed = subprocess.run(
-        [str(part) for part in command], cwd=directory, env=inherited | environment, capture_output=True, text=True, timeout=100, check=False)
+        [str(part) for part in command], cwd=directory, env=inherited | environment, capture_output=True, text=True, timeout=100, check=False
+    )
     assert completed.returncode == 0, completed.stdout + completed.stderr
     return completed.stdout
 
@@ -55,9 +56,14 @@ def worker_completes_task(python, directory, url, **environment):
     """Starts a worker with the interpreter `python`, and returns True once it has completed a task."""
     with (directory / "worker.log").open("wb") as log:
         worker = subprocess.Popen(
-            [python, "-m", "apus", "worker", "shop", "--slots", "1"], cwd=directory, stdout=log, stderr=log,
-            env={name: value for name, value in os.environ.items() if name != "PYTHONPATH"} | {"APUS_URL": url} | environment)
+            [python, "-m", "apus", "worker", "shop", "--slots", "1"],
+            cwd=directory,
+            stdout=log,
+            stderr=log,
+            env={name: value for name, value in os.environ.items() if name != "PYTHONPATH"} | {"APUS_URL": url} | environment,
+        )
     try:
+
         def try_task():
             """The node rejects the task type until the worker has polled for it."""
             assert worker.poll() is None, (directory / "worker.log").read_text()
@@ -79,7 +85,8 @@ def test_the_wheel_provides_a_worker_and_the_pytest_fixtures(packages, environme
     assert pathlib.Path(found.strip()).with_name("py.typed").exists()
     assert worker_completes_task(python, tmp_path, node.url)
     # pytest discovers the fixtures through the package's entry point.
-    (tmp_path / "test_shop.py").write_text(textwrap.dedent("""
+    (tmp_path / "test_shop.py").write_text(
+        textwrap.dedent("""
         from shop import greet
 
         def test_in_memory(apus_cluster):
@@ -87,7 +94,8 @@ def test_the_wheel_provides_a_worker_and_the_pytest_fixtures(packages, environme
 
         def test_for_real(apus_node):
             assert greet.submit("Ann").result() == "hello Ann"
-    """))
+    """)
+    )
     assert "2 passed" in run(python, "-m", "pytest", "-q", "-p", "no:cacheprovider", directory=tmp_path, APUS_PROGRAM=BINARY)
 
 

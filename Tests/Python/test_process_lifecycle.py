@@ -53,7 +53,8 @@ def test_a_process_is_replaced_after_max_tasks_or_max_memory(start_worker, node)
 @pytest.mark.skipif(os.geteuid() != 0, reason="creating a PID namespace requires root")
 def test_as_pid_1_the_worker_reaps_orphaned_processes(start_worker, node):
     """The orphans leave their handler's process group, and their parent exits without waiting for them."""
-    worker = start_worker("""
+    worker = start_worker(
+        """
         import os, pathlib, time
         import apus
 
@@ -72,7 +73,9 @@ def test_as_pid_1_the_worker_reaps_orphaned_processes(start_worker, node):
         def zombies():
             states = [path.read_text().rpartition(")")[2].split()[0] for path in pathlib.Path("/proc").glob("[0-9]*/stat")]
             return [len(states), states.count("Z")]
-        """, before=["unshare", "--pid", "--fork", "--kill-child", "--mount-proc"])
+        """,
+        before=["unshare", "--pid", "--fork", "--kill-child", "--mount-proc"],
+    )
     assert node.wait_for_task(node.submit("orphans", 1000))["result"] == 1, worker.output
     until(lambda: node.wait_for_task(node.submit("zombies"))["result"][1] == 0, "all are reaped", 10)
     assert node.wait_for_task(node.submit("zombies"))["result"][0] < 12
@@ -97,7 +100,8 @@ def test_an_out_of_memory_kill_is_reported_as_such(start_worker, node):
     if not group:
         pytest.skip("cannot create a cgroup")
     try:
-        worker = start_worker("""
+        worker = start_worker(
+            """
             import pathlib
             import apus
 
@@ -107,7 +111,10 @@ def test_an_out_of_memory_kill_is_reported_as_such(start_worker, node):
                 (pathlib.Path(group) / "cgroup.procs").write_text("0")
                 taken = []
                 while True: taken.append(b"x" * 10_000_000)
-            """, "--slots", "1")
+            """,
+            "--slots",
+            "1",
+        )
         error = node.wait_for_task(node.submit("hungry", str(group), max_retries=0))["error"]
         assert re.search(r"killed by signal 9 at 1\d\d MB: probably out of memory", error["message"]), (error, worker.output)
         assert node.wait_for_task(node.submit("hungry"))["result"] == "fine"
@@ -117,7 +124,8 @@ def test_an_out_of_memory_kill_is_reported_as_such(start_worker, node):
 
 
 def test_a_module_that_starts_a_thread_is_logged_and_imported_in_each_process(start_worker, node):
-    worker = start_worker("""
+    worker = start_worker(
+        """
         import os, threading, time
         import apus
 
@@ -134,13 +142,17 @@ def test_a_module_that_starts_a_thread_is_logged_and_imported_in_each_process(st
             before = len(ticks)
             time.sleep(0.2)
             return len(ticks) - before
-        """, "--slots", "1")
+        """,
+        "--slots",
+        "1",
+    )
     assert node.wait_for_task(node.submit("ticks"))["result"] > 2, worker.output
     assert "importing tasks left a thread running ('ticker')" in worker.output and worker.output.count("imported") == 2
 
 
 def test_lifespan_hooks_run_once_per_process_and_event_loop(start_worker, node):
-    worker = start_worker("""
+    worker = start_worker(
+        """
         import logging, os
         import apus
 
@@ -166,7 +178,10 @@ def test_lifespan_hooks_run_once_per_process_and_event_loop(start_worker, node):
         @apus.task
         async def shared() -> bool:
             return state == {"sync": os.getpid(), "async": os.getpid()}
-        """, "--slots", "2")
+        """,
+        "--slots",
+        "2",
+    )
     task = node.submit("own", {})
     assert node.wait_for_task(task)["result"] is True and node.wait_for_task(node.submit("shared", {}))["result"] is True
     assert f"shop [{task}]: hello" in worker.output
@@ -234,13 +249,16 @@ def test_the_health_file_is_touched_periodically_and_removed_at_exit(start_worke
     assert worker.wait_for_exit(10) == 0 and not file.exists()
 
 
-@pytest.mark.parametrize("source, message", [
-    ("import nowhere", "No module named 'nowhere'"),
-    ("raise ValueError('a fault of the module')", "a fault of the module"),
-    ("import sys; sys.exit(3)", "SystemExit: 3"),
-    ("import os; os._exit(3)", "could not be imported: its process exited with code 3"),
-    ("import apus", "no function has the decorator @apus.task"),
-])
+@pytest.mark.parametrize(
+    "source, message",
+    [
+        ("import nowhere", "No module named 'nowhere'"),
+        ("raise ValueError('a fault of the module')", "a fault of the module"),
+        ("import sys; sys.exit(3)", "SystemExit: 3"),
+        ("import os; os._exit(3)", "could not be imported: its process exited with code 3"),
+        ("import apus", "no function has the decorator @apus.task"),
+    ],
+)
 def test_an_import_failure_exits_with_code_78(start_worker, source, message):
     worker = start_worker(source)
     assert worker.wait_for_exit(10) == 78 and message in worker.output, worker.output
@@ -258,22 +276,25 @@ def test_modules_can_be_selected_by_pattern_or_file_path(start_worker, node):
     worker.kill()
     for name in ("mail", "old/photos"):
         (worker.directory / "shop" / name).mkdir(parents=True)
-        (worker.directory / "shop" / name / "tasks.py").write_text(
-            f"import apus\n@apus.task('{name}')\ndef run(): return __name__\n")
+        (worker.directory / "shop" / name / "tasks.py").write_text(f"import apus\n@apus.task('{name}')\ndef run(): return __name__\n")
     another = start_worker(PID, "shop.*", "shop/mail/tasks.py", directory=worker.directory)
     assert node.wait_for_task(node.submit("mail"))["result"] == "shop.mail.tasks", another.output
     assert node.wait_for_task(node.submit("old/photos"))["result"] == "shop.old.photos.tasks"
 
 
 def test_the_worker_exits_on_time_when_the_node_is_unresponsive(start_worker, node):
-    worker = start_worker("""
+    worker = start_worker(
+        """
         import apus, time
 
         @apus.task("deaf")
         def deaf():
             print("begun", flush=True)
             time.sleep(600)
-        """, "--stop-seconds", "1")
+        """,
+        "--stop-seconds",
+        "1",
+    )
     node.submit("deaf")
     worker.wait_for_output("begun")
     node.process.send_signal(signal.SIGSTOP)
@@ -288,14 +309,19 @@ def test_the_worker_exits_on_time_when_the_node_is_down(start_worker, tmp_path):
     """The worker has an outcome to report, and every connection attempt fails immediately."""
     node = Node(tmp_path)
     try:
-        worker = start_worker("""
+        worker = start_worker(
+            """
             import apus, time
 
             @apus.task("lonely")
             def lonely():
                 print("begun", flush=True)
                 time.sleep(1)
-            """, "--stop-seconds", "3", url=node.url)
+            """,
+            "--stop-seconds",
+            "3",
+            url=node.url,
+        )
         node.submit("lonely")
         worker.wait_for_output("begun")
     finally:
@@ -321,7 +347,8 @@ def test_the_last_checkpoint_of_a_killed_process_is_reported(start_worker, node)
 
 def test_simultaneous_process_crashes_delay_no_task(start_worker, node):
     """Each process has progress to report, and some crash while the supervisor is still waiting for quick outcomes."""
-    worker = start_worker("""
+    worker = start_worker(
+        """
         import apus, os
 
         @apus.task
@@ -330,7 +357,10 @@ def test_simultaneous_process_crashes_delay_no_task(start_worker, node):
                 apus.current.progress(0.5)
                 os._exit(3)
             return 1
-        """, "--slots", "8")
+        """,
+        "--slots",
+        "8",
+    )
     first = node.submit("sudden", {}, max_retries=0)
     batch = node.request("POST", "/api/tasks/batch", [{"task_type": "sudden", "payload": {}, "max_retries": 9, "retry": {"base": 0.01}}] * 16)
     assert [node.wait_for_task(accepted["id"], within=20)["result"] for accepted in batch["results"]] == [1] * 16, worker.output
@@ -338,17 +368,20 @@ def test_simultaneous_process_crashes_delay_no_task(start_worker, node):
 
 
 def test_check_lists_the_task_definitions_without_running_them(tmp_path):
-    (tmp_path / "tasks.py").write_text(textwrap.dedent("""
+    (tmp_path / "tasks.py").write_text(
+        textwrap.dedent("""
         import apus
 
         @apus.task(timeout=60, schedule=apus.cron("0 6 * * 1-5", "Europe/Zurich"))
         async def report(): raise ValueError("it has run")
-        """))
+        """)
+    )
     environment = os.environ | {"PYTHONPATH": str(LIBRARY.parent), "APUS_URL": ""}
 
     def check(module):
         return subprocess.run(
-            [sys.executable, "-m", "apus", "check", module], check=False, cwd=tmp_path, env=environment, capture_output=True, text=True)
+            [sys.executable, "-m", "apus", "check", module], check=False, cwd=tmp_path, env=environment, capture_output=True, text=True
+        )
 
     shown = check("tasks")
     assert shown.returncode == 0 and re.search(r"report +loop +timeout=60 +0 6 \* \* 1-5 Europe/Zurich", shown.stdout), shown

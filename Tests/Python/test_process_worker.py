@@ -24,7 +24,12 @@ class Worker(Program):
         with open(self.log, "wb") as log:
             self.process = subprocess.Popen(
                 [*before, sys.executable, "-u", "-B", "-m", "apus", "worker", "tasks", *arguments, "--node", url],
-                cwd=directory, stdout=log, stderr=log, start_new_session=True, env=line_buffered_environment())
+                cwd=directory,
+                stdout=log,
+                stderr=log,
+                start_new_session=True,
+                env=line_buffered_environment(),
+            )
         self.pid = self.process.pid
 
     def processes(self):

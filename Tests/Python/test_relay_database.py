@@ -73,13 +73,15 @@ def outbox(postgres, node):
 @pytest.fixture
 def start_relay(node, tmp_path_factory):
     with contextlib.ExitStack() as stack:
+
         def start(connector, url, *arguments):
             database = url.replace("postgresql", f"postgresql+{connector}", 1)
             if connector == "django":
                 options = psycopg.conninfo.conninfo_to_dict(url) | {"prepare_threshold": 1, "server_side_binding": True}
                 database = json.dumps({"ENGINE": "django.db.backends.postgresql", "NAME": options["dbname"], "OPTIONS": options})
-            relay = Program(tmp_path_factory.mktemp("relay"), COMMAND, database, "--node", node.url, "--interval", "0.01", *arguments,
-                            with_package=True)
+            relay = Program(
+                tmp_path_factory.mktemp("relay"), COMMAND, database, "--node", node.url, "--interval", "0.01", *arguments, with_package=True
+            )
             stack.callback(relay.kill)
             return relay
 
@@ -228,7 +230,7 @@ def pgbouncer_port(postgres):
     files = {
         "users.txt": f'"apus" "{psycopg.conninfo.conninfo_to_dict(postgres.server)["password"]}"\n',
         "pgbouncer.ini": f"[databases]\n* = host=127.0.0.1 port={postgres.port}\n[pgbouncer]\nlisten_addr = 127.0.0.1\nlisten_port = {port}\n"
-                         "unix_socket_dir =\nauth_type = plain\nauth_file = users.txt\npool_mode = transaction\ndefault_pool_size = 1\n",
+        "unix_socket_dir =\nauth_type = plain\nauth_file = users.txt\npool_mode = transaction\ndefault_pool_size = 1\n",
     }
     for name, text in files.items():
         (postgres.directory / name).write_text(text)
@@ -275,8 +277,12 @@ def test_the_relay_accepts_sqlalchemy_urls(outbox, node, tmp_path):
 
 
 def test_unusable_databases_and_timeouts_are_rejected(node):
-    for url, message in [("mysql+pymysql://ann:sesame@db/shop", "must be postgresql://"), ("sqlite+aiosqlite://", "in-memory"),
-                         ("sqlite:///:memory:", "in-memory"), ("postgresql:sesame", "must have the form")]:
+    for url, message in [
+        ("mysql+pymysql://ann:sesame@db/shop", "must be postgresql://"),
+        ("sqlite+aiosqlite://", "in-memory"),
+        ("sqlite:///:memory:", "in-memory"),
+        ("postgresql:sesame", "must have the form"),
+    ]:
         with pytest.raises(ValueError, match=message) as caught:
             apus.Relay(url, node.url)
         assert "sesame" not in f"{caught.value}"

@@ -52,7 +52,7 @@ def test_a_truncated_response_raises():
     for text, framing in (random_response(rng) for _ in range(1000)):
         if framing != "end":
             with pytest.raises(ConnectionError):
-                parse(split_randomly(text[:rng.randrange(len(text))], rng))
+                parse(split_randomly(text[: rng.randrange(len(text))], rng))
 
 
 def test_a_corrupt_response_is_parsed_or_raises_connection_error():
@@ -61,7 +61,7 @@ def test_a_corrupt_response_is_parsed_or_raises_connection_error():
     for _ in range(3000):
         text = bytearray(random_response(rng)[0])
         offset = rng.randrange(min(len(text), 120))
-        text[offset:offset + rng.randrange(3)] = rng.choice([b"", b"-", b"\r\n", b"\xff", b":", b"9" * 5000])
+        text[offset : offset + rng.randrange(3)] = rng.choice([b"", b"-", b"\r\n", b"\xff", b":", b"9" * 5000])
         try:
             parse(split_randomly(bytes(text), rng))
         except ConnectionError:
@@ -92,8 +92,14 @@ def test_a_line_break_in_a_header_value_is_rejected():
         apus.Client("127.0.0.1:1").upload(b"", content_type="text/plain\r\nAuthorization: x")
 
 
-@pytest.mark.parametrize("url, host", [
-    ("https://Example.org/apus", "example.org"), ("http://example.org:80", "example.org"), ("[::1]:8000", "[::1]:8000"),
-    ("https://bücher.example:80", "xn--bcher-kva.example:80")])
+@pytest.mark.parametrize(
+    "url, host",
+    [
+        ("https://Example.org/apus", "example.org"),
+        ("http://example.org:80", "example.org"),
+        ("[::1]:8000", "[::1]:8000"),
+        ("https://bücher.example:80", "xn--bcher-kva.example:80"),
+    ],
+)
 def test_the_host_header_is_normalized_as_in_browsers(url, host):
     assert f"\r\nHost: {host}\r\n".encode() in apus.transport.http.build_request(apus.transport.http.Address.of(url), "GET", "/", None, None)

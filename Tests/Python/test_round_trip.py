@@ -162,8 +162,9 @@ LOSSLESS_VALUES = {
     "serialization alias": model(limit=(int, Field(10, serialization_alias="maxItems")))(limit=99),
     "validation alias": model(limit=(int, Field(10, validation_alias="maxItems")))(maxItems=99),
     "swapped aliases": model(a=(int, Field(serialization_alias="b")), b=(int, Field(serialization_alias="a")))(a=1, b=2),
-    "alias path": model(first=(str, Field(validation_alias=pydantic.AliasPath("names", 0))),
-                        last=(str, Field(validation_alias=pydantic.AliasPath("names", 1))))(names=["Ann", "Lee"]),
+    "alias path": model(
+        first=(str, Field(validation_alias=pydantic.AliasPath("names", 0))), last=(str, Field(validation_alias=pydantic.AliasPath("names", 1)))
+    )(names=["Ann", "Lee"]),
     "alias generator": model({"alias_generator": pydantic.AliasGenerator(serialization_alias=str.upper)}, limit=(int, 1))(limit=2),
     "excluded at its default": model(internal=(int, Field(0, exclude=True)))(),
     "patch": Patch(name="Ann"),
@@ -192,32 +193,39 @@ def test_a_value_arrives_unchanged(name):
     assert is_delivered(value, *round_trip(value))
 
 
-@pytest.mark.parametrize("value, kind, message", [
-    (model(token=(pydantic.SecretStr, ...))(token="made-up"), None, r"\.token: a secret is not sent.*use_codec"),
-    (model(internal=(int, Field(0, exclude=True)))(internal=5), None, r"\.internal: an excluded field is not sent"),
-    (model(id=(str, Field(default_factory=lambda: uuid.uuid4().hex, exclude=True)))(), None, r"\.id: an excluded field is not sent"),
-    (model(token=(pydantic.SecretStr, Field(exclude=True)))(token="made-up"), None, r"\.token"),
-    (model(keys=(list[pydantic.SecretBytes], ...))(keys=[b"made-up"]), None, r"\.keys\[0\]: a secret is not sent"),
-    (model(n=(typing.Annotated[int, pydantic.AfterValidator(double)], ...))(n=1), None, r"\.n: 2 would arrive as 4.*idempotent"),
-    (model(n=(typing.Annotated[float, pydantic.PlainSerializer(round)], ...))(n=1.25), None, r"\.n: 1.25 would arrive as 1"),
-    (with_token(Session(user="ann")), None, r"\._token: .*Private attributes are not sent"),
-    (model(patch=(Patch, ...))(patch=AdminPatch()), None, r"\.patch: an instance of AdminPatch would arrive as Patch"),
-    (model(data=(dict, ...))(data={"at": datetime.date(2026, 1, 2)}), None, r"\.data\.at: .* would arrive as '2026-01-02'"),
-    (model({"extra": "allow"})(price=decimal.Decimal(1)), None, r"\.price: Decimal"),
-    (model(image=(bytes, ...))(image=b"\xff"), None, r"\.image: pydantic cannot convert it"),
-    (model(at=(datetime.datetime, ...))(at=REPEATED_HOUR), None, r"\.at: .*time zone"),
-    (Patch.model_construct(name=7), None, r": the receiver could not rebuild.*name"),
-    (record(("n", int), __post_init__=lambda self: assign(self, n=self.n * 2))(1), None, r"\.n: 2 would arrive as 4"),
-    (Scaled(1, 2), None, r": the receiver could not rebuild.*factor"),
-    (Offset(1), None, r"\.start: 2 would arrive as 3"),
-    (assign(record(("n", int))(1), note="x"), None, r"\.note: .*make it a field"),
-    (assign(Area(2), lock=None), None, r"\.lock: .*cannot be serialized.*compare=False"),
-    (2**53 + 1, float, r": 9007199254740993 would be rounded"), (10**400, float, ": is too large for a float"),
-    (datetime.time(1, tzinfo=ZURICH), None, ": .*time zone"), (datetime.timedelta(days=10**8, microseconds=1), None, ": .*would arrive as"),
-    (pathlib.PureWindowsPath("a\\b"), pathlib.PurePath, ": .*would arrive as"),
-    ({"rows": [{7: "a"}]}, typing.Any, r"\.rows\[0\]: the key 7 would arrive as a string"), ({7: "a"}, dict, ": the key 7"),
-    ({(1, 2)}, set, ": its tuples would arrive as lists"),
-], ids=itertools.count())
+@pytest.mark.parametrize(
+    "value, kind, message",
+    [
+        (model(token=(pydantic.SecretStr, ...))(token="made-up"), None, r"\.token: a secret is not sent.*use_codec"),
+        (model(internal=(int, Field(0, exclude=True)))(internal=5), None, r"\.internal: an excluded field is not sent"),
+        (model(id=(str, Field(default_factory=lambda: uuid.uuid4().hex, exclude=True)))(), None, r"\.id: an excluded field is not sent"),
+        (model(token=(pydantic.SecretStr, Field(exclude=True)))(token="made-up"), None, r"\.token"),
+        (model(keys=(list[pydantic.SecretBytes], ...))(keys=[b"made-up"]), None, r"\.keys\[0\]: a secret is not sent"),
+        (model(n=(typing.Annotated[int, pydantic.AfterValidator(double)], ...))(n=1), None, r"\.n: 2 would arrive as 4.*idempotent"),
+        (model(n=(typing.Annotated[float, pydantic.PlainSerializer(round)], ...))(n=1.25), None, r"\.n: 1.25 would arrive as 1"),
+        (with_token(Session(user="ann")), None, r"\._token: .*Private attributes are not sent"),
+        (model(patch=(Patch, ...))(patch=AdminPatch()), None, r"\.patch: an instance of AdminPatch would arrive as Patch"),
+        (model(data=(dict, ...))(data={"at": datetime.date(2026, 1, 2)}), None, r"\.data\.at: .* would arrive as '2026-01-02'"),
+        (model({"extra": "allow"})(price=decimal.Decimal(1)), None, r"\.price: Decimal"),
+        (model(image=(bytes, ...))(image=b"\xff"), None, r"\.image: pydantic cannot convert it"),
+        (model(at=(datetime.datetime, ...))(at=REPEATED_HOUR), None, r"\.at: .*time zone"),
+        (Patch.model_construct(name=7), None, r": the receiver could not rebuild.*name"),
+        (record(("n", int), __post_init__=lambda self: assign(self, n=self.n * 2))(1), None, r"\.n: 2 would arrive as 4"),
+        (Scaled(1, 2), None, r": the receiver could not rebuild.*factor"),
+        (Offset(1), None, r"\.start: 2 would arrive as 3"),
+        (assign(record(("n", int))(1), note="x"), None, r"\.note: .*make it a field"),
+        (assign(Area(2), lock=None), None, r"\.lock: .*cannot be serialized.*compare=False"),
+        (2**53 + 1, float, r": 9007199254740993 would be rounded"),
+        (10**400, float, ": is too large for a float"),
+        (datetime.time(1, tzinfo=ZURICH), None, ": .*time zone"),
+        (datetime.timedelta(days=10**8, microseconds=1), None, ": .*would arrive as"),
+        (pathlib.PureWindowsPath("a\\b"), pathlib.PurePath, ": .*would arrive as"),
+        ({"rows": [{7: "a"}]}, typing.Any, r"\.rows\[0\]: the key 7 would arrive as a string"),
+        ({7: "a"}, dict, ": the key 7"),
+        ({(1, 2)}, set, ": its tuples would arrive as lists"),
+    ],
+    ids=itertools.count(),
+)
 def test_a_value_that_would_change_is_rejected(value, kind, message):
     with pytest.raises(TypeError, match=rf"(?s)^identity\(value\){message}") as raised:
         identity_task(kind or type(value))[1].call(value)
@@ -292,11 +300,22 @@ def test_every_member_of_the_released_format_is_still_sent():
 
 # Property test with generated types
 
-LEAVES = [(int, [0, 7, 10**20]), (str, ["", "ü"]), (float, [0.5, -3.0]), (decimal.Decimal, [decimal.Decimal("1.50")]), (bool, [True, False]),
-          (datetime.date, [datetime.date(2026, 1, 2)]), (Status, [Status.OPEN]), (int | None, [None, 1])]
+LEAVES = [
+    (int, [0, 7, 10**20]),
+    (str, ["", "ü"]),
+    (float, [0.5, -3.0]),
+    (decimal.Decimal, [decimal.Decimal("1.50")]),
+    (bool, [True, False]),
+    (datetime.date, [datetime.date(2026, 1, 2)]),
+    (Status, [Status.OPEN]),
+    (int | None, [None, 1]),
+]
 ALIASES = [
-    lambda name: {}, lambda name: {"alias": f"{name}A"}, lambda name: {"serialization_alias": f"{name}S"},
-    lambda name: {"validation_alias": f"{name}V"}, lambda name: {"validation_alias": pydantic.AliasChoices(f"{name}C", f"{name}D")},
+    lambda name: {},
+    lambda name: {"alias": f"{name}A"},
+    lambda name: {"serialization_alias": f"{name}S"},
+    lambda name: {"validation_alias": f"{name}V"},
+    lambda name: {"validation_alias": pydantic.AliasChoices(f"{name}C", f"{name}D")},
     lambda name: {"validation_alias": f"{name}V", "serialization_alias": f"{name}S"},
 ]
 
@@ -325,13 +344,18 @@ class Generator:
 
     def model(self, depth, _):
         extra, fields, makers = self.random.choice(["ignore", "ignore", "forbid", "allow"]), {}, {}
-        for name in "abc"[:self.random.randint(1, 3)]:
+        for name in "abc"[: self.random.randint(1, 3)]:
             kind, make = self.any_type(depth, True)
             if self.random.random() < 0.06:
                 self.may_raise = True
-                kind, make = self.random.choice([
-                    (pydantic.SecretStr, lambda: pydantic.SecretStr("made-up")), (Patch, AdminPatch), (typing.Any, lambda: uuid.UUID(int=1)),
-                    (typing.Annotated[int, pydantic.AfterValidator(double)], lambda: self.random.randrange(2))])
+                kind, make = self.random.choice(
+                    [
+                        (pydantic.SecretStr, lambda: pydantic.SecretStr("made-up")),
+                        (Patch, AdminPatch),
+                        (typing.Any, lambda: uuid.UUID(int=1)),
+                        (typing.Annotated[int, pydantic.AfterValidator(double)], lambda: self.random.randrange(2)),
+                    ]
+                )
             options = self.random.choice(ALIASES)(name) | ({"exclude": True} if self.random.random() < 0.04 else {})
             # Where an unset field is omitted, a random factory could agree at submission by chance.
             self.has_excluded |= "exclude" in options

@@ -12,9 +12,17 @@ def step_ids(workflow):
 
 
 def test_an_approval_step_can_be_completed_only_after_its_dependencies(nodes):
-    workflow = nodes.call("POST", "/api/workflows", {"tasks": [
-        {"ref": "draft", "task_type": "apus.wait"}, {"ref": "boss", "task_type": "apus.wait", "depends_on": ["draft"], "expires_in": 600},
-        {"ref": "buy", "task_type": "gather", "depends_on": ["boss"]}]})
+    workflow = nodes.call(
+        "POST",
+        "/api/workflows",
+        {
+            "tasks": [
+                {"ref": "draft", "task_type": "apus.wait"},
+                {"ref": "boss", "task_type": "apus.wait", "depends_on": ["draft"], "expires_in": 600},
+                {"ref": "buy", "task_type": "gather", "depends_on": ["boss"]},
+            ]
+        },
+    )
     draft, boss, buy = (step_ids(workflow)[ref] for ref in ("draft", "boss", "buy"))
     assert nodes.expect_rejection("POST", f"/api/tasks/{boss}/complete", {})[0] == 409 and nodes.task(boss)["expires_at"] is None
     assert "run by a handler" in nodes.expect_rejection("POST", f"/api/tasks/{buy}/complete", {})[1]
@@ -22,7 +30,10 @@ def test_an_approval_step_can_be_completed_only_after_its_dependencies(nodes):
     nodes.call("POST", f"/api/tasks/{draft}/complete", at="b")
     # The next step can be completed as soon as the previous completion returns.
     assert nodes.call("POST", f"/api/tasks/{boss}/complete", {"result": {"yes": True}}, at="c") == {
-        "id": boss, "status": "completed", "recorded": True}
+        "id": boss,
+        "status": "completed",
+        "recorded": True,
+    }
     assert nodes.call("POST", f"/api/tasks/{boss}/fail", {"message": "no"}) == {"id": boss, "status": "completed", "recorded": False}
     assert nodes.wait_for_task(buy)["result"]["parents"][0]["result"] == {"yes": True}
     assert nodes.wait_for_workflow(workflow["id"])["status"] == "completed"
@@ -61,8 +72,9 @@ def test_a_signal_name_has_a_length_limit(nodes):
 
 def test_a_file_stays_readable_after_its_node_is_killed(nodes):
     contents = [b"", b"\0\xff", random.Random(1).randbytes(FILE_BYTES)]
-    stored = [nodes.send("POST", "/api/files?name=%C3%A4.png&ttl=600", content, at="a", headers={"Content-Type": "image/png"})
-              for content in contents]
+    stored = [
+        nodes.send("POST", "/api/files?name=%C3%A4.png&ttl=600", content, at="a", headers={"Content-Type": "image/png"}) for content in contents
+    ]
     assert [(status, file["bytes"]) for status, file, _ in stored] == [(201, len(content)) for content in contents]
     assert nodes.expect_rejection("POST", "/api/files", bytes(FILE_BYTES + 1))[0] == 413
     assert nodes.expect_rejection("GET", f"/api/files/{nodes.wait_for_task(nodes.submit('echo', 1)['id'])['id']}")[0] == 404

@@ -33,8 +33,13 @@ def connect(endpoint, monkeypatch):
     def connect(name, scopes, secret=None, **fields):
         key = nodes.call("POST", f"/api/tokens/{name}", {"scopes": scopes, "aws": True, **fields})
         return boto3.client(
-            "sqs", endpoint_url=url, region_name="eu-west-1", aws_access_key_id=key["access_key_id"],
-            aws_secret_access_key=secret or key["token"], config=botocore.config.Config(retries={"max_attempts": 0}, proxies={}))
+            "sqs",
+            endpoint_url=url,
+            region_name="eu-west-1",
+            aws_access_key_id=key["access_key_id"],
+            aws_secret_access_key=secret or key["token"],
+            config=botocore.config.Config(retries={"max_attempts": 0}, proxies={}),
+        )
 
     return connect
 

@@ -93,19 +93,33 @@ def test_a_replay_returns_the_same_values_as_the_first_attempt(cluster):
 
     def body():
         mutable = apus.step("untyped", lambda: {"1": (2, 3)})
-        observed.append([
-            apus.step("charge", charge, decimal.Decimal("1.50"), lines=(1, 2)), f"{mutable}",
-            apus.step("partial", functools.partial(charge, decimal.Decimal(2)), lines=()),
-            apus.step("class", Receipt, decimal.Decimal(3), ()), apus.step("object", Clock()), apus.step("none", effect, "none"),
-            apus.step("keywords", lambda **named: named, name="a", function="b")])
+        observed.append(
+            [
+                apus.step("charge", charge, decimal.Decimal("1.50"), lines=(1, 2)),
+                f"{mutable}",
+                apus.step("partial", functools.partial(charge, decimal.Decimal(2)), lines=()),
+                apus.step("class", Receipt, decimal.Decimal(3), ()),
+                apus.step("object", Clock()),
+                apus.step("none", effect, "none"),
+                apus.step("keywords", lambda **named: named, name="a", function="b"),
+            ]
+        )
         mutable.clear()
         apus.step("last", effect, "last")
         fail_first_attempt()
 
     task = run(cluster, body)
-    assert observed == 2 * [[
-        Receipt(decimal.Decimal("1.50"), (1, 2)), "{'1': [2, 3]}", Receipt(2, ()), Receipt(3, ()), datetime.date(2030, 1, 31), None,
-        {"name": "a", "function": "b"}]]
+    assert observed == 2 * [
+        [
+            Receipt(decimal.Decimal("1.50"), (1, 2)),
+            "{'1': [2, 3]}",
+            Receipt(2, ()),
+            Receipt(3, ()),
+            datetime.date(2030, 1, 31),
+            None,
+            {"name": "a", "function": "b"},
+        ]
+    ]
     assert effects == {f"{task['id']}/charge": 1, f"{task['id']}/partial": 1, "none": 1, "last": 1}
 
 
@@ -349,15 +363,18 @@ def in_loop():
         apus.step("b", effect, "b")
 
 
-@pytest.mark.parametrize("first, second, message", [
-    (lambda: apus.step("a", list), lambda: apus.step("a", effect, "b"), "'a' is used twice"),
-    (lambda: apus.step("a", list), lambda: apus.sleep("a", 1), "'a' is used twice"),
-    (lambda: apus.current.save(1), lambda: apus.step("b", effect, "b"), "step 'b' cannot be combined"),
-    (list, in_loop, "step 'b' cannot be combined"),
-    (lambda: apus.step("a", list), lambda: apus.current.save(1), "apus.current.save cannot be combined"),
-    (lambda: apus.step("a", list), in_loop, "apus.resume cannot be combined"),
-    (list, lambda: apus.current.step_key, "only available inside"),
-])
+@pytest.mark.parametrize(
+    "first, second, message",
+    [
+        (lambda: apus.step("a", list), lambda: apus.step("a", effect, "b"), "'a' is used twice"),
+        (lambda: apus.step("a", list), lambda: apus.sleep("a", 1), "'a' is used twice"),
+        (lambda: apus.current.save(1), lambda: apus.step("b", effect, "b"), "step 'b' cannot be combined"),
+        (list, in_loop, "step 'b' cannot be combined"),
+        (lambda: apus.step("a", list), lambda: apus.current.save(1), "apus.current.save cannot be combined"),
+        (lambda: apus.step("a", list), in_loop, "apus.resume cannot be combined"),
+        (list, lambda: apus.current.step_key, "only available inside"),
+    ],
+)
 def test_misuse_raises_before_the_call(cluster, first, second, message):
     error = run(cluster, lambda: [first(), second()], max_retries=0)["error"]
     assert (error["type"], effects) == ("RuntimeError", {}) and message in error["message"]
@@ -376,9 +393,16 @@ def unsupported() -> threading.Event:
     return effect("charge")
 
 
-@pytest.mark.parametrize("function, calls", [
-    (lambda: effect("charge", object()), 1), (lambda: effect("charge", float("nan")), 1), (lambda: effect("charge", "x" * (9 << 20)), 1),
-    (wrong_type, 1), (unsupported, 0)])
+@pytest.mark.parametrize(
+    "function, calls",
+    [
+        (lambda: effect("charge", object()), 1),
+        (lambda: effect("charge", float("nan")), 1),
+        (lambda: effect("charge", "x" * (9 << 20)), 1),
+        (wrong_type, 1),
+        (unsupported, 0),
+    ],
+)
 def test_a_result_that_cannot_be_saved_fails_the_task_without_a_retry(cluster, function, calls):
     task = run(cluster, lambda: apus.step("charge", function))
     assert (task["status"], task["attempt"], task["error"]["type"], effects["charge"]) == ("failed", 1, "invalid_step_result", calls)
@@ -413,8 +437,10 @@ def test_outside_a_task_a_step_is_a_plain_call():
 
 def test_wrong_arguments_are_explained():
     for call, message in (
-        (lambda: apus.step(effect, list), "is its name"), (lambda: apus.step("a", effect("a")), "expected a function"),
-        (lambda: apus.step("a", async_effect, "a"), "await apus.astep"), (lambda: apus.sleep("a", "soon"), "seconds must be"),
+        (lambda: apus.step(effect, list), "is its name"),
+        (lambda: apus.step("a", effect("a")), "expected a function"),
+        (lambda: apus.step("a", async_effect, "a"), "await apus.astep"),
+        (lambda: apus.sleep("a", "soon"), "seconds must be"),
         (lambda: apus.sleep(5, 5), "is its name"),
     ):
         with pytest.raises(TypeError, match=message):

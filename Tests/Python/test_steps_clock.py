@@ -81,14 +81,17 @@ def test_concurrent_sleeps_end_at_their_own_times(cluster):
     assert woke == {2: 3, 5: 6}
 
 
-@pytest.mark.parametrize("pause, most_files", [
-    (lambda: apus.sleep("long", datetime.timedelta(days=100)), 2),
-    (lambda: apus.sleep("beyond a year", datetime.timedelta(days=700)), 4),
-    (lambda: [apus.sleep(f"day {n}", datetime.timedelta(days=1)) for n in range(100)], 8),
-    (lambda: apus.current.wait("never", datetime.timedelta(days=360)), 2),
-    (lambda: apus.current.wait("after 400 days"), 15),
-    (lambda: apus.current.attempt == 1 and throw(apus.Later(datetime.timedelta(days=100))), 2),
-])
+@pytest.mark.parametrize(
+    "pause, most_files",
+    [
+        (lambda: apus.sleep("long", datetime.timedelta(days=100)), 2),
+        (lambda: apus.sleep("beyond a year", datetime.timedelta(days=700)), 4),
+        (lambda: [apus.sleep(f"day {n}", datetime.timedelta(days=1)) for n in range(100)], 8),
+        (lambda: apus.current.wait("never", datetime.timedelta(days=360)), 2),
+        (lambda: apus.current.wait("after 400 days"), 15),
+        (lambda: apus.current.attempt == 1 and throw(apus.Later(datetime.timedelta(days=100))), 2),
+    ],
+)
 def test_files_outlive_long_suspensions(cluster, pause, most_files):
     effects = collections.Counter()
 

@@ -103,6 +103,7 @@ def submit(nodes, task_type, payload):
 
 def test_each_step_runs_once_when_worker_and_node_are_killed_after_each_save(run, counter, tmp_path):
     with single_node(tmp_path / "nodes") as nodes:
+
         def start_worker():
             # A restarted node waits for the old lease to expire, and only `apus.work` can configure a shorter lease.
             return run(TASKS + "\n    apus.work(sys.argv[1], slots=1, lease_seconds=5)", url=nodes.urls[0])

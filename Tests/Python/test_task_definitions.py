@@ -39,9 +39,13 @@ class CalendarWithOwnSubmit(Calendar):
 
 
 CALLABLES = {
-    "lru_cache": lambda: functools.lru_cache(Calendar().advance), "partial": lambda: functools.partial(next_day, connection=object()),
-    "object": Calendar, "object with its own submit": CalendarWithOwnSubmit, "bound method": lambda: Calendar().advance,
-    "async bound method": lambda: Calendar().advance_async, "async partial": lambda: functools.partial(Calendar.advance_async, Calendar()),
+    "lru_cache": lambda: functools.lru_cache(Calendar().advance),
+    "partial": lambda: functools.partial(next_day, connection=object()),
+    "object": Calendar,
+    "object with its own submit": CalendarWithOwnSubmit,
+    "bound method": lambda: Calendar().advance,
+    "async bound method": lambda: Calendar().advance_async,
+    "async partial": lambda: functools.partial(Calendar.advance_async, Calendar()),
 }
 
 
@@ -111,7 +115,8 @@ with __import__("apus.testing").testing.Cluster():
     assert [task.submit(Size(1)).result() for task in (typed, chunked, cached)] == [Size(1)] * 3 and raw.submit({"width": 1}).result() == 1
 """)
     completed = subprocess.run(
-        [sys.executable, "-B", "shop.py"], cwd=tmp_path, env={"PYTHONPATH": str(LIBRARY.parent)}, capture_output=True, text=True, check=False)
+        [sys.executable, "-B", "shop.py"], cwd=tmp_path, env={"PYTHONPATH": str(LIBRARY.parent)}, capture_output=True, text=True, check=False
+    )
     assert (completed.returncode, completed.stderr) == (0, "")
 
 
@@ -162,12 +167,15 @@ def test_schedule_names_are_stable_unique_and_bounded():
         schedules_of([hourly, hourly])
 
 
-@pytest.mark.parametrize("schedule, message", [
-    (lambda: apus.every(60, args=["7"]), r"Report\(days\): must be int, got '7' \(in the arguments of a schedule\)"),
-    (lambda: [apus.every(60), apus.cron("@daily", kwargs={"weeks": 1})], "unexpected keyword argument 'weeks'"),
-    (lambda: apus.every(60, args="7"), "must be a tuple or a list"),
-    (lambda: "0 6 * * *", r"schedule must be apus\.cron"),
-])
+@pytest.mark.parametrize(
+    "schedule, message",
+    [
+        (lambda: apus.every(60, args=["7"]), r"Report\(days\): must be int, got '7' \(in the arguments of a schedule\)"),
+        (lambda: [apus.every(60), apus.cron("@daily", kwargs={"weeks": 1})], "unexpected keyword argument 'weeks'"),
+        (lambda: apus.every(60, args="7"), "must be a tuple or a list"),
+        (lambda: "0 6 * * *", r"schedule must be apus\.cron"),
+    ],
+)
 def test_an_invalid_schedule_is_rejected_at_import(schedule, message):
     with pytest.raises(TypeError, match=message):
         schedules_of(schedule())

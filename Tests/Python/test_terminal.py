@@ -24,14 +24,22 @@ def node(tmp_path_factory):
         node.request("POST", "/api/leases", {"worker": LONGEST_NAME, "task_types": [LONGEST_NAME]})
         node.submit(LONGEST_NAME, queue=LONGEST_NAME)
         node.failed = node.wait_for_task(node.submit("fail", {"message": "it has failed " * 12}, max_retries=0))["id"]
-        node.request("PUT", f"/api/schedules/{LONGEST_NAME}",
-                     {"cron": "0 9 1 1 *", "time_zone": "America/Argentina/Buenos_Aires", "task": {"task_type": LONGEST_NAME}})
+        node.request(
+            "PUT",
+            f"/api/schedules/{LONGEST_NAME}",
+            {"cron": "0 9 1 1 *", "time_zone": "America/Argentina/Buenos_Aires", "task": {"task_type": LONGEST_NAME}},
+        )
         node.request("PUT", f"/api/subscriptions/{LONGEST_NAME}", {"topic": LONGEST_NAME, "task": {"task_type": LONGEST_NAME, "queue": LONGEST_NAME}})
-        steps = [{"ref": LONGEST_NAME, "task_type": LONGEST_NAME, "queue": LONGEST_NAME},
-                 {"ref": "last", "task_type": "noop", "depends_on": [LONGEST_NAME]}]
+        steps = [
+            {"ref": LONGEST_NAME, "task_type": LONGEST_NAME, "queue": LONGEST_NAME},
+            {"ref": "last", "task_type": "noop", "depends_on": [LONGEST_NAME]},
+        ]
         node.workflow = node.request("POST", "/api/workflows", {"name": LONGEST_NAME, "tasks": steps})["id"]
-        node.request("POST", f"/api/tokens/{LONGEST_NAME[:30].replace('.', '-')}",
-                     {"scopes": ["submit", "work", "read"], "queues": [LONGEST_NAME], "types": [LONGEST_NAME]})
+        node.request(
+            "POST",
+            f"/api/tokens/{LONGEST_NAME[:30].replace('.', '-')}",
+            {"scopes": ["submit", "work", "read"], "queues": [LONGEST_NAME], "types": [LONGEST_NAME]},
+        )
         yield node
     finally:
         node.stop()
@@ -41,8 +49,9 @@ def run_cli(node, *arguments, columns=None, **environment):
     """Returns the exit code and all output. If `columns` is set, the command runs on a terminal of that width."""
     environment = os.environ | {"APUS_URL": node.url, "APUS_HOME": str(node.directory / "home"), "NO_COLOR": "1"} | environment
     if columns is None:
-        completed = subprocess.run([BINARY, *arguments], env=environment, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, timeout=60,
-                                   check=False)
+        completed = subprocess.run(
+            [BINARY, *arguments], env=environment, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, timeout=60, check=False
+        )
         return completed.returncode, completed.stdout
     screen, terminal = pty.openpty()
     fcntl.ioctl(terminal, termios.TIOCSWINSZ, struct.pack("4H", 50, columns, 0, 0))
@@ -57,9 +66,22 @@ def run_cli(node, *arguments, columns=None, **environment):
 
 
 @pytest.mark.parametrize("columns", [60, 80, 200])
-@pytest.mark.parametrize("command", [
-    "status", "list", "dlq list", "queues", "workers", "schedule", "subscriptions", "token list", "workflow list", "workflow get", "events",
-])
+@pytest.mark.parametrize(
+    "command",
+    [
+        "status",
+        "list",
+        "dlq list",
+        "queues",
+        "workers",
+        "schedule",
+        "subscriptions",
+        "token list",
+        "workflow list",
+        "workflow get",
+        "events",
+    ],
+)
 def test_tables_fit_the_screen(node, command, columns):
     """Sentences may wrap, but table rows, recognized by two spaces between cells, must not."""
     code, text = run_cli(node, *command.split(), *{"workflow get": [node.workflow], "events": [node.failed]}.get(command, []), columns=columns)

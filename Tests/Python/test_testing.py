@@ -53,7 +53,9 @@ def test_time_advances_only_when_the_test_advances_it(cluster):
     cluster.advance(seconds=1)
     assert (runs, task.result()) == ([7, 7, 7], 7)
     assert [(failure.task_type, failure.attempt, failure.type) for failure in cluster.failures] == [
-        ("memory_pay", 1, "OSError"), ("memory_pay", 2, "OSError")]
+        ("memory_pay", 1, "OSError"),
+        ("memory_pay", 2, "OSError"),
+    ]
     assert "the bank is unavailable" in repr(cluster.failures)
     assert cluster.now == datetime.datetime(2030, 1, 31, 12, 3, tzinfo=datetime.timezone.utc)
 
@@ -79,7 +81,10 @@ def test_submitted_lists_the_calls_of_a_task(cluster):
     assert not runs
     cluster.run()
     assert [(task["task_type"], task["status"]) for task in cluster.tasks] == [
-        ("memory_pay", "completed"), ("memory_pay", "scheduled"), ("memory_pay", "completed")]
+        ("memory_pay", "completed"),
+        ("memory_pay", "scheduled"),
+        ("memory_pay", "completed"),
+    ]
 
 
 def test_schedules_defined_in_code_fire(cluster):
@@ -240,8 +245,13 @@ def test_the_pytest_fixtures_work_in_a_user_project(tmp_path):
     (tmp_path / "test_shop.py").write_text(textwrap.dedent(TESTS))
     program = os.path.abspath(os.environ.get("APUS_TEST_BINARY", ".build/debug/apus"))
     completed = subprocess.run(
-        check=False, args=[sys.executable, "-m", "pytest", "-q", "-p", "apus.fixtures", "-p", "no:cacheprovider"], cwd=tmp_path,
-        capture_output=True, text=True, timeout=120,
-        env=os.environ | {"PYTHONPATH": str(pathlib.Path(apus.__file__).parents[1]), "APUS_PROGRAM": program})
+        check=False,
+        args=[sys.executable, "-m", "pytest", "-q", "-p", "apus.fixtures", "-p", "no:cacheprovider"],
+        cwd=tmp_path,
+        capture_output=True,
+        text=True,
+        timeout=120,
+        env=os.environ | {"PYTHONPATH": str(pathlib.Path(apus.__file__).parents[1]), "APUS_PROGRAM": program},
+    )
     assert completed.returncode == 0, completed.stdout + completed.stderr
     assert "3 passed" in completed.stdout

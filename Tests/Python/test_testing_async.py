@@ -36,6 +36,7 @@ async def echo_connection():
 def test_a_task_uses_a_stream_of_the_test(worker, how, in_thread):
     async def main():
         async with echo_connection() as (reader, writer), Cluster(worker) as cluster:
+
             @worker.task(max_retries=0)
             async def echo_line(text: str) -> str:
                 writer.write(f"{text}\n".encode())
@@ -44,8 +45,12 @@ def test_a_task_uses_a_stream_of_the_test(worker, how, in_thread):
             client = apus.AsyncClient()
             handle = await echo_line.with_options(delay=60 if how == "aadvance" else 0).asubmit("hello")
             await {
-                "aresult": handle.aresult, "client": lambda: client.result(handle.id), "wait": lambda: client.task(handle.id, wait=1),
-                "arun": cluster.arun, "aadvance": lambda: cluster.aadvance(minutes=1)}[how]()
+                "aresult": handle.aresult,
+                "client": lambda: client.result(handle.id),
+                "wait": lambda: client.task(handle.id, wait=1),
+                "arun": cluster.arun,
+                "aadvance": lambda: cluster.aadvance(minutes=1),
+            }[how]()
             assert (cluster.failures, cluster.tasks[0]["result"]) == ([], "hello\n")
 
     asyncio.run(asyncio.to_thread(asyncio.run, main()) if in_thread else main())

@@ -115,8 +115,11 @@ def python(request, tmp_path_factory):
     if request.param == "installed":
         yield sys.executable
         return
-    candidates = [sys.executable, *filter(None, map(shutil.which, ("python3.13", "python3.12"))),
-                  *pathlib.Path.home().glob(".pyenv/versions/3.1[2-9]*/bin/python")]
+    candidates = [
+        sys.executable,
+        *filter(None, map(shutil.which, ("python3.13", "python3.12"))),
+        *pathlib.Path.home().glob(".pyenv/versions/3.1[2-9]*/bin/python"),
+    ]
     is_new = "import sys; sys.exit(sys.version_info < (3, 12))"
     found = next((path for path in candidates if subprocess.run([path, "-c", is_new], capture_output=True, check=False).returncode == 0), None)
     if not found:
@@ -124,8 +127,22 @@ def python(request, tmp_path_factory):
     directory = tmp_path_factory.mktemp("django")
     subprocess.run([found, "-m", "venv", "--without-pip", directory], check=True)
     subprocess.run(
-        [sys.executable, "-m", "pip", "--quiet", "--disable-pip-version-check", "--python", directory / "bin/python", "install", "--no-compile",
-         "django>=6", "pytest"], check=True, timeout=100)
+        [
+            sys.executable,
+            "-m",
+            "pip",
+            "--quiet",
+            "--disable-pip-version-check",
+            "--python",
+            directory / "bin/python",
+            "install",
+            "--no-compile",
+            "django>=6",
+            "pytest",
+        ],
+        check=True,
+        timeout=100,
+    )
     yield directory / "bin/python"
     shutil.rmtree(directory)
 
@@ -135,6 +152,8 @@ def test_the_backend_works_without_the_django_app(python, node, project):
     project.write(FILES | {"shop/framework.py": PROJECT_FILES["shop/framework.py"]})
     project.environment |= {"DJANGO_SETTINGS_MODULE": "settings", "APUS_URL": node.url}
     worker = project.start("-m", "apus", "worker", "apus.django_tasks", "--slots", "1")
-    until(lambda: worker.poll() is not None or "shop.tasks.add" in [each["name"] for each in node.request("GET", "/api/task-types")["task_types"]],
-          "the worker has requested tasks")
+    until(
+        lambda: worker.poll() is not None or "shop.tasks.add" in [each["name"] for each in node.request("GET", "/api/task-types")["task_types"]],
+        "the worker has requested tasks",
+    )
     assert "3 passed" in project.run("-m", "pytest", "-q", "--disable-plugin-autoload", "-p", "apus.fixtures", "test_shop.py")

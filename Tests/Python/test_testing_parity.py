@@ -65,8 +65,13 @@ def record_payload(payload, context):
     if "nan" in payload:
         return float("nan")
     return {
-        "attempt": context.attempt, "metadata": context.metadata, "results": context.results(), "checkpoint": context.checkpoint,
-        "queue": context.queue, "type": context.task_type}
+        "attempt": context.attempt,
+        "metadata": context.metadata,
+        "results": context.results(),
+        "checkpoint": context.checkpoint,
+        "queue": context.queue,
+        "type": context.task_type,
+    }
 
 
 @apus.task(chunk=10, within=0.01)
@@ -238,9 +243,16 @@ def test_the_context_describes_the_attempt(cluster):
     parent = cluster.client.submit("echo", {"paid": 12.5})
     failed = cluster.client.submit("fail", max_retries=0)
     id = cluster.client.submit(
-        "both_note", {"save": [7]}, metadata={"customer": "7"}, depends_on=[parent, failed], on_dependency_failure="run", queue="mail")
+        "both_note", {"save": [7]}, metadata={"customer": "7"}, depends_on=[parent, failed], on_dependency_failure="run", queue="mail"
+    )
     assert wait_for_task(cluster, id)["result"] == {
-        "attempt": 2, "metadata": {"customer": "7"}, "results": [{"paid": 12.5}, None], "checkpoint": [7], "queue": "mail", "type": "both_note"}
+        "attempt": 2,
+        "metadata": {"customer": "7"},
+        "results": [{"paid": 12.5}, None],
+        "checkpoint": [7],
+        "queue": "mail",
+        "type": "both_note",
+    }
     never = wait_for_task(cluster, cluster.client.submit("both_note", 1, depends_on=[failed]))
     assert (never["status"], never["error"]["type"]) == ("failed", "dependency_failed")
 
@@ -295,26 +307,66 @@ def run_workflow(cluster, body):
 
 
 def test_workflows_run_chains_compensations_joins_and_for_each(cluster):
-    assert run_workflow(cluster, {
-        "chain": [{"task_type": "both_note"}] * 3, "gather": {"task_type": "gather"}, "on_success": {"task_type": "noop"}}) == (
-        "completed", {("step", "1"): "completed", ("step", "2"): "completed", ("step", "3"): "completed", ("step", "gather"): "completed",
-                      ("callback", "on_success"): "completed"})
+    assert run_workflow(
+        cluster, {"chain": [{"task_type": "both_note"}] * 3, "gather": {"task_type": "gather"}, "on_success": {"task_type": "noop"}}
+    ) == (
+        "completed",
+        {
+            ("step", "1"): "completed",
+            ("step", "2"): "completed",
+            ("step", "3"): "completed",
+            ("step", "gather"): "completed",
+            ("callback", "on_success"): "completed",
+        },
+    )
     undone = {"task_type": "both_note", "payload": "undone"}
     seen.clear()
-    assert run_workflow(cluster, {
-        "tasks": [{"ref": "pay", "task_type": "echo", "compensate": undone}, {"ref": "pack", "task_type": "noop", "delay": 600},
-                  {"ref": "send", "task_type": "fail", "max_retries": 0, "depends_on": ["pay"]}],
-        "on_failure": {"task_type": "noop"}}) == (
-        "failed", {("step", "pay"): "completed", ("step", "pack"): "cancelled", ("step", "send"): "failed", ("compensation", "pay"): "completed",
-                   ("callback", "on_failure"): "completed"})
+    assert run_workflow(
+        cluster,
+        {
+            "tasks": [
+                {"ref": "pay", "task_type": "echo", "compensate": undone},
+                {"ref": "pack", "task_type": "noop", "delay": 600},
+                {"ref": "send", "task_type": "fail", "max_retries": 0, "depends_on": ["pay"]},
+            ],
+            "on_failure": {"task_type": "noop"},
+        },
+    ) == (
+        "failed",
+        {
+            ("step", "pay"): "completed",
+            ("step", "pack"): "cancelled",
+            ("step", "send"): "failed",
+            ("compensation", "pay"): "completed",
+            ("callback", "on_failure"): "completed",
+        },
+    )
     assert seen == ["undone"]
-    assert run_workflow(cluster, {"on_task_failure": "continue", "tasks": [
-        {"ref": "a", "task_type": "fail", "max_retries": 0}, {"ref": "b", "task_type": "noop", "delay": 0.2},
-        {"ref": "any", "task_type": "noop", "depends_on": ["a", "b"], "gather": "any"}]}) == (
-        "completed", {("step", "a"): "failed", ("step", "b"): "completed", ("step", "any"): "completed"})
-    status, tasks = run_workflow(cluster, {"tasks": [
-        {"ref": "orders", "task_type": "echo", "payload": {"open": [1, 2]}},
-        {"ref": "each", "task_type": "for_each", "depends_on": ["orders"], "payload": {"task_type": "both_note", "from": "open", "then": "gather"}}]})
+    assert run_workflow(
+        cluster,
+        {
+            "on_task_failure": "continue",
+            "tasks": [
+                {"ref": "a", "task_type": "fail", "max_retries": 0},
+                {"ref": "b", "task_type": "noop", "delay": 0.2},
+                {"ref": "any", "task_type": "noop", "depends_on": ["a", "b"], "gather": "any"},
+            ],
+        },
+    ) == ("completed", {("step", "a"): "failed", ("step", "b"): "completed", ("step", "any"): "completed"})
+    status, tasks = run_workflow(
+        cluster,
+        {
+            "tasks": [
+                {"ref": "orders", "task_type": "echo", "payload": {"open": [1, 2]}},
+                {
+                    "ref": "each",
+                    "task_type": "for_each",
+                    "depends_on": ["orders"],
+                    "payload": {"task_type": "both_note", "from": "open", "then": "gather"},
+                },
+            ]
+        },
+    )
     assert status == "completed" and set(tasks) == {("step", ref) for ref in ("orders", "each", "each-0", "each-1", "each-then")}
 
 
@@ -338,9 +390,14 @@ def test_an_invalid_request_names_the_field(cluster):
     with pytest.raises(apus.Refused) as refused:
         cluster.client.submit("both_note", prioritty=3, queue="Mail")
     assert refused.value.status == 422
-    assert json.dumps(refused.value.problem["errors"]) == json.dumps([
-        {"pointer": "/prioritty", "detail": 'is not a known field; did you mean "priority"?'},
-        {"pointer": "/queue", "detail": 'must be 1 to 63 lowercase letters, digits, dots, underscores or hyphens, starting with a letter or '
-             'digit, got "Mail"'}])
+    assert json.dumps(refused.value.problem["errors"]) == json.dumps(
+        [
+            {"pointer": "/prioritty", "detail": 'is not a known field; did you mean "priority"?'},
+            {
+                "pointer": "/queue",
+                "detail": 'must be 1 to 63 lowercase letters, digits, dots, underscores or hyphens, starting with a letter or digit, got "Mail"',
+            },
+        ]
+    )
     with pytest.raises(apus.Refused, match='unknown task type "both_notes"; did you mean "both_note"?'):
         cluster.client.submit("both_notes")

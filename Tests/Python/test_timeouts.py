@@ -125,9 +125,12 @@ def test_the_environment_sets_the_timeout_of_all_clients(monkeypatch):
 def test_a_bad_timeout_is_rejected_by_name(value, monkeypatch):
     monkeypatch.setenv("APUS_URL", f"http://127.0.0.1:{free_port()}")
     for use in (
-        lambda: unbounded.with_options(submit_timeout=value), lambda: apus.Registry().task(submit_timeout=value)(print),
-        lambda: apus.Workflow(submit_timeout=value), lambda: apus.submit_many([], submit_timeout=value),
-        lambda: apus.Client().submit("echo", submit_timeout=value), lambda: apus.Workflow().add("echo", submit_timeout=value),
+        lambda: unbounded.with_options(submit_timeout=value),
+        lambda: apus.Registry().task(submit_timeout=value)(print),
+        lambda: apus.Workflow(submit_timeout=value),
+        lambda: apus.submit_many([], submit_timeout=value),
+        lambda: apus.Client().submit("echo", submit_timeout=value),
+        lambda: apus.Workflow().add("echo", submit_timeout=value),
     ):
         with pytest.raises((TypeError, ValueError), match="submit_timeout must be"):
             use()

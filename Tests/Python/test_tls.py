@@ -33,8 +33,25 @@ class Node:
         self.url = f"{'https' if context else 'http'}://127.0.0.1:{self.port}"
         with open(self.log, "wb") as log:
             self.process = subprocess.Popen(
-                [BINARY, "node", "--name", directory.name, "--http", f"127.0.0.1:{self.port}", "--peer", f"127.0.0.1:{free_port()}", "--data",
-                 directory / "data", "--slots", "4", *arguments], stdout=log, stderr=log, env=ENVIRONMENT)
+                [
+                    BINARY,
+                    "node",
+                    "--name",
+                    directory.name,
+                    "--http",
+                    f"127.0.0.1:{self.port}",
+                    "--peer",
+                    f"127.0.0.1:{free_port()}",
+                    "--data",
+                    directory / "data",
+                    "--slots",
+                    "4",
+                    *arguments,
+                ],
+                stdout=log,
+                stderr=log,
+                env=ENVIRONMENT,
+            )
 
     def connect(self):
         if self.context:
@@ -105,8 +122,14 @@ def start_https_node(tmp_path, start, authority):
 
     def start_https_node(pair, *arguments, context=None):
         mount(tmp_path, pair)
-        return start("--http-certificate", tmp_path / "live/certificate", "--http-certificate-key", tmp_path / "live/key", *arguments,
-                     context=context or authority.context())
+        return start(
+            "--http-certificate",
+            tmp_path / "live/certificate",
+            "--http-certificate-key",
+            tmp_path / "live/key",
+            *arguments,
+            context=context or authority.context(),
+        )
 
     return start_https_node
 
@@ -154,7 +177,9 @@ def test_the_cli_and_the_library_trust_a_private_ca_via_ssl_cert_file(start_http
     code, output = run(BINARY, "status", "--node", node.url, SSL_CERT_FILE=str(authority.root))
     assert code == 0 and "node-0" in output, output
     monkeypatch.setenv("SSL_CERT_FILE", str(authority.root))
-    program = Program(tmp_path, """
+    program = Program(
+        tmp_path,
+        """
         import sys, apus
 
         @apus.task("double")
@@ -162,7 +187,9 @@ def test_the_cli_and_the_library_trust_a_private_ca_via_ssl_cert_file(start_http
             return payload * 2
 
         apus.work(sys.argv[1])
-        """, node.url)
+        """,
+        node.url,
+    )
     try:
         id = until(lambda: node.request("/api/tasks", {"task_type": "double", "payload": 21})[1].get("id"), "a worker serves the type")
         assert until(lambda: node.request(f"/api/tasks/{id}?wait=5")[1].get("result"), "the task ends") == 42
@@ -224,7 +251,7 @@ def test_invalid_certificate_files_are_reported_and_the_old_certificate_stays(st
         ("", key, "contains no PEM certificate"),
         (chain[:-300], key, "is truncated or damaged"),
         (chain, key[:100], "must contain a complete PEM private key"),
-        (chain[:chain.rindex("BEGIN")], key, "is truncated or damaged"),
+        (chain[: chain.rindex("BEGIN")], key, "is truncated or damaged"),
         (chain, old.key.read_text(), "the private key does not match"),
         (expired.certificate.read_text(), expired.key.read_text(), "the new certificate expired at"),
         (not_yet_valid.certificate.read_text(), not_yet_valid.key.read_text(), "the new certificate is not valid until"),
@@ -313,10 +340,32 @@ def redis(tmp_path, processes, authority):
     def redis(pair, *arguments):
         port, local = free_port(), tmp_path / f"redis-{len(processes)}"
         local.mkdir()
-        processes.append(subprocess.Popen(
-            ["redis-server", "--port", "0", "--bind", "127.0.0.1", "--tls-port", str(port), "--tls-cert-file", pair.certificate,
-             "--tls-key-file", pair.key, "--tls-ca-cert-file", authority.root, "--unixsocket", "socket", "--save", "", *arguments],
-            cwd=local, stdout=subprocess.DEVNULL))
+        processes.append(
+            subprocess.Popen(
+                [
+                    "redis-server",
+                    "--port",
+                    "0",
+                    "--bind",
+                    "127.0.0.1",
+                    "--tls-port",
+                    str(port),
+                    "--tls-cert-file",
+                    pair.certificate,
+                    "--tls-key-file",
+                    pair.key,
+                    "--tls-ca-cert-file",
+                    authority.root,
+                    "--unixsocket",
+                    "socket",
+                    "--save",
+                    "",
+                    *arguments,
+                ],
+                cwd=local,
+                stdout=subprocess.DEVNULL,
+            )
+        )
 
         def redis_cli(*arguments):
             return subprocess.run(["redis-cli", "-s", "socket", *arguments], cwd=local, check=False, capture_output=True, text=True).stdout.strip()
@@ -354,13 +403,16 @@ def test_a_node_follows_redis_cluster_redirects_over_tls(start, redis, authority
     assert other_redis_cli("exists", "apus:{default}:sentinel") == "1"
 
 
-@pytest.mark.parametrize("pair, address, warning", [
-    ({}, "rediss://127.0.0.1:{port}", "unable to get local issuer certificate"),
-    ({"names": "DNS:other.example"}, "rediss://localhost:{port}?ca={ca}", "hostname mismatch"),
-    ({"names": None, "common_name": "localhost"}, "rediss://localhost:{port}?ca={ca}", "hostname mismatch"),
-    ({"names": "DNS:localhost"}, "rediss://127.0.0.1:{port}?ca={ca}", "IP address mismatch"),
-    ({"valid_from_days": -2, "valid_until_days": -1}, "rediss://127.0.0.1:{port}?ca={ca}", "certificate has expired"),
-])
+@pytest.mark.parametrize(
+    "pair, address, warning",
+    [
+        ({}, "rediss://127.0.0.1:{port}", "unable to get local issuer certificate"),
+        ({"names": "DNS:other.example"}, "rediss://localhost:{port}?ca={ca}", "hostname mismatch"),
+        ({"names": None, "common_name": "localhost"}, "rediss://localhost:{port}?ca={ca}", "hostname mismatch"),
+        ({"names": "DNS:localhost"}, "rediss://127.0.0.1:{port}?ca={ca}", "IP address mismatch"),
+        ({"valid_from_days": -2, "valid_until_days": -1}, "rediss://127.0.0.1:{port}?ca={ca}", "certificate has expired"),
+    ],
+)
 def test_no_password_is_sent_to_a_redis_with_an_invalid_certificate(start, redis, authority, pair, address, warning):
     port, redis_cli = redis(authority.pair(**pair), "--tls-auth-clients", "no")
     node = start("--registry", address.format(port=port, ca=authority.root).replace("//", "//:secret@"), ready=False)

@@ -22,7 +22,8 @@ def token(node):
 
 
 def test_clients_and_workers_send_their_token(node, run, token):
-    program = run("""
+    program = run(
+        """
         import asyncio, os, sys
         import apus
 
@@ -42,7 +43,10 @@ def test_clients_and_workers_send_their_token(node, run, token):
             apus.Client(url).submit("echo")
         except apus.Refused as error:
             print("refused", error.status)
-        """, token, with_package=True)
+        """,
+        token,
+        with_package=True,
+    )
     assert program.wait_for_exit() == 0, program.output
     assert all(line in program.output for line in ("result shop", "async shop", "refused 403")), program.output
 

@@ -64,17 +64,26 @@ UTC = datetime.timezone.utc
 EAST = datetime.timezone(datetime.timedelta(hours=5, minutes=30))
 #: Sample values for each type. The property test combines them into lists, unions and mappings.
 VALUES: dict[typing.Any, list[typing.Any]] = {
-    int: [0, -1, 2**62, 10**30], float: [0.0, -1.5, 1e300, 5e-324, 3.0], bool: [True, False],
+    int: [0, -1, 2**62, 10**30],
+    float: [0.0, -1.5, 1e300, 5e-324, 3.0],
+    bool: [True, False],
     str: ["", "a", "Zürich \U0001f600", "2026-01-02", "null", "1"],
-    type(None): [None], Color: list(Color), Size: [Size(1), Size(1, 2)], Tree: [Tree("a", [Tree("b", parent=Tree("c"))])],
+    type(None): [None],
+    Color: list(Color),
+    Size: [Size(1), Size(1, 2)],
+    Tree: [Tree("a", [Tree("b", parent=Tree("c"))])],
     Address: [{"street": "a"}, {"street": "b", "since": datetime.date(2026, 1, 2)}],
     Point: [Point(1.5), Point(2.0, datetime.timedelta(days=1, microseconds=1))],
     datetime.datetime: [datetime.datetime(2026, 1, 2, 3, 4, 5, 6, UTC), datetime.datetime(1, 1, 1), datetime.datetime(2026, 1, 2, tzinfo=EAST)],
-    datetime.date: [datetime.date(2026, 12, 31), datetime.date.min], datetime.time: [datetime.time(1, 2, 3, 4), datetime.time(0, tzinfo=UTC)],
+    datetime.date: [datetime.date(2026, 12, 31), datetime.date.min],
+    datetime.time: [datetime.time(1, 2, 3, 4), datetime.time(0, tzinfo=UTC)],
     datetime.timedelta: [datetime.timedelta(microseconds=1), datetime.timedelta(days=-3), datetime.timedelta(seconds=90)],
-    decimal.Decimal: [decimal.Decimal("12.50"), decimal.Decimal("-1E+40"), decimal.Decimal("Infinity")], uuid.UUID: [uuid.UUID(int=7)],
-    pathlib.Path: [pathlib.Path("a/b c.png"), pathlib.Path("/")], bytes: [b"", bytes(range(256))],
-    typing.Literal["low", 3, None]: ["low", 3, None], typing.Any: [None, {"a": [1, 2.5, "x"]}],
+    decimal.Decimal: [decimal.Decimal("12.50"), decimal.Decimal("-1E+40"), decimal.Decimal("Infinity")],
+    uuid.UUID: [uuid.UUID(int=7)],
+    pathlib.Path: [pathlib.Path("a/b c.png"), pathlib.Path("/")],
+    bytes: [b"", bytes(range(256))],
+    typing.Literal["low", 3, None]: ["low", 3, None],
+    typing.Any: [None, {"a": [1, 2.5, "x"]}],
 }
 
 
@@ -92,8 +101,11 @@ def random_type(random: random.Random, depth: int) -> tuple[typing.Any, collecti
         return tuple[inner, other], lambda: (value(), another())
     if kind == "optional":
         return inner | None if inner is not typing.Any else typing.Any, lambda: random.choice([None, value()])
-    key = random.choice([str, int, float, Size, uuid.UUID, datetime.date, pathlib.Path, datetime.datetime, decimal.Decimal] if kind == "set" else [
-        str, int, float, bool, uuid.UUID, datetime.date, pathlib.Path])
+    key = random.choice(
+        [str, int, float, Size, uuid.UUID, datetime.date, pathlib.Path, datetime.datetime, decimal.Decimal]
+        if kind == "set"
+        else [str, int, float, bool, uuid.UUID, datetime.date, pathlib.Path]
+    )
     if kind == "set":
         return set[key], lambda: set(random.choices(VALUES[key], k=3))
     return dict[key, inner], lambda: {name: value() for name in random.choices(VALUES[key], k=2)}
@@ -146,29 +158,45 @@ def receive_json(kind: typing.Any, payload: typing.Any) -> typing.Any:
     return seen[0]
 
 
-@pytest.mark.parametrize("kind, payload, value", [
-    (datetime.datetime, "2026-01-02T03:04:05.1234567z", datetime.datetime(2026, 1, 2, 3, 4, 5, 123456, UTC)),
-    (datetime.datetime, "2026-01-02T03:04:05.5+05:30", datetime.datetime(2026, 1, 2, 3, 4, 5, 500000, EAST)),
-    (float, 3, 3.0), (datetime.timedelta, 1.5, datetime.timedelta(seconds=1.5)), (collections.abc.Sequence[int], [1], [1]),
-    (int | float, 3, 3), (Size | None, {"width": 3}, Size(3)), (dict[int, Size], {"7": {"width": 3}}, {7: Size(3)}),
-])
+@pytest.mark.parametrize(
+    "kind, payload, value",
+    [
+        (datetime.datetime, "2026-01-02T03:04:05.1234567z", datetime.datetime(2026, 1, 2, 3, 4, 5, 123456, UTC)),
+        (datetime.datetime, "2026-01-02T03:04:05.5+05:30", datetime.datetime(2026, 1, 2, 3, 4, 5, 500000, EAST)),
+        (float, 3, 3.0),
+        (datetime.timedelta, 1.5, datetime.timedelta(seconds=1.5)),
+        (collections.abc.Sequence[int], [1], [1]),
+        (int | float, 3, 3),
+        (Size | None, {"width": 3}, Size(3)),
+        (dict[int, Size], {"7": {"width": 3}}, {7: Size(3)}),
+    ],
+)
 def test_json_from_other_languages_is_converted(kind: typing.Any, payload: typing.Any, value: typing.Any) -> None:
     given = receive_json(kind, payload)
     assert given == value and type(given) is type(value)
 
 
-@pytest.mark.parametrize("kind, value, message", [
-    (int, "wide", "f(value): must be int, got 'wide'"), (int, True, "f(value): must be int, got True"),
-    (float, math.nan, "f(value) is NaN, which JSON cannot represent"), (list[float], [1.0, math.inf], "f(value)[1] is Infinity"),
-    (dict[str, Size], {"a b": Size(1, "x")}, "f(value).a b.height: must be int, got 'x'"),
-    (Size | None, Size("x"), "f(value).width: must be int, got 'x'"), (Size | None, 3, "f(value): must be None or Size, got 3"),
-    (datetime.date, datetime.datetime.now(UTC), "f(value): must be date, got datetime.datetime("),
-    (pathlib.Path, "a.png", "f(value): must be Path, got 'a.png'"), (pathlib.Path, pathlib.Path("\udce9"), "f(value) has an unpaired surrogate"),
-    (Address, {"since": datetime.date.today()}, "f(value).street is missing"), (Address, {"street": "a", "no": 1}, "f(value) has no field 'no'"),
-    (tuple[int, int], (1, 2, 3), "f(value): must have 2 elements, got 3"), (typing.Literal["a", 1], "b", "f(value): must be 'a' or 1, got 'b'"),
-    (typing.Any, {1}, "f(value) is of type set, which JSON cannot represent"),
-    pytest.param(Marked, {}, "f(value).street is missing", marks=pytest.mark.skipif(sys.version_info < (3, 11), reason="it has no `Required`")),
-])
+@pytest.mark.parametrize(
+    "kind, value, message",
+    [
+        (int, "wide", "f(value): must be int, got 'wide'"),
+        (int, True, "f(value): must be int, got True"),
+        (float, math.nan, "f(value) is NaN, which JSON cannot represent"),
+        (list[float], [1.0, math.inf], "f(value)[1] is Infinity"),
+        (dict[str, Size], {"a b": Size(1, "x")}, "f(value).a b.height: must be int, got 'x'"),
+        (Size | None, Size("x"), "f(value).width: must be int, got 'x'"),
+        (Size | None, 3, "f(value): must be None or Size, got 3"),
+        (datetime.date, datetime.datetime.now(UTC), "f(value): must be date, got datetime.datetime("),
+        (pathlib.Path, "a.png", "f(value): must be Path, got 'a.png'"),
+        (pathlib.Path, pathlib.Path("\udce9"), "f(value) has an unpaired surrogate"),
+        (Address, {"since": datetime.date.today()}, "f(value).street is missing"),
+        (Address, {"street": "a", "no": 1}, "f(value) has no field 'no'"),
+        (tuple[int, int], (1, 2, 3), "f(value): must have 2 elements, got 3"),
+        (typing.Literal["a", 1], "b", "f(value): must be 'a' or 1, got 'b'"),
+        (typing.Any, {1}, "f(value) is of type set, which JSON cannot represent"),
+        pytest.param(Marked, {}, "f(value).street is missing", marks=pytest.mark.skipif(sys.version_info < (3, 11), reason="it has no `Required`")),
+    ],
+)
 def test_an_error_names_the_field(kind: typing.Any, value: typing.Any, message: str) -> None:
     def f(value: typing.Any) -> None:
         pass
@@ -180,15 +208,19 @@ def test_an_error_names_the_field(kind: typing.Any, value: typing.Any, message: 
     assert f"{raised.value}".startswith(message) and (type(raised.value) is TypeError or isinstance(raised.value, apus.Refused))
 
 
-@pytest.mark.parametrize("kind, message", [
-    (apus.Client, "f(value): values of type Client cannot be serialized: pass an id, or a dataclass"),
-    (list[socket.socket], "f(value)[...]: values of type socket cannot be serialized"),
-    (apus.Context, "f(value): values of type Context cannot be serialized: use `apus.current` instead"),
-    (str | pathlib.Path, "f(value): JSON cannot distinguish str from Path: annotate only one of them"),
-    (datetime.date | datetime.datetime, "f(value): JSON cannot distinguish date from datetime"),
-    (float | datetime.timedelta, "f(value): JSON cannot distinguish"), (set[int] | list[int], "f(value): JSON cannot distinguish set from list"),
-    (dict[tuple[int, int], str], "f(value): tuple cannot be the key of a JSON object"),
-])
+@pytest.mark.parametrize(
+    "kind, message",
+    [
+        (apus.Client, "f(value): values of type Client cannot be serialized: pass an id, or a dataclass"),
+        (list[socket.socket], "f(value)[...]: values of type socket cannot be serialized"),
+        (apus.Context, "f(value): values of type Context cannot be serialized: use `apus.current` instead"),
+        (str | pathlib.Path, "f(value): JSON cannot distinguish str from Path: annotate only one of them"),
+        (datetime.date | datetime.datetime, "f(value): JSON cannot distinguish date from datetime"),
+        (float | datetime.timedelta, "f(value): JSON cannot distinguish"),
+        (set[int] | list[int], "f(value): JSON cannot distinguish set from list"),
+        (dict[tuple[int, int], str], "f(value): tuple cannot be the key of a JSON object"),
+    ],
+)
 def test_an_unserializable_annotation_is_rejected_at_import(kind: typing.Any, message: str) -> None:
     def f(value: typing.Any) -> None:
         pass
@@ -206,8 +238,12 @@ def test_every_form_of_the_decorator_works_and_misuse_is_rejected() -> None:
     def plain(a: int, *more: int, b: int = 2, **others: int) -> int:
         return a + sum(more) + b + sum(others.values())
 
-    @worker.task(queue=apus.Queue("images", concurrency=4), timeout=datetime.timedelta(minutes=1), former=("old",),
-                 idempotency_key=lambda photo, width: f"{photo}-{width}")
+    @worker.task(
+        queue=apus.Queue("images", concurrency=4),
+        timeout=datetime.timedelta(minutes=1),
+        former=("old",),
+        idempotency_key=lambda photo, width: f"{photo}-{width}",
+    )
     async def resize(photo: str, width: int = 640) -> int:
         return width
 
@@ -219,8 +255,12 @@ def test_every_form_of_the_decorator_works_and_misuse_is_rejected() -> None:
     call = plain.call(1, 2, 3, b=4, c=5)
     assert call.payload == {"a": 1, "more": [2, 3], "b": 4, "others": {"c": 5}} and worker.call("plain", call.payload) == 15
     assert resize.call("a").body == {
-        "task_type": "resize", "payload": {"photo": "a", "apus:defaults": {"width": 640}},
-        "queue": "images", "timeout": 60, "idempotency_key": "a-640"}
+        "task_type": "resize",
+        "payload": {"photo": "a", "apus:defaults": {"width": 640}},
+        "queue": "images",
+        "timeout": 60,
+        "idempotency_key": "a-640",
+    }
     assert resize.with_options(priority="high", delay=datetime.timedelta(seconds=1.5)).call("a").options["delay"] == 1.5
     assert worker.call("old", {"photo": "a"}) == worker.call("resize", {"photo": "a"}) == 640
     assert worker.call("free", {"width": 7}, attempt=3) == [7, 3, 3] and free.call({"width": 7}).payload == {"width": 7}
@@ -230,7 +270,8 @@ def test_every_form_of_the_decorator_works_and_misuse_is_rejected() -> None:
         (lambda: resize.call("a", wide=1), "resize(): got an unexpected keyword"),
         (lambda: resize.with_options(prioriti=1), "unknown option 'prioriti', did you mean 'priority'?"),
         (lambda: worker.task(timout=1)(round_trip), "unknown option 'timout', did you mean 'timeout'?"),
-        (lambda: worker.task(lambda: 1), "has no name: set the task type"), (lambda: worker.task(7), "must be a string"),
+        (lambda: worker.task(lambda: 1), "has no name: set the task type"),
+        (lambda: worker.task(7), "must be a string"),
         (lambda: worker.task(schedule=apus.every(60))(receive_json), "receive_json(kind): this parameter needs a default"),
     ]:
         with pytest.raises(TypeError) as raised:

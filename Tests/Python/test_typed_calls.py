@@ -33,7 +33,9 @@ SHOP = """
 
 
 def test_typed_calls_return_typed_results(run):
-    program = run(SHOP + """
+    program = run(
+        SHOP
+        + """
     with apus.default_worker(slots=20).running():
         task = resize.submit(pathlib.Path("a.png"), width=100)
         assert task.result(timeout=30) == Size(100, 50) and task.wait() == task.status() == "completed"
@@ -62,13 +64,16 @@ def test_typed_calls_return_typed_results(run):
         many = apus.submit_many(resize.call(pathlib.Path("a"), width) for width in range(2, 1203))
         assert [task.result().width for task in many[::100]] == list(range(2, 1203, 100)) and len({task.id for task in many}) == 1201
         print("all of it works")
-    """, with_package=True)
+    """,
+        with_package=True,
+    )
     assert program.wait_for_exit() == 0 and "all of it works" in program.output, program.output
 
 
 def test_a_typed_call_is_accepted_before_any_worker_has_started(run):
     """A misspelled task type is still rejected."""
-    program = run("""
+    program = run(
+        """
     import os, sys
     import apus
 
@@ -90,7 +95,9 @@ def test_a_typed_call_is_accepted_before_any_worker_has_started(run):
         assert refused.status == 422 and "smaller" in str(refused), refused
     with apus.default_worker().running():
         print(first.result(), *(task.result() for task in others))
-    """, with_package=True)
+    """,
+        with_package=True,
+    )
     assert program.wait_for_exit() == 0 and program.output.strip() == "2 4 4", program.output
 
 
@@ -110,10 +117,15 @@ def test_a_missing_node_url_error_mentions_apus_url(run):
 
 def test_a_batch_whose_response_is_lost_is_resent_with_the_same_keys(run):
     accepted, full = {"id": "1"}, {"error": {"status": 503, "detail": "queue is full"}}
-    responses = [(502, b""), (207, json.dumps({"results": [accepted, full]}).encode()), (202, json.dumps({"results": [{"id": "2"}]}).encode()),
-                 (207, json.dumps({"results": [{"error": {"status": 422, "detail": "no such queue"}}]}).encode())]
+    responses = [
+        (502, b""),
+        (207, json.dumps({"results": [accepted, full]}).encode()),
+        (202, json.dumps({"results": [{"id": "2"}]}).encode()),
+        (207, json.dumps({"results": [{"error": {"status": 422, "detail": "no such queue"}}]}).encode()),
+    ]
     with StubServer(*responses) as stub:
-        program = run("""
+        program = run(
+            """
         import os, sys
         import apus
 
@@ -126,7 +138,10 @@ def test_a_batch_whose_response_is_lost_is_resent_with_the_same_keys(run):
             apus.submit_many([größe.call(3)])
         except apus.Refused as refused:
             print(refused)
-        """, url=stub.url, with_package=True)
+        """,
+            url=stub.url,
+            with_package=True,
+        )
         assert program.wait_for_exit() == 0, program.output
     assert program.output.splitlines() == ["['1', '2']", "größe.call({'width': 3}): no such queue"]
     assert {path for path, _ in stub.requests} == {"/api/tasks/batch"}
@@ -135,7 +150,8 @@ def test_a_batch_whose_response_is_lost_is_resent_with_the_same_keys(run):
 
 
 def test_a_chunk_of_tasks_is_one_call(run, node):
-    program = run("""
+    program = run(
+        """
     import sys
     import apus
 
@@ -149,7 +165,9 @@ def test_a_chunk_of_tasks_is_one_call(run, node):
         print("alone")
 
     apus.work(sys.argv[1], slots=1)
-    """, with_package=True)
+    """,
+        with_package=True,
+    )
     node.submit("alone")
     first = node.submit("insert", 0)
     tasks = [first, *(node.submit("insert", number) for number in range(1, 120)), node.submit("insert", "x", max_retries=0)]
@@ -213,7 +231,8 @@ class WorkerHeaderRecorder(Handler):
 def test_a_worker_identifies_itself_in_a_header(run):
     with StubServer((200, b'{"leases": [], "stop": []}')) as stub:
         stub.workers, stub.RequestHandlerClass = [], WorkerHeaderRecorder
-        program = run("""
+        program = run(
+            """
         import os, sys, threading, time
         import apus
 
@@ -224,12 +243,15 @@ def test_a_worker_identifies_itself_in_a_header(run):
         worker.task(nothing)
         with worker.running():
             print(os.getpid())
-        """, url=stub.url)
+        """,
+            url=stub.url,
+        )
         assert program.wait_for_exit() == 0, program.output
     first, *others = (body for _, body in stub.requests)
     # The request aborted by the stop may arrive after the final one, which uses another connection.
     assert first["max"] == 8 and (0, [], first["worker"]) in [(body["max"], body["holding"], body["worker"]) for body in others], (
-        "the worker deregisters")
+        "the worker deregisters"
+    )
     assert f'pid={program.output.strip()}, slots=8, stuck=0, app="shop \\"41\\"", library="python ' in stub.workers[0]
 
 

@@ -11,7 +11,7 @@ import pytest
 from conftest import LIBRARY, PROJECT
 
 #: mypy must report exactly the lines that end with `# wrong`.
-SAMPLE = '''
+SAMPLE = """
 import asyncio
 import dataclasses
 import datetime
@@ -142,7 +142,7 @@ async def main() -> None:
 
 
 asyncio.run(main())
-'''
+"""
 
 
 def test_mypy_reports_exactly_the_marked_lines(tmp_path: pathlib.Path) -> None:
@@ -153,7 +153,13 @@ def test_mypy_reports_exactly_the_marked_lines(tmp_path: pathlib.Path) -> None:
     (tmp_path / "sample.py").write_text(SAMPLE)
     completed = subprocess.run(
         [mypy, "--strict", "--no-error-summary", "--cache-dir", tmp_path / "cache", "--python-version", "3.10", "sample.py"],
-        cwd=tmp_path, env=os.environ | {"MYPYPATH": str(LIBRARY.parent)}, capture_output=True, text=True, timeout=300, check=False)
+        cwd=tmp_path,
+        env=os.environ | {"MYPYPATH": str(LIBRARY.parent)},
+        capture_output=True,
+        text=True,
+        timeout=300,
+        check=False,
+    )
     found = {int(line) for line in re.findall(r"^sample\.py:(\d+): error", completed.stdout, re.MULTILINE)}
     marked = {number for number, line in enumerate(SAMPLE.splitlines(), 1) if line.endswith("# wrong")}
     assert found == marked, completed.stdout + completed.stderr

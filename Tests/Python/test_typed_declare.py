@@ -29,13 +29,20 @@ def load() -> None: pass
 """
 EXPECTED_DECLARATION = {
     "types": {
-        "resize": {"queue": "images", "timeout": 60, "max_retries": 5,
-                   "retry": {"backoff": "exponential", "base": 2, "max": 600, "jitter": 0.2}},
-        "crop": {"queue": "images"}, "Report": {"priority": "high"}, "load": {"queue": "load"}},
+        "resize": {"queue": "images", "timeout": 60, "max_retries": 5, "retry": {"backoff": "exponential", "base": 2, "max": 600, "jitter": 0.2}},
+        "crop": {"queue": "images"},
+        "Report": {"priority": "high"},
+        "load": {"queue": "load"},
+    },
     "queues": {"images": {"concurrency": 4, "rate_limit": 10}, "load": {"concurrency": 1}},
-    "schedules": {"report": {
-        "cron": "0 6 * * 1-5", "time_zone": "Europe/Zurich", "catch_up": "one",
-        "task": {"task_type": "Report", "payload": {}, "metadata": {"shop": "7"}}}},
+    "schedules": {
+        "report": {
+            "cron": "0 6 * * 1-5",
+            "time_zone": "Europe/Zurich",
+            "catch_up": "one",
+            "task": {"task_type": "Report", "payload": {}, "metadata": {"shop": "7"}},
+        }
+    },
 }
 EXPECTED_DECLARATION["types"]["scale"] = EXPECTED_DECLARATION["types"]["resize"]
 
@@ -57,36 +64,57 @@ def declare(directory, source, *arguments, url="http://127.0.0.1:1", file="shop/
     (directory / file).parent.mkdir(exist_ok=True)
     (directory / file).write_text(source)
     completed = subprocess.run(
-        [sys.executable, "-B", "-m", "apus", command, module, *arguments], cwd=directory, capture_output=True, text=True, timeout=120, check=False,
-        env=os.environ | {"PYTHONPATH": f"{LIBRARY.parent}:{directory}", "APUS_URL": url} | variables)
+        [sys.executable, "-B", "-m", "apus", command, module, *arguments],
+        cwd=directory,
+        capture_output=True,
+        text=True,
+        timeout=120,
+        check=False,
+        env=os.environ | {"PYTHONPATH": f"{LIBRARY.parent}:{directory}", "APUS_URL": url} | variables,
+    )
     return completed.returncode, completed.stdout + completed.stderr
 
 
 def test_declare_sends_the_definitions_and_prints_the_changes(tmp_path):
-    report = {"name": "shop", "dry_run": True, "added": ["types/resize", "schedules/report"], "changed": ["queues/images"],
-              "removed": ["schedules/nightly"], "kept": ["types/crop", "types/load"], "overridden": ["queues/images"]}
+    report = {
+        "name": "shop",
+        "dry_run": True,
+        "added": ["types/resize", "schedules/report"],
+        "changed": ["queues/images"],
+        "removed": ["schedules/nightly"],
+        "kept": ["types/crop", "types/load"],
+        "overridden": ["queues/images"],
+    }
     with StubServer((200, json.dumps(report).encode())) as stub:
         stub.RequestHandlerClass = AppsHandler
         code, output = declare(tmp_path, SHOP, "--dry-run", url=stub.url)
     assert stub.requests == [("/api/apps/shop?dry_run=true", EXPECTED_DECLARATION)]
-    assert (code, output.splitlines()) == (0, [
-        "added    type      resize   queue=images timeout=60 max_retries=5 retry=exponential",
-        "added    schedule  report   0 6 * * 1-5 Europe/Zurich catch_up=one",
-        "changed  queue     images   concurrency=4 rate_limit=10  (overridden by an operator or another app)",
-        "removed  schedule  nightly",
-        "shop: 2 added, 1 changed, 1 removed, 2 unchanged. Dry run: nothing was changed"])
+    assert (code, output.splitlines()) == (
+        0,
+        [
+            "added    type      resize   queue=images timeout=60 max_retries=5 retry=exponential",
+            "added    schedule  report   0 6 * * 1-5 Europe/Zurich catch_up=one",
+            "changed  queue     images   concurrency=4 rate_limit=10  (overridden by an operator or another app)",
+            "removed  schedule  nightly",
+            "shop: 2 added, 1 changed, 1 removed, 2 unchanged. Dry run: nothing was changed",
+        ],
+    )
 
 
 def test_declare_reports_invalid_code_and_unusable_clusters(tmp_path):
-    other = SHOP + """
+    other = (
+        SHOP
+        + """
 @apus.task(queue=apus.Queue("images", concurrency=5))
 def rotate(photo: str) -> None: pass
 """
+    )
     for source, code, message in [
         (other, 78, "the queue 'images' is declared with conflicting limits (see 'rotate')"),
         ("import nothing_like_it", 78, "No module named 'nothing_like_it'"),
         ("import apus\n@apus.task\ndef f(n: 'Missing'): pass", 78, "f: an annotation cannot be resolved at run time: name 'Missing'"),
-        ("x = 1", 78, "no function has @apus.task"), (SHOP, 75, "the cluster is unavailable: 127.0.0.1:1"),
+        ("x = 1", 78, "no function has @apus.task"),
+        (SHOP, 75, "the cluster is unavailable: 127.0.0.1:1"),
     ]:
         outcome = declare(tmp_path, source, "--timeout", "0.1")
         assert outcome[0] == code and message in outcome[1], outcome

@@ -54,6 +54,7 @@ def test_two_functions_with_the_same_name_are_rejected():
 
     def define_send(module):
         def send() -> None: ...
+
         send.__module__, send.__qualname__ = module, "send"
         return send
 
@@ -87,7 +88,8 @@ if __name__ == "__main__":
     print(worker.call("first", {}), worker.call("first", {}))
 """)
     completed = subprocess.run(
-        [sys.executable, "-B", "shop.py"], cwd=tmp_path, env={"PYTHONPATH": str(LIBRARY.parent)}, capture_output=True, text=True, check=False)
+        [sys.executable, "-B", "shop.py"], cwd=tmp_path, env={"PYTHONPATH": str(LIBRARY.parent)}, capture_output=True, text=True, check=False
+    )
     assert (completed.stdout, completed.stderr) == ("around\naround\n__main__ __main__\n", "")
 
 

@@ -19,8 +19,10 @@ def parse_timestamp(text):
 def test_keep_retains_the_first_payload_until_the_task_starts(nodes):
     responses = [nodes.submit("echo", {"n": n, "of": 7}, at=at, delay=600, unique="keep-{{payload.of}}") for n, at in enumerate("abc")]
     assert [(response["id"], response["taken_in"]) for response in responses] == [(responses[0]["id"], taken) for taken in (False, True, True)]
-    others = [nodes.submit(kind, {"of": of}, delay=600, unique="keep-{{payload.of}}", queue=queue)
-              for kind, of, queue in (("echo", 8, "default"), ("noop", 7, "default"), ("echo", 7, "other"))]
+    others = [
+        nodes.submit(kind, {"of": of}, delay=600, unique="keep-{{payload.of}}", queue=queue)
+        for kind, of, queue in (("echo", 8, "default"), ("noop", 7, "default"), ("echo", 7, "other"))
+    ]
     assert not any(other["taken_in"] for other in others)
     task = run_now(nodes, responses[0]["id"])
     assert task["result"] == {"n": 0, "of": 7} and task["unique"] == {"key": "keep-7", "on_repeat": "keep", "requests": 1}
@@ -89,8 +91,10 @@ def test_a_batch_starts_at_the_payload_limit_and_align_follows_the_clock(nodes):
 
 def test_invalid_unique_options_are_rejected_with_their_path(nodes):
     for fields, message in (
-        ({"unique": "{{payload.nobody}}"}, "/unique/key: refers to"), ({"unique": "k" * 256}, "/unique: must be 1 to 255 bytes"),
-        ({"unique": {"on_repeat": "keep"}}, "/unique/key: is required"), ({"unique": {"key": "k", "size": 5}}, "/unique/size: requires"),
+        ({"unique": "{{payload.nobody}}"}, "/unique/key: refers to"),
+        ({"unique": "k" * 256}, "/unique: must be 1 to 255 bytes"),
+        ({"unique": {"on_repeat": "keep"}}, "/unique/key: is required"),
+        ({"unique": {"key": "k", "size": 5}}, "/unique/size: requires"),
         ({"unique": "k", "ordering_key": "k"}, 'cannot be combined with "ordering_key"'),
         ({"unique": {"key": "k", "on_repeat": "append", "align": 60}, "delay": 1}, "/unique/align"),
     ):

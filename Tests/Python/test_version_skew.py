@@ -32,8 +32,13 @@ def worker():
     worker = apus.Worker("http://127.0.0.1:1")
 
     @worker.task
-    def ship(order: int, to: Address | None = None, via: Address | Locker | None = None, speed: typing.Literal["slow"] | None = None,
-             carrier: Carrier | None = None) -> None: ...
+    def ship(
+        order: int,
+        to: Address | None = None,
+        via: Address | Locker | None = None,
+        speed: typing.Literal["slow"] | None = None,
+        carrier: Carrier | None = None,
+    ) -> None: ...
 
     @worker.task("raw")
     def raw(payload: Address): ...
@@ -51,23 +56,26 @@ def worker():
 NEWER_ADDRESS = {"street": "x", "floor": 0}
 
 
-@pytest.mark.parametrize("task_type, payload, message", [
-    ("ship", {"order": 1, "gift": True}, "ship() has no parameter 'gift'"),
-    ("ship", {}, "ship(order) is missing"),
-    ("ship", {"order": "A-1"}, "ship(order): must be int, got 'A-1'"),
-    ("ship", {"order": 1, "to": NEWER_ADDRESS}, "ship(to) has no field 'floor'"),
-    ("ship", {"order": 1, "to": {}}, "ship(to).street is missing"),
-    ("ship", {"order": 1, "via": NEWER_ADDRESS}, "As Address: ship(via) has no field 'floor'"),
-    ("ship", {"order": 1, "via": {"number": 1, "carrier": "drone"}}, "ship(via).carrier: must be Carrier ('post'), got 'drone'"),
-    ("ship", {"order": 1, "speed": "fast"}, "ship(speed): must be 'slow', got 'fast'"),
-    ("ship", {"order": 1, "apus:defaults": {"carrier": "drone"}}, "ship(carrier): must be Carrier"),
-    ("ship", [{"orders": [1]}], "must be an object of arguments"),
-    ("raw", NEWER_ADDRESS, "payload has no field 'floor'"),
-    ("merged", [{"rows": []}, {"rows": [NEWER_ADDRESS]}], "merged(rows)[0] has no field 'floor'"),
-    ("merged", [{"rows": []}, {"rows": [], "urgent": True}], "merged() has no parameter 'urgent'"),
-    ("merged", [{"addresses": []}], "merged() has no parameter 'addresses'"),
-    ("chunked", [NEWER_ADDRESS], "chunked(rows) has no field 'floor'"),
-])
+@pytest.mark.parametrize(
+    "task_type, payload, message",
+    [
+        ("ship", {"order": 1, "gift": True}, "ship() has no parameter 'gift'"),
+        ("ship", {}, "ship(order) is missing"),
+        ("ship", {"order": "A-1"}, "ship(order): must be int, got 'A-1'"),
+        ("ship", {"order": 1, "to": NEWER_ADDRESS}, "ship(to) has no field 'floor'"),
+        ("ship", {"order": 1, "to": {}}, "ship(to).street is missing"),
+        ("ship", {"order": 1, "via": NEWER_ADDRESS}, "As Address: ship(via) has no field 'floor'"),
+        ("ship", {"order": 1, "via": {"number": 1, "carrier": "drone"}}, "ship(via).carrier: must be Carrier ('post'), got 'drone'"),
+        ("ship", {"order": 1, "speed": "fast"}, "ship(speed): must be 'slow', got 'fast'"),
+        ("ship", {"order": 1, "apus:defaults": {"carrier": "drone"}}, "ship(carrier): must be Carrier"),
+        ("ship", [{"orders": [1]}], "must be an object of arguments"),
+        ("raw", NEWER_ADDRESS, "payload has no field 'floor'"),
+        ("merged", [{"rows": []}, {"rows": [NEWER_ADDRESS]}], "merged(rows)[0] has no field 'floor'"),
+        ("merged", [{"rows": []}, {"rows": [], "urgent": True}], "merged() has no parameter 'urgent'"),
+        ("merged", [{"addresses": []}], "merged() has no parameter 'addresses'"),
+        ("chunked", [NEWER_ADDRESS], "chunked(rows) has no field 'floor'"),
+    ],
+)
 def test_a_payload_of_another_version_is_retried(worker, task_type, payload, message):
     with pytest.raises(apus.Failure) as raised:
         worker.call(task_type, payload)

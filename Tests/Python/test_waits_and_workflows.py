@@ -127,7 +127,9 @@ def test_failing_items_of_a_batch_are_resubmitted_individually(cluster):
     tasks = cluster.client.call("GET", "/api/tasks?task_type=flow_index&limit=3")["tasks"]
     alone = [wait_for_task(cluster, task["id"]) for task in tasks if task["id"] != batch.id]
     assert sorted((task["payload"]["boxes"][0]["item"], task["status"], task["attempt"]) for task in alone) == [
-        (-1, "failed", 2), (13, "completed", 1)]
+        (-1, "failed", 2),
+        (13, "completed", 1),
+    ]
     assert sorted(calls) == [[-1], [-1], [1, 13, -1, 2], [1, 13, -1, 2], [13]]
 
 
@@ -138,7 +140,10 @@ def test_a_function_waits_for_a_signal_or_its_timeout(cluster):
     until(lambda: cluster.client.task(waiting.id, wait=0.05)["status"] == "blocked", "the task is blocked")
     cluster.client.signal(late)
     assert [result(cluster, task) for task in (flow_paid.submit(early), waiting, flow_paid.submit(unique_signal_name(), 0.05))] == [
-        [{"amount": 12}, 2], [True, 2], [None, 2]]
+        [{"amount": 12}, 2],
+        [True, 2],
+        [None, 2],
+    ]
 
 
 def test_a_function_waits_for_child_tasks_or_for_any_of_several_signals(cluster):

@@ -189,9 +189,20 @@ def stops_at_the_timeout(worker, node, kind, task_type):
 
 
 @pytest.mark.parametrize("kind", KINDS)
-@pytest.mark.parametrize("check", [
-    applies_hooks, isolates_context_variables, runs_each_task_once, retries_and_logs, honours_final, waits_without_a_retry, honours_queues,
-    stops_when_cancelled, stops_at_the_timeout])
+@pytest.mark.parametrize(
+    "check",
+    [
+        applies_hooks,
+        isolates_context_variables,
+        runs_each_task_once,
+        retries_and_logs,
+        honours_final,
+        waits_without_a_retry,
+        honours_queues,
+        stops_when_cancelled,
+        stops_at_the_timeout,
+    ],
+)
 def test_worker_behavior_holds_for_every_function_kind(worker, node, check, kind):
     try:
         check(worker, node, kind, f"{worker.prefix}-{kind}")

@@ -58,7 +58,8 @@ def test_replacing_processes_interrupts_no_attempt(start_worker, node):
 
 
 def test_a_stop_does_not_wait_for_a_thread_that_has_timed_out(run, node):
-    program = run("""
+    program = run(
+        """
     import apus, sys, time
 
     post, requests = apus.Link.post, []
@@ -76,7 +77,9 @@ def test_a_stop_does_not_wait_for_a_thread_that_has_timed_out(run, node):
         time.sleep(600)
 
     apus.Link.post = count
-    """ + MAIN)
+    """
+        + MAIN
+    )
     node.submit("hangs", timeout=1, max_retries=0)
     assert program.wait_for_output("few requests") == "few requests: True"
     program.process.send_signal(signal.SIGTERM)
@@ -106,7 +109,8 @@ def test_functions_can_be_registered_while_the_worker_runs(run):
 
 
 def test_short_tasks_that_waited_for_a_process_are_not_queued_behind_a_long_one(start_worker, node):
-    worker = start_worker("""
+    worker = start_worker(
+        """
         import apus, os, time
 
         @apus.lifespan
@@ -121,7 +125,10 @@ def test_short_tasks_that_waited_for_a_process_are_not_queued_behind_a_long_one(
                 while not os.path.exists("closed"): time.sleep(0.01)
                 os._exit(1)
             time.sleep(seconds)
-        """, "--slots", "2")
+        """,
+        "--slots",
+        "2",
+    )
     for _ in range(25):
         node.wait_for_task(node.submit("nap", 0))
     for count in (1, 2):
@@ -135,7 +142,8 @@ def test_short_tasks_that_waited_for_a_process_are_not_queued_behind_a_long_one(
 
 
 def test_a_lifespan_that_fails_is_retried_and_holds_no_task(start_worker, node):
-    worker = start_worker("""
+    worker = start_worker(
+        """
         import apus, os, threading
 
         @apus.lifespan
@@ -148,7 +156,12 @@ def test_a_lifespan_that_fails_is_retried_and_holds_no_task(start_worker, node):
             stop.set()
 
         apus.task("outage")(lambda is_down: open("down", "w").close() if is_down else None)
-        """, "--slots", "1", "--max-tasks", "1")
+        """,
+        "--slots",
+        "1",
+        "--max-tasks",
+        "1",
+    )
     first, second = node.submit("outage", True), node.submit("outage", False, max_retries=0)
     node.wait_for_task(first)
     until(lambda: worker.output.count("a lifespan hook has failed") >= 2, "the start is retried")

@@ -48,8 +48,11 @@ def test_the_most_severe_blocker_is_reported(node):
         (step("long", "sleep", payload={"seconds": 200}), "running", r"running for \d+s"),
         (step("mail", queue="still"), "paused", "queue still is paused"),
         (step("export", "export"), "unserved", "no worker for type export in queue default"),
-        (step("again", max_retries=4, retry={"backoff": "fixed", "base": 600}) | failing,
-         "retrying", r"attempt 2 of 5 starts in \d+m, \w+: card expired"),
+        (
+            step("again", max_retries=4, retry={"backoff": "fixed", "base": 600}) | failing,
+            "retrying",
+            r"attempt 2 of 5 starts in \d+m, \w+: card expired",
+        ),
         (step("broken", max_retries=0) | failing, "failed", r"failed, \w+: card expired"),
     ]:
         ids = {task["ref"]: task["id"] for task in node.request("POST", f"/api/workflows/{id}/tasks", {"tasks": [added]})["tasks"]}

@@ -20,22 +20,30 @@ def lint(check, root, files):
     return result.stdout
 
 
-@pytest.mark.parametrize(("name", "text"), [
-    ("a.swift", "let keyPatience = 1\n"),
-    ("a.swift", 'let url = "http://host"  // The patience of a client.\n'),
-    ("a.py", 'def wait():\n    """Waits until the patience ends."""\n'),
-    ("a.js", "const MAX_PATIENCE = 1;\n"),
-    ("script", "#!/usr/bin/env bash\nsleep 1 # patience\n"),
-    ("Patience/a.txt", ""),
-])
+@pytest.mark.parametrize(
+    ("name", "text"),
+    [
+        ("a.swift", "let keyPatience = 1\n"),
+        ("a.swift", 'let url = "http://host"  // The patience of a client.\n'),
+        ("a.py", 'def wait():\n    """Waits until the patience ends."""\n'),
+        ("a.js", "const MAX_PATIENCE = 1;\n"),
+        ("script", "#!/usr/bin/env bash\nsleep 1 # patience\n"),
+        ("Patience/a.txt", ""),
+    ],
+)
 def test_a_retired_word_is_reported_with_its_replacement(tmp_path, name, text):
     assert '"patience" is a retired word; use: timeout' in lint("retired_words.py", tmp_path, {name: text})
 
 
-@pytest.mark.parametrize("text", [
-    'let route = "/api/troubles"\n', "/// The alias `--folder` is released.\n", "let task = 1, mask = 2, headroom = 3\n",
-    'let text = """\n    no room\n    """\n',
-])
+@pytest.mark.parametrize(
+    "text",
+    [
+        'let route = "/api/troubles"\n',
+        "/// The alias `--folder` is released.\n",
+        "let task = 1, mask = 2, headroom = 3\n",
+        'let text = """\n    no room\n    """\n',
+    ],
+)
 def test_strings_quotations_and_longer_words_are_allowed(tmp_path, text):
     assert lint("retired_words.py", tmp_path, {"a.swift": text}) == ""
 

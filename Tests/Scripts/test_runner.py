@@ -74,8 +74,10 @@ def test_a_compute_step_cannot_restore_its_priority(tmp_path):
 def test_waiting_steps_run_concurrently_with_separate_ports(tmp_path):
     """Each end of a named pipe blocks until the other is open."""
     os.mkfifo(pipe := tmp_path / "pipe")
-    ends = [shell(name, f"{script}; echo $TEST_APUS_PORT_OFFSET", silence_limit_seconds=60)
-            for name, script in [("read", f"cat {pipe}"), ("write", f": >{pipe}")]]
+    ends = [
+        shell(name, f"{script}; echo $TEST_APUS_PORT_OFFSET", silence_limit_seconds=60)
+        for name, script in [("read", f"cat {pipe}"), ("write", f": >{pipe}")]
+    ]
     runner = run(tmp_path, *ends)
     assert not runner.failed and {int(result.output) for result in runner.results.values()} == {PORTS_PER_STEP, 2 * PORTS_PER_STEP}
 

@@ -87,11 +87,11 @@ def search(port: int, text: str, expected_id: str) -> str:
                 sys.exit(f"bench: the search for {text} did not return exactly {expected_id}; missing: {page['missing']}")
     return (
         f"search for text in the oldest task, with {DASHBOARDS - 1} dashboards open: median {statistics.median(times):.2f} s, maximum "
-        f"{max(times):.2f} s, in {requests} requests")
+        f"{max(times):.2f} s, in {requests} requests"
+    )
 
 
-def measure(port: int, submit: typing.Callable[[typing.Any], None], is_busy: typing.Callable[[], bool],
-            list_tasks: typing.Callable[[], None]) -> str:
+def measure(port: int, submit: typing.Callable[[typing.Any], None], is_busy: typing.Callable[[], bool], list_tasks: typing.Callable[[], None]) -> str:
     """Compares `noop` throughput with and without open dashboards, and times `list_tasks` while they are open."""
     batch = [{"task_type": "noop"}] * 10_000
     rates: tuple[list[float], list[float]] = ([], [])
@@ -115,4 +115,5 @@ def measure(port: int, submit: typing.Callable[[typing.Any], None], is_busy: typ
     baseline, loaded = (statistics.median(values) for values in rates)
     return (
         f"noops with {DASHBOARDS} dashboards open: {loaded:,.0f} completed/s, {loaded / baseline:.3f} x the rate without them; listing 50 "
-        f"tasks takes {statistics.median(list_seconds) * 1000:.1f} ms, maximum {max(list_seconds) * 1000:.1f} ms")
+        f"tasks takes {statistics.median(list_seconds) * 1000:.1f} ms, maximum {max(list_seconds) * 1000:.1f} ms"
+    )

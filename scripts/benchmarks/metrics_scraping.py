@@ -65,4 +65,5 @@ def measure(ports: list[int], submit: typing.Callable[[typing.Any], None], is_bu
     return (
         f"noops with each node scraped every 5 s: {scraped[0]:,.0f} completed/s; relative to no scraping ({PAIRS} paired runs): {format_ratio(0)} x "
         f"the throughput, {format_ratio(1)} x the CPU time per task; event loop lag {scraped[2]:.2f} ms with scraping, {baseline[2]:.2f} ms "
-        f"without; one scrape takes {scrape_milliseconds:.1f} ms of CPU time")
+        f"without; one scrape takes {scrape_milliseconds:.1f} ms of CPU time"
+    )

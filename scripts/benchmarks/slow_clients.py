@@ -63,10 +63,12 @@ class BackgroundClients:
 
     async def submit_slowly(self) -> None:
         body = json.dumps({"task_type": "noop", "payload": "x" * 97}).encode()
-        request = (b"POST /api/tasks HTTP/1.1\r\nhost: apus\r\nconnection: close\r\ncontent-type: application/json\r\n"
-                   b"content-length: %d\r\n\r\n%s" % (len(body), body))
+        request = b"POST /api/tasks HTTP/1.1\r\nhost: apus\r\nconnection: close\r\ncontent-type: application/json\r\ncontent-length: %d\r\n\r\n%s" % (
+            len(body),
+            body,
+        )
         while True:
-            response = await self.exchange([request[start:start + 10] for start in range(0, len(request), 10)], delay=0.1)
+            response = await self.exchange([request[start : start + 10] for start in range(0, len(request), 10)], delay=0.1)
             if response.startswith(b"HTTP/1.1 202"):
                 self.accepted += 1
             else:

@@ -51,8 +51,12 @@ class SQSClient:
         except ImportError:
             raise SystemExit("bench: the sqs benchmark needs boto3; after scripts/test, run .build/venv/bin/python scripts/bench sqs") from None
         self.sqs = boto3.client(
-            "sqs", endpoint_url=f"http://127.0.0.1:{port}", region_name="us-east-1", aws_access_key_id=key["access_key_id"],
-            aws_secret_access_key=key["token"])
+            "sqs",
+            endpoint_url=f"http://127.0.0.1:{port}",
+            region_name="us-east-1",
+            aws_access_key_id=key["access_key_id"],
+            aws_secret_access_key=key["token"],
+        )
         self.url = self.sqs.create_queue(QueueName="messages")["QueueUrl"]
 
     def requests(self) -> collections.abc.Iterator[object]:
@@ -80,5 +84,7 @@ def report(sqs_nodes: Nodes, sqs_port: int, api_nodes: Nodes) -> None:
     rounds = [microseconds_per_message([(sqs_nodes, sqs), (api_nodes, api)]) for _ in range(5)]
     through_sqs, through_api = (statistics.median(costs) for costs in zip(*rounds, strict=True))
     ratios = sorted(first / second for first, second in rounds)
-    print(f"node CPU time to send, receive and delete a message: {through_sqs:,.0f} us through boto3, {through_api:,.0f} us through the HTTP API; "
-          f"ratio {statistics.median(ratios):.2f} ({ratios[0]:.2f} to {ratios[-1]:.2f})")
+    print(
+        f"node CPU time to send, receive and delete a message: {through_sqs:,.0f} us through boto3, {through_api:,.0f} us through the HTTP API; "
+        f"ratio {statistics.median(ratios):.2f} ({ratios[0]:.2f} to {ratios[-1]:.2f})"
+    )

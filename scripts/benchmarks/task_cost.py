@@ -62,8 +62,12 @@ class Nodes:
         def total(pattern: str, text: str) -> float:
             return sum(map(float, re.findall(pattern + r"\s+(\S+)$", text, re.MULTILINE)))
 
-        return {"us": ticks / os.sysconf("SC_CLK_TCK") * 1e6, "turns": total("^apus_turns_total", metrics),
-                "syncs": total("^apus_journal_sync_seconds_count", metrics), "switches": total("voluntary_ctxt_switches:", threads)}
+        return {
+            "us": ticks / os.sysconf("SC_CLK_TCK") * 1e6,
+            "turns": total("^apus_turns_total", metrics),
+            "syncs": total("^apus_journal_sync_seconds_count", metrics),
+            "switches": total("voluntary_ctxt_switches:", threads),
+        }
 
     def system_calls(self, connections: int) -> float:
         """Returns the system calls per task, or NaN if strace is missing or cannot attach.

@@ -73,8 +73,9 @@ def unique(cluster: Cluster, count: int) -> None:
     client = _client(cluster)
     batches = {id: client.result(id) for id in {id for ids in task_ids.values() for id in ids}}
     for (sender_, key), ids in task_ids.items():
-        found = [(id, number) for id in dict.fromkeys(ids) for from_sender, for_key, number in batches[id]
-            if (from_sender, for_key) == (sender_, key)]
+        found = [
+            (id, number) for id in dict.fromkeys(ids) for from_sender, for_key, number in batches[id] if (from_sender, for_key) == (sender_, key)
+        ]
         if found != [(id, number) for number, id in enumerate(ids)]:
             sys.exit(f"bench: the payloads of client {sender_} for key {key} are missing, duplicated or out of order")
     sent = sum(map(len, task_ids.values()))
@@ -83,7 +84,8 @@ def unique(cluster: Cluster, count: int) -> None:
         sys.exit("bench: found payloads or tasks that no submission response reported")
     print(
         f"{sent:,} submissions to {_KEYS} deduplication keys on {nodes} nodes, each node killed once: {sent / elapsed:,.0f}/s, merged into "
-        f"{len(batches):,} tasks; every payload appears once and in order")
+        f"{len(batches):,} tasks; every payload appears once and in order"
+    )
     _measure_single_key(cluster, count)
 
 
@@ -112,7 +114,8 @@ def _measure_single_key(cluster: Cluster, count: int) -> None:
 
     print(
         f"4 clients appending to one deduplication key: {rate(count // 20, 1):,.0f} single submissions/s, {rate(count // 2, 500):,.0f}/s in "
-        "batches of 500")
+        "batches of 500"
+    )
 
 
 def suspended(cluster: Cluster, count: int) -> None:
@@ -148,7 +151,8 @@ def suspended(cluster: Cluster, count: int) -> None:
     other.result(other.submit("noop"))
     print(
         f"{count:,} tasks suspended at {rate:,.0f}/s; afterward {running} tasks hold a slot, and a new task returns its result after "
-        f"{(time.monotonic() - started) * 1000:.0f} ms")
+        f"{(time.monotonic() - started) * 1000:.0f} ms"
+    )
     if running or time.time() > killed:
         sys.exit("bench: some tasks still hold a slot, or became due before the node was killed")
     time.sleep(max(0, killed - time.time()))
@@ -164,7 +168,8 @@ def suspended(cluster: Cluster, count: int) -> None:
     percentiles = statistics.quantiles(start_delays.values(), n=100)
     print(
         f"kill -9 of the owner node, with {soon:,} tasks becoming due at {_DUE_RATE:,}/s: start delay p50 {percentiles[49]:.2f} s, p99 "
-        f"{percentiles[98]:.2f} s, range {min(start_delays.values()):.3f} to {max(start_delays.values()):.2f} s")
+        f"{percentiles[98]:.2f} s, range {min(start_delays.values()):.3f} to {max(start_delays.values()):.2f} s"
+    )
 
 
 def joined(cluster: Cluster, count: int) -> None:
@@ -189,4 +194,5 @@ def joined(cluster: Cluster, count: int) -> None:
         sys.exit(f"bench: the sum is {found}, not {sum(range(count))}")
     print(
         f"{count:,} steps joined by one sum step: submitted in {sent:.1f} s, finished after {elapsed:.1f} s; the last step read all results in "
-        f"{reading:.1f} s")
+        f"{reading:.1f} s"
+    )

@@ -57,7 +57,7 @@ def measure(path: Path, text: str, sizes: dict[str, TypeSize]) -> None:
                 size.members = 0
         elif enclosing and indentation == enclosing[-1][0] + 4:
             _, kind, name = enclosing[-1]
-            has_observer = "didSet" in "".join(lines[number:number + 1])
+            has_observer = "didSet" in "".join(lines[number : number + 1])
             is_stored = PROPERTY.match(code) and (has_observer or not COMPUTED.search(code.split("//")[0]))
             sizes[name].members += bool(REQUIREMENT.match(code) if kind == "protocol" else is_stored)
         if not re.fullmatch(r"@\w+(\(.*\))?", code):

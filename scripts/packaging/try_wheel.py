@@ -60,7 +60,8 @@ def run_first_job() -> None:
             worker.terminate()
     print(
         f"measured: from `python3 -m venv` to the first result {first_result_seconds:.1f} s, "
-        f"to the result after a kill {time.monotonic() - started:.1f} s")
+        f"to the result after a kill {time.monotonic() - started:.1f} s"
+    )
     run("apus", "restart", "2", expect="ready after")
 
 
@@ -76,8 +77,24 @@ def check_images_name_the_missing_library() -> None:
 
 def check_https() -> None:
     """A server's certificate is rejected until the system trusts it, wherever the distribution keeps its CA bundle."""
-    run("openssl", "req", "-x509", "-newkey", "rsa:2048", "-nodes", "-days", "2", "-subj", "/CN=test", "-addext", "subjectAltName=IP:127.0.0.1",
-        "-keyout", "key.pem", "-out", "certificate.pem")
+    run(
+        "openssl",
+        "req",
+        "-x509",
+        "-newkey",
+        "rsa:2048",
+        "-nodes",
+        "-days",
+        "2",
+        "-subj",
+        "/CN=test",
+        "-addext",
+        "subjectAltName=IP:127.0.0.1",
+        "-keyout",
+        "key.pem",
+        "-out",
+        "certificate.pem",
+    )
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     context.load_cert_chain("certificate.pem", "key.pem")
     server = http.server.ThreadingHTTPServer(("127.0.0.1", 0), http.server.SimpleHTTPRequestHandler)

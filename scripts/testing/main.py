@@ -36,7 +36,7 @@ def parse_options() -> argparse.Namespace:
     parser = Parser(prog="scripts/test", description=DESCRIPTION, formatter_class=argparse.RawDescriptionHelpFormatter, allow_abbrev=False)
     for part, text in {
         "all": "both tiers. The second adds all other tests with real processes, the manual's commands, the browser, PostgreSQL, proxies, "
-               "the packages and the simulator, all with a release build",
+        "the packages and the simulator, all with a release build",
         "rest": "only the second tier",
         "quick": "only lint and unit tests",
         "simulation": "only the simulator runs of the second tier",
@@ -44,17 +44,35 @@ def parse_options() -> argparse.Namespace:
         "field": "only Tests/Field, including its long tests: distant networks, containers, proxies, slow disks. Needs root",
     }.items():
         parser.add_argument(f"--{part}", dest="part", action="store_const", const=part, help=text)
-    parser.add_argument("--thorough", action="store_true", help=f"like --all, with --seeds {THOROUGH_SEEDS}, the long test cases, "
-                        "all cases of the property tests, and most of the library's tests under the oldest and the newest Python")
-    parser.add_argument("--seeds", type=int, metavar="N", help=f"like --all, with N short simulator runs, N/4 long, N/30 busy "
-                        f"and N/2 model runs ({SEEDS})")
-    parser.add_argument("--filter", metavar="PATTERN", help="only the Swift tests of either tier whose names match. The name of a directory "
-                        "in Tests (Schedules) builds and runs that target alone. The build is incremental, so it takes seconds after an edit")
-    parser.add_argument("--sanitize", choices=["thread", "address"], help="the unit tests, or with --processes those tests, in a build with "
-                        "this sanitizer. Only EventLoop and Registry are clean under `thread`, which cannot see the standard library's Mutex")
+    parser.add_argument(
+        "--thorough",
+        action="store_true",
+        help=f"like --all, with --seeds {THOROUGH_SEEDS}, the long test cases, "
+        "all cases of the property tests, and most of the library's tests under the oldest and the newest Python",
+    )
+    parser.add_argument(
+        "--seeds", type=int, metavar="N", help=f"like --all, with N short simulator runs, N/4 long, N/30 busy and N/2 model runs ({SEEDS})"
+    )
+    parser.add_argument(
+        "--filter",
+        metavar="PATTERN",
+        help="only the Swift tests of either tier whose names match. The name of a directory "
+        "in Tests (Schedules) builds and runs that target alone. The build is incremental, so it takes seconds after an edit",
+    )
+    parser.add_argument(
+        "--sanitize",
+        choices=["thread", "address"],
+        help="the unit tests, or with --processes those tests, in a build with "
+        "this sanitizer. Only EventLoop and Registry are clean under `thread`, which cannot see the standard library's Mutex",
+    )
     parser.add_argument("--release", action="store_true", help="all real processes run the release build, as those of the second tier do")
-    parser.add_argument("--jobs", type=int, metavar="N", default=min(JOBS_PER_CORE * CORES, MAX_JOBS),
-                        help=f"how many steps that mostly wait run at a time ({JOBS_PER_CORE} for each core, at most {MAX_JOBS})")
+    parser.add_argument(
+        "--jobs",
+        type=int,
+        metavar="N",
+        default=min(JOBS_PER_CORE * CORES, MAX_JOBS),
+        help=f"how many steps that mostly wait run at a time ({JOBS_PER_CORE} for each core, at most {MAX_JOBS})",
+    )
     options = parser.parse_args()
     if any(number is not None and number < 1 for number in (options.jobs, options.seeds)):
         parser.error("--jobs and --seeds must be at least 1")
@@ -74,8 +92,13 @@ def selected_groups(options: argparse.Namespace) -> set[str]:
     if options.part is None and (options.thorough or options.seeds or options.filter):
         return first | second
     return {
-        None: first, "all": first | second, "rest": second, "quick": {"lint", "unit"}, "simulation": {"simulation"},
-        "processes": {"first processes", "second processes"}, "field": {"field"},
+        None: first,
+        "all": first | second,
+        "rest": second,
+        "quick": {"lint", "unit"},
+        "simulation": {"simulation"},
+        "processes": {"first processes", "second processes"},
+        "field": {"field"},
     }[options.part]
 
 
@@ -145,8 +168,12 @@ def main() -> int:
     # Each set of compiler flags has its own directory, so that alternating between them rebuilds nothing.
     scratch = pathlib.Path(".build", f"sanitize-{options.sanitize}" if options.sanitize else "incremental" if options.filter else "")
     tests = plan.Plan(
-        lock_build_directory(scratch, exclusive=bool(target)), options.sanitize, is_incremental=bool(options.filter or options.sanitize),
-        release_tiers=release_tiers(options, groups), pattern=None if target else options.filter)
+        lock_build_directory(scratch, exclusive=bool(target)),
+        options.sanitize,
+        is_incremental=bool(options.filter or options.sanitize),
+        release_tiers=release_tiers(options, groups),
+        pattern=None if target else options.filter,
+    )
     # Builds run in this order. Each one makes tests ready that mostly wait, and the next build uses the CPU time that they leave.
     steps = [tests.debug_build()] if groups & {*PROCESS_GROUPS, "field"} else []
     if tests.release_tiers or (needs_all_tools and not options.filter):

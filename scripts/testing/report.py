@@ -38,7 +38,10 @@ def print_summary(runner: Runner) -> None:
 def print_slowest_tests(results: list[Result]) -> None:
     durations = [
         (float(match["seconds"]), f"{result.step.name}: {match['name']}")
-        for result in results for pattern in (SWIFT_DURATION, PYTEST_DURATION) for match in pattern.finditer(result.output)]
+        for result in results
+        for pattern in (SWIFT_DURATION, PYTEST_DURATION)
+        for match in pattern.finditer(result.output)
+    ]
     if durations:
         print("\nslowest tests, in elapsed time beside other steps:")
     for seconds, name in sorted(durations, reverse=True)[:SLOWEST_COUNT]:

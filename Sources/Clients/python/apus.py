@@ -115,8 +115,9 @@ GENERATED_KEY_SECONDS = 600
 MAX_KEY_SECONDS = 31_536_000
 FINAL_STATUSES = ("completed", "failed", "cancelled", "expired")
 #: Task types that nodes run themselves, so a worker might never receive them. `exec` exists only on nodes that are configured with programs.
-BUILTIN_TASK_TYPES = frozenset({
-    "data", "echo", "email", "exec", "fail", "for_each", "gather", "http", "image", "noop", "process", "send_email", "sleep"})
+BUILTIN_TASK_TYPES = frozenset(
+    {"data", "echo", "email", "exec", "fail", "for_each", "gather", "http", "image", "noop", "process", "send_email", "sleep"}
+)
 #: The payload member that holds the arguments which equal their defaults.
 DEFAULTS_MEMBER = "apus:defaults"
 #: The member of a serialized pydantic model that lists the fields which are not in `model_fields_set`.
@@ -142,7 +143,12 @@ class Failure(Exception):
     retry_after: float | datetime.timedelta | None = None
 
     def __init__(
-        self, message: str, *, type: str = "failure", retryable: bool = True, retry_after: float | datetime.timedelta | None = None,
+        self,
+        message: str,
+        *,
+        type: str = "failure",
+        retryable: bool = True,
+        retry_after: float | datetime.timedelta | None = None,
     ) -> None:
         super().__init__(message)
         self.type = type
@@ -451,13 +457,13 @@ def truncate_middle(text: str, limit: int, gap: str = " ...\n  ... ") -> str:
     if len(data) <= limit:
         return text
     third = (limit - len(gap)) // 3
-    return data[:third].decode(errors="ignore") + gap + data[-2 * third:].decode(errors="ignore")
+    return data[:third].decode(errors="ignore") + gap + data[-2 * third :].decode(errors="ignore")
 
 
 def one_line(value: typing.Any, limit: int) -> str:
     """Collapses whitespace, and truncates to `limit` bytes."""
-    data = " ".join(safe_text(value)[:4 * limit].split()).encode()
-    return data.decode() if len(data) <= limit else data[:limit - 4].decode(errors="ignore") + " ..."
+    data = " ".join(safe_text(value)[: 4 * limit].split()).encode()
+    return data.decode() if len(data) <= limit else data[: limit - 4].decode(errors="ignore") + " ..."
 
 
 # apus/comparison.py
@@ -538,8 +544,11 @@ def _object_state(value: typing.Any) -> dict[str, typing.Any] | None:
         return state | (value.__pydantic_extra__ or {}) | (getattr(value, "__pydantic_private__", None) or {})
     if dataclasses.is_dataclass(kind):
         # Caches, and the bookkeeping of Python and SQLAlchemy, are not part of the value.
-        state = {name: item for name, item in getattr(value, "__dict__", {}).items()
-                 if not name.startswith(("__", "_sa_")) and not isinstance(getattr(kind, name, None), functools.cached_property)}
+        state = {
+            name: item
+            for name, item in getattr(value, "__dict__", {}).items()
+            if not name.startswith(("__", "_sa_")) and not isinstance(getattr(kind, name, None), functools.cached_property)
+        }
         for field in dataclasses.fields(kind):
             state[field.name] = getattr(value, field.name, ABSENT)
             if not field.init and not field.compare:
@@ -569,8 +578,10 @@ def _is_equal(sent: typing.Any, received: typing.Any) -> bool:
 
 def _describe_change(sent: typing.Any, received: typing.Any, path: str) -> str:
     if hasattr(sent, "get_secret_value"):
-        return (f"{path}: a secret is not sent, because nodes store payloads and the dashboard shows them. Pass a name that the worker "
-                "looks up, or declare the field as str and encrypt payloads with apus.use_codec")
+        return (
+            f"{path}: a secret is not sent, because nodes store payloads and the dashboard shows them. Pass a name that the worker "
+            "looks up, or declare the field as str and encrypt payloads with apus.use_codec"
+        )
     fix = _GENERAL_FIX
     if isinstance(sent, (datetime.datetime, datetime.time)) and type(sent) is type(received) and (sent.fold or sent.tzinfo != received.tzinfo):
         fix = "Use a datetime with a time zone, such as UTC"
@@ -903,8 +914,13 @@ _UNANNOTATED = Serializer("anything", ANY_JSON_KIND, write=_write_unannotated, i
 
 
 def _scalar(
-    kind: type, encode: collections.abc.Callable[[typing.Any], typing.Any], decode: collections.abc.Callable[[typing.Any], typing.Any],
-    json_kinds: collections.abc.Iterable[str] = ("string",), name: str = "", *, is_lossless: bool = True,
+    kind: type,
+    encode: collections.abc.Callable[[typing.Any], typing.Any],
+    decode: collections.abc.Callable[[typing.Any], typing.Any],
+    json_kinds: collections.abc.Iterable[str] = ("string",),
+    name: str = "",
+    *,
+    is_lossless: bool = True,
 ) -> Serializer:
     """For a type that is sent as one string or number."""
     # A datetime is an instance of date, but would lose its time.
@@ -961,23 +977,33 @@ _SCALARS: dict[typing.Any, Serializer] = {
     bool: Serializer("bool", frozenset({"bool"}), lambda value: isinstance(value, bool), is_verbatim=True),
     int: Serializer("int", frozenset({"int"}), lambda value: isinstance(value, int) and not isinstance(value, bool), is_verbatim=True),
     float: Serializer(
-        "float", frozenset({"int", "float"}), lambda value: isinstance(value, (int, float)) and not isinstance(value, bool),
-        _write_float, _read_float, is_verbatim=True),
+        "float",
+        frozenset({"int", "float"}),
+        lambda value: isinstance(value, (int, float)) and not isinstance(value, bool),
+        _write_float,
+        _read_float,
+        is_verbatim=True,
+    ),
     str: Serializer("str", frozenset({"string"}), lambda value: isinstance(value, str), is_verbatim=True),
     datetime.datetime: _scalar(datetime.datetime, _format_datetime, _parse_datetime),
     datetime.date: _scalar(datetime.date, datetime.date.isoformat, datetime.date.fromisoformat),
     # A time has no UTC offset in a zone with DST, and a float cannot hold the microseconds of a very long duration.
     datetime.time: _scalar(datetime.time, datetime.time.isoformat, datetime.time.fromisoformat, is_lossless=False),
     datetime.timedelta: _scalar(
-        datetime.timedelta, to_seconds, lambda seconds: datetime.timedelta(seconds=seconds), ("int", "float"), is_lossless=False),
+        datetime.timedelta, to_seconds, lambda seconds: datetime.timedelta(seconds=seconds), ("int", "float"), is_lossless=False
+    ),
     decimal.Decimal: _scalar(decimal.Decimal, str, decimal.Decimal),
     uuid.UUID: _scalar(uuid.UUID, str, uuid.UUID),
     bytes: _scalar(bytes, lambda value: base64.b64encode(value).decode(), lambda text: base64.b64decode(text, validate=True)),
 }
 #: For each annotation, the types that it accepts and the type that arrives.
 _ARRAYS: dict[typing.Any, tuple[typing.Any, type]] = {
-    list: (list, list), tuple: (tuple, tuple), set: (set, set), frozenset: (frozenset, frozenset),
-    collections.abc.Sequence: ((list, tuple), list), collections.abc.Set: ((set, frozenset), frozenset),
+    list: (list, list),
+    tuple: (tuple, tuple),
+    set: (set, set),
+    frozenset: (frozenset, frozenset),
+    collections.abc.Sequence: ((list, tuple), list),
+    collections.abc.Set: ((set, frozenset), frozenset),
 }
 
 
@@ -1060,8 +1086,11 @@ class SerializerFactory:
     def _array(self, origin: typing.Any, arguments: tuple[typing.Any, ...], path: str) -> Serializer:
         accepted, constructor = _ARRAYS[origin]
         is_fixed = origin is tuple and bool(arguments) and arguments[-1] is not Ellipsis
-        elements = [self.of(kind, f"{path}[{index if is_fixed else '...'}]")
-                    for index, kind in enumerate(arguments or (typing.Any,)) if kind not in (Ellipsis, ())]
+        elements = [
+            self.of(kind, f"{path}[{index if is_fixed else '...'}]")
+            for index, kind in enumerate(arguments or (typing.Any,))
+            if kind not in (Ellipsis, ())
+        ]
 
         def convert(method: str, values: typing.Any, path: str) -> list[typing.Any]:
             if is_fixed and len(values) != len(elements):
@@ -1078,8 +1107,12 @@ class SerializerFactory:
             return sorted(data, key=lambda item: json.dumps(item, default=repr))
 
         return Serializer(
-            origin.__name__, frozenset({"array"}), lambda value: isinstance(value, accepted), write,
-            lambda data, path: constructor(convert("load", data, path)))
+            origin.__name__,
+            frozenset({"array"}),
+            lambda value: isinstance(value, accepted),
+            write,
+            lambda data, path: constructor(convert("load", data, path)),
+        )
 
     def _mapping(self, arguments: tuple[typing.Any, ...], path: str) -> Serializer:
         keys, items = (self.of(kind, f"{path}[...]") for kind in arguments or (typing.Any, typing.Any))
@@ -1101,8 +1134,11 @@ class SerializerFactory:
 
         def read(data: dict[str, typing.Any], path: str) -> dict[typing.Any, typing.Any]:
             # An earlier version of the function may have had a model here.
-            return {read_key(name, f"{path}: the key {name!a:.80}"): items.load(item, f"{path}.{name}")
-                    for name, item in data.items() if name != UNSET_MEMBER}
+            return {
+                read_key(name, f"{path}: the key {name!a:.80}"): items.load(item, f"{path}.{name}")
+                for name, item in data.items()
+                if name != UNSET_MEMBER
+            }
 
         return Serializer("dict", _JSON_OBJECT, lambda value: isinstance(value, collections.abc.Mapping), write, read)
 
@@ -1136,7 +1172,10 @@ def _union_serializer(members: list[Serializer], is_result: bool) -> Serializer:
         return member.load(data, path)
 
     def first_match(
-        candidates: list[Serializer], convert: collections.abc.Callable[[Serializer, typing.Any, str], typing.Any], value: typing.Any, path: str,
+        candidates: list[Serializer],
+        convert: collections.abc.Callable[[Serializer, typing.Any, str], typing.Any],
+        value: typing.Any,
+        path: str,
     ) -> typing.Any:
         errors = []
         for member in candidates:
@@ -1156,8 +1195,12 @@ def _union_serializer(members: list[Serializer], is_result: bool) -> Serializer:
         return _verified(read, value, data, path, is_result) if needs_round_trip or data is None and value is not None else data
 
     return (_ModelSerializer if has_model else Serializer)(
-        name, frozenset().union(*(member.json_kinds for member in members)),
-        lambda value: any(member.accepts(value) for member in members), write, read)
+        name,
+        frozenset().union(*(member.json_kinds for member in members)),
+        lambda value: any(member.accepts(value) for member in members),
+        write,
+        read,
+    )
 
 
 def _model_serializer(kind: typing.Any, is_result: bool) -> Serializer:
@@ -1187,8 +1230,14 @@ def _model_serializer(kind: typing.Any, is_result: bool) -> Serializer:
         raise failure
 
     return _ModelSerializer(
-        kind.__name__, _JSON_OBJECT, lambda value: type(value) is kind, write, read,
-        field_names=frozenset(kind.model_fields), unknown_keys=functools.partial(unknown_model_keys, kind))
+        kind.__name__,
+        _JSON_OBJECT,
+        lambda value: type(value) is kind,
+        write,
+        read,
+        field_names=frozenset(kind.model_fields),
+        unknown_keys=functools.partial(unknown_model_keys, kind),
+    )
 
 
 class _Record:
@@ -1205,8 +1254,14 @@ class _Record:
         self.non_init_fields = {field.name: field for field in fields if not field.init}
         self.has_custom_construction = bool(fields) and self._detect_custom_construction()
         self.serializer = factory._records[kind] = Serializer(
-            kind.__name__, _JSON_OBJECT, lambda value: type(value) is (dict if self.is_dict else kind), self.write, self.read,
-            field_names=frozenset(self.parameters), unknown_keys=self.unknown_keys)
+            kind.__name__,
+            _JSON_OBJECT,
+            lambda value: type(value) is (dict if self.is_dict else kind),
+            self.write,
+            self.read,
+            field_names=frozenset(self.parameters),
+            unknown_keys=self.unknown_keys,
+        )
         self.serializers = {name: factory.of(self.hints.get(name, typing.Any), f"{path}.{name}") for name in self.parameters}
 
     def _find_parameters(self) -> dict[str, bool]:
@@ -1217,18 +1272,24 @@ class _Record:
             return {name: word == "Required" or word != "NotRequired" and name in kind.__required_keys__ for name, word in qualifiers.items()}
         if issubclass(kind, tuple) and hasattr(kind, "_fields"):
             return {name: name not in kind._field_defaults for name in kind._fields}
-        return {field.name: field.default is dataclasses.MISSING and field.default_factory is dataclasses.MISSING
-                for field in dataclasses.fields(kind) if field.init}
+        return {
+            field.name: field.default is dataclasses.MISSING and field.default_factory is dataclasses.MISSING
+            for field in dataclasses.fields(kind)
+            if field.init
+        }
 
     def _detect_custom_construction(self) -> bool:
         """Whether constructing the dataclass may do more than store its arguments."""
         kind = self.kind
         attributes = [vars(base).get(name) for base in kind.__mro__ for name in self.parameters]
         return (
-            hasattr(kind, "__post_init__") or len(kind.__dataclass_fields__) != len(self.parameters)
+            hasattr(kind, "__post_init__")
+            or len(kind.__dataclass_fields__) != len(self.parameters)
             or getattr(getattr(kind.__init__, "__code__", None), "co_filename", "") != "<string>"
-            or kind.__setattr__ is not object.__setattr__ and not kind.__dataclass_params__.frozen
-            or any(hasattr(attribute, "__set__") and not isinstance(attribute, types.MemberDescriptorType) for attribute in attributes))
+            or kind.__setattr__ is not object.__setattr__
+            and not kind.__dataclass_params__.frozen
+            or any(hasattr(attribute, "__set__") and not isinstance(attribute, types.MemberDescriptorType) for attribute in attributes)
+        )
 
     def unknown_keys(self, data: dict[str, typing.Any]) -> set[str]:
         return {key for key in data if key not in self.parameters and key not in self.non_init_fields and key != UNSET_MEMBER}
@@ -1286,8 +1347,9 @@ class _Record:
         self._check_keys(data, path, allows_unknown=self.factory.is_result)
         arguments = {name: self.serializers[name].load(item, f"{path}.{name}") for name, item in data.items() if name in self.parameters}
         try:
-            value = self.kind(**(aliased_arguments(self.kind, arguments) if "__pydantic_fields__" in vars(self.kind) and not self.factory.is_raw
-                                 else arguments))
+            value = self.kind(
+                **(aliased_arguments(self.kind, arguments) if "__pydantic_fields__" in vars(self.kind) and not self.factory.is_raw else arguments)
+            )
         except ValueError as error:
             # For a raw payload, the error counts as one of the task function.
             if self.factory.is_raw:
@@ -1616,8 +1678,12 @@ class ResponseParser:
                 yield
             body, is_last = bytes(self.buffer), True
         return Response(
-            status, headers.get(b"retry-after", b"").decode("latin-1") or None, body, is_last or bool(self.buffer),
-            headers.get(b"apus-key-shards", b"").decode("latin-1"))
+            status,
+            headers.get(b"retry-after", b"").decode("latin-1") or None,
+            body,
+            is_last or bool(self.buffer),
+            headers.get(b"apus-key-shards", b"").decode("latin-1"),
+        )
 
     def _chunks(self) -> collections.abc.Generator[None, None, bytes]:
         body = bytearray()
@@ -1634,7 +1700,7 @@ class ResponseParser:
                 raise ConnectionError(f"the response is not HTTP: {bytes(self.buffer[:80])!r}")
             yield
         text = bytes(self.buffer[:position])
-        del self.buffer[:position + len(delimiter)]
+        del self.buffer[: position + len(delimiter)]
         return text
 
     def _exactly(self, count: int) -> collections.abc.Generator[None, None, bytes]:
@@ -1860,7 +1926,8 @@ class NodeList(ProcessLocal):
         token = (os.environ.get("APUS_TOKEN", "") if token is None else token).strip()
         if token and not re.fullmatch(r"apus_[A-Za-z0-9._-]+", token):
             raise ValueError(
-                "the API token (APUS_TOKEN) is malformed; expected a single word that starts with apus_, as printed by `apus tokens create`")
+                "the API token (APUS_TOKEN) is malformed; expected a single word that starts with apus_, as printed by `apus tokens create`"
+            )
         self.addresses = [with_proxy(Address.of(url, token)) for url in urls]
         #: Whether an outage has been logged, so that the pollers that share this list log it only once.
         self.is_outage_logged = False
@@ -1931,8 +1998,17 @@ class RetryingTransport(NodeList):
         self.failover_seconds = FAILOVER_SECONDS
 
     async def request_with_retries(
-        self, method: str, path: str, body: typing.Any = None, *, timeout: float = DEFAULT_TIMEOUT_SECONDS, wait: float = 0,
-        limit: float = math.inf, is_idempotent: bool = False, required: dict[str, type] | None = None, headers: dict[str, str] | None = None,
+        self,
+        method: str,
+        path: str,
+        body: typing.Any = None,
+        *,
+        timeout: float = DEFAULT_TIMEOUT_SECONDS,
+        wait: float = 0,
+        limit: float = math.inf,
+        is_idempotent: bool = False,
+        required: dict[str, type] | None = None,
+        headers: dict[str, str] | None = None,
     ) -> typing.Any:
         """Tries one node after another, and raises `Unavailable` after `timeout` seconds.
 
@@ -2179,7 +2255,7 @@ class Connection:
                 if abs((seconds := deadline.remaining()) - (sock.gettimeout() or 0)) > _TIMEOUT_TOLERANCE_SECONDS:
                     sock.settimeout(seconds)
                 if sent < len(request):
-                    sent += (count := sock.send(request[sent:sent + _SOCKET_BYTES]))
+                    sent += (count := sock.send(request[sent : sent + _SOCKET_BYTES]))
                     deadline.extend(count)
                 elif response := parser.take(data := sock.recv(_SOCKET_BYTES)):
                     return response
@@ -2212,7 +2288,13 @@ class Transport(RetryingTransport):
         self.pool: ConnectionPool[Connection] = ConnectionPool()
 
     def request_once(
-        self, method: str, path: str, body: bytes | None, timeout: float, *, required: dict[str, type] | None = None,
+        self,
+        method: str,
+        path: str,
+        body: bytes | None,
+        timeout: float,
+        *,
+        required: dict[str, type] | None = None,
         headers: dict[str, str] | None = None,
     ) -> typing.Any:
         """Sends a request to the current node. See `AttemptDeadline` for `timeout`, and `read` for the exceptions."""
@@ -2285,7 +2367,7 @@ class _BackupTransport(Transport):
 def _last_line(lines: bytes) -> dict[str, typing.Any]:
     """Parses the last line. Returns an empty dict if it is not a JSON object."""
     try:
-        line = json.loads(lines[lines.rfind(b"\n", 0, -1) + 1:])
+        line = json.loads(lines[lines.rfind(b"\n", 0, -1) + 1 :])
     except ValueError:
         return {}
     return line if isinstance(line, dict) else {}
@@ -2568,8 +2650,13 @@ class Codec(PlainCodec):
         if isinstance(key, str) and "{{" in key and self.covers(task_type):
             raise ValueError(f"unique: nodes cannot expand the template {key!r}, because the payload is encoded; pass a literal key or a function")
         return {
-            name: self.write(task_type, value, "payload") if name in ("payload", "data")
-            else self.write_tasks(value) if name in _MEMBERS_WITH_TASKS else value for name, value in body.items()}
+            name: self.write(task_type, value, "payload")
+            if name in ("payload", "data")
+            else self.write_tasks(value)
+            if name in _MEMBERS_WITH_TASKS
+            else value
+            for name, value in body.items()
+        }
 
     def read(self, value: typing.Any) -> typing.Any:
         if is_encoded(value):
@@ -2678,8 +2765,9 @@ class AttemptState:
 
     def reject_steps(self, function: str) -> None:
         if self.steps:
-            raise RuntimeError(f"{function} cannot be combined with apus.step or apus.sleep, which use the task's checkpoint: return the "
-                               "value from a step instead")
+            raise RuntimeError(
+                f"{function} cannot be combined with apus.step or apus.sleep, which use the task's checkpoint: return the value from a step instead"
+            )
 
 
 # apus/progress.py
@@ -2740,8 +2828,9 @@ class LeaseHandle:
 
     def progress(self, fraction: float, note: str | None) -> None:
         fraction = float(fraction)
-        self.sink.update(self.id, {
-            "progress": 0 if math.isnan(fraction) else min(max(fraction, 0), 1), "note": None if note is None else safe_text(note)})
+        self.sink.update(
+            self.id, {"progress": 0 if math.isnan(fraction) else min(max(fraction, 0), 1), "note": None if note is None else safe_text(note)}
+        )
 
     def keep(self, checkpoint: typing.Any) -> None:
         """Like `save`, but without blocking: the latest checkpoint is sent within a second."""
@@ -2850,7 +2939,7 @@ class StepStore:
         names = list(self._inline)
         if names and not self._fits_inline(names):
             self._file = self._upload(names, self._file, ttl)
-            del self._inline[:len(names)]
+            del self._inline[: len(names)]
             names = []
         return self._document(names)
 
@@ -2909,14 +2998,18 @@ def _storage_errors(problem: str) -> collections.abc.Iterator[None]:
         raise Failure(f"{problem}: {error}", type="step_storage_unavailable") from None
     except Refused as error:
         if error.status in (404, 410):
-            raise Failure(f"{problem}: the file of step results has expired or is lost ({error}). Submit the task again", type="steps_lost",
-                          retryable=False) from None
+            raise Failure(
+                f"{problem}: the file of step results has expired or is lost ({error}). Submit the task again", type="steps_lost", retryable=False
+            ) from None
         hint = (
             ". Results beyond 3 KiB in total are stored in files: return less data, or give the worker a token that is not restricted to queues "
             "or task types"
         )
-        raise Failure(f"{problem}: {error}{hint if error.status == 403 else ''}", type="step_storage_refused",
-                      retryable=error.status not in (400, 403, 413, 422)) from None
+        raise Failure(
+            f"{problem}: {error}{hint if error.status == 403 else ''}",
+            type="step_storage_refused",
+            retryable=error.status not in (400, 403, 413, 422),
+        ) from None
 
 
 # apus/version.py
@@ -2927,7 +3020,10 @@ __version__ = "1.3.0"
 # apus/tracing.py
 
 def trace_span(
-    operation: str, task_type: str, attributes: dict[str, typing.Any], carrier: dict[str, str],
+    operation: str,
+    task_type: str,
+    attributes: dict[str, typing.Any],
+    carrier: dict[str, str],
 ) -> contextlib.AbstractContextManager[dict[str, str]]:
     """Opens a span if the application uses OpenTelemetry, and yields `carrier`: a submission's request headers, or an attempt's metadata."""
     return _span(operation, task_type, attributes, carrier) if "opentelemetry" in sys.modules else contextlib.nullcontext(carrier)
@@ -2940,8 +3036,10 @@ def _span(operation: str, task_type: str, attributes: dict[str, typing.Any], car
     is_producer = operation == "send"
     attributes = {"messaging.system": "apus", "messaging.operation.type": operation, "messaging.destination.name": task_type} | attributes
     with trace.get_tracer("apus", __version__).start_as_current_span(
-        f"{'submit' if is_producer else operation} {task_type}", None if is_producer else propagate.extract(carrier),
-        trace.SpanKind.PRODUCER if is_producer else trace.SpanKind.CONSUMER, attributes,
+        f"{'submit' if is_producer else operation} {task_type}",
+        None if is_producer else propagate.extract(carrier),
+        trace.SpanKind.PRODUCER if is_producer else trace.SpanKind.CONSUMER,
+        attributes,
     ):
         if is_producer:
             propagate.inject(carrier)
@@ -2970,8 +3068,12 @@ class Later(BaseException):
     """
 
     def __init__(
-        self, seconds: Duration | None = None, *, signal: str | collections.abc.Sequence[str] = (),
-        task: TaskId | collections.abc.Sequence[TaskId] = (), any: bool = False,
+        self,
+        seconds: Duration | None = None,
+        *,
+        signal: str | collections.abc.Sequence[str] = (),
+        task: TaskId | collections.abc.Sequence[TaskId] = (),
+        any: bool = False,
     ) -> None:
         signals, tasks = as_list(signal), option_to_json(as_list(task))
         if seconds is None and not signals and not tasks:
@@ -3039,10 +3141,20 @@ class Context:
     def _from_lease(cls, task: dict[str, typing.Any], **private_fields: typing.Any) -> Context:
         """`task` is as in the response of `POST /api/leases`."""
         return cls(
-            id=task["id"], task_type=task["task_type"], queue=task["queue"], attempt=task["attempt"], token=task["token"],
-            deadline=time.monotonic() + task["timeout"], metadata=task["metadata"], parents=task["parents"], checkpoint=task.get("checkpoint"),
+            id=task["id"],
+            task_type=task["task_type"],
+            queue=task["queue"],
+            attempt=task["attempt"],
+            token=task["token"],
+            deadline=time.monotonic() + task["timeout"],
+            metadata=task["metadata"],
+            parents=task["parents"],
+            checkpoint=task.get("checkpoint"),
             # A chunk has no id, and must not expose the state of one of its tasks.
-            awaited=task.get("awaited", []) if task["id"] else [], _has_pages=bool(task["id"] and task.get("paged_parents")), **private_fields)
+            awaited=task.get("awaited", []) if task["id"] else [],
+            _has_pages=bool(task["id"] and task.get("paged_parents")),
+            **private_fields,
+        )
 
     @property
     def is_stopping(self) -> bool:
@@ -3108,8 +3220,12 @@ class Context:
         return current_codec().require_decoded(parent.get("result"), "result of a parent")
 
     def wait(
-        self, signal: str | collections.abc.Sequence[str] = (), seconds: Duration | None = None, *,
-        task: TaskId | collections.abc.Sequence[TaskId] = (), any: bool = False,
+        self,
+        signal: str | collections.abc.Sequence[str] = (),
+        seconds: Duration | None = None,
+        *,
+        task: TaskId | collections.abc.Sequence[TaskId] = (),
+        any: bool = False,
     ) -> typing.Any:
         """Returns the value of a signal or the result of a task, or None after `seconds`. For several, returns a list, signals first.
 
@@ -3137,8 +3253,12 @@ class Context:
         if not is_satisfied and (seconds is None or not state.waits.is_replay(missing)):
             # A wait without a timeout can be repeated, so the task wakes up in time to renew the files of its steps.
             limit = STEP_FILE_SECONDS if seconds is None and state.steps and state.steps.has_files else seconds
-            later = Later(limit, signal=[name for name, key in zip(signals, signal_keys) if key in missing],
-                          task=[id for id, key in zip(tasks, task_keys) if key in missing], any=any)
+            later = Later(
+                limit,
+                signal=[name for name, key in zip(signals, signal_keys) if key in missing],
+                task=[id for id, key in zip(tasks, task_keys) if key in missing],
+                any=any,
+            )
             if seconds is not None:
                 later._wait_counts = state.waits.counts_after_suspending(missing)
             raise self._suspend(later, is_binding=state.steps is not None)
@@ -3327,8 +3447,13 @@ class Hooks:
 def is_main_module_copy(known: Handler, function: Handler) -> bool:
     """Whether `known` is in `__main__`, and `function` is its copy from importing the same file by name."""
     one, other = (getattr(each, "__code__", None) for each in (known, function))
-    return bool(one and other and known.__module__ == "__main__" != function.__module__ and known.__qualname__ == function.__qualname__
-                and (one.co_filename, one.co_firstlineno) == (other.co_filename, other.co_firstlineno))
+    return bool(
+        one
+        and other
+        and known.__module__ == "__main__" != function.__module__
+        and known.__qualname__ == function.__qualname__
+        and (one.co_filename, one.co_firstlineno) == (other.co_filename, other.co_firstlineno)
+    )
 
 
 # apus/policy.py
@@ -3347,13 +3472,31 @@ class Queue(str):
     settings: dict[str, typing.Any]
 
     def __new__(
-        cls, name: str, *, concurrency: int | None = None, rate_limit: float | None = None, max_length: int | None = None,
-        max_bytes: int | None = None, max_retries: int | None = None, retry: dict[str, typing.Any] | None = None,
-        timeout: Duration | None = None, weight: int | None = None, per_key: KeyLimits | None = None,
+        cls,
+        name: str,
+        *,
+        concurrency: int | None = None,
+        rate_limit: float | None = None,
+        max_length: int | None = None,
+        max_bytes: int | None = None,
+        max_retries: int | None = None,
+        retry: dict[str, typing.Any] | None = None,
+        timeout: Duration | None = None,
+        weight: int | None = None,
+        per_key: KeyLimits | None = None,
     ) -> Queue:
         queue = super().__new__(cls, name)
-        settings = {"concurrency": concurrency, "rate_limit": rate_limit, "max_length": max_length, "max_bytes": max_bytes,
-                    "max_retries": max_retries, "retry": retry, "timeout": timeout, "weight": weight, "per_key": per_key}
+        settings = {
+            "concurrency": concurrency,
+            "rate_limit": rate_limit,
+            "max_length": max_length,
+            "max_bytes": max_bytes,
+            "max_retries": max_retries,
+            "retry": retry,
+            "timeout": timeout,
+            "weight": weight,
+            "per_key": per_key,
+        }
         queue.settings = options_to_json({setting: value for setting, value in settings.items() if value is not None})
         return queue
 
@@ -3368,8 +3511,13 @@ def exponential(base: Duration = 1, *, max: Duration = 3600, jitter: float = 0.2
 
 
 def cron(
-    expression: str, time_zone: str = "UTC", *, args: collections.abc.Sequence[typing.Any] | None = None,
-    kwargs: collections.abc.Mapping[str, typing.Any] | None = None, name: str | None = None, **options: typing.Any,
+    expression: str,
+    time_zone: str = "UTC",
+    *,
+    args: collections.abc.Sequence[typing.Any] | None = None,
+    kwargs: collections.abc.Mapping[str, typing.Any] | None = None,
+    name: str | None = None,
+    **options: typing.Any,
 ) -> dict[str, typing.Any]:
     """A cron schedule for the `schedule` option: `apus.cron("0 6 * * 1-5", "Europe/Zurich", kwargs={"days": 7})`.
 
@@ -3381,8 +3529,12 @@ def cron(
 
 
 def every(
-    interval: Duration, *, args: collections.abc.Sequence[typing.Any] | None = None,
-    kwargs: collections.abc.Mapping[str, typing.Any] | None = None, name: str | None = None, **options: typing.Any,
+    interval: Duration,
+    *,
+    args: collections.abc.Sequence[typing.Any] | None = None,
+    kwargs: collections.abc.Mapping[str, typing.Any] | None = None,
+    name: str | None = None,
+    **options: typing.Any,
 ) -> dict[str, typing.Any]:
     """A schedule that fires every `interval` seconds. The other parameters are those of `cron`."""
     return options_to_json({"interval": interval} | options) | _schedule_call(args, kwargs, name)
@@ -3474,8 +3626,11 @@ class Definition:
     @functools.cached_property
     def required(self) -> list[str]:
         """The parameters without a default."""
-        return [name for name, parameter in self.signature.parameters.items()
-                if parameter.default is parameter.empty and parameter.kind not in (parameter.VAR_POSITIONAL, parameter.VAR_KEYWORD)]
+        return [
+            name
+            for name, parameter in self.signature.parameters.items()
+            if parameter.default is parameter.empty and parameter.kind not in (parameter.VAR_POSITIONAL, parameter.VAR_KEYWORD)
+        ]
 
     @functools.cached_property
     def result(self) -> Serializer:
@@ -3513,7 +3668,8 @@ class Definition:
         if self.required and any("args" not in schedule and "kwargs" not in schedule for schedule in self.schedules):
             name = self.required[0]
             raise TypeError(
-                f"{self.name}({name}): this parameter needs a default, or a value in the schedule: apus.every(60, kwargs={{\"{name}\": ...}})")
+                f'{self.name}({name}): this parameter needs a default, or a value in the schedule: apus.every(60, kwargs={{"{name}": ...}})'
+            )
 
     def check_annotations(self) -> None:
         """The checks that need resolved annotations. Raises `NameError` if one cannot be resolved."""
@@ -3527,7 +3683,8 @@ class Definition:
         unique = options.get("unique")
         if isinstance(unique, dict) and unique.get("on_repeat") == "append" and not self.has_payload and not self.gathering:
             raise TypeError(
-                f'{self.name}: a function with "append" must take exactly one parameter, a list that receives the items of all submissions')
+                f'{self.name}: a function with "append" must take exactly one parameter, a list that receives the items of all submissions'
+            )
 
     # Submitting
 
@@ -3538,7 +3695,8 @@ class Definition:
         if steps and (self.has_payload or self.chunk):
             raise TypeError(
                 f"{self.name}: a function with a raw payload or `chunk` cannot take a step as an argument. List the steps in `after`, and read "
-                "`results()`")
+                "`results()`"
+            )
         if self.has_payload:
             values = {"payload": None} | bound
         else:
@@ -3617,7 +3775,7 @@ class Definition:
         """Returns the positional and keyword arguments for the function, and a function that converts its result to JSON."""
         names, payload = list(self.parameters), current_codec().decoded(payload, "payload")
         if self.has_payload:
-            arguments = [self._load_argument(names[0], payload, "payload"), context][:len(names)] if names else []
+            arguments = [self._load_argument(names[0], payload, "payload"), context][: len(names)] if names else []
             if arguments and isinstance(arguments[0], list):
                 context._known["batch"] = None, list(payload), list(arguments[0])
             return arguments, {}, self._write_result
@@ -3699,7 +3857,8 @@ class Placeholder:
     @staticmethod
     def stands_for(argument: typing.Any) -> bool:
         return isinstance(argument, Placeholder) or (
-            isinstance(argument, (list, tuple)) and bool(argument) and all(isinstance(item, Placeholder) for item in argument))
+            isinstance(argument, (list, tuple)) and bool(argument) and all(isinstance(item, Placeholder) for item in argument)
+        )
 
 
 @dataclasses.dataclass(frozen=True)
@@ -3724,7 +3883,8 @@ class Call(typing.Generic[R]):
         if self.promised:
             raise TypeError(
                 f"{self.definition.name}({next(iter(self.promised))}): this argument is a workflow step, so add the call to that workflow instead "
-                "of submitting it")
+                "of submitting it"
+            )
         return {"task_type": self.definition.name, "payload": self.payload} | self.options
 
 
@@ -3746,7 +3906,10 @@ _DRIVERS = {
     **dict.fromkeys(("django.db.backends.utils", "django.db.backends.base", "django.utils.connection"), ("django", "%s")),
     **dict.fromkeys(("MySQLdb", "pymysql", "mysql", "mariadb", "aiomysql", "asyncmy"), ("MySQL", "")),
     **dict.fromkeys(("oracledb", "cx_Oracle"), ("Oracle", "")),
-    "pymssql": ("SQL Server", ""), "pyodbc": ("ODBC", ""), "duckdb": ("DuckDB", ""), "_duckdb": ("DuckDB", ""),
+    "pymssql": ("SQL Server", ""),
+    "pyodbc": ("ODBC", ""),
+    "duckdb": ("DuckDB", ""),
+    "_duckdb": ("DuckDB", ""),
 }
 _SQLALCHEMY_CLASSES = {"Session", "scoped_session", "Connection", "AsyncSession", "async_scoped_session", "AsyncConnection"}
 #: How many layers of wrappers are searched for the driver's object.
@@ -3808,8 +3971,10 @@ class SQLAlchemyAdapter:
         try:
             bind = self.source.get_bind(clause=self._clause) if hasattr(self.source, "get_bind") else self.source
         except self._sqlalchemy.exc.UnboundExecutionError:
-            raise TypeError(f"this {qualified_type_name(source)} has no default bind: pass the connection to the database that has "
-                            'the outbox, such as session.connection(bind_arguments={"mapper": Order})') from None
+            raise TypeError(
+                f"this {qualified_type_name(source)} has no default bind: pass the connection to the database that has "
+                'the outbox, such as session.connection(bind_arguments={"mapper": Order})'
+            ) from None
         self.vendor: str = bind.dialect.name
 
     def execute(self, sql: str, parameters: tuple[typing.Any, ...] = ()) -> typing.Any:
@@ -3841,8 +4006,10 @@ def adapt_database(source: typing.Any) -> DatabaseAdapter:
     is_sqlalchemy = any(("sqlalchemy", name) in classes for name in _SQLALCHEMY_CLASSES)
     adapter = SQLAlchemyAdapter(source) if is_sqlalchemy else DriverAdapter(source)
     if adapter.vendor not in _SUPPORTED_VENDORS:
-        raise TypeError(f"the outbox needs PostgreSQL or SQLite, but this {qualified_type_name(source)} uses {adapter.vendor}: "
-                        "call submit() after the commit instead")
+        raise TypeError(
+            f"the outbox needs PostgreSQL or SQLite, but this {qualified_type_name(source)} uses {adapter.vendor}: "
+            "call submit() after the commit instead"
+        )
     return adapter
 
 
@@ -3914,12 +4081,22 @@ class _Dialect:
 
 
 _POSTGRESQL = _Dialect(
-    id_column="BIGINT GENERATED ALWAYS AS IDENTITY PRIMARY KEY", random_key="gen_random_uuid()::text", timestamp_type="TIMESTAMPTZ",
-    now="statement_timestamp()", now_plus_seconds="statement_timestamp() + {} * interval '1 second'", task_size="octet_length(task)")
+    id_column="BIGINT GENERATED ALWAYS AS IDENTITY PRIMARY KEY",
+    random_key="gen_random_uuid()::text",
+    timestamp_type="TIMESTAMPTZ",
+    now="statement_timestamp()",
+    now_plus_seconds="statement_timestamp() + {} * interval '1 second'",
+    task_size="octet_length(task)",
+)
 # Without AUTOINCREMENT, SQLite reuses ids, and a slow relay could delete a row that it has not sent.
 _SQLITE = _Dialect(
-    id_column="INTEGER PRIMARY KEY AUTOINCREMENT", random_key="lower(hex(randomblob(16)))", timestamp_type="TEXT",
-    now="strftime('%Y-%m-%d %H:%M:%f', 'now')", now_plus_seconds="strftime('%Y-%m-%d %H:%M:%f', 'now', {} || ' seconds')", task_size="length(task)")
+    id_column="INTEGER PRIMARY KEY AUTOINCREMENT",
+    random_key="lower(hex(randomblob(16)))",
+    timestamp_type="TEXT",
+    now="strftime('%Y-%m-%d %H:%M:%f', 'now')",
+    now_plus_seconds="strftime('%Y-%m-%d %H:%M:%f', 'now', {} || ' seconds')",
+    task_size="length(task)",
+)
 _DIALECTS = {"postgresql": _POSTGRESQL, "sqlite": _SQLITE}
 
 
@@ -3962,7 +4139,8 @@ async def insert_task_async(cursor: typing.Any, body: dict[str, typing.Any]) -> 
 
 def _schema_statements(database: DatabaseAdapter) -> list[str]:
     sql = _DIALECTS[database.vendor]
-    return [f"""
+    return [
+        f"""
         CREATE TABLE IF NOT EXISTS apus_outbox (
             id {sql.id_column},
             key TEXT NOT NULL DEFAULT ({sql.random_key}),
@@ -3972,7 +4150,9 @@ def _schema_statements(database: DatabaseAdapter) -> list[str]:
             tries INTEGER NOT NULL DEFAULT 0,
             rests_until {sql.timestamp_type},
             is_refused BOOLEAN NOT NULL DEFAULT FALSE,
-            problem TEXT)""", "CREATE INDEX IF NOT EXISTS apus_outbox_resting ON apus_outbox (rests_until) WHERE rests_until IS NOT NULL"]
+            problem TEXT)""",
+        "CREATE INDEX IF NOT EXISTS apus_outbox_resting ON apus_outbox (rests_until) WHERE rests_until IS NOT NULL",
+    ]
 
 
 def _insert_statement(database: DatabaseAdapter) -> str:
@@ -4010,8 +4190,12 @@ def _check_insert(database: DatabaseAdapter) -> None:
     database.verify_insert()
     if has_autocommitted(database.driver_connection):
         # The stack level points at the caller of `submit_in`.
-        warnings.warn("submit_in was called in autocommit mode outside a transaction, so the task is already committed and a rollback "
-                      "will not undo it: begin a transaction first", RuntimeWarning, stacklevel=4)
+        warnings.warn(
+            "submit_in was called in autocommit mode outside a transaction, so the task is already committed and a rollback "
+            "will not undo it: begin a transaction first",
+            RuntimeWarning,
+            stacklevel=4,
+        )
 
 
 # The relay's side
@@ -4041,7 +4225,9 @@ class Table:
     """
 
     def __init__(
-        self, connection: typing.Any, guard: collections.abc.Callable[[], contextlib.AbstractContextManager[None]] = contextlib.nullcontext,
+        self,
+        connection: typing.Any,
+        guard: collections.abc.Callable[[], contextlib.AbstractContextManager[None]] = contextlib.nullcontext,
     ) -> None:
         self.connection = connection
         self.cursor = connection.cursor()
@@ -4089,21 +4275,28 @@ class Table:
             if sql is _POSTGRESQL and not self._try_lock():
                 return None
             # Always scans from the first row, because a transaction may commit long after others with higher ids.
-            return [Row(*row) for row in self._query(f"""
+            return [
+                Row(*row)
+                for row in self._query(
+                    f"""
                 SELECT id, key, ordering_key, {self._task_column} AS task, tries FROM (
                     SELECT *, sum(size) OVER (ORDER BY id) - size AS size_before FROM (
                         SELECT id, key, ordering_key, task, tries, {sql.task_size} AS size FROM apus_outbox
                         WHERE NOT is_refused AND (rests_until IS NULL OR rests_until <= {sql.now}) AND (ordering_key IS NULL OR ordering_key NOT IN (
                             SELECT ordering_key FROM apus_outbox WHERE rests_until > {sql.now} AND ordering_key IS NOT NULL) {skip})
                         ORDER BY id LIMIT {count}) AS oldest) AS summed
-                WHERE size_before < {size} ORDER BY id""", tuple(but))]
+                WHERE size_before < {size} ORDER BY id""",
+                    tuple(but),
+                )
+            ]
 
     def _try_lock(self) -> bool:
         # Rows are then read from a snapshot taken after the lock, and the relay cannot make an application's serializable transaction fail.
         self.cursor.execute("SET TRANSACTION ISOLATION LEVEL READ COMMITTED")
         ((is_locked, _),) = self._query(
             "SELECT pg_try_advisory_xact_lock(x'61707573'::int, 'apus_outbox'::regclass::oid::int), "
-            f"set_config('idle_in_transaction_session_timeout', '{_LOCK_IDLE_SECONDS}s', true)")
+            f"set_config('idle_in_transaction_session_timeout', '{_LOCK_IDLE_SECONDS}s', true)"
+        )
         return bool(is_locked)
 
     def settle(self, outcomes: dict[int, RowFailure | None]) -> None:
@@ -4131,7 +4324,8 @@ class Table:
         """Requeues the rows that are rejected or backing off, and returns their number."""
         with self._guard():
             self.cursor.execute(
-                "UPDATE apus_outbox SET is_refused = FALSE, rests_until = NULL, tries = 0 WHERE is_refused OR rests_until IS NOT NULL")
+                "UPDATE apus_outbox SET is_refused = FALSE, rests_until = NULL, tries = 0 WHERE is_refused OR rests_until IS NOT NULL"
+            )
             count: int = self.cursor.rowcount
             self.connection.commit()
         return count
@@ -4292,8 +4486,13 @@ async def _submit_batch(client: Operations, calls: list[Call[R]], total: TimeBud
     while pending:
         with submission_headers(call.definition.name for call in calls) as headers:
             response = await client._post_tasks(
-                "/api/tasks/batch", list(pending.values()), timeout=budget.remaining(), is_idempotent=is_idempotent, headers=headers,
-                required={"results": list})
+                "/api/tasks/batch",
+                list(pending.values()),
+                timeout=budget.remaining(),
+                is_idempotent=is_idempotent,
+                headers=headers,
+                required={"results": list},
+            )
         problem = None
         for index, result in zip(list(pending), response["results"]):
             if "id" in result:
@@ -4368,7 +4567,8 @@ class Operations:
         body = self._with_idempotency_key(body, timeout)
         with submission_headers([body["task_type"]], are_declared=is_declared) as headers:
             response = await self._post_tasks(
-                "/api/tasks", body, timeout=timeout, is_idempotent=body["idempotency_key"] is not None, headers=headers, required={"id": str})
+                "/api/tasks", body, timeout=timeout, is_idempotent=body["idempotency_key"] is not None, headers=headers, required={"id": str}
+            )
         return str(response["id"])
 
     async def submit(self, /, task_type: str, payload: typing.Any = None, **options: typing.Any) -> str:
@@ -4476,7 +4676,12 @@ class Operations:
         return bool((await self.call("POST", f"/api/signals/{path_segment(name)}{query}", value))["recorded"])
 
     async def upload(
-        self, file: bytes | str | os.PathLike[str], *, name: str | None = None, content_type: str | None = None, ttl: Duration | None = None,
+        self,
+        file: bytes | str | os.PathLike[str],
+        *,
+        name: str | None = None,
+        content_type: str | None = None,
+        ttl: Duration | None = None,
     ) -> str:
         """Stores bytes, or the file at a path, in the cluster for `ttl` (default: one day). Returns an ID for `download`."""
         if not isinstance(file, (bytes, bytearray, memoryview)):
@@ -4532,8 +4737,12 @@ class ChunkDefinition(Definition):
             raise ValueError(f"{self.name}: chunk must be between 1 and 1000, got {self.chunk}")
         super().check()
 
-    def prepare(self, payloads: list[typing.Any], context: Context) -> tuple[
-        collections.abc.Sequence[typing.Any], dict[str, typing.Any], ResultWriter,
+    def prepare(
+        self, payloads: list[typing.Any], context: Context
+    ) -> tuple[
+        collections.abc.Sequence[typing.Any],
+        dict[str, typing.Any],
+        ResultWriter,
     ]:
         (name,) = self.parameters
         rows: list[typing.Any] = []
@@ -4597,11 +4806,15 @@ if typing.TYPE_CHECKING:
         def __call__(self, function: collections.abc.Callable[[list[A]], None], /) -> Task[[list[A]], None, [A], None]: ...
         @typing.overload
         def __call__(
-            self, function: collections.abc.Callable[[list[A]], Async[collections.abc.Sequence[R | Failure]]], /,
+            self,
+            function: collections.abc.Callable[[list[A]], Async[collections.abc.Sequence[R | Failure]]],
+            /,
         ) -> Task[[list[A]], Async[collections.abc.Sequence[R | Failure]], [A], R]: ...
         @typing.overload
         def __call__(
-            self, function: collections.abc.Callable[[list[A]], collections.abc.Sequence[R | Failure]], /,
+            self,
+            function: collections.abc.Callable[[list[A]], collections.abc.Sequence[R | Failure]],
+            /,
         ) -> Task[[list[A]], collections.abc.Sequence[R | Failure], [A], R]: ...
 
 
@@ -4650,7 +4863,7 @@ class Registry:
         if callable(name):
             return self._add(name, None, chunk, dict(policy))
         if not isinstance(name, (str, type(None))):
-            raise TypeError(f"the task type must be a string, such as @apus.task(\"resize\"), got {name!r:.80}")
+            raise TypeError(f'the task type must be a string, such as @apus.task("resize"), got {name!r:.80}')
         return lambda function: self._add(function, name, chunk, dict(policy))
 
     def _add(self, function: Handler, name: str | None, chunk: int | None, policy: dict[str, typing.Any]) -> Handler:
@@ -4668,10 +4881,10 @@ class Registry:
             raise TypeError(f"{name}: the task type is named twice, by the first argument and by task_type={policy['task_type']!r}")
         task_type = name or policy.pop("task_type", None) or getattr(function, "__name__", "<")
         if not isinstance(task_type, str) or task_type.startswith("<"):
-            raise TypeError(f"{function!r} has no name: set the task type, such as @apus.task(task_type=\"resize\")")
+            raise TypeError(f'{function!r} has no name: set the task type, such as @apus.task(task_type="resize")')
         limits = {limit: policy.pop(limit) for limit in ("concurrency", "rate_limit") if limit in policy}
         if limits and "queue" in policy:
-            raise TypeError(f"{task_type}: set {' and '.join(limits)} on the queue: apus.Queue(\"NAME\", {next(iter(limits))}=...)")
+            raise TypeError(f'{task_type}: set {" and ".join(limits)} on the queue: apus.Queue("NAME", {next(iter(limits))}=...)')
         if limits:
             policy["queue"] = Queue(task_type.lower(), **limits)
         settings = {key: policy.pop(key) for key in list(policy) if key not in Options.__annotations__}
@@ -4682,20 +4895,23 @@ class Registry:
         if invalid := [error for error in settings["final"] if not isinstance(error, type) or not issubclass(error, BaseException)]:
             raise TypeError(f"{task_type}: final must list exception classes, such as (ValueError,), got {invalid[0]!r:.80}")
         return (Definition if chunk is None else ChunkDefinition)(
-            task_type, function, has_payload=bool(name) and not chunk, chunk=chunk, options=policy, around=self._around, **settings)
+            task_type, function, has_payload=bool(name) and not chunk, chunk=chunk, options=policy, around=self._around, **settings
+        )
 
     def _register(self, definition: Definition) -> None:
         function, task_types = definition.function, (definition.name, *definition.former)
         for task_type in task_types:
-            fix = f"rename the function, or set its type: @apus.task(task_type=\"{getattr(function, '__module__', 'shop')}.{task_type}\")"
+            fix = f'rename the function, or set its type: @apus.task(task_type="{getattr(function, "__module__", "shop")}.{task_type}")'
             if task_type in self.taken and not definition.has_payload:
                 raise ValueError(
-                    f"{task_type!r} is a built-in task type that nodes run themselves, so {_qualified_name(function)} would never be called: {fix}")
+                    f"{task_type!r} is a built-in task type that nodes run themselves, so {_qualified_name(function)} would never be called: {fix}"
+                )
             existing = self.handlers.get(task_type)
             if existing and not _is_redefinition(existing, definition):
                 raise ValueError(
                     f"a handler for {task_type!r} is already registered ({_qualified_name(existing)}), so {_qualified_name(function)} cannot "
-                     f"be added: {fix}")
+                    f"be added: {fix}"
+                )
         existing = self.handlers.get(definition.name)
         if not existing or not is_main_module_copy(underlying_function(existing), underlying_function(function)):
             self.definitions.update(dict.fromkeys(task_types, definition))
@@ -4840,7 +5056,12 @@ class Client:
         return dict(write_backup(self._operations._nodes, self.timeout, path, only_settings))
 
     def restore(
-        self, path: str | os.PathLike[str], *, paused: bool = False, keep_settings: bool = False, foreign: bool = False,
+        self,
+        path: str | os.PathLike[str],
+        *,
+        paused: bool = False,
+        keep_settings: bool = False,
+        foreign: bool = False,
     ) -> dict[str, typing.Any]:
         """Imports a backup, skipping tasks that the cluster already has. Returns the totals of the responses to `POST /api/import`.
 
@@ -5049,7 +5270,13 @@ class AsyncTransport(RetryingTransport):
         return self.pools[loop][0]
 
     async def request_once(
-        self, method: str, path: str, body: bytes | None, timeout: float, *, required: dict[str, type] | None = None,
+        self,
+        method: str,
+        path: str,
+        body: bytes | None,
+        timeout: float,
+        *,
+        required: dict[str, type] | None = None,
         headers: dict[str, str] | None = None,
     ) -> typing.Any:
         """See `Transport.request_once`."""
@@ -5207,7 +5434,7 @@ class LoopPosition:
         # An earlier attempt has finished all loops before the saved one.
         self.is_unfinished = self.index >= saved_index
         self.completed = completed if self.index == saved_index else 0
-        if saved_sums := saved.get("sums", [])[self.index:self.index + 1]:
+        if saved_sums := saved.get("sums", [])[self.index : self.index + 1]:
             self.sums.clear()
             self.sums.update(saved_sums[0])
         self.next_save = time.monotonic() + _FIRST_SAVE_SECONDS
@@ -5245,7 +5472,8 @@ class LoopPosition:
         text = to_json(checkpoint, "sums")
         if len(text) > MAX_CHECKPOINT_BYTES:
             raise ValueError(
-                f"the `sums` argument of apus.resume is {len(text)} bytes as JSON, but a checkpoint is limited to {MAX_CHECKPOINT_BYTES}")
+                f"the `sums` argument of apus.resume is {len(text)} bytes as JSON, but a checkpoint is limited to {MAX_CHECKPOINT_BYTES}"
+            )
         return typing.cast("dict[str, typing.Any]", json.loads(text))
 
 
@@ -5380,8 +5608,9 @@ class _StepCall:
             return self.serializer.load(json.loads(self.store.get(self.name) or b""), self.place)
         except TypeError as error:
             # Retryable, because during a deploy another worker may have the code that saved it.
-            raise Failure(f"the saved result of step {self.name!r} does not match the annotation: {current_codec().redact(error)}",
-                          type="invalid_step_result") from None
+            raise Failure(
+                f"the saved result of step {self.name!r} does not match the annotation: {current_codec().redact(error)}", type="invalid_step_result"
+            ) from None
 
     @contextlib.contextmanager
     def running(self) -> collections.abc.Iterator[None]:
@@ -5405,8 +5634,11 @@ class _StepCall:
             text = to_json(None if self.serializer.json_kinds == {"null"} else self.serializer.dump(result, self.place), "result")
             result = self.serializer.load(json.loads(text), self.place)
         if len(text) > MAX_STEP_BYTES:
-            raise Failure(f"{self.place} has {len(text)} bytes as JSON, and the limit is {MAX_STEP_BYTES}: store it elsewhere and return its id",
-                          type="invalid_step_result", retryable=False)
+            raise Failure(
+                f"{self.place} has {len(text)} bytes as JSON, and the limit is {MAX_STEP_BYTES}: store it elsewhere and return its id",
+                type="invalid_step_result",
+                retryable=False,
+            )
         self.context._state.waits.forget(self.scope.waits)
         self.store.add(self.name, text)
         return result
@@ -5417,8 +5649,9 @@ class _StepCall:
             yield
         except TypeError as error:
             hint = ". Return JSON, or give the function a return annotation" if isinstance(error, NotJSON) else ""
-            raise Failure(f"step {self.name!r} cannot save its result: {current_codec().redact(error)}{hint}",
-                          type="invalid_step_result", retryable=False) from None
+            raise Failure(
+                f"step {self.name!r} cannot save its result: {current_codec().redact(error)}{hint}", type="invalid_step_result", retryable=False
+            ) from None
 
 
 def _claim_step_name(context: Context, name: str) -> StepStore | None:
@@ -5714,7 +5947,7 @@ def _error_location(error: BaseException) -> str:
     own = [one for one in frames if not is_installed(one[0].f_code.co_filename)]
     frame, line = (own or [one for one in frames if package(one[0]) == package(frames[0][0])])[-1]
     # Directories above a package differ between machines and deploys.
-    file = "/".join(pathlib.PurePath(frame.f_code.co_filename).parts[-2 if package(frame) else -1:])
+    file = "/".join(pathlib.PurePath(frame.f_code.co_filename).parts[-2 if package(frame) else -1 :])
     return f"{one_line(file, 128)}:{line or 0} in {one_line(frame.f_code.co_name, 128)}"
 
 
@@ -5761,11 +5994,20 @@ class FailedAttempt(typing.NamedTuple):
             error = error.__cause__ or error
         fate = {True: " and will not be retried", False: " and will be retried", None: ""}[self.is_final]
         record = log.makeRecord(
-            log.name, level, __file__, 0, f"task %s (%s) failed on attempt %d{fate}: %s", (self.task_type, self.task_id, self.number, self.reason),
-            None if error is None else (type(error), error, user_traceback(error.__traceback__)), "write", sinfo=stack)
+            log.name,
+            level,
+            __file__,
+            0,
+            f"task %s (%s) failed on attempt %d{fate}: %s",
+            (self.task_type, self.task_id, self.number, self.reason),
+            None if error is None else (type(error), error, user_traceback(error.__traceback__)),
+            "write",
+            sinfo=stack,
+        )
         # Not passed as `extra`, which cannot replace the `apus_task` of the record factory.
-        vars(record).update(apus_task=self.task_id, apus_task_type=self.task_type, apus_attempt=self.number,
-                            apus_error_type=self.reason.partition(":")[0])
+        vars(record).update(
+            apus_task=self.task_id, apus_task_type=self.task_type, apus_attempt=self.number, apus_error_type=self.reason.partition(":")[0]
+        )
         try:
             with reporting_to_sentry(record):
                 log.handle(record)
@@ -5779,7 +6021,9 @@ def error_document(type: typing.Any, message: typing.Any, retryable: typing.Any 
     """Fits any input to what nodes accept, so that the text of a failure never decides the fate of its task."""
     document = {
         "type": safe_text(type or "failure").encode()[:MAX_NAME_BYTES].decode(errors="ignore"),
-        "message": truncate_middle(safe_text(message), MAX_ERROR_BYTES), "retryable": bool(retryable)}
+        "message": truncate_middle(safe_text(message), MAX_ERROR_BYTES),
+        "retryable": bool(retryable),
+    }
     if retry_after is not None:
         try:
             delay = float(retry_after.total_seconds() if isinstance(retry_after, datetime.timedelta) else retry_after)
@@ -5809,7 +6053,7 @@ class Outcome:
     @property
     def kind(self) -> str:
         """`result`, `error`, `wait` or `release`."""
-        return self.member[1:self.member.index(b'"', 1)].decode()
+        return self.member[1 : self.member.index(b'"', 1)].decode()
 
     @staticmethod
     def released(lease: str) -> Outcome:
@@ -5886,8 +6130,14 @@ def timeout_error(task: dict[str, typing.Any]) -> dict[str, typing.Any]:
 def chunk_task(tasks: list[dict[str, typing.Any]]) -> dict[str, typing.Any]:
     """The tasks of a chunk as one, without what belongs to a single task."""
     return tasks[0] | {
-        "id": "", "token": "", "metadata": {}, "parents": [], "checkpoint": None, "timeout": min(task["timeout"] for task in tasks),
-        "payload": [task["payload"] for task in tasks]}
+        "id": "",
+        "token": "",
+        "metadata": {},
+        "parents": [],
+        "checkpoint": None,
+        "timeout": min(task["timeout"] for task in tasks),
+        "payload": [task["payload"] for task in tasks],
+    }
 
 
 class Job:
@@ -5902,7 +6152,8 @@ class Job:
         self.task = chunk_task(list(self.tasks.values())) if self.definition.chunk else leased[0]["task"]
         lease = None if self.definition.chunk else LeaseHandle(leased[0]["lease"], environment.progress)
         self.context = Context._from_lease(
-            self.task, _lease=lease, _client=environment.client, _is_stopping=environment.is_stopping, **context_fields)
+            self.task, _lease=lease, _client=environment.client, _is_stopping=environment.is_stopping, **context_fields
+        )
         self.app = environment.app
         self.pid = os.getpid()
         #: The thread in which a plain function is running.
@@ -5950,8 +6201,11 @@ class Job:
         if not self.definition.chunk:
             return [self._logged(Outcome.returned(next(iter(self.tasks)), result))]
         return [
-            self._logged(Outcome.raised(lease, each, self.definition.final, self.app), each) if isinstance(each, BaseException)
-            else self._logged(Outcome.returned(lease, each)) for lease, each in zip(self.tasks, result)]
+            self._logged(Outcome.raised(lease, each, self.definition.final, self.app), each)
+            if isinstance(each, BaseException)
+            else self._logged(Outcome.returned(lease, each))
+            for lease, each in zip(self.tasks, result)
+        ]
 
     def _raised(self, error: BaseException) -> list[Outcome]:
         self._exit_forked_copy(error)
@@ -6057,8 +6311,11 @@ class HandlerLoop(threading.Thread):
         elif self.silent_ticks == 1 + _BLOCKED_LOOP_SECONDS / TICK_SECONDS:
             self.is_blocked = True
             running = asyncio.current_task(self.loop) if self.loop.is_running() else None
-            log.error("%s blocks the event loop of all async handlers: move blocking calls to `asyncio.to_thread`, or remove `async`\n%s",
-                      running.get_name() if running else "a callback", format_thread_stack(self.ident))
+            log.error(
+                "%s blocks the event loop of all async handlers: move blocking calls to `asyncio.to_thread`, or remove `async`\n%s",
+                running.get_name() if running else "a callback",
+                format_thread_stack(self.ident),
+            )
 
     def _respond(self) -> None:
         self.silent_ticks = 0
@@ -6069,7 +6326,10 @@ class LoopCall:
     """An awaitable that can be offered to several loops, and runs on the first that gets to it."""
 
     def __init__(
-        self, make: collections.abc.Callable[[], collections.abc.Awaitable[typing.Any]], name: str, variables: contextvars.Context | None = None,
+        self,
+        make: collections.abc.Callable[[], collections.abc.Awaitable[typing.Any]],
+        name: str,
+        variables: contextvars.Context | None = None,
     ) -> None:
         self.make = make
         self.name = name
@@ -6410,7 +6670,7 @@ class LeaseResponse(typing.NamedTuple):
                 leased, end = _decode_prefix(text, position)
                 leases.append((leased, text[position:end]))
                 position = _skip_separator(text, end)
-            rest = json.loads("{" + text[_skip_separator(text, position + 1):])
+            rest = json.loads("{" + text[_skip_separator(text, position + 1) :])
         else:
             # A proxy may have reordered the members.
             rest = json.loads(text)
@@ -6490,7 +6750,7 @@ class Reporter:
 
     def handle_verdicts(self, batch: list[Outcome], verdicts: list[dict[str, typing.Any]]) -> bool:
         """Queues again what no node could record. Returns whether all was acknowledged."""
-        unrecorded = [outcome for outcome, verdict in zip(batch, verdicts) if verdict["error"]] + batch[len(verdicts):]
+        unrecorded = [outcome for outcome, verdict in zip(batch, verdicts) if verdict["error"]] + batch[len(verdicts) :]
         self.queued.extend(unrecorded)
         return not unrecorded
 
@@ -6724,9 +6984,17 @@ class LeaseSession(abc.ABC):
 
     def _request_body(self, most: int, holding: list[str], wait: float) -> bytes:
         config = self.config
-        return to_json({
-            "worker": config.name, "task_types": config.task_types, "queues": config.queues, "lease_seconds": config.lease_seconds,
-            "max": most, "holding": holding, "wait": wait})
+        return to_json(
+            {
+                "worker": config.name,
+                "task_types": config.task_types,
+                "queues": config.queues,
+                "lease_seconds": config.lease_seconds,
+                "max": most,
+                "holding": holding,
+                "wait": wait,
+            }
+        )
 
     def _headers(self) -> dict[str, str]:
         app = f", app={quote_header(self.config.app)}" if self.config.app else ""
@@ -6806,7 +7074,7 @@ class LeaseSession(abc.ABC):
             if is_chunked and len(self.waiting) < self.config.slots and not self.is_draining and (delay := self._chunk_due - time.monotonic()) > 0:
                 self._chunk_timer = asyncio.get_running_loop().call_later(delay, self.dispatch)
                 return
-            if not (count := self.launch(self.waiting[:self.config.slots] if is_chunked else self.waiting)):
+            if not (count := self.launch(self.waiting[: self.config.slots] if is_chunked else self.waiting)):
                 return
             del self.waiting[:count]
         self._chunk_due = math.inf
@@ -7028,8 +7296,12 @@ class ThreadSession(LeaseSession):
             if first.overdue_ticks == limit and self.runner.cancel(job):
                 log.warning("%s is still running %d s after its attempt ended; cancelling it", job.name, _STUCK_THREAD_SECONDS)
             elif first.overdue_ticks == limit:
-                log.error("%s is still running %d s after its attempt ended, and keeps its slot\n%s",
-                          job.name, _STUCK_THREAD_SECONDS, self.runner.stack(job))
+                log.error(
+                    "%s is still running %d s after its attempt ended, and keeps its slot\n%s",
+                    job.name,
+                    _STUCK_THREAD_SECONDS,
+                    self.runner.stack(job),
+                )
             # A cancelled function has as long again to end.
             if first.overdue_ticks >= (limit if job.thread else 2 * limit):
                 stuck += 1 + len(others)
@@ -7040,7 +7312,10 @@ class _DaemonExecutor(concurrent.futures.ThreadPoolExecutor):
     """Resolves host names. The default executor delays the exit, and stops working once the main thread has ended."""
 
     def submit(  # type: ignore[override]
-        self, function: collections.abc.Callable[..., typing.Any], /, *arguments: typing.Any,
+        self,
+        function: collections.abc.Callable[..., typing.Any],
+        /,
+        *arguments: typing.Any,
     ) -> concurrent.futures.Future[typing.Any]:
         future: concurrent.futures.Future[typing.Any] = concurrent.futures.Future()
 
@@ -7059,7 +7334,9 @@ class SessionThread(threading.Thread):
     """Runs the sessions until they are drained or `stop_at` has passed. No application code runs here, so none can delay a lease."""
 
     def __init__(
-        self, configs: collections.abc.Callable[[], list[SessionConfig]], make_session: collections.abc.Callable[[SessionConfig], ThreadSession],
+        self,
+        configs: collections.abc.Callable[[], list[SessionConfig]],
+        make_session: collections.abc.Callable[[SessionConfig], ThreadSession],
         registered: threading.Event,
     ) -> None:
         super().__init__(name="apus-leases", daemon=True)
@@ -7150,8 +7427,15 @@ class Worker(Registry, ProcessLocal):
     """
 
     def __init__(
-        self, *nodes: str, slots: int = 4, name: str | None = None, queues: collections.abc.Sequence[str] = (),
-        lease_seconds: float = 30, stop_seconds: float = 25, app: str = "", token: str | None = None,
+        self,
+        *nodes: str,
+        slots: int = 4,
+        name: str | None = None,
+        queues: collections.abc.Sequence[str] = (),
+        lease_seconds: float = 30,
+        stop_seconds: float = 25,
+        app: str = "",
+        token: str | None = None,
     ) -> None:
         Registry.__init__(self)
         self.slots = slots
@@ -7211,12 +7495,22 @@ class Worker(Registry, ProcessLocal):
 
     def call(self, task_type: str, payload: typing.Any = None, **context: typing.Any) -> typing.Any:
         """Calls a task function without a cluster, for tests. The payload and the result pass through JSON, and exceptions propagate."""
-        task = {"id": f"{uuid.uuid4()}", "task_type": task_type, "queue": "default", "attempt": 1, "token": "1.1.1", "timeout": 300,
-                "metadata": {}, "parents": [], "payload": json.loads(to_json(payload, "payload"))} | context
+        task = {
+            "id": f"{uuid.uuid4()}",
+            "task_type": task_type,
+            "queue": "default",
+            "attempt": 1,
+            "token": "1.1.1",
+            "timeout": 300,
+            "metadata": {},
+            "parents": [],
+            "payload": json.loads(to_json(payload, "payload")),
+        } | context
         if "results" in context:
             task["parents"] = [
                 {"id": f"{uuid.uuid4()}", "status": "completed", "result": result, "result_bytes": len(to_json(result, "results"))}
-                for result in context["results"]]
+                for result in context["results"]
+            ]
         registry = self if task_type in self.handlers else default_registry
         if task_type not in registry.handlers:
             known = sorted(self.handlers.keys() | default_registry.handlers.keys())
@@ -7233,8 +7527,10 @@ class Worker(Registry, ProcessLocal):
         if not self.handlers:
             others = ", ".join(sorted(default_registry.handlers))
             raise ValueError(
-                f"this worker has no functions. Use apus.work(...) to run those decorated with @apus.task: {others}" if others
-                else "no function is registered: decorate one with @apus.task, and import its module here")
+                f"this worker has no functions. Use apus.work(...) to run those decorated with @apus.task: {others}"
+                if others
+                else "no function is registered: decorate one with @apus.task, and import its module here"
+            )
         if not 1 <= self.slots <= 1000:
             raise ValueError(f"slots must be between 1 and 1000, got {self.slots!r}")
         fork_guard.check()
@@ -7263,7 +7559,8 @@ class Worker(Registry, ProcessLocal):
             log.info("%s", skipped)
         warn_of_undeclared_schedules(self._urls, scheduled_types(self), self._token)
         sessions = self._sessions = SessionThread(
-            self._session_configs, lambda each: ThreadSession(each, nodes, runner, environment), self._registered)
+            self._session_configs, lambda each: ThreadSession(each, nodes, runner, environment), self._registered
+        )
         if self._stop_at is not None:
             self.stop()
         sessions.start()
@@ -7293,7 +7590,7 @@ class Worker(Registry, ProcessLocal):
     def _process_name(self, reserved_bytes: int = 0) -> str:
         """Two processes with one name would take each other's leases, so shortening must keep the unique end."""
         suffix = self.name[-7:] if self.name == self._generated_name else f"-{self._suffix}"
-        return self.name.removesuffix(suffix)[:MAX_NAME_BYTES - reserved_bytes - len(suffix)] + suffix
+        return self.name.removesuffix(suffix)[: MAX_NAME_BYTES - reserved_bytes - len(suffix)] + suffix
 
     def _session_configs(self) -> list[SessionConfig]:
         """One session for the functions that take single tasks, and one for each chunk function."""
@@ -7305,9 +7602,17 @@ class Worker(Registry, ProcessLocal):
         for task_types in groups.values():
             definition = self.definition(task_types[0])
             suffix = f".{zlib.crc32(definition.name.encode()):08x}" if definition.chunk else ""
-            configs.append(SessionConfig(
-                self._process_name(len(suffix)) + suffix, task_types, list(self.queues), definition.chunk or self.slots,
-                self.lease_seconds, self.app, definition.within if definition.chunk else None))
+            configs.append(
+                SessionConfig(
+                    self._process_name(len(suffix)) + suffix,
+                    task_types,
+                    list(self.queues),
+                    definition.chunk or self.slots,
+                    self.lease_seconds,
+                    self.app,
+                    definition.within if definition.chunk else None,
+                )
+            )
         return configs
 
     def _handle_signal(self, number: int, _: types.FrameType | None) -> None:
@@ -7420,13 +7725,18 @@ class Step(Placeholder, typing.Generic[R]):
         """Nodes order the parents of a task like this: steps of the same request, other tasks, signals."""
         parents = sorted(self._parents, key=lambda parent: (isinstance(parent, _Signal), parent not in part))
         self._result_sources = {
-            name: _GROUP if name == self._group_parameter
-            else [parents.index(each) for each in value] if isinstance(value, list) else parents.index(value)
-            for name, value in self._step_arguments.items()}
+            name: _GROUP
+            if name == self._group_parameter
+            else [parents.index(each) for each in value]
+            if isinstance(value, list)
+            else parents.index(value)
+            for name, value in self._step_arguments.items()
+        }
         body: JSON = {"ref": self.ref} | self._body
         if parents:
             body["depends_on"] = [
-                {"signal": parent.name} if isinstance(parent, _Signal) else parent.ref if isinstance(parent, Step) else parent for parent in parents]
+                {"signal": parent.name} if isinstance(parent, _Signal) else parent.ref if isinstance(parent, Step) else parent for parent in parents
+            ]
         if self._result_sources:
             body["payload"] = body["payload"] | {RESULTS_MEMBER: self._result_sources}
         return body
@@ -7466,7 +7776,9 @@ class Workflow:
         self._call_timeouts: set[Duration | None] = set()
         self._options = ({"name": name} if name else {}) | {
             member: self._follow_up(value) if member in _FOLLOW_UPS else option_to_json(value)
-            for member, value in options.items() if value is not None}
+            for member, value in options.items()
+            if value is not None
+        }
         self._steps: dict[str, Step[typing.Any]] = {}
         #: The members of each group that a step waits for, by group name.
         self._awaited_groups: dict[str, list[Step[typing.Any]]] = {}
@@ -7479,7 +7791,13 @@ class Workflow:
     def add(self, task: Call[R], /, *, undo: _Undo[R] = None, **options: typing.Any) -> Step[R]: ...
     @typing.overload
     def add(
-        self, task: Workflow | str, payload: typing.Any = None, /, *, undo: _Undo[typing.Any] = None, **options: typing.Any,
+        self,
+        task: Workflow | str,
+        payload: typing.Any = None,
+        /,
+        *,
+        undo: _Undo[typing.Any] = None,
+        **options: typing.Any,
     ) -> Step[typing.Any]: ...
 
     def add(self, task: typing.Any, payload: typing.Any = None, /, **options: typing.Any) -> Step[typing.Any]:
@@ -7504,7 +7822,8 @@ class Workflow:
         after = options.pop("after", ())
         call = task if isinstance(task, Call) else None
         step: Step[typing.Any] = Step(
-            ref, self, number, body | options_to_json(options), call.definition if call else None, _copy_lists(call.promised) if call else {}, [])
+            ref, self, number, body | options_to_json(options), call.definition if call else None, _copy_lists(call.promised) if call else {}, []
+        )
         self._set_parents(step, [after] if isinstance(after, Placeholder) else as_list(after))
         self._steps[ref] = step
         return step
@@ -7546,7 +7865,8 @@ class Workflow:
 
     def _set_parents(self, step: Step[typing.Any], after: list[typing.Any]) -> None:
         lists: dict[str | None, list[typing.Any]] = {
-            name: value if isinstance(value, list) else [value] for name, value in step._step_arguments.items()}
+            name: value if isinstance(value, list) else [value] for name, value in step._step_arguments.items()
+        }
         lists[None] = option_to_json(after)
 
         def parents() -> list[typing.Any]:
@@ -7560,7 +7880,8 @@ class Workflow:
         step._parents = parents()
         if len(step._parents) > _MAX_PARENTS:
             raise ValueError(
-                f"{step.ref}: waits for {len(step._parents)} tasks, but the limit is {_MAX_PARENTS} individual tasks plus one list of steps")
+                f"{step.ref}: waits for {len(step._parents)} tasks, but the limit is {_MAX_PARENTS} individual tasks plus one list of steps"
+            )
 
     def _group(self, steps: list[typing.Any], ref: str) -> str:
         """Puts the steps into a group, and returns its name."""
@@ -7616,11 +7937,13 @@ class Workflow:
         if ungrouped + (len(self._steps) > _MAX_STEPS) > _MAX_STEPS:
             raise ValueError(
                 f"{ungrouped} steps have `undo` or wait for a group, but a workflow that is sent in several requests is limited to "
-                f"{_MAX_STEPS - 1} such steps")
+                f"{_MAX_STEPS - 1} such steps"
+            )
         if sizes.total() > _MAX_GROUPED_STEPS or len(sizes) > _MAX_GROUPS:
             raise ValueError(
                 f"a workflow is limited to {_MAX_GROUPED_STEPS} steps in {_MAX_GROUPS} groups, but this one has {sizes.total()} steps in "
-                f"{len(sizes)} groups")
+                f"{len(sizes)} groups"
+            )
         if name := next((name for name, members in self._awaited_groups.items() if len(members) != sizes[name]), None):
             raise ValueError(f"a step waits for some steps of the group {name!r}, but must wait for all of them")
 
@@ -7641,8 +7964,14 @@ class Workflow:
             self._parts = [current_codec().write_tasks(part) for part in ({"idempotency_key": f"{uuid.uuid4()}"} | first, *rest)]
         with submission_headers(self._types, are_declared=bool(self._types)) as headers:
             response = await client._request(
-                "POST", "/api/workflows", self._parts[0], timeout=(total or self._part_budget(client)).remaining(), is_idempotent=True,
-                headers=headers, required={"id": str, "tasks": list})
+                "POST",
+                "/api/workflows",
+                self._parts[0],
+                timeout=(total or self._part_budget(client)).remaining(),
+                is_idempotent=True,
+                headers=headers,
+                required={"id": str, "tasks": list},
+            )
             handle = WorkflowHandle(response["id"], _workflow=self, _ids={task["ref"]: task["id"] for task in response["tasks"]})
             await handle._send_rest(client, headers, total)
         return handle
@@ -7714,7 +8043,8 @@ class WorkflowHandle(TaskHandle[None]):
             while True:
                 try:
                     response = await client._request(
-                        "POST", f"{path}/tasks", part, timeout=budget.remaining(), is_idempotent=True, headers=headers, required={"tasks": list})
+                        "POST", f"{path}/tasks", part, timeout=budget.remaining(), is_idempotent=True, headers=headers, required={"tasks": list}
+                    )
                     break
                 except Refused as error:
                     if error.status != 409 or f"{error.problem.get('type')}".endswith("#older-member"):
@@ -7839,8 +8169,25 @@ if typing.TYPE_CHECKING:
 
 # Later names are left out, so that they do not replace a program's own names in `from apus import *`.
 __all__ = [
-    "Call", "Client", "Context", "Failure", "Later", "Refused", "Stopped", "Task", "TaskFailed", "TaskHandle", "Unavailable",
-    "Undecodable", "Worker", "around", "current", "lifespan", "submit_many", "task", "work",
+    "Call",
+    "Client",
+    "Context",
+    "Failure",
+    "Later",
+    "Refused",
+    "Stopped",
+    "Task",
+    "TaskFailed",
+    "TaskHandle",
+    "Unavailable",
+    "Undecodable",
+    "Worker",
+    "around",
+    "current",
+    "lifespan",
+    "submit_many",
+    "task",
+    "work",
 ]
 
 # Tracebacks and pickles name these classes as `apus.NAME`, whichever module defines them.

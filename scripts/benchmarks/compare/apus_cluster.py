@@ -29,7 +29,14 @@ def connect(index):
 """
 
     def __init__(
-        self, name: str, python: str, nodes: int, *, workers: int = WORKERS, first_worker_node: int = 0, client_nodes: int | None = None,
+        self,
+        name: str,
+        python: str,
+        nodes: int,
+        *,
+        workers: int = WORKERS,
+        first_worker_node: int = 0,
+        client_nodes: int | None = None,
         is_earlier: bool = False,
     ) -> None:
         """`client_nodes` limits the clients to that many nodes. With `is_earlier`, it runs the baseline executable and library."""

@@ -26,7 +26,7 @@ class Load:
     #: The seconds between two submissions of one client.
     pause: float = 0
     #: Limits the backlog of a queue that accepts jobs much faster than it runs them.
-    max_jobs: int = 10 ** 9
+    max_jobs: int = 10**9
 
 
 def run_client(app: typing.Any, index: int, load: Load, start: int, report: typing.TextIO) -> None:

@@ -166,8 +166,12 @@ class Deployment(abc.ABC):
             jobs_per_second=count / (max(started for _, started in jobs) - start),
             submit_ms=statistics.median(latency for report in reports for latency in report["latencies"]) * 1e3,
             start_ms=statistics.median(started - submitted for submitted, started in jobs) * 1e3,
-            server_us=usage.server_cpu / count * 1e6, client_us=sum(report["cpu"] for report in reports) / count * 1e6,
-            worker_us=usage.worker_cpu / count * 1e6, job_count=count, usage=usage)
+            server_us=usage.server_cpu / count * 1e6,
+            client_us=sum(report["cpu"] for report in reports) / count * 1e6,
+            worker_us=usage.worker_cpu / count * 1e6,
+            job_count=count,
+            usage=usage,
+        )
 
     def start_meter(self) -> collections.abc.Callable[[], Usage]:
         """Returns a function that returns the usage since now. Counting messages takes CPU time, which is left out."""

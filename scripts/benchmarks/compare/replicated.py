@@ -57,7 +57,8 @@ if __name__ == "__main__":
             (self.home / f"{index}.conf").write_text(
                 f'server_name: n{index}\nlisten: "127.0.0.1:{ports[index]}"\n'
                 f'jetstream {{ store_dir: "{self.home}/{index}", sync_interval: always }}\n'
-                f'cluster {{ name: jobs, listen: "127.0.0.1:{ports[3 + index]}", routes: [{routes}] }}\n')
+                f'cluster {{ name: jobs, listen: "127.0.0.1:{ports[3 + index]}", routes: [{routes}] }}\n'
+            )
             self.start_server("nats-server", "-c", f"{index}.conf")
         self.wait_until("a leader", lambda: (self.home / "output").read_text().count("metadata leader") >= 3)
         # A single client connects to the stream's leader, which saves it a hop.
@@ -115,13 +116,23 @@ if __name__ == "__main__":
         members = "".join(f"cluster_formation.classic_config.nodes.{index + 1} = r{index}@localhost\n" for index in range(3))
         for index in range(3):
             (self.home / f"{index}.conf").write_text(
-                f"listeners.tcp.1 = 127.0.0.1:{ports[index]}\ncluster_formation.peer_discovery_backend = classic_config\n{members}")
-            self.start_server("rabbitmq-server", environment={
-                "HOME": f"{self.home}", "ERL_EPMD_PORT": f"{epmd_port}", "ERL_EPMD_ADDRESS": "127.0.0.1",
-                "RABBITMQ_NODENAME": f"r{index}@localhost", "RABBITMQ_DIST_PORT": f"{ports[3 + index]}",
-                "RABBITMQ_CONFIG_FILE": f"{self.home}/{index}.conf", "RABBITMQ_MNESIA_BASE": f"{self.home}/data",
-                "RABBITMQ_LOG_BASE": f"{self.home}/logs", "RABBITMQ_ENABLED_PLUGINS_FILE": f"{self.home}/plugins",
-                "RABBITMQ_SERVER_ADDITIONAL_ERL_ARGS": "-kernel inet_dist_use_interface {127,0,0,1}"})
+                f"listeners.tcp.1 = 127.0.0.1:{ports[index]}\ncluster_formation.peer_discovery_backend = classic_config\n{members}"
+            )
+            self.start_server(
+                "rabbitmq-server",
+                environment={
+                    "HOME": f"{self.home}",
+                    "ERL_EPMD_PORT": f"{epmd_port}",
+                    "ERL_EPMD_ADDRESS": "127.0.0.1",
+                    "RABBITMQ_NODENAME": f"r{index}@localhost",
+                    "RABBITMQ_DIST_PORT": f"{ports[3 + index]}",
+                    "RABBITMQ_CONFIG_FILE": f"{self.home}/{index}.conf",
+                    "RABBITMQ_MNESIA_BASE": f"{self.home}/data",
+                    "RABBITMQ_LOG_BASE": f"{self.home}/logs",
+                    "RABBITMQ_ENABLED_PLUGINS_FILE": f"{self.home}/plugins",
+                    "RABBITMQ_SERVER_ADDITIONAL_ERL_ARGS": "-kernel inet_dist_use_interface {127,0,0,1}",
+                },
+            )
             # The first node creates the cookie that all three share.
             self.wait_until("the Erlang cookie", (self.home / ".erlang.cookie").exists)
         self.call_app("create_queue")
@@ -182,8 +193,23 @@ if __name__ == "__main__":
         for index, port in enumerate(self.ports):
             (self.home / f"{index}").mkdir()
             self.start_server(
-                "redis-server", "--bind", "127.0.0.1", "--port", port, "--dir", self.home / f"{index}", "--save", "", "--appendonly", "yes",
-                "--appendfsync", "always", "--repl-diskless-sync-delay", 0, *(["--replicaof", "127.0.0.1", self.ports[0]] if index else []))
+                "redis-server",
+                "--bind",
+                "127.0.0.1",
+                "--port",
+                port,
+                "--dir",
+                self.home / f"{index}",
+                "--save",
+                "",
+                "--appendonly",
+                "yes",
+                "--appendfsync",
+                "always",
+                "--repl-diskless-sync-delay",
+                0,
+                *(["--replicaof", "127.0.0.1", self.ports[0]] if index else []),
+            )
         self.wait_until("Redis", lambda: "Ready to accept" in (self.home / "output").read_text())
 
 

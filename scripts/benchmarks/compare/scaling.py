@@ -18,8 +18,11 @@ def measure_idle_usage(clusters: list[Apus], seconds: float) -> dict[str, Usage]
     usages = {name: stop_meter() for name, stop_meter in meters.items()}
     print()
     for name, usage in usages.items():
-        print(f"idle, {name}: servers {usage.server_cpu / usage.seconds:.1%} of a core, workers {usage.worker_cpu / usage.seconds:.1%}, "
-              f"{usage.messages / usage.message_seconds:.0f} messages/s", flush=True)
+        print(
+            f"idle, {name}: servers {usage.server_cpu / usage.seconds:.1%} of a core, workers {usage.worker_cpu / usage.seconds:.1%}, "
+            f"{usage.messages / usage.message_seconds:.0f} messages/s",
+            flush=True,
+        )
     return usages
 
 

@@ -21,8 +21,12 @@ from benchmarks.compare.single_copy import Beanstalkd, Celery, Dramatiq, SingleR
 ROUNDS = int(os.environ.get("APUS_BENCH_ROUNDS", "5"))
 SECONDS = 1.5
 LOADS = {
-    "1 client": Load(1, SECONDS), "4 clients": Load(4, SECONDS), "32 clients": Load(32, SECONDS),
-    "batches of 1,000": Load(1, SECONDS, batch=1000, max_jobs=5000), "one job every 10 ms": Load(1, SECONDS, pause=0.01)}
+    "1 client": Load(1, SECONDS),
+    "4 clients": Load(4, SECONDS),
+    "32 clients": Load(32, SECONDS),
+    "batches of 1,000": Load(1, SECONDS, batch=1000, max_jobs=5000),
+    "one job every 10 ms": Load(1, SECONDS, pause=0.01),
+}
 CLIENT_LIBRARIES = ["nats-py", "pika", "redis", "psycopg[binary]", "greenstalk", "dramatiq", "celery", "packaging"]
 
 
@@ -49,8 +53,14 @@ def median_ratio(numerators: list[Result], denominators: list[Result], field: st
 
 def print_table(title: str, results: dict[str, list[Result]]) -> None:
     """The ratios relate each row to the first."""
-    columns = {"jobs_per_second": "jobs/s", "submit_ms": "submit ms", "start_ms": "start ms", "server_us": "server µs", "client_us": "client µs",
-               "worker_us": "worker µs"}
+    columns = {
+        "jobs_per_second": "jobs/s",
+        "submit_ms": "submit ms",
+        "start_ms": "start ms",
+        "server_us": "server µs",
+        "client_us": "client µs",
+        "worker_us": "worker µs",
+    }
     print(f"\n{title}\n{'':28}" + "".join(f"{label:>11}" for label in columns.values()) + "  first's rate / this  server µs / first's")
     first = next(iter(results.values()))
     for name, rounds in results.items():
@@ -81,11 +91,22 @@ def compare_queues() -> None:
     earlier = [Apus("Apus, earlier", python, 3, is_earlier=True)] if "APUS_BENCH_EARLIER_BINARY" in os.environ else []
     groups: dict[str, list[Deployment]] = {
         "two synced copies": [
-            Apus("Apus", python, 3), *earlier, Nats("NATS JetStream", python), RabbitMQ("RabbitMQ", python), Redis("Redis with a replica", python),
-            PostgreSQL("PostgreSQL", python), RabbitMQ("RabbitMQ, prefetch 100", python, prefetch=100)],
+            Apus("Apus", python, 3),
+            *earlier,
+            Nats("NATS JetStream", python),
+            RabbitMQ("RabbitMQ", python),
+            Redis("Redis with a replica", python),
+            PostgreSQL("PostgreSQL", python),
+            RabbitMQ("RabbitMQ, prefetch 100", python, prefetch=100),
+        ],
         "one synced copy": [
-            Apus("Apus", python, 1), Beanstalkd("beanstalkd", python), SingleRedis("Redis", python), Dramatiq("Dramatiq", python),
-            Celery("Celery", python)]}
+            Apus("Apus", python, 1),
+            Beanstalkd("beanstalkd", python),
+            SingleRedis("Redis", python),
+            Dramatiq("Dramatiq", python),
+            Celery("Celery", python),
+        ],
+    }
     for group, deployments in groups.items():
         with running(deployments) as started:
             for name, load in LOADS.items():

@@ -65,8 +65,25 @@ if typing.TYPE_CHECKING:
 
 # Later names are left out, so that they do not replace a program's own names in `from apus import *`.
 __all__ = [
-    "Call", "Client", "Context", "Failure", "Later", "Refused", "Stopped", "Task", "TaskFailed", "TaskHandle", "Unavailable",
-    "Undecodable", "Worker", "around", "current", "lifespan", "submit_many", "task", "work",
+    "Call",
+    "Client",
+    "Context",
+    "Failure",
+    "Later",
+    "Refused",
+    "Stopped",
+    "Task",
+    "TaskFailed",
+    "TaskHandle",
+    "Unavailable",
+    "Undecodable",
+    "Worker",
+    "around",
+    "current",
+    "lifespan",
+    "submit_many",
+    "task",
+    "work",
 ]
 
 # Tracebacks and pickles name these classes as `apus.NAME`, whichever module defines them.

@@ -12,8 +12,11 @@ from apus.worker import command
 
 
 def main(arguments: list[str] | None = None) -> int:
-    parser = argparse.ArgumentParser("python -m apus", description="Runs Python functions for the tasks of an Apus cluster.",
-                                     epilog="If the cluster requires a token, set the environment variable APUS_TOKEN.")
+    parser = argparse.ArgumentParser(
+        "python -m apus",
+        description="Runs Python functions for the tasks of an Apus cluster.",
+        epilog="If the cluster requires a token, set the environment variable APUS_TOKEN.",
+    )
     commands = parser.add_subparsers(dest="command", required=True, metavar="COMMAND")
     command.add(commands.add_parser("worker", help="run tasks in supervised worker processes"))
     declare.add(commands.add_parser("declare", help="send the code's task types, queues and schedules to the cluster"))

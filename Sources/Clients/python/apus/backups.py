@@ -56,7 +56,7 @@ class _BackupTransport(Transport):
 def _last_line(lines: bytes) -> dict[str, typing.Any]:
     """Parses the last line. Returns an empty dict if it is not a JSON object."""
     try:
-        line = json.loads(lines[lines.rfind(b"\n", 0, -1) + 1:])
+        line = json.loads(lines[lines.rfind(b"\n", 0, -1) + 1 :])
     except ValueError:
         return {}
     return line if isinstance(line, dict) else {}

@@ -52,8 +52,13 @@ async def _submit_batch(client: Operations, calls: list[Call[R]], total: TimeBud
     while pending:
         with submission_headers(call.definition.name for call in calls) as headers:
             response = await client._post_tasks(
-                "/api/tasks/batch", list(pending.values()), timeout=budget.remaining(), is_idempotent=is_idempotent, headers=headers,
-                required={"results": list})
+                "/api/tasks/batch",
+                list(pending.values()),
+                timeout=budget.remaining(),
+                is_idempotent=is_idempotent,
+                headers=headers,
+                required={"results": list},
+            )
         problem = None
         for index, result in zip(list(pending), response["results"]):
             if "id" in result:

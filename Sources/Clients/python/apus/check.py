@@ -16,7 +16,8 @@ def add(parser: argparse.ArgumentParser) -> None:
     """Adds the command's arguments to a parser."""
     parser.description = (
         "Imports the modules, validates their options, and lists each task type with its policy and schedules. With a node, it also shows "
-        "what `declare` would change.")
+        "what `declare` would change."
+    )
     parser.add_argument("modules", nargs="+", metavar="MODULE", help="modules to import; see `declare --help`")
     parser.add_argument("--app", metavar="NAME", help="the app to compare with; see `declare --help`")
     parser.add_argument("--node", nargs="+", action="extend", default=[], metavar="URL", help="nodes to compare with (default: APUS_URL)")
@@ -70,8 +71,10 @@ def _rows(declaration: declare.Declaration, next_firings: dict[str, typing.Any])
     for task_type, definition in sorted(default_registry.definitions.items()):
         if task_type != definition.name:
             continue
-        firings = [declare.summarize(schedule) + (f", next at {next_firings[name]}" if name in next_firings else "")
-                   for name, schedule in named_schedules(definition)] or ["-"]
+        firings = [
+            declare.summarize(schedule) + (f", next at {next_firings[name]}" if name in next_firings else "")
+            for name, schedule in named_schedules(definition)
+        ] or ["-"]
         rows.append((task_type, _executor(definition), declare.summarize(declaration["types"][task_type]) or "-", firings[0]))
         rows += [("", "", "", firing) for firing in firings[1:]]
     return rows

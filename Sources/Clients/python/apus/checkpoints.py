@@ -103,5 +103,6 @@ class AttemptState:
 
     def reject_steps(self, function: str) -> None:
         if self.steps:
-            raise RuntimeError(f"{function} cannot be combined with apus.step or apus.sleep, which use the task's checkpoint: return the "
-                               "value from a step instead")
+            raise RuntimeError(
+                f"{function} cannot be combined with apus.step or apus.sleep, which use the task's checkpoint: return the value from a step instead"
+            )

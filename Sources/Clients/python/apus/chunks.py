@@ -39,8 +39,12 @@ class ChunkDefinition(Definition):
             raise ValueError(f"{self.name}: chunk must be between 1 and 1000, got {self.chunk}")
         super().check()
 
-    def prepare(self, payloads: list[typing.Any], context: Context) -> tuple[
-        collections.abc.Sequence[typing.Any], dict[str, typing.Any], ResultWriter,
+    def prepare(
+        self, payloads: list[typing.Any], context: Context
+    ) -> tuple[
+        collections.abc.Sequence[typing.Any],
+        dict[str, typing.Any],
+        ResultWriter,
     ]:
         (name,) = self.parameters
         rows: list[typing.Any] = []

@@ -97,7 +97,12 @@ class Client:
         return dict(write_backup(self._operations._nodes, self.timeout, path, only_settings))
 
     def restore(
-        self, path: str | os.PathLike[str], *, paused: bool = False, keep_settings: bool = False, foreign: bool = False,
+        self,
+        path: str | os.PathLike[str],
+        *,
+        paused: bool = False,
+        keep_settings: bool = False,
+        foreign: bool = False,
     ) -> dict[str, typing.Any]:
         """Imports a backup, skipping tasks that the cluster already has. Returns the totals of the responses to `POST /api/import`.
 

@@ -149,8 +149,13 @@ class Codec(PlainCodec):
         if isinstance(key, str) and "{{" in key and self.covers(task_type):
             raise ValueError(f"unique: nodes cannot expand the template {key!r}, because the payload is encoded; pass a literal key or a function")
         return {
-            name: self.write(task_type, value, "payload") if name in ("payload", "data")
-            else self.write_tasks(value) if name in _MEMBERS_WITH_TASKS else value for name, value in body.items()}
+            name: self.write(task_type, value, "payload")
+            if name in ("payload", "data")
+            else self.write_tasks(value)
+            if name in _MEMBERS_WITH_TASKS
+            else value
+            for name, value in body.items()
+        }
 
     def read(self, value: typing.Any) -> typing.Any:
         if is_encoded(value):

@@ -90,8 +90,11 @@ def _object_state(value: typing.Any) -> dict[str, typing.Any] | None:
         return state | (value.__pydantic_extra__ or {}) | (getattr(value, "__pydantic_private__", None) or {})
     if dataclasses.is_dataclass(kind):
         # Caches, and the bookkeeping of Python and SQLAlchemy, are not part of the value.
-        state = {name: item for name, item in getattr(value, "__dict__", {}).items()
-                 if not name.startswith(("__", "_sa_")) and not isinstance(getattr(kind, name, None), functools.cached_property)}
+        state = {
+            name: item
+            for name, item in getattr(value, "__dict__", {}).items()
+            if not name.startswith(("__", "_sa_")) and not isinstance(getattr(kind, name, None), functools.cached_property)
+        }
         for field in dataclasses.fields(kind):
             state[field.name] = getattr(value, field.name, ABSENT)
             if not field.init and not field.compare:
@@ -121,8 +124,10 @@ def _is_equal(sent: typing.Any, received: typing.Any) -> bool:
 
 def _describe_change(sent: typing.Any, received: typing.Any, path: str) -> str:
     if hasattr(sent, "get_secret_value"):
-        return (f"{path}: a secret is not sent, because nodes store payloads and the dashboard shows them. Pass a name that the worker "
-                "looks up, or declare the field as str and encrypt payloads with apus.use_codec")
+        return (
+            f"{path}: a secret is not sent, because nodes store payloads and the dashboard shows them. Pass a name that the worker "
+            "looks up, or declare the field as str and encrypt payloads with apus.use_codec"
+        )
     fix = _GENERAL_FIX
     if isinstance(sent, (datetime.datetime, datetime.time)) and type(sent) is type(received) and (sent.fold or sent.tzinfo != received.tzinfo):
         fix = "Use a datetime with a time zone, such as UTC"

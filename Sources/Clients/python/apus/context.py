@@ -38,8 +38,12 @@ class Later(BaseException):
     """
 
     def __init__(
-        self, seconds: Duration | None = None, *, signal: str | collections.abc.Sequence[str] = (),
-        task: TaskId | collections.abc.Sequence[TaskId] = (), any: bool = False,
+        self,
+        seconds: Duration | None = None,
+        *,
+        signal: str | collections.abc.Sequence[str] = (),
+        task: TaskId | collections.abc.Sequence[TaskId] = (),
+        any: bool = False,
     ) -> None:
         signals, tasks = as_list(signal), option_to_json(as_list(task))
         if seconds is None and not signals and not tasks:
@@ -107,10 +111,20 @@ class Context:
     def _from_lease(cls, task: dict[str, typing.Any], **private_fields: typing.Any) -> Context:
         """`task` is as in the response of `POST /api/leases`."""
         return cls(
-            id=task["id"], task_type=task["task_type"], queue=task["queue"], attempt=task["attempt"], token=task["token"],
-            deadline=time.monotonic() + task["timeout"], metadata=task["metadata"], parents=task["parents"], checkpoint=task.get("checkpoint"),
+            id=task["id"],
+            task_type=task["task_type"],
+            queue=task["queue"],
+            attempt=task["attempt"],
+            token=task["token"],
+            deadline=time.monotonic() + task["timeout"],
+            metadata=task["metadata"],
+            parents=task["parents"],
+            checkpoint=task.get("checkpoint"),
             # A chunk has no id, and must not expose the state of one of its tasks.
-            awaited=task.get("awaited", []) if task["id"] else [], _has_pages=bool(task["id"] and task.get("paged_parents")), **private_fields)
+            awaited=task.get("awaited", []) if task["id"] else [],
+            _has_pages=bool(task["id"] and task.get("paged_parents")),
+            **private_fields,
+        )
 
     @property
     def is_stopping(self) -> bool:
@@ -176,8 +190,12 @@ class Context:
         return current_codec().require_decoded(parent.get("result"), "result of a parent")
 
     def wait(
-        self, signal: str | collections.abc.Sequence[str] = (), seconds: Duration | None = None, *,
-        task: TaskId | collections.abc.Sequence[TaskId] = (), any: bool = False,
+        self,
+        signal: str | collections.abc.Sequence[str] = (),
+        seconds: Duration | None = None,
+        *,
+        task: TaskId | collections.abc.Sequence[TaskId] = (),
+        any: bool = False,
     ) -> typing.Any:
         """Returns the value of a signal or the result of a task, or None after `seconds`. For several, returns a list, signals first.
 
@@ -206,8 +224,12 @@ class Context:
         if not is_satisfied and (seconds is None or not state.waits.is_replay(missing)):
             # A wait without a timeout can be repeated, so the task wakes up in time to renew the files of its steps.
             limit = STEP_FILE_SECONDS if seconds is None and state.steps and state.steps.has_files else seconds
-            later = Later(limit, signal=[name for name, key in zip(signals, signal_keys) if key in missing],
-                          task=[id for id, key in zip(tasks, task_keys) if key in missing], any=any)
+            later = Later(
+                limit,
+                signal=[name for name, key in zip(signals, signal_keys) if key in missing],
+                task=[id for id, key in zip(tasks, task_keys) if key in missing],
+                any=any,
+            )
             if seconds is not None:
                 later._wait_counts = state.waits.counts_after_suspending(missing)
             raise self._suspend(later, is_binding=state.steps is not None)

@@ -27,13 +27,22 @@ def add(parser: argparse.ArgumentParser) -> None:
     """Adds the command's arguments to a parser."""
     parser.description = (
         "Makes the cluster accept these task types before a worker has connected, and sets their defaults, queue limits and schedules. "
-        "Whatever the app declared earlier and no longer declares is removed. Settings made by an operator are kept.")
-    parser.add_argument("modules", nargs="+", metavar="MODULE", help=(
-        "modules to import: shop.tasks, shop/tasks.py, or 'shop.*' for every `tasks` module in the package `shop`"
-    ))
-    parser.add_argument("--app", metavar="NAME", help=(
-        "the app that owns the declaration (default: the package of the modules; required if they have none). Name all modules of an app "
-        "in one command, because whatever they do not declare is removed"))
+        "Whatever the app declared earlier and no longer declares is removed. Settings made by an operator are kept."
+    )
+    parser.add_argument(
+        "modules",
+        nargs="+",
+        metavar="MODULE",
+        help=("modules to import: shop.tasks, shop/tasks.py, or 'shop.*' for every `tasks` module in the package `shop`"),
+    )
+    parser.add_argument(
+        "--app",
+        metavar="NAME",
+        help=(
+            "the app that owns the declaration (default: the package of the modules; required if they have none). Name all modules of an app "
+            "in one command, because whatever they do not declare is removed"
+        ),
+    )
     parser.add_argument("--dry-run", action="store_true", help="only show what would change")
     parser.add_argument("--node", nargs="+", action="extend", default=[], metavar="URL", help="nodes to try, in order (default: APUS_URL)")
     parser.add_argument("--timeout", type=float, default=30, metavar="S", help="seconds to wait for a node to respond (default: 30)")
@@ -51,7 +60,8 @@ def run(options: argparse.Namespace) -> int:
     app = app_of(options)
     if not app:
         return _fail(
-            f"{options.modules[0]!r} is not in a package, so its name may clash with other projects; set an app name, such as --app shop", EXIT_USAGE)
+            f"{options.modules[0]!r} is not in a package, so its name may clash with other projects; set an app name, such as --app shop", EXIT_USAGE
+        )
     try:
         client = apus.Client(*options.node, timeout=options.timeout)
         preview = None if options.app or options.dry_run else client.call("PUT", f"/api/apps/{app}?dry_run=true", declaration)
@@ -102,11 +112,16 @@ def _warn_of_collisions(client: apus.Client, app: str, declaration: Declaration)
         return
     for other in others:
         for name in sorted(declaration["types"].keys() & other["types"]):
-            print(f"warning: app {other['name']!r} also declares the task type {name!r}, so the workers of both apps take each other's tasks. "
-                  f"Unless it is the same function, rename it: @apus.task(task_type=\"{app}.{name}\")", file=sys.stderr)
+            print(
+                f"warning: app {other['name']!r} also declares the task type {name!r}, so the workers of both apps take each other's tasks. "
+                f'Unless it is the same function, rename it: @apus.task(task_type="{app}.{name}")',
+                file=sys.stderr,
+            )
         for name in sorted(declaration["schedules"].keys() & other["schedules"]):
-            print(f"warning: app {other['name']!r} also declares the schedule {name!r}, and only one of the two fires. "
-                  f"Rename it: name=\"{app}.{name}\"", file=sys.stderr)
+            print(
+                f'warning: app {other["name"]!r} also declares the schedule {name!r}, and only one of the two fires. Rename it: name="{app}.{name}"',
+                file=sys.stderr,
+            )
 
 
 def load(patterns: list[str]) -> tuple[Declaration, list[str]]:
@@ -147,7 +162,8 @@ def parts(registry: apus.Registry) -> Declaration:
         for name, schedule in named_schedules(definition):
             if existing := declaration["schedules"].get(name):
                 raise ValueError(
-                    f"{existing['task']['task_type']!r} and {task_type!r} both have a schedule named {name!r}; remove one, or rename it with name=")
+                    f"{existing['task']['task_type']!r} and {task_type!r} both have a schedule named {name!r}; remove one, or rename it with name="
+                )
             declaration["schedules"][name] = schedule
     return declaration
 

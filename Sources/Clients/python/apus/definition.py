@@ -98,8 +98,11 @@ class Definition:
     @functools.cached_property
     def required(self) -> list[str]:
         """The parameters without a default."""
-        return [name for name, parameter in self.signature.parameters.items()
-                if parameter.default is parameter.empty and parameter.kind not in (parameter.VAR_POSITIONAL, parameter.VAR_KEYWORD)]
+        return [
+            name
+            for name, parameter in self.signature.parameters.items()
+            if parameter.default is parameter.empty and parameter.kind not in (parameter.VAR_POSITIONAL, parameter.VAR_KEYWORD)
+        ]
 
     @functools.cached_property
     def result(self) -> Serializer:
@@ -137,7 +140,8 @@ class Definition:
         if self.required and any("args" not in schedule and "kwargs" not in schedule for schedule in self.schedules):
             name = self.required[0]
             raise TypeError(
-                f"{self.name}({name}): this parameter needs a default, or a value in the schedule: apus.every(60, kwargs={{\"{name}\": ...}})")
+                f'{self.name}({name}): this parameter needs a default, or a value in the schedule: apus.every(60, kwargs={{"{name}": ...}})'
+            )
 
     def check_annotations(self) -> None:
         """The checks that need resolved annotations. Raises `NameError` if one cannot be resolved."""
@@ -151,7 +155,8 @@ class Definition:
         unique = options.get("unique")
         if isinstance(unique, dict) and unique.get("on_repeat") == "append" and not self.has_payload and not self.gathering:
             raise TypeError(
-                f'{self.name}: a function with "append" must take exactly one parameter, a list that receives the items of all submissions')
+                f'{self.name}: a function with "append" must take exactly one parameter, a list that receives the items of all submissions'
+            )
 
     # Submitting
 
@@ -162,7 +167,8 @@ class Definition:
         if steps and (self.has_payload or self.chunk):
             raise TypeError(
                 f"{self.name}: a function with a raw payload or `chunk` cannot take a step as an argument. List the steps in `after`, and read "
-                "`results()`")
+                "`results()`"
+            )
         if self.has_payload:
             values = {"payload": None} | bound
         else:
@@ -241,7 +247,7 @@ class Definition:
         """Returns the positional and keyword arguments for the function, and a function that converts its result to JSON."""
         names, payload = list(self.parameters), current_codec().decoded(payload, "payload")
         if self.has_payload:
-            arguments = [self._load_argument(names[0], payload, "payload"), context][:len(names)] if names else []
+            arguments = [self._load_argument(names[0], payload, "payload"), context][: len(names)] if names else []
             if arguments and isinstance(arguments[0], list):
                 context._known["batch"] = None, list(payload), list(arguments[0])
             return arguments, {}, self._write_result
@@ -326,7 +332,8 @@ class Placeholder:
     @staticmethod
     def stands_for(argument: typing.Any) -> bool:
         return isinstance(argument, Placeholder) or (
-            isinstance(argument, (list, tuple)) and bool(argument) and all(isinstance(item, Placeholder) for item in argument))
+            isinstance(argument, (list, tuple)) and bool(argument) and all(isinstance(item, Placeholder) for item in argument)
+        )
 
 
 @dataclasses.dataclass(frozen=True)
@@ -351,7 +358,8 @@ class Call(typing.Generic[R]):
         if self.promised:
             raise TypeError(
                 f"{self.definition.name}({next(iter(self.promised))}): this argument is a workflow step, so add the call to that workflow instead "
-                "of submitting it")
+                "of submitting it"
+            )
         return {"task_type": self.definition.name, "payload": self.payload} | self.options
 
 

@@ -21,7 +21,10 @@ _DRIVERS = {
     **dict.fromkeys(("django.db.backends.utils", "django.db.backends.base", "django.utils.connection"), ("django", "%s")),
     **dict.fromkeys(("MySQLdb", "pymysql", "mysql", "mariadb", "aiomysql", "asyncmy"), ("MySQL", "")),
     **dict.fromkeys(("oracledb", "cx_Oracle"), ("Oracle", "")),
-    "pymssql": ("SQL Server", ""), "pyodbc": ("ODBC", ""), "duckdb": ("DuckDB", ""), "_duckdb": ("DuckDB", ""),
+    "pymssql": ("SQL Server", ""),
+    "pyodbc": ("ODBC", ""),
+    "duckdb": ("DuckDB", ""),
+    "_duckdb": ("DuckDB", ""),
 }
 _SQLALCHEMY_CLASSES = {"Session", "scoped_session", "Connection", "AsyncSession", "async_scoped_session", "AsyncConnection"}
 #: How many layers of wrappers are searched for the driver's object.
@@ -83,8 +86,10 @@ class SQLAlchemyAdapter:
         try:
             bind = self.source.get_bind(clause=self._clause) if hasattr(self.source, "get_bind") else self.source
         except self._sqlalchemy.exc.UnboundExecutionError:
-            raise TypeError(f"this {qualified_type_name(source)} has no default bind: pass the connection to the database that has "
-                            'the outbox, such as session.connection(bind_arguments={"mapper": Order})') from None
+            raise TypeError(
+                f"this {qualified_type_name(source)} has no default bind: pass the connection to the database that has "
+                'the outbox, such as session.connection(bind_arguments={"mapper": Order})'
+            ) from None
         self.vendor: str = bind.dialect.name
 
     def execute(self, sql: str, parameters: tuple[typing.Any, ...] = ()) -> typing.Any:
@@ -116,8 +121,10 @@ def adapt_database(source: typing.Any) -> DatabaseAdapter:
     is_sqlalchemy = any(("sqlalchemy", name) in classes for name in _SQLALCHEMY_CLASSES)
     adapter = SQLAlchemyAdapter(source) if is_sqlalchemy else DriverAdapter(source)
     if adapter.vendor not in _SUPPORTED_VENDORS:
-        raise TypeError(f"the outbox needs PostgreSQL or SQLite, but this {qualified_type_name(source)} uses {adapter.vendor}: "
-                        "call submit() after the commit instead")
+        raise TypeError(
+            f"the outbox needs PostgreSQL or SQLite, but this {qualified_type_name(source)} uses {adapter.vendor}: "
+            "call submit() after the commit instead"
+        )
     return adapter
 
 

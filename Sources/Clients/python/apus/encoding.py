@@ -79,10 +79,10 @@ def truncate_middle(text: str, limit: int, gap: str = " ...\n  ... ") -> str:
     if len(data) <= limit:
         return text
     third = (limit - len(gap)) // 3
-    return data[:third].decode(errors="ignore") + gap + data[-2 * third:].decode(errors="ignore")
+    return data[:third].decode(errors="ignore") + gap + data[-2 * third :].decode(errors="ignore")
 
 
 def one_line(value: typing.Any, limit: int) -> str:
     """Collapses whitespace, and truncates to `limit` bytes."""
-    data = " ".join(safe_text(value)[:4 * limit].split()).encode()
-    return data.decode() if len(data) <= limit else data[:limit - 4].decode(errors="ignore") + " ..."
+    data = " ".join(safe_text(value)[: 4 * limit].split()).encode()
+    return data.decode() if len(data) <= limit else data[: limit - 4].decode(errors="ignore") + " ..."

@@ -19,7 +19,12 @@ class Failure(Exception):
     retry_after: float | datetime.timedelta | None = None
 
     def __init__(
-        self, message: str, *, type: str = "failure", retryable: bool = True, retry_after: float | datetime.timedelta | None = None,
+        self,
+        message: str,
+        *,
+        type: str = "failure",
+        retryable: bool = True,
+        retry_after: float | datetime.timedelta | None = None,
     ) -> None:
         super().__init__(message)
         self.type = type

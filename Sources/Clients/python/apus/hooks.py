@@ -52,5 +52,10 @@ class Hooks:
 def is_main_module_copy(known: Handler, function: Handler) -> bool:
     """Whether `known` is in `__main__`, and `function` is its copy from importing the same file by name."""
     one, other = (getattr(each, "__code__", None) for each in (known, function))
-    return bool(one and other and known.__module__ == "__main__" != function.__module__ and known.__qualname__ == function.__qualname__
-                and (one.co_filename, one.co_firstlineno) == (other.co_filename, other.co_firstlineno))
+    return bool(
+        one
+        and other
+        and known.__module__ == "__main__" != function.__module__
+        and known.__qualname__ == function.__qualname__
+        and (one.co_filename, one.co_firstlineno) == (other.co_filename, other.co_firstlineno)
+    )

@@ -25,8 +25,9 @@ GENERATED_KEY_SECONDS = 600
 MAX_KEY_SECONDS = 31_536_000
 FINAL_STATUSES = ("completed", "failed", "cancelled", "expired")
 #: Task types that nodes run themselves, so a worker might never receive them. `exec` exists only on nodes that are configured with programs.
-BUILTIN_TASK_TYPES = frozenset({
-    "data", "echo", "email", "exec", "fail", "for_each", "gather", "http", "image", "noop", "process", "send_email", "sleep"})
+BUILTIN_TASK_TYPES = frozenset(
+    {"data", "echo", "email", "exec", "fail", "for_each", "gather", "http", "image", "noop", "process", "send_email", "sleep"}
+)
 #: The payload member that holds the arguments which equal their defaults.
 DEFAULTS_MEMBER = "apus:defaults"
 #: The member of a serialized pydantic model that lists the fields which are not in `model_fields_set`.

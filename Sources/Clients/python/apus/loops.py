@@ -84,7 +84,7 @@ class LoopPosition:
         # An earlier attempt has finished all loops before the saved one.
         self.is_unfinished = self.index >= saved_index
         self.completed = completed if self.index == saved_index else 0
-        if saved_sums := saved.get("sums", [])[self.index:self.index + 1]:
+        if saved_sums := saved.get("sums", [])[self.index : self.index + 1]:
             self.sums.clear()
             self.sums.update(saved_sums[0])
         self.next_save = time.monotonic() + _FIRST_SAVE_SECONDS
@@ -122,5 +122,6 @@ class LoopPosition:
         text = to_json(checkpoint, "sums")
         if len(text) > MAX_CHECKPOINT_BYTES:
             raise ValueError(
-                f"the `sums` argument of apus.resume is {len(text)} bytes as JSON, but a checkpoint is limited to {MAX_CHECKPOINT_BYTES}")
+                f"the `sums` argument of apus.resume is {len(text)} bytes as JSON, but a checkpoint is limited to {MAX_CHECKPOINT_BYTES}"
+            )
         return typing.cast("dict[str, typing.Any]", json.loads(text))

@@ -104,13 +104,15 @@ def _django_hint() -> collections.abc.Iterator[None]:
         raise NotFound(
             f"the code cannot be imported\n{traceback.format_exc()}"
             "Django is not set up. Use `manage.py apus_worker`, `apus_declare` or `apus_check`, or set DJANGO_SETTINGS_MODULE and "
-            "name the module `apus.django_tasks` first: it sets up Django, and imports the `tasks` module of each installed app") from error
+            "name the module `apus.django_tasks` first: it sets up Django, and imports the `tasks` module of each installed app"
+        ) from error
 
 
 def _open_resources() -> dict[object, str]:
     """The threads and sockets of this process. A forked child would lack the threads, and share the sockets."""
     found: dict[object, str] = {
-        thread: f"a thread running ({thread.name!r})" for thread in threading.enumerate() if thread is not threading.main_thread()}
+        thread: f"a thread running ({thread.name!r})" for thread in threading.enumerate() if thread is not threading.main_thread()
+    }
     # The library closes the sockets of its own clients after a fork.
     client_sockets = {opened.fileno() for opened in fork_guard.sockets}
     for entry in os.listdir("/dev/fd"):

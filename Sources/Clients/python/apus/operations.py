@@ -85,7 +85,8 @@ class Operations:
         body = self._with_idempotency_key(body, timeout)
         with submission_headers([body["task_type"]], are_declared=is_declared) as headers:
             response = await self._post_tasks(
-                "/api/tasks", body, timeout=timeout, is_idempotent=body["idempotency_key"] is not None, headers=headers, required={"id": str})
+                "/api/tasks", body, timeout=timeout, is_idempotent=body["idempotency_key"] is not None, headers=headers, required={"id": str}
+            )
         return str(response["id"])
 
     async def submit(self, /, task_type: str, payload: typing.Any = None, **options: typing.Any) -> str:
@@ -193,7 +194,12 @@ class Operations:
         return bool((await self.call("POST", f"/api/signals/{path_segment(name)}{query}", value))["recorded"])
 
     async def upload(
-        self, file: bytes | str | os.PathLike[str], *, name: str | None = None, content_type: str | None = None, ttl: Duration | None = None,
+        self,
+        file: bytes | str | os.PathLike[str],
+        *,
+        name: str | None = None,
+        content_type: str | None = None,
+        ttl: Duration | None = None,
     ) -> str:
         """Stores bytes, or the file at a path, in the cluster for `ttl` (default: one day). Returns an ID for `download`."""
         if not isinstance(file, (bytes, bytearray, memoryview)):

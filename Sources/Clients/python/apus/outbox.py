@@ -45,12 +45,22 @@ class _Dialect:
 
 
 _POSTGRESQL = _Dialect(
-    id_column="BIGINT GENERATED ALWAYS AS IDENTITY PRIMARY KEY", random_key="gen_random_uuid()::text", timestamp_type="TIMESTAMPTZ",
-    now="statement_timestamp()", now_plus_seconds="statement_timestamp() + {} * interval '1 second'", task_size="octet_length(task)")
+    id_column="BIGINT GENERATED ALWAYS AS IDENTITY PRIMARY KEY",
+    random_key="gen_random_uuid()::text",
+    timestamp_type="TIMESTAMPTZ",
+    now="statement_timestamp()",
+    now_plus_seconds="statement_timestamp() + {} * interval '1 second'",
+    task_size="octet_length(task)",
+)
 # Without AUTOINCREMENT, SQLite reuses ids, and a slow relay could delete a row that it has not sent.
 _SQLITE = _Dialect(
-    id_column="INTEGER PRIMARY KEY AUTOINCREMENT", random_key="lower(hex(randomblob(16)))", timestamp_type="TEXT",
-    now="strftime('%Y-%m-%d %H:%M:%f', 'now')", now_plus_seconds="strftime('%Y-%m-%d %H:%M:%f', 'now', {} || ' seconds')", task_size="length(task)")
+    id_column="INTEGER PRIMARY KEY AUTOINCREMENT",
+    random_key="lower(hex(randomblob(16)))",
+    timestamp_type="TEXT",
+    now="strftime('%Y-%m-%d %H:%M:%f', 'now')",
+    now_plus_seconds="strftime('%Y-%m-%d %H:%M:%f', 'now', {} || ' seconds')",
+    task_size="length(task)",
+)
 _DIALECTS = {"postgresql": _POSTGRESQL, "sqlite": _SQLITE}
 
 
@@ -93,7 +103,8 @@ async def insert_task_async(cursor: typing.Any, body: dict[str, typing.Any]) -> 
 
 def _schema_statements(database: DatabaseAdapter) -> list[str]:
     sql = _DIALECTS[database.vendor]
-    return [f"""
+    return [
+        f"""
         CREATE TABLE IF NOT EXISTS apus_outbox (
             id {sql.id_column},
             key TEXT NOT NULL DEFAULT ({sql.random_key}),
@@ -103,7 +114,9 @@ def _schema_statements(database: DatabaseAdapter) -> list[str]:
             tries INTEGER NOT NULL DEFAULT 0,
             rests_until {sql.timestamp_type},
             is_refused BOOLEAN NOT NULL DEFAULT FALSE,
-            problem TEXT)""", "CREATE INDEX IF NOT EXISTS apus_outbox_resting ON apus_outbox (rests_until) WHERE rests_until IS NOT NULL"]
+            problem TEXT)""",
+        "CREATE INDEX IF NOT EXISTS apus_outbox_resting ON apus_outbox (rests_until) WHERE rests_until IS NOT NULL",
+    ]
 
 
 def _insert_statement(database: DatabaseAdapter) -> str:
@@ -141,8 +154,12 @@ def _check_insert(database: DatabaseAdapter) -> None:
     database.verify_insert()
     if has_autocommitted(database.driver_connection):
         # The stack level points at the caller of `submit_in`.
-        warnings.warn("submit_in was called in autocommit mode outside a transaction, so the task is already committed and a rollback "
-                      "will not undo it: begin a transaction first", RuntimeWarning, stacklevel=4)
+        warnings.warn(
+            "submit_in was called in autocommit mode outside a transaction, so the task is already committed and a rollback "
+            "will not undo it: begin a transaction first",
+            RuntimeWarning,
+            stacklevel=4,
+        )
 
 
 # The relay's side
@@ -172,7 +189,9 @@ class Table:
     """
 
     def __init__(
-        self, connection: typing.Any, guard: collections.abc.Callable[[], contextlib.AbstractContextManager[None]] = contextlib.nullcontext,
+        self,
+        connection: typing.Any,
+        guard: collections.abc.Callable[[], contextlib.AbstractContextManager[None]] = contextlib.nullcontext,
     ) -> None:
         self.connection = connection
         self.cursor = connection.cursor()
@@ -220,21 +239,28 @@ class Table:
             if sql is _POSTGRESQL and not self._try_lock():
                 return None
             # Always scans from the first row, because a transaction may commit long after others with higher ids.
-            return [Row(*row) for row in self._query(f"""
+            return [
+                Row(*row)
+                for row in self._query(
+                    f"""
                 SELECT id, key, ordering_key, {self._task_column} AS task, tries FROM (
                     SELECT *, sum(size) OVER (ORDER BY id) - size AS size_before FROM (
                         SELECT id, key, ordering_key, task, tries, {sql.task_size} AS size FROM apus_outbox
                         WHERE NOT is_refused AND (rests_until IS NULL OR rests_until <= {sql.now}) AND (ordering_key IS NULL OR ordering_key NOT IN (
                             SELECT ordering_key FROM apus_outbox WHERE rests_until > {sql.now} AND ordering_key IS NOT NULL) {skip})
                         ORDER BY id LIMIT {count}) AS oldest) AS summed
-                WHERE size_before < {size} ORDER BY id""", tuple(but))]
+                WHERE size_before < {size} ORDER BY id""",
+                    tuple(but),
+                )
+            ]
 
     def _try_lock(self) -> bool:
         # Rows are then read from a snapshot taken after the lock, and the relay cannot make an application's serializable transaction fail.
         self.cursor.execute("SET TRANSACTION ISOLATION LEVEL READ COMMITTED")
         ((is_locked, _),) = self._query(
             "SELECT pg_try_advisory_xact_lock(x'61707573'::int, 'apus_outbox'::regclass::oid::int), "
-            f"set_config('idle_in_transaction_session_timeout', '{_LOCK_IDLE_SECONDS}s', true)")
+            f"set_config('idle_in_transaction_session_timeout', '{_LOCK_IDLE_SECONDS}s', true)"
+        )
         return bool(is_locked)
 
     def settle(self, outcomes: dict[int, RowFailure | None]) -> None:
@@ -262,7 +288,8 @@ class Table:
         """Requeues the rows that are rejected or backing off, and returns their number."""
         with self._guard():
             self.cursor.execute(
-                "UPDATE apus_outbox SET is_refused = FALSE, rests_until = NULL, tries = 0 WHERE is_refused OR rests_until IS NOT NULL")
+                "UPDATE apus_outbox SET is_refused = FALSE, rests_until = NULL, tries = 0 WHERE is_refused OR rests_until IS NOT NULL"
+            )
             count: int = self.cursor.rowcount
             self.connection.commit()
         return count

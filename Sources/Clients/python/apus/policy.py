@@ -23,13 +23,31 @@ class Queue(str):
     settings: dict[str, typing.Any]
 
     def __new__(
-        cls, name: str, *, concurrency: int | None = None, rate_limit: float | None = None, max_length: int | None = None,
-        max_bytes: int | None = None, max_retries: int | None = None, retry: dict[str, typing.Any] | None = None,
-        timeout: Duration | None = None, weight: int | None = None, per_key: KeyLimits | None = None,
+        cls,
+        name: str,
+        *,
+        concurrency: int | None = None,
+        rate_limit: float | None = None,
+        max_length: int | None = None,
+        max_bytes: int | None = None,
+        max_retries: int | None = None,
+        retry: dict[str, typing.Any] | None = None,
+        timeout: Duration | None = None,
+        weight: int | None = None,
+        per_key: KeyLimits | None = None,
     ) -> Queue:
         queue = super().__new__(cls, name)
-        settings = {"concurrency": concurrency, "rate_limit": rate_limit, "max_length": max_length, "max_bytes": max_bytes,
-                    "max_retries": max_retries, "retry": retry, "timeout": timeout, "weight": weight, "per_key": per_key}
+        settings = {
+            "concurrency": concurrency,
+            "rate_limit": rate_limit,
+            "max_length": max_length,
+            "max_bytes": max_bytes,
+            "max_retries": max_retries,
+            "retry": retry,
+            "timeout": timeout,
+            "weight": weight,
+            "per_key": per_key,
+        }
         queue.settings = options_to_json({setting: value for setting, value in settings.items() if value is not None})
         return queue
 
@@ -44,8 +62,13 @@ def exponential(base: Duration = 1, *, max: Duration = 3600, jitter: float = 0.2
 
 
 def cron(
-    expression: str, time_zone: str = "UTC", *, args: collections.abc.Sequence[typing.Any] | None = None,
-    kwargs: collections.abc.Mapping[str, typing.Any] | None = None, name: str | None = None, **options: typing.Any,
+    expression: str,
+    time_zone: str = "UTC",
+    *,
+    args: collections.abc.Sequence[typing.Any] | None = None,
+    kwargs: collections.abc.Mapping[str, typing.Any] | None = None,
+    name: str | None = None,
+    **options: typing.Any,
 ) -> dict[str, typing.Any]:
     """A cron schedule for the `schedule` option: `apus.cron("0 6 * * 1-5", "Europe/Zurich", kwargs={"days": 7})`.
 
@@ -57,8 +80,12 @@ def cron(
 
 
 def every(
-    interval: Duration, *, args: collections.abc.Sequence[typing.Any] | None = None,
-    kwargs: collections.abc.Mapping[str, typing.Any] | None = None, name: str | None = None, **options: typing.Any,
+    interval: Duration,
+    *,
+    args: collections.abc.Sequence[typing.Any] | None = None,
+    kwargs: collections.abc.Mapping[str, typing.Any] | None = None,
+    name: str | None = None,
+    **options: typing.Any,
 ) -> dict[str, typing.Any]:
     """A schedule that fires every `interval` seconds. The other parameters are those of `cron`."""
     return options_to_json({"interval": interval} | options) | _schedule_call(args, kwargs, name)

@@ -71,8 +71,9 @@ class LeaseHandle:
 
     def progress(self, fraction: float, note: str | None) -> None:
         fraction = float(fraction)
-        self.sink.update(self.id, {
-            "progress": 0 if math.isnan(fraction) else min(max(fraction, 0), 1), "note": None if note is None else safe_text(note)})
+        self.sink.update(
+            self.id, {"progress": 0 if math.isnan(fraction) else min(max(fraction, 0), 1), "note": None if note is None else safe_text(note)}
+        )
 
     def keep(self, checkpoint: typing.Any) -> None:
         """Like `save`, but without blocking: the latest checkpoint is sent within a second."""

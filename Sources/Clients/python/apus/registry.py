@@ -42,11 +42,15 @@ if typing.TYPE_CHECKING:
         def __call__(self, function: collections.abc.Callable[[list[A]], None], /) -> Task[[list[A]], None, [A], None]: ...
         @typing.overload
         def __call__(
-            self, function: collections.abc.Callable[[list[A]], Async[collections.abc.Sequence[R | Failure]]], /,
+            self,
+            function: collections.abc.Callable[[list[A]], Async[collections.abc.Sequence[R | Failure]]],
+            /,
         ) -> Task[[list[A]], Async[collections.abc.Sequence[R | Failure]], [A], R]: ...
         @typing.overload
         def __call__(
-            self, function: collections.abc.Callable[[list[A]], collections.abc.Sequence[R | Failure]], /,
+            self,
+            function: collections.abc.Callable[[list[A]], collections.abc.Sequence[R | Failure]],
+            /,
         ) -> Task[[list[A]], collections.abc.Sequence[R | Failure], [A], R]: ...
 
 
@@ -95,7 +99,7 @@ class Registry:
         if callable(name):
             return self._add(name, None, chunk, dict(policy))
         if not isinstance(name, (str, type(None))):
-            raise TypeError(f"the task type must be a string, such as @apus.task(\"resize\"), got {name!r:.80}")
+            raise TypeError(f'the task type must be a string, such as @apus.task("resize"), got {name!r:.80}')
         return lambda function: self._add(function, name, chunk, dict(policy))
 
     def _add(self, function: Handler, name: str | None, chunk: int | None, policy: dict[str, typing.Any]) -> Handler:
@@ -113,10 +117,10 @@ class Registry:
             raise TypeError(f"{name}: the task type is named twice, by the first argument and by task_type={policy['task_type']!r}")
         task_type = name or policy.pop("task_type", None) or getattr(function, "__name__", "<")
         if not isinstance(task_type, str) or task_type.startswith("<"):
-            raise TypeError(f"{function!r} has no name: set the task type, such as @apus.task(task_type=\"resize\")")
+            raise TypeError(f'{function!r} has no name: set the task type, such as @apus.task(task_type="resize")')
         limits = {limit: policy.pop(limit) for limit in ("concurrency", "rate_limit") if limit in policy}
         if limits and "queue" in policy:
-            raise TypeError(f"{task_type}: set {' and '.join(limits)} on the queue: apus.Queue(\"NAME\", {next(iter(limits))}=...)")
+            raise TypeError(f'{task_type}: set {" and ".join(limits)} on the queue: apus.Queue("NAME", {next(iter(limits))}=...)')
         if limits:
             policy["queue"] = Queue(task_type.lower(), **limits)
         settings = {key: policy.pop(key) for key in list(policy) if key not in Options.__annotations__}
@@ -127,20 +131,23 @@ class Registry:
         if invalid := [error for error in settings["final"] if not isinstance(error, type) or not issubclass(error, BaseException)]:
             raise TypeError(f"{task_type}: final must list exception classes, such as (ValueError,), got {invalid[0]!r:.80}")
         return (Definition if chunk is None else ChunkDefinition)(
-            task_type, function, has_payload=bool(name) and not chunk, chunk=chunk, options=policy, around=self._around, **settings)
+            task_type, function, has_payload=bool(name) and not chunk, chunk=chunk, options=policy, around=self._around, **settings
+        )
 
     def _register(self, definition: Definition) -> None:
         function, task_types = definition.function, (definition.name, *definition.former)
         for task_type in task_types:
-            fix = f"rename the function, or set its type: @apus.task(task_type=\"{getattr(function, '__module__', 'shop')}.{task_type}\")"
+            fix = f'rename the function, or set its type: @apus.task(task_type="{getattr(function, "__module__", "shop")}.{task_type}")'
             if task_type in self.taken and not definition.has_payload:
                 raise ValueError(
-                    f"{task_type!r} is a built-in task type that nodes run themselves, so {_qualified_name(function)} would never be called: {fix}")
+                    f"{task_type!r} is a built-in task type that nodes run themselves, so {_qualified_name(function)} would never be called: {fix}"
+                )
             existing = self.handlers.get(task_type)
             if existing and not _is_redefinition(existing, definition):
                 raise ValueError(
                     f"a handler for {task_type!r} is already registered ({_qualified_name(existing)}), so {_qualified_name(function)} cannot "
-                     f"be added: {fix}")
+                    f"be added: {fix}"
+                )
         existing = self.handlers.get(definition.name)
         if not existing or not is_main_module_copy(underlying_function(existing), underlying_function(function)):
             self.definitions.update(dict.fromkeys(task_types, definition))

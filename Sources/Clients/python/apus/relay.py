@@ -58,7 +58,12 @@ class Relay:
     """
 
     def __init__(
-        self, database: str | Connect, *nodes: str, token: str | None = None, interval: float = 0.2, key_window: float = 86_400,
+        self,
+        database: str | Connect,
+        *nodes: str,
+        token: str | None = None,
+        interval: float = 0.2,
+        key_window: float = 86_400,
         database_timeout: float = _DATABASE_TIMEOUT_SECONDS,
     ) -> None:
         for name, seconds in (("interval", interval), ("database_timeout", database_timeout)):
@@ -89,8 +94,7 @@ class Relay:
                         if time.monotonic() >= next_reminder:
                             next_reminder = time.monotonic() + _REJECTED_REMINDER_SECONDS
                             if rejected := table.count()[1]:
-                                apus.log.warning(
-                                    "apus_outbox has %d rejected row(s); fix them, then run `python -m apus relay --retry`", rejected)
+                                apus.log.warning("apus_outbox has %d rejected row(s); fix them, then run `python -m apus relay --retry`", rejected)
                         if not has_more:
                             self._stop.wait(self.interval)
             except Exception as error:  # noqa: BLE001  Each driver has its own exceptions, and no row is lost.
@@ -196,13 +200,18 @@ class Relay:
             types = sorted({submissions[row].task_type for row in batch if not submissions[row].task_type.startswith("apus.")})
             try:
                 results = self._nodes.request_once(
-                    "POST", "/api/tasks/batch", b"[" + b",".join(submissions[row].body for row in batch) + b"]", _REQUEST_TIMEOUT_SECONDS,
-                    required={"results": list}, headers={"Apus-Declared": ", ".join(map(quote_header, types))} if types else {})["results"]
+                    "POST",
+                    "/api/tasks/batch",
+                    b"[" + b",".join(submissions[row].body for row in batch) + b"]",
+                    _REQUEST_TIMEOUT_SECONDS,
+                    required={"results": list},
+                    headers={"Apus-Declared": ", ".join(map(quote_header, types))} if types else {},
+                )["results"]
             except apus.Refused as error:
                 if error.status not in _ROW_CAUSED_STATUSES:
                     raise
                 if len(batch) > 1:
-                    batches += [batch[len(batch) // 2:], batch[:len(batch) // 2]]
+                    batches += [batch[len(batch) // 2 :], batch[: len(batch) // 2]]
                     continue
                 results = [{"error": error.problem | {"status": error.status}}]
             if len(results) != len(batch):
@@ -265,24 +274,38 @@ def add(parser: argparse.ArgumentParser) -> None:
     """Adds the command's arguments to `parser`."""
     parser.description = "Submit the tasks that transactions have written to the table apus_outbox. Several relays may run at once."
     option = parser.add_argument
-    option("database", nargs="?", metavar="DATABASE",
-           help="postgresql://USER@HOST/NAME, sqlite:FILE, django:ALIAS or an SQLAlchemy URL (default: APUS_DATABASE)")
+    option(
+        "database",
+        nargs="?",
+        metavar="DATABASE",
+        help="postgresql://USER@HOST/NAME, sqlite:FILE, django:ALIAS or an SQLAlchemy URL (default: APUS_DATABASE)",
+    )
     option("--node", nargs="+", action="extend", default=[], metavar="URL", help="nodes to try, in order (default: APUS_URL)")
     option("--create", action="store_true", help="create the table if it does not exist")
     option("--retry", action="store_true", help="requeue rejected and backed-off rows before starting")
     option("--once", action="store_true", help="send the ready rows and exit: 1 if rows remain, 75 if the database or the cluster is unavailable")
     option("--interval", type=float, default=0.2, metavar="S", help="seconds between polls while no row is ready (default: 0.2)")
     option("--key-window", type=float, default=86_400, metavar="S", help="seconds for which nodes deduplicate a resent row (default: 86400)")
-    option("--database-timeout", type=float, default=_DATABASE_TIMEOUT_SECONDS, metavar="S",
-           help=f"seconds to wait for PostgreSQL before reconnecting (default: {_DATABASE_TIMEOUT_SECONDS})")
+    option(
+        "--database-timeout",
+        type=float,
+        default=_DATABASE_TIMEOUT_SECONDS,
+        metavar="S",
+        help=f"seconds to wait for PostgreSQL before reconnecting (default: {_DATABASE_TIMEOUT_SECONDS})",
+    )
     parser.set_defaults(run=run)
 
 
 def run(options: argparse.Namespace) -> int:
     """Runs the command and returns its exit code."""
     try:
-        relay = Relay(options.database or os.environ.get("APUS_DATABASE", ""), *options.node, interval=options.interval,
-                      key_window=options.key_window, database_timeout=options.database_timeout)
+        relay = Relay(
+            options.database or os.environ.get("APUS_DATABASE", ""),
+            *options.node,
+            interval=options.interval,
+            key_window=options.key_window,
+            database_timeout=options.database_timeout,
+        )
     except ValueError as error:
         return _fail(f"{error}", _EXIT_USAGE)
     log_to_stderr("INFO")

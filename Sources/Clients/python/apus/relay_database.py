@@ -28,8 +28,15 @@ _STOP_TIMEOUT_SECONDS = 2
 _WATCHDOG_INTERVAL_SECONDS = 0.25
 #: Parameters of SQLAlchemy URLs that configure asyncpg or SQLAlchemy itself. libpq would reject them.
 _NON_LIBPQ_PARAMETERS = {
-    "async_fallback", "command_timeout", "max_cacheable_statement_size", "max_cached_statement_lifetime", "plugin",
-    "prepare_threshold", "prepared_statement_cache_size", "statement_cache_size", "timeout",
+    "async_fallback",
+    "command_timeout",
+    "max_cacheable_statement_size",
+    "max_cached_statement_lifetime",
+    "plugin",
+    "prepare_threshold",
+    "prepared_statement_cache_size",
+    "statement_cache_size",
+    "timeout",
 }
 
 

@@ -42,4 +42,4 @@ def _default_name(definition: Definition, schedule: dict[str, typing.Any], paylo
         return name
     identity = [definition.name, schedule.get("cron"), schedule.get("time_zone"), schedule.get("interval"), payload]
     digest = hashlib.sha256(json.dumps(identity, sort_keys=True).encode()).hexdigest()[:_DIGEST_LENGTH]
-    return f"{name[:MAX_NAME_BYTES - _DIGEST_LENGTH - 1]}-{digest}".lstrip("-")
+    return f"{name[: MAX_NAME_BYTES - _DIGEST_LENGTH - 1]}-{digest}".lstrip("-")

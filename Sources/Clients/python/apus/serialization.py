@@ -146,8 +146,13 @@ _UNANNOTATED = Serializer("anything", ANY_JSON_KIND, write=_write_unannotated, i
 
 
 def _scalar(
-    kind: type, encode: collections.abc.Callable[[typing.Any], typing.Any], decode: collections.abc.Callable[[typing.Any], typing.Any],
-    json_kinds: collections.abc.Iterable[str] = ("string",), name: str = "", *, is_lossless: bool = True,
+    kind: type,
+    encode: collections.abc.Callable[[typing.Any], typing.Any],
+    decode: collections.abc.Callable[[typing.Any], typing.Any],
+    json_kinds: collections.abc.Iterable[str] = ("string",),
+    name: str = "",
+    *,
+    is_lossless: bool = True,
 ) -> Serializer:
     """For a type that is sent as one string or number."""
     # A datetime is an instance of date, but would lose its time.
@@ -204,23 +209,33 @@ _SCALARS: dict[typing.Any, Serializer] = {
     bool: Serializer("bool", frozenset({"bool"}), lambda value: isinstance(value, bool), is_verbatim=True),
     int: Serializer("int", frozenset({"int"}), lambda value: isinstance(value, int) and not isinstance(value, bool), is_verbatim=True),
     float: Serializer(
-        "float", frozenset({"int", "float"}), lambda value: isinstance(value, (int, float)) and not isinstance(value, bool),
-        _write_float, _read_float, is_verbatim=True),
+        "float",
+        frozenset({"int", "float"}),
+        lambda value: isinstance(value, (int, float)) and not isinstance(value, bool),
+        _write_float,
+        _read_float,
+        is_verbatim=True,
+    ),
     str: Serializer("str", frozenset({"string"}), lambda value: isinstance(value, str), is_verbatim=True),
     datetime.datetime: _scalar(datetime.datetime, _format_datetime, _parse_datetime),
     datetime.date: _scalar(datetime.date, datetime.date.isoformat, datetime.date.fromisoformat),
     # A time has no UTC offset in a zone with DST, and a float cannot hold the microseconds of a very long duration.
     datetime.time: _scalar(datetime.time, datetime.time.isoformat, datetime.time.fromisoformat, is_lossless=False),
     datetime.timedelta: _scalar(
-        datetime.timedelta, to_seconds, lambda seconds: datetime.timedelta(seconds=seconds), ("int", "float"), is_lossless=False),
+        datetime.timedelta, to_seconds, lambda seconds: datetime.timedelta(seconds=seconds), ("int", "float"), is_lossless=False
+    ),
     decimal.Decimal: _scalar(decimal.Decimal, str, decimal.Decimal),
     uuid.UUID: _scalar(uuid.UUID, str, uuid.UUID),
     bytes: _scalar(bytes, lambda value: base64.b64encode(value).decode(), lambda text: base64.b64decode(text, validate=True)),
 }
 #: For each annotation, the types that it accepts and the type that arrives.
 _ARRAYS: dict[typing.Any, tuple[typing.Any, type]] = {
-    list: (list, list), tuple: (tuple, tuple), set: (set, set), frozenset: (frozenset, frozenset),
-    collections.abc.Sequence: ((list, tuple), list), collections.abc.Set: ((set, frozenset), frozenset),
+    list: (list, list),
+    tuple: (tuple, tuple),
+    set: (set, set),
+    frozenset: (frozenset, frozenset),
+    collections.abc.Sequence: ((list, tuple), list),
+    collections.abc.Set: ((set, frozenset), frozenset),
 }
 
 
@@ -304,8 +319,11 @@ class SerializerFactory:
     def _array(self, origin: typing.Any, arguments: tuple[typing.Any, ...], path: str) -> Serializer:
         accepted, constructor = _ARRAYS[origin]
         is_fixed = origin is tuple and bool(arguments) and arguments[-1] is not Ellipsis
-        elements = [self.of(kind, f"{path}[{index if is_fixed else '...'}]")
-                    for index, kind in enumerate(arguments or (typing.Any,)) if kind not in (Ellipsis, ())]
+        elements = [
+            self.of(kind, f"{path}[{index if is_fixed else '...'}]")
+            for index, kind in enumerate(arguments or (typing.Any,))
+            if kind not in (Ellipsis, ())
+        ]
 
         def convert(method: str, values: typing.Any, path: str) -> list[typing.Any]:
             if is_fixed and len(values) != len(elements):
@@ -322,8 +340,12 @@ class SerializerFactory:
             return sorted(data, key=lambda item: json.dumps(item, default=repr))
 
         return Serializer(
-            origin.__name__, frozenset({"array"}), lambda value: isinstance(value, accepted), write,
-            lambda data, path: constructor(convert("load", data, path)))
+            origin.__name__,
+            frozenset({"array"}),
+            lambda value: isinstance(value, accepted),
+            write,
+            lambda data, path: constructor(convert("load", data, path)),
+        )
 
     def _mapping(self, arguments: tuple[typing.Any, ...], path: str) -> Serializer:
         keys, items = (self.of(kind, f"{path}[...]") for kind in arguments or (typing.Any, typing.Any))
@@ -345,8 +367,11 @@ class SerializerFactory:
 
         def read(data: dict[str, typing.Any], path: str) -> dict[typing.Any, typing.Any]:
             # An earlier version of the function may have had a model here.
-            return {read_key(name, f"{path}: the key {name!a:.80}"): items.load(item, f"{path}.{name}")
-                    for name, item in data.items() if name != UNSET_MEMBER}
+            return {
+                read_key(name, f"{path}: the key {name!a:.80}"): items.load(item, f"{path}.{name}")
+                for name, item in data.items()
+                if name != UNSET_MEMBER
+            }
 
         return Serializer("dict", _JSON_OBJECT, lambda value: isinstance(value, collections.abc.Mapping), write, read)
 
@@ -380,7 +405,10 @@ def _union_serializer(members: list[Serializer], is_result: bool) -> Serializer:
         return member.load(data, path)
 
     def first_match(
-        candidates: list[Serializer], convert: collections.abc.Callable[[Serializer, typing.Any, str], typing.Any], value: typing.Any, path: str,
+        candidates: list[Serializer],
+        convert: collections.abc.Callable[[Serializer, typing.Any, str], typing.Any],
+        value: typing.Any,
+        path: str,
     ) -> typing.Any:
         errors = []
         for member in candidates:
@@ -400,8 +428,12 @@ def _union_serializer(members: list[Serializer], is_result: bool) -> Serializer:
         return _verified(read, value, data, path, is_result) if needs_round_trip or data is None and value is not None else data
 
     return (_ModelSerializer if has_model else Serializer)(
-        name, frozenset().union(*(member.json_kinds for member in members)),
-        lambda value: any(member.accepts(value) for member in members), write, read)
+        name,
+        frozenset().union(*(member.json_kinds for member in members)),
+        lambda value: any(member.accepts(value) for member in members),
+        write,
+        read,
+    )
 
 
 def _model_serializer(kind: typing.Any, is_result: bool) -> Serializer:
@@ -431,8 +463,14 @@ def _model_serializer(kind: typing.Any, is_result: bool) -> Serializer:
         raise failure
 
     return _ModelSerializer(
-        kind.__name__, _JSON_OBJECT, lambda value: type(value) is kind, write, read,
-        field_names=frozenset(kind.model_fields), unknown_keys=functools.partial(unknown_model_keys, kind))
+        kind.__name__,
+        _JSON_OBJECT,
+        lambda value: type(value) is kind,
+        write,
+        read,
+        field_names=frozenset(kind.model_fields),
+        unknown_keys=functools.partial(unknown_model_keys, kind),
+    )
 
 
 class _Record:
@@ -449,8 +487,14 @@ class _Record:
         self.non_init_fields = {field.name: field for field in fields if not field.init}
         self.has_custom_construction = bool(fields) and self._detect_custom_construction()
         self.serializer = factory._records[kind] = Serializer(
-            kind.__name__, _JSON_OBJECT, lambda value: type(value) is (dict if self.is_dict else kind), self.write, self.read,
-            field_names=frozenset(self.parameters), unknown_keys=self.unknown_keys)
+            kind.__name__,
+            _JSON_OBJECT,
+            lambda value: type(value) is (dict if self.is_dict else kind),
+            self.write,
+            self.read,
+            field_names=frozenset(self.parameters),
+            unknown_keys=self.unknown_keys,
+        )
         self.serializers = {name: factory.of(self.hints.get(name, typing.Any), f"{path}.{name}") for name in self.parameters}
 
     def _find_parameters(self) -> dict[str, bool]:
@@ -461,18 +505,24 @@ class _Record:
             return {name: word == "Required" or word != "NotRequired" and name in kind.__required_keys__ for name, word in qualifiers.items()}
         if issubclass(kind, tuple) and hasattr(kind, "_fields"):
             return {name: name not in kind._field_defaults for name in kind._fields}
-        return {field.name: field.default is dataclasses.MISSING and field.default_factory is dataclasses.MISSING
-                for field in dataclasses.fields(kind) if field.init}
+        return {
+            field.name: field.default is dataclasses.MISSING and field.default_factory is dataclasses.MISSING
+            for field in dataclasses.fields(kind)
+            if field.init
+        }
 
     def _detect_custom_construction(self) -> bool:
         """Whether constructing the dataclass may do more than store its arguments."""
         kind = self.kind
         attributes = [vars(base).get(name) for base in kind.__mro__ for name in self.parameters]
         return (
-            hasattr(kind, "__post_init__") or len(kind.__dataclass_fields__) != len(self.parameters)
+            hasattr(kind, "__post_init__")
+            or len(kind.__dataclass_fields__) != len(self.parameters)
             or getattr(getattr(kind.__init__, "__code__", None), "co_filename", "") != "<string>"
-            or kind.__setattr__ is not object.__setattr__ and not kind.__dataclass_params__.frozen
-            or any(hasattr(attribute, "__set__") and not isinstance(attribute, types.MemberDescriptorType) for attribute in attributes))
+            or kind.__setattr__ is not object.__setattr__
+            and not kind.__dataclass_params__.frozen
+            or any(hasattr(attribute, "__set__") and not isinstance(attribute, types.MemberDescriptorType) for attribute in attributes)
+        )
 
     def unknown_keys(self, data: dict[str, typing.Any]) -> set[str]:
         return {key for key in data if key not in self.parameters and key not in self.non_init_fields and key != UNSET_MEMBER}
@@ -530,8 +580,9 @@ class _Record:
         self._check_keys(data, path, allows_unknown=self.factory.is_result)
         arguments = {name: self.serializers[name].load(item, f"{path}.{name}") for name, item in data.items() if name in self.parameters}
         try:
-            value = self.kind(**(aliased_arguments(self.kind, arguments) if "__pydantic_fields__" in vars(self.kind) and not self.factory.is_raw
-                                 else arguments))
+            value = self.kind(
+                **(aliased_arguments(self.kind, arguments) if "__pydantic_fields__" in vars(self.kind) and not self.factory.is_raw else arguments)
+            )
         except ValueError as error:
             # For a raw payload, the error counts as one of the task function.
             if self.factory.is_raw:

@@ -108,7 +108,7 @@ class StepStore:
         names = list(self._inline)
         if names and not self._fits_inline(names):
             self._file = self._upload(names, self._file, ttl)
-            del self._inline[:len(names)]
+            del self._inline[: len(names)]
             names = []
         return self._document(names)
 
@@ -167,11 +167,15 @@ def _storage_errors(problem: str) -> collections.abc.Iterator[None]:
         raise Failure(f"{problem}: {error}", type="step_storage_unavailable") from None
     except Refused as error:
         if error.status in (404, 410):
-            raise Failure(f"{problem}: the file of step results has expired or is lost ({error}). Submit the task again", type="steps_lost",
-                          retryable=False) from None
+            raise Failure(
+                f"{problem}: the file of step results has expired or is lost ({error}). Submit the task again", type="steps_lost", retryable=False
+            ) from None
         hint = (
             ". Results beyond 3 KiB in total are stored in files: return less data, or give the worker a token that is not restricted to queues "
             "or task types"
         )
-        raise Failure(f"{problem}: {error}{hint if error.status == 403 else ''}", type="step_storage_refused",
-                      retryable=error.status not in (400, 403, 413, 422)) from None
+        raise Failure(
+            f"{problem}: {error}{hint if error.status == 403 else ''}",
+            type="step_storage_refused",
+            retryable=error.status not in (400, 403, 413, 422),
+        ) from None

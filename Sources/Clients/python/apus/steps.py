@@ -154,8 +154,9 @@ class _StepCall:
             return self.serializer.load(json.loads(self.store.get(self.name) or b""), self.place)
         except TypeError as error:
             # Retryable, because during a deploy another worker may have the code that saved it.
-            raise Failure(f"the saved result of step {self.name!r} does not match the annotation: {current_codec().redact(error)}",
-                          type="invalid_step_result") from None
+            raise Failure(
+                f"the saved result of step {self.name!r} does not match the annotation: {current_codec().redact(error)}", type="invalid_step_result"
+            ) from None
 
     @contextlib.contextmanager
     def running(self) -> collections.abc.Iterator[None]:
@@ -179,8 +180,11 @@ class _StepCall:
             text = to_json(None if self.serializer.json_kinds == {"null"} else self.serializer.dump(result, self.place), "result")
             result = self.serializer.load(json.loads(text), self.place)
         if len(text) > MAX_STEP_BYTES:
-            raise Failure(f"{self.place} has {len(text)} bytes as JSON, and the limit is {MAX_STEP_BYTES}: store it elsewhere and return its id",
-                          type="invalid_step_result", retryable=False)
+            raise Failure(
+                f"{self.place} has {len(text)} bytes as JSON, and the limit is {MAX_STEP_BYTES}: store it elsewhere and return its id",
+                type="invalid_step_result",
+                retryable=False,
+            )
         self.context._state.waits.forget(self.scope.waits)
         self.store.add(self.name, text)
         return result
@@ -191,8 +195,9 @@ class _StepCall:
             yield
         except TypeError as error:
             hint = ". Return JSON, or give the function a return annotation" if isinstance(error, NotJSON) else ""
-            raise Failure(f"step {self.name!r} cannot save its result: {current_codec().redact(error)}{hint}",
-                          type="invalid_step_result", retryable=False) from None
+            raise Failure(
+                f"step {self.name!r} cannot save its result: {current_codec().redact(error)}{hint}", type="invalid_step_result", retryable=False
+            ) from None
 
 
 def _claim_step_name(context: Context, name: str) -> StepStore | None:

@@ -14,7 +14,10 @@ from apus.version import __version__
 
 
 def trace_span(
-    operation: str, task_type: str, attributes: dict[str, typing.Any], carrier: dict[str, str],
+    operation: str,
+    task_type: str,
+    attributes: dict[str, typing.Any],
+    carrier: dict[str, str],
 ) -> contextlib.AbstractContextManager[dict[str, str]]:
     """Opens a span if the application uses OpenTelemetry, and yields `carrier`: a submission's request headers, or an attempt's metadata."""
     return _span(operation, task_type, attributes, carrier) if "opentelemetry" in sys.modules else contextlib.nullcontext(carrier)
@@ -27,8 +30,10 @@ def _span(operation: str, task_type: str, attributes: dict[str, typing.Any], car
     is_producer = operation == "send"
     attributes = {"messaging.system": "apus", "messaging.operation.type": operation, "messaging.destination.name": task_type} | attributes
     with trace.get_tracer("apus", __version__).start_as_current_span(
-        f"{'submit' if is_producer else operation} {task_type}", None if is_producer else propagate.extract(carrier),
-        trace.SpanKind.PRODUCER if is_producer else trace.SpanKind.CONSUMER, attributes,
+        f"{'submit' if is_producer else operation} {task_type}",
+        None if is_producer else propagate.extract(carrier),
+        trace.SpanKind.PRODUCER if is_producer else trace.SpanKind.CONSUMER,
+        attributes,
     ):
         if is_producer:
             propagate.inject(carrier)

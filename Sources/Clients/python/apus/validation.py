@@ -33,7 +33,7 @@ def find_problems(declaration: Declaration) -> collections.abc.Iterator[str]:
     # Types go first: their defaults are validated by submitting a task, which a queue limit could reject.
     for name, defaults in declaration["types"].items():
         if len(name.encode()) > MAX_NAME_BYTES or name.startswith("apus."):
-            yield f"type {name}: its name must have at most {MAX_NAME_BYTES} bytes, and must not start with \"apus.\": set task_type="
+            yield f'type {name}: its name must have at most {MAX_NAME_BYTES} bytes, and must not start with "apus.": set task_type='
         else:
             yield from send(f"type {name}", "POST", "/api/tasks", {"task_type": name} | defaults)
     for name, settings in declaration["queues"].items():

@@ -99,13 +99,18 @@ class Step(Placeholder, typing.Generic[R]):
         """Nodes order the parents of a task like this: steps of the same request, other tasks, signals."""
         parents = sorted(self._parents, key=lambda parent: (isinstance(parent, _Signal), parent not in part))
         self._result_sources = {
-            name: _GROUP if name == self._group_parameter
-            else [parents.index(each) for each in value] if isinstance(value, list) else parents.index(value)
-            for name, value in self._step_arguments.items()}
+            name: _GROUP
+            if name == self._group_parameter
+            else [parents.index(each) for each in value]
+            if isinstance(value, list)
+            else parents.index(value)
+            for name, value in self._step_arguments.items()
+        }
         body: JSON = {"ref": self.ref} | self._body
         if parents:
             body["depends_on"] = [
-                {"signal": parent.name} if isinstance(parent, _Signal) else parent.ref if isinstance(parent, Step) else parent for parent in parents]
+                {"signal": parent.name} if isinstance(parent, _Signal) else parent.ref if isinstance(parent, Step) else parent for parent in parents
+            ]
         if self._result_sources:
             body["payload"] = body["payload"] | {RESULTS_MEMBER: self._result_sources}
         return body
@@ -145,7 +150,9 @@ class Workflow:
         self._call_timeouts: set[Duration | None] = set()
         self._options = ({"name": name} if name else {}) | {
             member: self._follow_up(value) if member in _FOLLOW_UPS else option_to_json(value)
-            for member, value in options.items() if value is not None}
+            for member, value in options.items()
+            if value is not None
+        }
         self._steps: dict[str, Step[typing.Any]] = {}
         #: The members of each group that a step waits for, by group name.
         self._awaited_groups: dict[str, list[Step[typing.Any]]] = {}
@@ -158,7 +165,13 @@ class Workflow:
     def add(self, task: Call[R], /, *, undo: _Undo[R] = None, **options: typing.Any) -> Step[R]: ...
     @typing.overload
     def add(
-        self, task: Workflow | str, payload: typing.Any = None, /, *, undo: _Undo[typing.Any] = None, **options: typing.Any,
+        self,
+        task: Workflow | str,
+        payload: typing.Any = None,
+        /,
+        *,
+        undo: _Undo[typing.Any] = None,
+        **options: typing.Any,
     ) -> Step[typing.Any]: ...
 
     def add(self, task: typing.Any, payload: typing.Any = None, /, **options: typing.Any) -> Step[typing.Any]:
@@ -183,7 +196,8 @@ class Workflow:
         after = options.pop("after", ())
         call = task if isinstance(task, Call) else None
         step: Step[typing.Any] = Step(
-            ref, self, number, body | options_to_json(options), call.definition if call else None, _copy_lists(call.promised) if call else {}, [])
+            ref, self, number, body | options_to_json(options), call.definition if call else None, _copy_lists(call.promised) if call else {}, []
+        )
         self._set_parents(step, [after] if isinstance(after, Placeholder) else as_list(after))
         self._steps[ref] = step
         return step
@@ -225,7 +239,8 @@ class Workflow:
 
     def _set_parents(self, step: Step[typing.Any], after: list[typing.Any]) -> None:
         lists: dict[str | None, list[typing.Any]] = {
-            name: value if isinstance(value, list) else [value] for name, value in step._step_arguments.items()}
+            name: value if isinstance(value, list) else [value] for name, value in step._step_arguments.items()
+        }
         lists[None] = option_to_json(after)
 
         def parents() -> list[typing.Any]:
@@ -239,7 +254,8 @@ class Workflow:
         step._parents = parents()
         if len(step._parents) > _MAX_PARENTS:
             raise ValueError(
-                f"{step.ref}: waits for {len(step._parents)} tasks, but the limit is {_MAX_PARENTS} individual tasks plus one list of steps")
+                f"{step.ref}: waits for {len(step._parents)} tasks, but the limit is {_MAX_PARENTS} individual tasks plus one list of steps"
+            )
 
     def _group(self, steps: list[typing.Any], ref: str) -> str:
         """Puts the steps into a group, and returns its name."""
@@ -295,11 +311,13 @@ class Workflow:
         if ungrouped + (len(self._steps) > _MAX_STEPS) > _MAX_STEPS:
             raise ValueError(
                 f"{ungrouped} steps have `undo` or wait for a group, but a workflow that is sent in several requests is limited to "
-                f"{_MAX_STEPS - 1} such steps")
+                f"{_MAX_STEPS - 1} such steps"
+            )
         if sizes.total() > _MAX_GROUPED_STEPS or len(sizes) > _MAX_GROUPS:
             raise ValueError(
                 f"a workflow is limited to {_MAX_GROUPED_STEPS} steps in {_MAX_GROUPS} groups, but this one has {sizes.total()} steps in "
-                f"{len(sizes)} groups")
+                f"{len(sizes)} groups"
+            )
         if name := next((name for name, members in self._awaited_groups.items() if len(members) != sizes[name]), None):
             raise ValueError(f"a step waits for some steps of the group {name!r}, but must wait for all of them")
 
@@ -320,8 +338,14 @@ class Workflow:
             self._parts = [current_codec().write_tasks(part) for part in ({"idempotency_key": f"{uuid.uuid4()}"} | first, *rest)]
         with submission_headers(self._types, are_declared=bool(self._types)) as headers:
             response = await client._request(
-                "POST", "/api/workflows", self._parts[0], timeout=(total or self._part_budget(client)).remaining(), is_idempotent=True,
-                headers=headers, required={"id": str, "tasks": list})
+                "POST",
+                "/api/workflows",
+                self._parts[0],
+                timeout=(total or self._part_budget(client)).remaining(),
+                is_idempotent=True,
+                headers=headers,
+                required={"id": str, "tasks": list},
+            )
             handle = WorkflowHandle(response["id"], _workflow=self, _ids={task["ref"]: task["id"] for task in response["tasks"]})
             await handle._send_rest(client, headers, total)
         return handle
@@ -393,7 +417,8 @@ class WorkflowHandle(TaskHandle[None]):
             while True:
                 try:
                     response = await client._request(
-                        "POST", f"{path}/tasks", part, timeout=budget.remaining(), is_idempotent=True, headers=headers, required={"tasks": list})
+                        "POST", f"{path}/tasks", part, timeout=budget.remaining(), is_idempotent=True, headers=headers, required={"tasks": list}
+                    )
                     break
                 except Refused as error:
                     if error.status != 409 or f"{error.problem.get('type')}".endswith("#older-member"):

@@ -90,8 +90,11 @@ class Backend(BaseTaskBackend):  # type: ignore[misc]
             body = json.loads(text)
             if body.get("idempotency_key", row_key) == key:
                 return {
-                    "task_type": body["task_type"], "payload": current_codec().decoded(body.get("payload"), "payload"),
-                    "status": "failed" if is_refused else "pending", "error": {"type": "apus.Refused", "message": problem} if is_refused else None}
+                    "task_type": body["task_type"],
+                    "payload": current_codec().decoded(body.get("payload"), "payload"),
+                    "status": "failed" if is_refused else "pending",
+                    "error": {"type": "apus.Refused", "message": problem} if is_refused else None,
+                }
         return None
 
 

@@ -100,7 +100,7 @@ def _clean_up(depths: dict[str, int], *, persistent: bool) -> None:
 
 def _roll_back(connection: Connection, depth: int | None) -> None:
     """Rolls back what the attempt left open. `depth` is `None` if the caller has no transaction."""
-    blocks = connection.atomic_blocks[depth or 0:]
+    blocks = connection.atomic_blocks[depth or 0 :]
     if not blocks and (depth is not None or not _in_transaction(connection)):
         return
     apus.log.warning("rolling back a transaction that a task left open on database %r", connection.alias)

@@ -32,7 +32,7 @@ _handlers: dict[str, TaskHandler] = {}
 
 def task_type_of(path: str) -> str:
     """The path of the function or, if that is too long, a digest followed by the end of the path."""
-    return path if len(path) <= _MAX_TYPE_LENGTH else f"{hashlib.sha256(path.encode()).hexdigest()[:8]}.{path[9 - _MAX_TYPE_LENGTH:]}"
+    return path if len(path) <= _MAX_TYPE_LENGTH else f"{hashlib.sha256(path.encode()).hexdigest()[:8]}.{path[9 - _MAX_TYPE_LENGTH :]}"
 
 
 def register(task: typing.Any, backend: typing.Any) -> TaskHandler:

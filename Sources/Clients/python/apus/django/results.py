@@ -34,10 +34,19 @@ def to_result(task: typing.Any, backend: str, document: Document) -> typing.Any:
     enqueued_at, started_at, finished_at = (_parse_time(document.get(name)) for name in ("created_at", "started_at", "finished_at"))
     error = document.get("error")
     result = base.TaskResult(
-        task=task, id=document["id"], status=base.TaskResultStatus(_STATUSES.get(document["status"], "READY")), args=args, kwargs=kwargs,
-        enqueued_at=enqueued_at, started_at=started_at, last_attempted_at=started_at, finished_at=finished_at, backend=backend,
+        task=task,
+        id=document["id"],
+        status=base.TaskResultStatus(_STATUSES.get(document["status"], "READY")),
+        args=args,
+        kwargs=kwargs,
+        enqueued_at=enqueued_at,
+        started_at=started_at,
+        last_attempted_at=started_at,
+        finished_at=finished_at,
+        backend=backend,
         errors=[_task_error(error)] if error else [],
-        worker_ids=[document.get("worker") or ""] * (document.get("attempt") or 0))
+        worker_ids=[document.get("worker") or ""] * (document.get("attempt") or 0),
+    )
     update(result, _return_value=document.get("result"))
     return result
 

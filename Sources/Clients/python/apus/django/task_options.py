@@ -21,9 +21,9 @@ _DJANGO_ARGUMENTS = {"queue": "queue_name", "priority": "priority"}
 def options(**values: Unpack[Policy]) -> collections.abc.Callable[[H], H]:
     """Sets Apus options for one of Django's tasks. They override the backend's `OPTIONS`, and other backends ignore them.
 
-        @task
-        @apus.django.options(timeout=900, max_retries=5)
-        def export(order_id: int) -> None: ...
+    @task
+    @apus.django.options(timeout=900, max_retries=5)
+    def export(order_id: int) -> None: ...
     """
     for name, argument in _DJANGO_ARGUMENTS.items():
         if name in values:
@@ -55,7 +55,7 @@ def submission_options(task: typing.Any, args: typing.Any, kwargs: typing.Any) -
         bound = inspect.signature(task.func).bind(*context, *args, **kwargs)
         bound.apply_defaults()
         # It stays a function because a computed unique key is escaped, while a constant one is a template.
-        return lambda _payload: value(*bound.args[len(context):], **bound.kwargs)
+        return lambda _payload: value(*bound.args[len(context) :], **bound.kwargs)
 
     values = {name: bind(value) for name, value in options_of(task.func).items() if name not in HANDLER_OPTIONS}
     if isinstance(unique := values.get("unique"), dict):

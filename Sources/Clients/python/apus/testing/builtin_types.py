@@ -61,15 +61,21 @@ def registry(workflow_of: collections.abc.Callable[[str], tuple[str, Add] | None
         if members.get("times") is not None and context.attempt > members["times"]:
             return {"attempt": context.attempt}
         raise apus.Failure(
-            members.get("message") or "failed on purpose", type="asked_to_fail", retryable=members.get("retryable") is not False,
-            retry_after=members.get("retry_after"))
+            members.get("message") or "failed on purpose",
+            type="asked_to_fail",
+            retryable=members.get("retryable") is not False,
+            retry_after=members.get("retry_after"),
+        )
 
     @made.task("gather")
     def gather(_: typing.Any, context: apus.Context) -> JSON:
-        return {"parents": [
-            {name: parent[name] for name in ("id", "ref") if name in parent}
-            | {"status": parent["status"] or "open", "result": context._result(parent)}
-            for parent in (context._paged() if context._has_pages else context.parents)]}
+        return {
+            "parents": [
+                {name: parent[name] for name in ("id", "ref") if name in parent}
+                | {"status": parent["status"] or "open", "result": context._result(parent)}
+                for parent in (context._paged() if context._has_pages else context.parents)
+            ]
+        }
 
     @made.task(NESTED)
     def nested(_: typing.Any, context: apus.Context) -> JSON:
@@ -107,8 +113,10 @@ def _run_workflow(context: apus.Context, routes: Routes) -> JSON:
     routes.workflows.nested.pop((context.id, payload), None)
     steps = routes.workflows.all[inner["id"]].steps
     needed = {id for step in steps for id in step.spec.depends_on}
-    return {"workflow": inner["id"], "results": {
-        step.ref: json.loads(step.result) for step in steps if step.result and not step.spec.group and step.id not in needed}}
+    return {
+        "workflow": inner["id"],
+        "results": {step.ref: json.loads(step.result) for step in steps if step.result and not step.spec.group and step.id not in needed},
+    }
 
 
 def _add_each(payload: typing.Any, context: apus.Context, ref: str, add: Add) -> JSON:
@@ -132,5 +140,5 @@ def _add_each(payload: typing.Any, context: apus.Context, ref: str, add: Add) ->
         tasks.append({"ref": f"{ref}-then", "task_type": members["then"]} | before)
     ids: JSON = {}
     for first in range(0, len(tasks), _STEPS):
-        ids |= add(tasks[first:first + _STEPS])
+        ids |= add(tasks[first : first + _STEPS])
     return {"added": [ids[task["ref"]] for task in tasks]}

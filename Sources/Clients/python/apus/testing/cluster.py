@@ -116,7 +116,8 @@ class Cluster:
                     self._ledger.begin(each)
             yield tasks, definition, registry
         raise RuntimeError(
-            f"tasks keep submitting each other: {_MAX_ATTEMPTS_PER_RUN} attempts ran, and the last had task type {task and task.spec.task_type!r}")
+            f"tasks keep submitting each other: {_MAX_ATTEMPTS_PER_RUN} attempts ran, and the last had task type {task and task.spec.task_type!r}"
+        )
 
     def _clock_stops(self, duration: datetime.timedelta) -> collections.abc.Iterator[None]:
         """Moves the clock, and yields at each time when something becomes due."""

@@ -14,12 +14,22 @@ _DAY = 86_400
 _HORIZON = 41 * 366 * _DAY
 _BYTES = 256
 _NICKNAMES = {
-    "@yearly": "0 0 1 1 *", "@annually": "0 0 1 1 *", "@monthly": "0 0 1 * *", "@weekly": "0 0 * * 0", "@daily": "0 0 * * *",
-    "@midnight": "0 0 * * *", "@hourly": "0 * * * *"}
+    "@yearly": "0 0 1 1 *",
+    "@annually": "0 0 1 1 *",
+    "@monthly": "0 0 1 * *",
+    "@weekly": "0 0 * * 0",
+    "@daily": "0 0 * * *",
+    "@midnight": "0 0 * * *",
+    "@hourly": "0 * * * *",
+}
 _FIELDS: list[tuple[str, int, int, list[str]]] = [
-    ("second", 0, 59, []), ("minute", 0, 59, []), ("hour", 0, 23, []), ("day", 1, 31, []),
+    ("second", 0, 59, []),
+    ("minute", 0, 59, []),
+    ("hour", 0, 23, []),
+    ("day", 1, 31, []),
     ("month", 1, 12, ["jan", "feb", "mar", "apr", "may", "jun", "jul", "aug", "sep", "oct", "nov", "dec"]),
-    ("weekday", 0, 7, ["sun", "mon", "tue", "wed", "thu", "fri", "sat"])]
+    ("weekday", 0, 7, ["sun", "mon", "tue", "wed", "thu", "fri", "sat"]),
+]
 _EPOCH = datetime.date(1970, 1, 1).toordinal()
 
 
@@ -78,7 +88,8 @@ class Cron:
         words = _NICKNAMES.get(text.lower(), text).split()
         if len(words) not in (5, 6):
             raise ValueError(
-                f'a cron expression must have 5 fields (minute, hour, day, month, weekday), or 6 with seconds first; "{text}" has {len(words)}')
+                f'a cron expression must have 5 fields (minute, hour, day, month, weekday), or 6 with seconds first; "{text}" has {len(words)}'
+            )
         words = ["0", *words][-6:]
         self.seconds, self.minutes, self.hours, self.days, self.months, self.weekdays = map(_values, words, _FIELDS)
         #: The hour or minute starts with `*`, so the expression follows elapsed time and ignores clock changes.
@@ -91,8 +102,9 @@ class Cron:
     @functools.cached_property
     def _times(self) -> list[int]:
         """The firing times within a matching day, in seconds after midnight."""
-        return [hour * 3600 + minute * 60 + second
-                for hour in sorted(self.hours) for minute in sorted(self.minutes) for second in sorted(self.seconds)]
+        return [
+            hour * 3600 + minute * 60 + second for hour in sorted(self.hours) for minute in sorted(self.minutes) for second in sorted(self.seconds)
+        ]
 
     def _fits(self, day: int) -> bool:
         date = datetime.date.fromordinal(_EPOCH + day)

@@ -11,7 +11,13 @@ from .records import GATE, NODE, WAIT, Task, explained
 
 REASONS = ("free", "delayed", "retrying", "paused", "limit", "breaker", "others", "unserved", "moving")
 _WAITING_REASONS = {
-    "next": "free", "not_due": "delayed", "retry_rest": "retrying", "queue_paused": "paused", "order": "others", "dependencies": "others"}
+    "next": "free",
+    "not_due": "delayed",
+    "retry_rest": "retrying",
+    "queue_paused": "paused",
+    "order": "others",
+    "dependencies": "others",
+}
 #: How many blockers an explanation lists, and how many of them its `detail` names.
 _MAX_BLOCKERS = 10
 _MAX_NAMED_BLOCKERS = 3
@@ -60,9 +66,17 @@ def explain(task: Task, ledger: Ledger) -> JSON:
     else:
         ahead, detail = 0, "Ready to run when the test calls run() or advance()."
     return {
-        "id": task.id, "status": task.status, "node": NODE, "reason": reason, "detail": detail, "ahead": ahead, "until": until,
-        "waits_for": _awaited_ids(task) if reason == "dependencies" else [], "waiting": _WAITING_REASONS.get(reason),
-        "blockers": [blocker.document for blocker in blockers]}
+        "id": task.id,
+        "status": task.status,
+        "node": NODE,
+        "reason": reason,
+        "detail": detail,
+        "ahead": ahead,
+        "until": until,
+        "waits_for": _awaited_ids(task) if reason == "dependencies" else [],
+        "waiting": _WAITING_REASONS.get(reason),
+        "blockers": [blocker.document for blocker in blockers],
+    }
 
 
 def _reason(task: Task, ledger: Ledger) -> str:
@@ -134,8 +148,15 @@ def _blocker(task: Task, ledger: Ledger, *, with_wait_reason: bool = False) -> _
     """With `with_wait_reason`, a pending task is described as ready or paused."""
     name = task.ref if task.workflow and task.role == "step" else None
     fields = {
-        "kind": "task", "id": task.id, "name": name, "task_type": task.spec.task_type, "queue": task.spec.queue, "status": task.status,
-        "error": explained(task.error), "run_at": rfc3339(task.due or 0) if task.status == "scheduled" else None}
+        "kind": "task",
+        "id": task.id,
+        "name": name,
+        "task_type": task.spec.task_type,
+        "queue": task.spec.queue,
+        "status": task.status,
+        "error": explained(task.error),
+        "run_at": rfc3339(task.due or 0) if task.status == "scheduled" else None,
+    }
     if awaits_approval(task):
         text = f'approval of step "{name}" (task {task.id})' if name else f"approval of task {task.id}"
     else:

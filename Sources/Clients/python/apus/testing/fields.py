@@ -21,7 +21,13 @@ SIGNAL_RULE = "must be 1 to 200 bytes long, without control characters"
 _RFC3339 = re.compile(r"(\d{4}-\d\d-\d\d)[Tt](\d\d:\d\d):(\d\d)(?:\.(\d+))?([Zz]|[+-]\d\d:\d\d)", re.ASCII)
 _PRIORITIES = {"low": 2, "normal": 5, "high": 8, "critical": 10}
 _KINDS: list[tuple[typing.Any, str]] = [
-    (dict, "an object"), (list, "an array"), (str, "a string"), (bool, "a boolean"), ((int, float), "a number"), (type(None), "null")]
+    (dict, "an object"),
+    (list, "an array"),
+    (str, "a string"),
+    (bool, "a boolean"),
+    ((int, float), "a number"),
+    (type(None), "null"),
+]
 
 
 def kind(value: typing.Any) -> str:
@@ -72,8 +78,7 @@ class Reader:
     def is_wrong(self, place: str) -> bool:
         return any(error["pointer"].startswith(place) for error in self.errors)
 
-    def members(self, value: JSON, names: collections.abc.Collection[str], place: str = "") -> collections.abc.Iterator[
-            tuple[str, typing.Any, str]]:
+    def members(self, value: JSON, names: collections.abc.Collection[str], place: str = "") -> collections.abc.Iterator[tuple[str, typing.Any, str]]:
         """The name, value and JSON pointer of each allowed member. Other members are reported as errors."""
         for name, member in value.items():
             inner = place + pointer(name)

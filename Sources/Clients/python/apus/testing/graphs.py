@@ -18,8 +18,19 @@ _DEPENDENCIES = 100
 GROUPS, GROUPED_STEPS = 32, 100_000
 GROUP_RULE = f"a workflow can have at most 1000 ungrouped steps, and at most {GROUPS} groups with {GROUPED_STEPS} steps in total"
 _MEMBERS = (
-    "name", "tasks", "chain", "gather", "on_task_failure", "on_success", "on_failure", "always", "idempotency_key", "idempotency_window",
-    "callback_url", "more")
+    "name",
+    "tasks",
+    "chain",
+    "gather",
+    "on_task_failure",
+    "on_success",
+    "on_failure",
+    "always",
+    "idempotency_key",
+    "idempotency_window",
+    "callback_url",
+    "more",
+)
 OCCASIONS = ("on_success", "on_failure", "always")
 #: Fields that only workflow steps have, or that mean something else for them.
 _OWN = ("ref", "depends_on", "on_dependency_failure", "compensate", "gather", "policy", "group", "after_group", "wait_at_most")
@@ -46,7 +57,13 @@ class Graph:
     """A new workflow, or additional tasks for an existing one. Raises `Problem` with all validation errors."""
 
     def __init__(
-        self, body: typing.Any, now: int, defaults: Defaults, known: dict[str, str] | None = None, *, is_message: bool = False,
+        self,
+        body: typing.Any,
+        now: int,
+        defaults: Defaults,
+        known: dict[str, str] | None = None,
+        *,
+        is_message: bool = False,
     ) -> None:
         self.reader = Reader()
         self.now = now
@@ -180,8 +197,10 @@ class Graph:
         if submission.spec.key or submission.spec.ordering_key:
             unique = '"unique", ' if submission.spec.unique else ""
             self.reader.report(
-                place, f'must not set {unique}"idempotency_key" or "ordering_key"; set the idempotency key on the workflow, and order steps '
-                'with "depends_on"')
+                place,
+                f'must not set {unique}"idempotency_key" or "ordering_key"; set the idempotency key on the workflow, and order steps '
+                'with "depends_on"',
+            )
             return None
         return submission.spec
 
@@ -194,7 +213,8 @@ class Graph:
             self.reader.report(f"{place}/task_type", "cannot be apus.wait in a compensation or an on_success, on_failure or always task")
             return None
         plain = Spec(
-            spec.task_type, spec.payload, spec.priority, spec.queue, spec.max_retries, spec.retry, spec.timeout, fingerprint=spec.fingerprint)
+            spec.task_type, spec.payload, spec.priority, spec.queue, spec.max_retries, spec.retry, spec.timeout, fingerprint=spec.fingerprint
+        )
         if spec == plain:
             return spec
         self.reader.report(place, "can only set task_type, payload, queue, priority, max_retries, retry and timeout")
@@ -237,10 +257,12 @@ class Graph:
             last.gather = last.gather or ("all" if last.needs else None)
         elif last.gather not in (None, "all") or any(step.compensation or step.group or step.after_group for step in leaves):
             self.reader.report(
-                "/gather", (
-                    f'would wait for {len(leaves)} steps; more than {_DEPENDENCIES} are allowed only if all must complete and none uses '
+                "/gather",
+                (
+                    f"would wait for {len(leaves)} steps; more than {_DEPENDENCIES} are allowed only if all must complete and none uses "
                     '"compensate", "group" or "after_group"'
-                ))
+                ),
+            )
         else:
             for step in leaves:
                 step.group = last.ref
@@ -265,9 +287,10 @@ class Graph:
             if step.spec.task_type == WAIT:
                 report(f"{step.place}/after_group", "is not allowed for a task of type apus.wait; add a step between the group and this task")
             if step.after_group not in groups and self.known is None and not self.has_more and not step.needs:
-                report(f"{step.place}/after_group", (
-                    f"refers to the group {quoted(step.after_group)}, which has no steps"
-                ) + hint(step.after_group, sorted(groups)))
+                report(
+                    f"{step.place}/after_group",
+                    (f"refers to the group {quoted(step.after_group)}, which has no steps") + hint(step.after_group, sorted(groups)),
+                )
 
     def _find_parents(self, step: Step, places: dict[str, int]) -> None:
         step.spec = copy.copy(step.spec)
@@ -301,8 +324,10 @@ class Graph:
 
     def _cycle(self) -> list[int] | None:
         """The indexes of the steps in a cycle, with the first one repeated at the end."""
-        before = [step.parents + [place for place, other in enumerate(self.steps) if other.group == step.after_group] if step.after_group
-                  else step.parents for step in self.steps]
+        before = [
+            step.parents + [place for place, other in enumerate(self.steps) if other.group == step.after_group] if step.after_group else step.parents
+            for step in self.steps
+        ]
         waiting = {place: set(parents) for place, parents in enumerate(before)}
         while ready := [place for place, parents in waiting.items() if not parents & waiting.keys()]:
             for place in ready:
@@ -314,7 +339,7 @@ class Graph:
         while place not in path:
             path.append(place)
             place = next(parent for parent in before[place] if parent in waiting)
-        return [*path[path.index(place):], place][::-1]
+        return [*path[path.index(place) :], place][::-1]
 
 
 def read_nested(spec: Spec, now: int, defaults: Defaults) -> list[JSON]:

@@ -89,9 +89,14 @@ class Ledger:
             self.check_types(spec)
             missing = [position for position, id in enumerate(spec.depends_on) if not self.exists(id)]
             if missing:
-                raise Problem("invalid-input", "the task depends on tasks that do not exist; nothing was accepted", [
-                    {"pointer": f"/depends_on/{position}", "detail": "refers to a task that does not exist or whose result_ttl has passed"}
-                    for position in missing])
+                raise Problem(
+                    "invalid-input",
+                    "the task depends on tasks that do not exist; nothing was accepted",
+                    [
+                        {"pointer": f"/depends_on/{position}", "detail": "refers to a task that does not exist or whose result_ttl has passed"}
+                        for position in missing
+                    ],
+                )
 
     def exists(self, parent: str) -> bool:
         return parent.startswith(SIGNAL) or bool(self.find(parent))
@@ -104,10 +109,13 @@ class Ledger:
             fingerprint, id, _ = known
             if fingerprint != spec.fingerprint:
                 raise Problem(
-                    "key-conflict", (
+                    "key-conflict",
+                    (
                         f"this idempotency key was already used for a different request (task {id}); use a new key for a new task; nothing was "
                         "accepted"
-                    ), id=id)
+                    ),
+                    id=id,
+                )
             return self.tasks[id], True
         if spec.expiry == 0:
             raise Problem.at("/expires_at", must_be_later(self.now))
@@ -133,13 +141,20 @@ class Ledger:
     def check_capacity(self, spec: Spec) -> None:
         limit = self.queues.get(spec.queue, {}).get("max_length")
         if limit is not None and sum(task.is_open and task.spec.queue == spec.queue for task in self.tasks.values()) >= limit:
-            raise Problem(
-                "full", f"queue {quoted(spec.queue)} is full (limit: {limit} unfinished task{'' if limit == 1 else 's'}); try again in 1s")
+            raise Problem("full", f"queue {quoted(spec.queue)} is full (limit: {limit} unfinished task{'' if limit == 1 else 's'}); try again in 1s")
 
     def accept(self, spec: Spec, **more: typing.Any) -> Task:
         id = more.pop("id", None) or self.new_id()
-        task = Task(id, spec, self.now, next(self._numbers), due=self.now + spec.delay if spec.delay else None,
-                    expires=None if spec.expiry is None else self.now + spec.expiry, begun_at=self.now, **more)
+        task = Task(
+            id,
+            spec,
+            self.now,
+            next(self._numbers),
+            due=self.now + spec.delay if spec.delay else None,
+            expires=None if spec.expiry is None else self.now + spec.expiry,
+            begun_at=self.now,
+            **more,
+        )
         if spec.task_type == WAIT and spec.depends_on:
             # Its `expires_in` counts from when its dependencies have ended.
             task.expires = None
@@ -207,8 +222,14 @@ class Ledger:
 
     def ready_like(self, task: Task, count: int) -> list[Task]:
         """Other ready tasks of the same type, in the order in which they would run."""
-        alike = [other for other in self.tasks.values() if other.status == "pending" and other.spec.task_type == task.spec.task_type
-                 and other is not task and not self.queues.get(other.spec.queue, {}).get("paused")]
+        alike = [
+            other
+            for other in self.tasks.values()
+            if other.status == "pending"
+            and other.spec.task_type == task.spec.task_type
+            and other is not task
+            and not self.queues.get(other.spec.queue, {}).get("paused")
+        ]
         return sorted(alike, key=lambda other: self._ranks[other.id].sort_key(other.spec.priority))[:count]
 
     def resume(self) -> None:
@@ -268,8 +289,10 @@ class Ledger:
             case "fail" | "cancel" as verdict:
                 failed = next(id for id in task.spec.depends_on if task.parents.get(id, {}).get("status") not in (None, "completed"))
                 task.error = {
-                    "type": "dependency_failed", "message": f"task {failed}, which it depends on, is {task.parents[failed]['status']}",
-                    "retryable": False}
+                    "type": "dependency_failed",
+                    "message": f"task {failed}, which it depends on, is {task.parents[failed]['status']}",
+                    "retryable": False,
+                }
                 self.end(task, "failed" if verdict == "fail" else "cancelled")
 
     # Running and ending
@@ -367,8 +390,12 @@ class Ledger:
             raise Problem("already-finished", f"task {task.id} has status {task.status}; only a waiting task can be changed", id=task.id)
         if due is not None and task.expires is not None and max(due, self.now) >= task.expires:
             detail = f"must be before the expiration time of task {task.id}"
-            raise Problem("invalid-input", f"/run_at: must be before the expiration time of task {task.id}", [
-                {"pointer": "/run_at", "detail": detail}], id=task.id)
+            raise Problem(
+                "invalid-input",
+                f"/run_at: must be before the expiration time of task {task.id}",
+                [{"pointer": "/run_at", "detail": detail}],
+                id=task.id,
+            )
         task.spec.priority = priority or task.spec.priority
         task.due = task.due if due is None else due if due > self.now else None
         if task.status != "blocked":

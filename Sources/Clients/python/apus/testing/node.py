@@ -66,9 +66,26 @@ class Node:
             with _held_address() as http, _held_address() as peer, self._log.open("ab") as log:
                 self.url = f"http://{http}"
                 self._process = subprocess.Popen(
-                    [program(), "node", "--http", http, "--peer", peer, "--data", str(folder / "data"), "--work", str(folder / "work"),
-                     "--copies", "1", "--sync", "never"],
-                    stdout=log, stderr=log, env=environment)
+                    [
+                        program(),
+                        "node",
+                        "--http",
+                        http,
+                        "--peer",
+                        peer,
+                        "--data",
+                        str(folder / "data"),
+                        "--work",
+                        str(folder / "work"),
+                        "--copies",
+                        "1",
+                        "--sync",
+                        "never",
+                    ],
+                    stdout=log,
+                    stderr=log,
+                    env=environment,
+                )
                 if self._becomes_ready():
                     break
         else:
@@ -106,7 +123,10 @@ class Node:
         return self
 
     def __exit__(
-        self, kind: type[BaseException] | None, error: BaseException | None, trace: types.TracebackType | None,
+        self,
+        kind: type[BaseException] | None,
+        error: BaseException | None,
+        trace: types.TracebackType | None,
     ) -> None:
         try:
             if self._has_worker:

@@ -83,7 +83,9 @@ def unknown_types(types: list[str], known: collections.abc.Iterable[str], place:
     return Problem(
         "unknown-task-type",
         f"unknown task {'type' if len(types) == 1 else 'types'} {', '.join(map(quoted, types))}; {advice} a new type, start a worker for it "
-        "first or list it in the Apus-Declared header", [{"pointer": place, "detail": detail}])
+        "first or list it in the Apus-Declared header",
+        [{"pointer": place, "detail": detail}],
+    )
 
 
 def _distance(a: str, b: str) -> int:

@@ -33,7 +33,7 @@ def explained(error: JSON | None) -> JSON | None:
     cause, _, rest = error["message"].partition("\n")
     found = _PLACE.match(rest)
     place, version = found.groups() if found else (None, None)
-    trace = rest[found.end() if found else 0:].lstrip("\n")
+    trace = rest[found.end() if found else 0 :].lstrip("\n")
     return error | {"cause": cause, "place": place, "version": version, "trace": trace or None, "group": None}
 
 
@@ -176,9 +176,20 @@ class Task:
 
     def note(self, event: str, at: int, *, of_attempt: bool = False, **more: typing.Any) -> None:
         node = NODE if of_attempt or event == "accepted" else None
-        self.events.append({
-            "at": rfc3339(at), "event": event, "node": node, "run": self.run, "attempt": self.attempt if of_attempt else None,
-            "term": 1 if of_attempt else None, "priority": None, "counts": None, "error": None} | more)
+        self.events.append(
+            {
+                "at": rfc3339(at),
+                "event": event,
+                "node": node,
+                "run": self.run,
+                "attempt": self.attempt if of_attempt else None,
+                "term": 1 if of_attempt else None,
+                "priority": None,
+                "counts": None,
+                "error": None,
+            }
+            | more
+        )
         self.events[-1]["error"] = explained(self.events[-1]["error"])
 
     @property
@@ -198,11 +209,22 @@ class Task:
         """The task as a worker receives it."""
         spec = self.spec
         return {
-            "id": self.id, "task_type": spec.task_type, "queue": spec.queue, "priority": spec.priority, "payload": Raw(spec.payload),
-            "run": self.run, "attempt": self.attempt, "token": f"{self.run}.1.{self.attempt}", "timeout": spec.timeout / 1000,
-            "metadata": spec.metadata, "created_at": rfc3339(self.created_at), "submitted_by": spec.submitted_by,
-            "parents": self._parents(), "checkpoint": Raw(self.checkpoint) if self.checkpoint else None,
-            "awaited": [each.document for each in self.awaited], "paged_parents": spec.is_paged,
+            "id": self.id,
+            "task_type": spec.task_type,
+            "queue": spec.queue,
+            "priority": spec.priority,
+            "payload": Raw(spec.payload),
+            "run": self.run,
+            "attempt": self.attempt,
+            "token": f"{self.run}.1.{self.attempt}",
+            "timeout": spec.timeout / 1000,
+            "metadata": spec.metadata,
+            "created_at": rfc3339(self.created_at),
+            "submitted_by": spec.submitted_by,
+            "parents": self._parents(),
+            "checkpoint": Raw(self.checkpoint) if self.checkpoint else None,
+            "awaited": [each.document for each in self.awaited],
+            "paged_parents": spec.is_paged,
             "last_attempt": self.failures >= spec.max_retries or spec.delivery == "at_most_once",
         }
 
@@ -215,19 +237,43 @@ class Task:
             return None if milliseconds is None else rfc3339(milliseconds)
 
         document: JSON = {
-            "id": self.id, "status": self.status, "task_type": spec.task_type, "queue": spec.queue, "priority": spec.priority, "node": NODE,
-            "attempt": self.attempt, "run": self.run, "interruptions": 0, "created_at": time(self.created_at), "run_at": time(self.due),
-            "started_at": time(self.started_at), "finished_at": time(self.finished_at),
+            "id": self.id,
+            "status": self.status,
+            "task_type": spec.task_type,
+            "queue": spec.queue,
+            "priority": spec.priority,
+            "node": NODE,
+            "attempt": self.attempt,
+            "run": self.run,
+            "interruptions": 0,
+            "created_at": time(self.created_at),
+            "run_at": time(self.due),
+            "started_at": time(self.started_at),
+            "finished_at": time(self.finished_at),
             "expires_at": None if spec.expiry is None or is_early else time(self.created_at + spec.expiry),
-            "worker": self.worker, "stolen_by": None, "max_retries": spec.max_retries, "retry": spec.retry.document,
-            "timeout": spec.timeout / 1000, "delivery": spec.delivery, "result_ttl": spec.result_ttl / 1000, "metadata": spec.metadata,
-            "idempotency_key": spec.key, "ordering_key": None if spec.schedule or spec.unique else spec.ordering_key,
+            "worker": self.worker,
+            "stolen_by": None,
+            "max_retries": spec.max_retries,
+            "retry": spec.retry.document,
+            "timeout": spec.timeout / 1000,
+            "delivery": spec.delivery,
+            "result_ttl": spec.result_ttl / 1000,
+            "metadata": spec.metadata,
+            "idempotency_key": spec.key,
+            "ordering_key": None if spec.schedule or spec.unique else spec.ordering_key,
             "fairness_key": spec.fairness_key,
-            "submitted_by": spec.submitted_by, "schedule": spec.schedule, "scheduled_for": time(spec.scheduled_for),
-            "cancel_requested": self.is_cancel_requested, "duplicates_discarded": 0,
-            "progress": self.progress if self.status == "processing" else None, "error": explained(self.error),
-            "depends_on": spec.depends_on, "workflow": self.workflow,
-            "on_dependency_failure": spec.on_dependency_failure if spec.depends_on else None, "parents": self._parents(), "callback": None,
+            "submitted_by": spec.submitted_by,
+            "schedule": spec.schedule,
+            "scheduled_for": time(spec.scheduled_for),
+            "cancel_requested": self.is_cancel_requested,
+            "duplicates_discarded": 0,
+            "progress": self.progress if self.status == "processing" else None,
+            "error": explained(self.error),
+            "depends_on": spec.depends_on,
+            "workflow": self.workflow,
+            "on_dependency_failure": spec.on_dependency_failure if spec.depends_on else None,
+            "parents": self._parents(),
+            "callback": None,
         }
         unique = spec.unique and {"key": spec.unique.key, "on_repeat": spec.unique.on_repeat, "requests": self.requests}
         some = {"unique": unique, "awaited": [each.document for each in self.awaited], "group": spec.group, "after_group": spec.after_group}
@@ -236,8 +282,10 @@ class Task:
             document["parents"] = [{name: value for name, value in parent.items() if name != "result"} for parent in document["parents"]]
             return document
         return document | {
-            "result_bytes": len(self.result.encode()) if self.result else None, "result_holders": [],
-            "checkpoint": Raw(self.checkpoint) if self.checkpoint else None, "payload": Raw(spec.payload),
+            "result_bytes": len(self.result.encode()) if self.result else None,
+            "result_holders": [],
+            "checkpoint": Raw(self.checkpoint) if self.checkpoint else None,
+            "payload": Raw(spec.payload),
             "result": Raw(self.result) if self.result else None,
         }
 

@@ -57,8 +57,8 @@ class RouteBase:
             return task
         if id in self.ledger.tasks:
             raise Problem(
-                "result-expired", f"task {id} has finished and is no longer stored; its result_ttl passed, or it was purged or evicted",
-                id=id)
+                "result-expired", f"task {id} has finished and is no longer stored; its result_ttl passed, or it was purged or evicted", id=id
+            )
         raise Problem("not-found", f"task {id} not found; the ID is wrong, or the task finished and was deleted", id=id)
 
     def await_end(self, query: Query, task: Task) -> None:
@@ -86,16 +86,24 @@ class RouteBase:
     def retry(self, task: Task, payload: str | None = None) -> None:
         workflow = self.workflows.all.get(task.workflow or "")
         is_failed_step = task.role == "step" and not task.is_open and task.status != "completed"
-        if workflow and is_failed_step and not workflow.is_message and (
-                workflow.status == "failed" or workflow.on_task_failure == "pause" and workflow.status in ("running", "paused")):
+        if (
+            workflow
+            and is_failed_step
+            and not workflow.is_message
+            and (workflow.status == "failed" or workflow.on_task_failure == "pause" and workflow.status in ("running", "paused"))
+        ):
             retry_workflow(self.ledger, workflow, {task.ref: payload} if payload else {})
             return self.workflows.advance(workflow)
         if workflow and (task.role == "root" or workflow.root.is_open):
-            raise Problem("wrong-state", (
-                f"task {task.id} is a workflow, or a step that cannot be changed on its own; retry or cancel the workflow instead"
-            ), id=task.id)
+            raise Problem(
+                "wrong-state",
+                (f"task {task.id} is a workflow, or a step that cannot be changed on its own; retry or cancel the workflow instead"),
+                id=task.id,
+            )
         if workflow and is_failed_step and workflow.status != "completed" and any(step.compensation for step in workflow.steps):
-            raise Problem("wrong-state", (
-                f"task {task.id} cannot be retried on its own, because compensations may have undone earlier steps; submit the workflow again"
-            ), id=task.id)
+            raise Problem(
+                "wrong-state",
+                (f"task {task.id} cannot be retried on its own, because compensations may have undone earlier steps; submit the workflow again"),
+                id=task.id,
+            )
         self.ledger.retry(task, payload)

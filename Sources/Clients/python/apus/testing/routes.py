@@ -23,7 +23,7 @@ class Routes(TaskRoutes, SearchRoutes, SettingRoutes, TopicRoutes, WaitingRoutes
         parts = [urllib.parse.unquote(part) for part in path.strip("/").split("/")]
         try:
             query = dict(urllib.parse.parse_qsl(text, keep_blank_values=True))
-            route, parameters = self._find(method, parts[parts[0] == "api":], path)
+            route, parameters = self._find(method, parts[parts[0] == "api" :], path)
             self.content_type = content_type or "application/json"
             status, document = route(*parameters, query, (body or b"") if route == self.POST_files else json.loads(body) if body else None)
         except Problem as problem:

@@ -125,8 +125,10 @@ class Attempt:
         results = [self.error] * len(self.tasks) if self.error is not None else self.result if self.definition.chunk else [self.result]
         # Only a chunk function reports a failure by returning an exception.
         can_fail = self.error is not None or self.definition.chunk
-        return [Outcome.raised(task.id, result, self.definition.final) if can_fail and isinstance(result, BaseException)
-                else Outcome.returned("", result) for task, result in zip(self.tasks, results)]
+        return [
+            Outcome.raised(task.id, result, self.definition.final) if can_fail and isinstance(result, BaseException) else Outcome.returned("", result)
+            for task, result in zip(self.tasks, results)
+        ]
 
 
 def _ends_attempt(error: BaseException) -> bool:
@@ -223,7 +225,8 @@ class Runner:
     def _context(self, leased: JSON, task: Task | None) -> apus.Context:
         stop = _StopEvent(leased["timeout"])
         stop.context = apus.Context._from_lease(
-            leased, _lease=_Lease(task, self.ledger, stop) if task else None, _client=self.client, _stop=stop, _now=lambda: self.ledger.now / 1000)
+            leased, _lease=_Lease(task, self.ledger, stop) if task else None, _client=self.client, _stop=stop, _now=lambda: self.ledger.now / 1000
+        )
         return stop.context
 
     def _record(self, attempt: Attempt) -> None:

@@ -54,15 +54,40 @@ class Schedule:
             next.append(rfc3339(time))
         spec = self.task
         task = {
-            "task_type": spec.task_type, "payload": Raw(spec.payload), "priority": spec.priority, "queue": spec.queue,
-            "max_retries": spec.max_retries, "retry": spec.retry.document, "timeout": spec.timeout / 1000,
-            "expires_in": spec.expiry / 1000 if spec.expiry else None, "delivery": spec.delivery, "callback_url": None,
-            "result_ttl": spec.result_ttl / 1000, "metadata": spec.metadata, "fairness_key": spec.fairness_key, "submitted_by": spec.submitted_by}
+            "task_type": spec.task_type,
+            "payload": Raw(spec.payload),
+            "priority": spec.priority,
+            "queue": spec.queue,
+            "max_retries": spec.max_retries,
+            "retry": spec.retry.document,
+            "timeout": spec.timeout / 1000,
+            "expires_in": spec.expiry / 1000 if spec.expiry else None,
+            "delivery": spec.delivery,
+            "callback_url": None,
+            "result_ttl": spec.result_ttl / 1000,
+            "metadata": spec.metadata,
+            "fairness_key": spec.fairness_key,
+            "submitted_by": spec.submitted_by,
+        }
         return {
-            "name": self.name, "cron": self.cron, "time_zone": self.time_zone, "interval": self.interval / 1000 if self.interval else None,
-            "jitter": self.jitter / 1000, "overlap": self.overlap, "catch_up": self.catch_up, "paused": self.paused,
-            "task": task | dict.fromkeys(self.inherited), "version": self.version, "created_at": rfc3339(self.created_at),
-            "changed_at": rfc3339(self.changed_at), "next": next, "home": NODE, "recent": self.recent[::-1], "missed": [], "problem": None}
+            "name": self.name,
+            "cron": self.cron,
+            "time_zone": self.time_zone,
+            "interval": self.interval / 1000 if self.interval else None,
+            "jitter": self.jitter / 1000,
+            "overlap": self.overlap,
+            "catch_up": self.catch_up,
+            "paused": self.paused,
+            "task": task | dict.fromkeys(self.inherited),
+            "version": self.version,
+            "created_at": rfc3339(self.created_at),
+            "changed_at": rfc3339(self.changed_at),
+            "next": next,
+            "home": NODE,
+            "recent": self.recent[::-1],
+            "missed": [],
+            "problem": None,
+        }
 
 
 class Schedules:
@@ -101,10 +126,13 @@ class Schedules:
             try:
                 cron(schedule.cron, schedule.time_zone)
             except zoneinfo.ZoneInfoNotFoundError:
-                raise Problem.at("/time_zone", (
-                    f"unknown time zone {schedule.time_zone}; use a name such as Europe/Zurich that is installed in /usr/share/zoneinfo on this "
-                    "node"
-                )) from None
+                raise Problem.at(
+                    "/time_zone",
+                    (
+                        f"unknown time zone {schedule.time_zone}; use a name such as Europe/Zurich that is installed in /usr/share/zoneinfo on this "
+                        "node"
+                    ),
+                ) from None
         return schedule
 
     def _value(self, member: str, value: typing.Any, place: str, reader: Reader, schedule: Schedule) -> typing.Any:
@@ -134,16 +162,14 @@ class Schedules:
         return self._task(value, place, reader, schedule)
 
     def _task(self, value: typing.Any, place: str, reader: Reader, schedule: Schedule) -> Spec | None:
-        submission = Submission(
-            value, self.ledger.now, lambda kind, name: self.defaults(kind, name) if kind == "types" else {}, is_scheduled=True)
+        submission = Submission(value, self.ledger.now, lambda kind, name: self.defaults(kind, name) if kind == "types" else {}, is_scheduled=True)
         for error in submission.reader.errors:
             reader.report(place + error["pointer"], error["detail"])
         size = len(submission.spec.payload)
         if size > _PAYLOAD_BYTES:
             reader.report(f"{place}/payload", f"must be at most {_PAYLOAD_BYTES} bytes in a schedule, got {size}")
         if isinstance(value, dict):
-            schedule.inherited = [
-                name for name in ("max_retries", "retry", "timeout") if value.get(name) is None and submission.met.get(name) != ""]
+            schedule.inherited = [name for name in ("max_retries", "retry", "timeout") if value.get(name) is None and submission.met.get(name) != ""]
         return None if submission.reader.errors else submission.spec
 
     @staticmethod

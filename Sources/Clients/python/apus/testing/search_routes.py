@@ -37,12 +37,18 @@ class SearchRoutes(RouteBase):
         if "cursor" in query and not is_id(query["cursor"]):
             raise Problem.at("?cursor", f"must be the next_cursor of a previous page, got {quoted(query['cursor'])}")
         for task in sorted(self.ledger.tasks.values(), key=lambda task: task.id, reverse=True):
-            if (task.role != "root" and task.status in statuses and self.ledger.find(task.id)
-                    and all(getattr(task.spec, name) == value for name, value in names.items())
-                    and labels.items() <= task.spec.metadata.items() and task.id < query.get("cursor", "g").lower()
-                    and ("waiting" not in query or waiting(task, self.ledger) == query["waiting"])
-                    and ("workflow" not in query or task.workflow == query["workflow"].lower())
-                    and (since is None or task.created_at >= since) and (until is None or task.created_at < until)):
+            if (
+                task.role != "root"
+                and task.status in statuses
+                and self.ledger.find(task.id)
+                and all(getattr(task.spec, name) == value for name, value in names.items())
+                and labels.items() <= task.spec.metadata.items()
+                and task.id < query.get("cursor", "g").lower()
+                and ("waiting" not in query or waiting(task, self.ledger) == query["waiting"])
+                and ("workflow" not in query or task.workflow == query["workflow"].lower())
+                and (since is None or task.created_at >= since)
+                and (until is None or task.created_at < until)
+            ):
                 yield task
 
     @staticmethod
@@ -77,7 +83,10 @@ class SearchRoutes(RouteBase):
         found = list(tasks)
         return 200, {
             "tasks": [task.document(is_summary=True) | {"waiting": waiting(task, self.ledger)} for task in found[:limit]],
-            "next_cursor": found[limit - 1].id if len(found) > limit else None, "searched_until": None, "missing": []}
+            "next_cursor": found[limit - 1].id if len(found) > limit else None,
+            "searched_until": None,
+            "missing": [],
+        }
 
     def GET_tasks(self, query: Query, _: typing.Any) -> Response:
         self.check(query, *_FILTERS, "awaiting_approval", "limit", "cursor", "metadata.")
@@ -109,8 +118,7 @@ class SearchRoutes(RouteBase):
             for task in tasks:
                 if task.is_open:
                     self.cancel(task)
-        return 200, {
-            "dry_run": "dry_run" in query, "cancelled": len(tasks) - running, "stopping": running, "next_cursor": None, "missing": []}
+        return 200, {"dry_run": "dry_run" in query, "cancelled": len(tasks) - running, "stopping": running, "next_cursor": None, "missing": []}
 
     # Dead letters
 
@@ -127,9 +135,13 @@ class SearchRoutes(RouteBase):
         latest = self.ledger.now - float(query.get("age") or 0) * 1000
         since, until = self._time_range(query)
         return [
-            task for task in self._filtered(names | {"status": "failed"})
-            if (since or 0) <= (task.finished_at or 0) <= latest and (until is None or (task.finished_at or 0) < until)
-            and task.error and (error == task.error["type"] or error in task.error["message"])]
+            task
+            for task in self._filtered(names | {"status": "failed"})
+            if (since or 0) <= (task.finished_at or 0) <= latest
+            and (until is None or (task.finished_at or 0) < until)
+            and task.error
+            and (error == task.error["type"] or error in task.error["message"])
+        ]
 
     def GET_dead_letters_x(self, id: str, query: Query, _: typing.Any) -> Response:
         task = self.task(id)
@@ -208,5 +220,12 @@ class SearchRoutes(RouteBase):
                     rejected.append(id)
         count = sum(id in letters for id in chosen) - len(rejected)
         skipped = [id for id in chosen if id not in letters or id in rejected] if "ids" in given else []
-        return 200, {"action": action, "count": count, "left": 0, "rejected": 0 if "ids" in given else len(rejected), "missing": [],
-                     "skipped": skipped, "id": None}
+        return 200, {
+            "action": action,
+            "count": count,
+            "left": 0,
+            "rejected": 0 if "ids" in given else len(rejected),
+            "missing": [],
+            "skipped": skipped,
+            "id": None,
+        }

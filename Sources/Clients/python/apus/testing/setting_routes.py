@@ -50,10 +50,15 @@ class SettingRoutes(RouteBase):
         reasons = [waiting(task, self.ledger) for task in tasks]
         times = dict.fromkeys(("p50", "p95", "p99", "mean"))
         return {
-            "name": name, "depth": {status: sum(task.status == status for task in tasks) for status in STATUSES},
+            "name": name,
+            "depth": {status: sum(task.status == status for task in tasks) for status in STATUSES},
             "waiting": {reason: reasons.count(reason) for reason in REASONS},
-            "oldest_age_seconds": max(ready) / 1000 if ready else None, "settings": self._settings(name),
-            "recent": {"seconds": 0, "arrival_rate": 0, "completion_rate": 0, "wait": times, "run": times}, "held_task_types": [], "missing": []}
+            "oldest_age_seconds": max(ready) / 1000 if ready else None,
+            "settings": self._settings(name),
+            "recent": {"seconds": 0, "arrival_rate": 0, "completion_rate": 0, "wait": times, "run": times},
+            "held_task_types": [],
+            "missing": [],
+        }
 
     def _settings(self, name: str) -> JSON:
         settings: JSON = {"paused": False, "weight": 1} | self.ledger.queues.get(name, {})
@@ -61,7 +66,9 @@ class SettingRoutes(RouteBase):
         if "per_key" in settings:
             values["per_key"] = {limit: settings["per_key"].get(limit) for limit in _KEY_LIMITS}
         return values | {
-            "retry": values["retry"].document if values["retry"] else None, "timeout": values["timeout"] / 1000 if values["timeout"] else None}
+            "retry": values["retry"].document if values["retry"] else None,
+            "timeout": values["timeout"] / 1000 if values["timeout"] else None,
+        }
 
     def PATCH_queues_x(self, name: str, query: Query, body: typing.Any) -> Response:
         self.check(query)
@@ -74,8 +81,10 @@ class SettingRoutes(RouteBase):
         elif not body:
             reader.report("", f"must set at least one of {listed}")
         else:
-            changes = {member: None if value is None else self._setting(member, value, place, reader)
-                       for member, value, place in reader.members(body, (*_SETTINGS, "per_key"))}
+            changes = {
+                member: None if value is None else self._setting(member, value, place, reader)
+                for member, value, place in reader.members(body, (*_SETTINGS, "per_key"))
+            }
         if reader.errors:
             raise Problem.of(reader.errors, "settings")
         if changes.get("per_key"):
@@ -112,8 +121,10 @@ class SettingRoutes(RouteBase):
                     return None
                 if not value:
                     reader.report(place, "must set concurrency or rate_limit, or be null to remove the limits")
-                return {limit: None if number is None else SettingRoutes._setting(limit, number, inner, reader)
-                        for limit, number, inner in reader.members(value, _KEY_LIMITS, place)}
+                return {
+                    limit: None if number is None else SettingRoutes._setting(limit, number, inner, reader)
+                    for limit, number, inner in reader.members(value, _KEY_LIMITS, place)
+                }
         raise NotInMemory("the queue setting max_bytes")
 
     # Schedules
@@ -158,7 +169,7 @@ class SettingRoutes(RouteBase):
         if any(name in query for name in others):
             raise NotInMemory("paging or filtering the workflow list")
         found = [workflow.summary() for _, workflow in sorted(self.workflows.all.items(), reverse=True)]
-        return 200, {"workflows": found[:int(query.get("limit", _PAGE))], "next_cursor": None, "missing": []}
+        return 200, {"workflows": found[: int(query.get("limit", _PAGE))], "next_cursor": None, "missing": []}
 
     def GET_workflows_x(self, id: str, query: Query, _: typing.Any) -> Response:
         self.check(query)
@@ -170,8 +181,12 @@ class SettingRoutes(RouteBase):
         if is_repeated:
             return 200, workflow.document()
         return 202, {
-            "id": workflow.root.id, "status": "running", "node": NODE, "durability": {"level": "local", "holders": [NODE]},
-            "tasks": [{"ref": ref, "id": id} for ref, id in workflow.refs.items()]}
+            "id": workflow.root.id,
+            "status": "running",
+            "node": NODE,
+            "durability": {"level": "local", "holders": [NODE]},
+            "tasks": [{"ref": ref, "id": id} for ref, id in workflow.refs.items()],
+        }
 
     def POST_workflows_x_tasks(self, id: str, query: Query, body: typing.Any) -> Response:
         workflow = self._workflow(id)

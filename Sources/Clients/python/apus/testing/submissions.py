@@ -16,12 +16,45 @@ from .uniqueness import UniqueFields
 
 _ALIASES = {"name": "task_type", "type": "task_type", "data": "payload"}
 _FIELDS = (
-    "task_type", "name", "type", "payload", "data", "priority", "queue", "max_retries", "retry", "timeout", "delay", "run_at", "expires_in",
-    "expires_at", "delivery", "result_ttl", "metadata", "idempotency_window", "idempotency_key", "ordering_key", "fairness_key",
-    "depends_on", "on_dependency_failure", "callback_url", "submitted_by", "unique")
+    "task_type",
+    "name",
+    "type",
+    "payload",
+    "data",
+    "priority",
+    "queue",
+    "max_retries",
+    "retry",
+    "timeout",
+    "delay",
+    "run_at",
+    "expires_in",
+    "expires_at",
+    "delivery",
+    "result_ttl",
+    "metadata",
+    "idempotency_window",
+    "idempotency_key",
+    "ordering_key",
+    "fairness_key",
+    "depends_on",
+    "on_dependency_failure",
+    "callback_url",
+    "submitted_by",
+    "unique",
+)
 #: Fields that a schedule's task cannot have, because each firing creates a separate task.
 _OF_ONE_TASK = (
-    "delay", "run_at", "expires_at", "idempotency_window", "idempotency_key", "ordering_key", "depends_on", "on_dependency_failure", "unique")
+    "delay",
+    "run_at",
+    "expires_at",
+    "idempotency_window",
+    "idempotency_key",
+    "ordering_key",
+    "depends_on",
+    "on_dependency_failure",
+    "unique",
+)
 _DEPENDENCIES = 100
 _METADATA = (16, 64, 512)
 _CONTROLS = re.compile(r"[\0-\x1f\x7f]")
@@ -195,17 +228,17 @@ class Submission:
                 if field in named:
                     reader.report(f"/{field}", "is not allowed for a task of type apus.wait")
             if "expires_at" in named and spec.depends_on:
-                reader.report("/expires_at", (
-                    "is not allowed for an apus.wait task with dependencies; use expires_in, which counts from when they finish"
-                ))
+                reader.report(
+                    "/expires_at", ("is not allowed for an apus.wait task with dependencies; use expires_in, which counts from when they finish")
+                )
         elif spec.task_type == NESTED:
             # Imported here, because `graphs` imports this module.
             from .graphs import read_nested
 
             if spec.delivery == "at_most_once":
-                reader.report("/delivery", (
-                    "cannot be at_most_once for a nested workflow, whose task runs once to start it and again to collect the results"
-                ))
+                reader.report(
+                    "/delivery", ("cannot be at_most_once for a nested workflow, whose task runs once to start it and again to collect the results")
+                )
             for error in read_nested(spec, self.now, defaults):
                 reader.report("/payload" + error["pointer"], error["detail"])
 

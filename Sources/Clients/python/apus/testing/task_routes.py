@@ -34,8 +34,15 @@ class TaskRoutes(RouteBase):
     @staticmethod
     def _accepted(task: Task) -> JSON:
         return {
-            "id": task.id, "status": task.status, "task_type": task.spec.task_type, "queue": task.spec.queue, "priority": task.spec.priority,
-            "node": NODE, "durability": {"level": "local", "holders": [NODE]}, "created_at": rfc3339(task.created_at)}
+            "id": task.id,
+            "status": task.status,
+            "task_type": task.spec.task_type,
+            "queue": task.spec.queue,
+            "priority": task.spec.priority,
+            "node": NODE,
+            "durability": {"level": "local", "holders": [NODE]},
+            "created_at": rfc3339(task.created_at),
+        }
 
     def POST_tasks_batch(self, query: Query, body: typing.Any) -> Response:
         self.check(query)
@@ -57,8 +64,11 @@ class TaskRoutes(RouteBase):
                 results.append({"error": problem.document})
         rejected = sum("error" in result for result in results)
         return 207 if rejected else 202, {
-            "accepted": len(results) - rejected, "rejected": rejected, "durability": "local" if rejected < len(results) else None,
-            "results": results}
+            "accepted": len(results) - rejected,
+            "rejected": rejected,
+            "durability": "local" if rejected < len(results) else None,
+            "results": results,
+        }
 
     def GET_tasks_x(self, id: str, query: Query, _: typing.Any) -> Response:
         if "at" in query:
@@ -113,9 +123,11 @@ class TaskRoutes(RouteBase):
             return 200, {"parents": task.document()["parents"], "next_cursor": None}
         workflow = self.workflows.all[task.workflow or ""]
         if not workflow.root.is_open:
-            raise Problem("result-expired", (
-                f"the dependencies of task {task.id} are no longer stored, because the task or its workflow has finished"
-            ), id=task.id)
+            raise Problem(
+                "result-expired",
+                (f"the dependencies of task {task.id} are no longer stored, because the task or its workflow has finished"),
+                id=task.id,
+            )
         parents = [parent for parent in workflow.parents(task) if parent["id"] > query.get("cursor", "")]
         return 200, {"parents": parents[:_PAGE], "next_cursor": parents[_PAGE - 1]["id"] if len(parents) > _PAGE else None}
 

@@ -17,16 +17,14 @@ _TOPIC_RULE = "must be at most 255 bytes of dot-separated words made of letters,
 _PLACE = re.compile(r"\{\{(.*?)\}\}")
 #: Fields that a subscription's task cannot have, with the reason.
 _LATER = {
-    "run_at": "is not allowed in a subscription; use delay, which counts from when the message is published", "expires_at": (
-        "is not allowed in a subscription; use expires_in, which counts from when the message is published"
-    ),
-    "idempotency_key": (
-        "is not allowed in a subscription; set it on the published message"
-    ), "idempotency_window": "is not allowed in a subscription; set it on the published message",
-    "ordering_key": (
-        "is not allowed in a subscription, because the tasks of a message are accepted together"
-    ), "depends_on": "is not allowed in a subscription",
-    "on_dependency_failure": "is not allowed in a subscription"}
+    "run_at": "is not allowed in a subscription; use delay, which counts from when the message is published",
+    "expires_at": ("is not allowed in a subscription; use expires_in, which counts from when the message is published"),
+    "idempotency_key": ("is not allowed in a subscription; set it on the published message"),
+    "idempotency_window": "is not allowed in a subscription; set it on the published message",
+    "ordering_key": ("is not allowed in a subscription, because the tasks of a message are accepted together"),
+    "depends_on": "is not allowed in a subscription",
+    "on_dependency_failure": "is not allowed in a subscription",
+}
 
 
 def _fits(pattern: list[str], topic: list[str]) -> bool:
@@ -143,8 +141,11 @@ class TopicRoutes(RouteBase):
         if reader.errors:
             raise Problem.of(reader.errors, "message", "nothing was published")
         message = {"payload": body.get("payload", body.get("data")), "topic": topic}
-        tasks = [self._task_of(subscription, message, given["priority"]) for _, subscription in sorted(self.subscriptions.items())
-                 if _fits(subscription["topic"].split("."), topic.split("."))]
+        tasks = [
+            self._task_of(subscription, message, given["priority"])
+            for _, subscription in sorted(self.subscriptions.items())
+            if _fits(subscription["topic"].split("."), topic.split("."))
+        ]
         if not tasks and given["idempotency_key"] is None:
             return 200, {"id": None, "topic": topic, "tasks": []}
         keys = {name: given[name] for name in ("idempotency_key", "idempotency_window")}
@@ -159,7 +160,12 @@ class TopicRoutes(RouteBase):
         task = subscription["task"]
         template = task.get("payload", task.get("data"))
         own = {name: value for name, value in task.items() if name not in ("payload", "data")}
-        return own | {
-            "ref": subscription["name"], "payload": message["payload"] if template is None else _filled(template, message),
-            "metadata": {**(task.get("metadata") or {}), "topic": message["topic"], "subscription": subscription["name"]},
-        } | ({} if priority is None else {"priority": priority})
+        return (
+            own
+            | {
+                "ref": subscription["name"],
+                "payload": message["payload"] if template is None else _filled(template, message),
+                "metadata": {**(task.get("metadata") or {}), "topic": message["topic"], "subscription": subscription["name"]},
+            }
+            | ({} if priority is None else {"priority": priority})
+        )

@@ -54,7 +54,13 @@ class Transport:
             return nodes.read(nodes.current, status, "1" if status == 503 else None, text, required)
 
         def request_once(
-            nodes: typing.Any, method: str, path: str, body: bytes | None, timeout: float, *, required: dict[str, type] | None = None,
+            nodes: typing.Any,
+            method: str,
+            path: str,
+            body: bytes | None,
+            timeout: float,
+            *,
+            required: dict[str, type] | None = None,
             headers: dict[str, str] | None = None,
         ) -> typing.Any:
             if is_of_worker(nodes, path):
@@ -62,7 +68,13 @@ class Transport:
             return read(nodes, path, respond(method, path, body, (headers or {}).get("Content-Type", "")), required)
 
         async def once_async(
-            nodes: typing.Any, method: str, path: str, body: bytes | None, timeout: float, *, required: dict[str, type] | None = None,
+            nodes: typing.Any,
+            method: str,
+            path: str,
+            body: bytes | None,
+            timeout: float,
+            *,
+            required: dict[str, type] | None = None,
             headers: dict[str, str] | None = None,
         ) -> typing.Any:
             return read(nodes, path, await respond_async(method, path, body, (headers or {}).get("Content-Type", "")), required)

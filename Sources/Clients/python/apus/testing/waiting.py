@@ -81,15 +81,23 @@ class WaitingLedger(Ledger):
         if is_signal:
             return bool(self.lanes[lane] or self.bound(("\0", lane)))
         return unique.on_repeat == "replace" and any(
-            other.spec.ordering_key == lane and other.id > task.id and (other.is_open or other.attempt > 0) for other in self.tasks.values())
+            other.spec.ordering_key == lane and other.id > task.id and (other.is_open or other.attempt > 0) for other in self.tasks.values()
+        )
 
     # Tasks that a client completes
 
     def signal(self, name: str, wait_timeout: int | None) -> Task:
         """The task that represents a signal. The first waiter or sender creates it."""
         expiry = min((_YEAR if wait_timeout is None else wait_timeout) + _GRACE, _YEAR)
-        spec = Spec(WAIT, queue="signals", expiry=expiry, result_ttl=7 * DAY * 1000, metadata={"signal": name},
-                    ordering_key=f"\0signal/{name}", unique=Unique(name, until="end"))
+        spec = Spec(
+            WAIT,
+            queue="signals",
+            expiry=expiry,
+            result_ttl=7 * DAY * 1000,
+            metadata={"signal": name},
+            ordering_key=f"\0signal/{name}",
+            unique=Unique(name, until="end"),
+        )
         task = self.merge(spec) or self.accept(spec)
         if task.is_open and (task.expires or 0) < self.now + expiry:
             task.expires = self.now + expiry
@@ -129,9 +137,14 @@ class WaitingLedger(Ledger):
         awaited = {name: each for name, each in awaited.items() if name not in {one.signal or (one.id,) for one in new}}
         awaited |= {each.signal or (each.id,): each for each in new}
         problem = (
-            "an at-most-once task cannot wait, because resuming would start it a second time" if task.spec.delivery == "at_most_once"
-            else "a task cannot wait for itself" if any(each.id == task.id for each in new)
-            else f"a task can wait for at most {_AWAITED} different tasks and signals in one run" if len(awaited) > _AWAITED else None)
+            "an at-most-once task cannot wait, because resuming would start it a second time"
+            if task.spec.delivery == "at_most_once"
+            else "a task cannot wait for itself"
+            if any(each.id == task.id for each in new)
+            else f"a task can wait for at most {_AWAITED} different tasks and signals in one run"
+            if len(awaited) > _AWAITED
+            else None
+        )
         if problem:
             return self._fail(task, {"type": "cannot_wait", "message": problem, "retryable": False})
         if "checkpoint" in wait:

@@ -69,7 +69,11 @@ class WaitingRoutes(RouteBase):
         task = self.ledger.accept(Spec(WAIT, queue="files", result_ttl=seconds * 1000, metadata={"name": name} if name else {}))
         self.ledger.resolve(task, written({"name": name, "content_type": self.content_type, "base64": base64.b64encode(content).decode()}))
         return 201, {
-            "id": task.id, "bytes": len(content), "content_type": self.content_type, "expires_at": rfc3339(self.ledger.now + task.spec.result_ttl)}
+            "id": task.id,
+            "bytes": len(content),
+            "content_type": self.content_type,
+            "expires_at": rfc3339(self.ledger.now + task.spec.result_ttl),
+        }
 
     def GET_files_x(self, id: str, query: Query, _: typing.Any) -> Response:
         self.check(query)

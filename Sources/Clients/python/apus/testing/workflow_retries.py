@@ -44,9 +44,9 @@ def retry_workflow(ledger: Ledger, workflow: Workflow, payloads: dict[str, str],
     if not root.is_open and root.status != "failed" and not (is_nested and root.status == "cancelled"):
         raise Problem("already-finished", f"workflow {root.id} cannot be retried (status {root.status}); submit it again", id=root.id)
     if root.is_open and (not failed or workflow.status not in ("running", "paused")):
-        raise Problem("wrong-state", (
-            f"workflow {root.id} has no failed step or is still running compensations; retry after it has finished"
-        ), id=root.id)
+        raise Problem(
+            "wrong-state", (f"workflow {root.id} has no failed step or is still running compensations; retry after it has finished"), id=root.id
+        )
     if root.run > _MAX_RETRIES:
         raise Problem("wrong-state", f"workflow {root.id} has reached the limit of {_MAX_RETRIES} retries; submit it again", id=root.id)
     if payloads.keys() - failed.keys():

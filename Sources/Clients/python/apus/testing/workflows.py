@@ -21,8 +21,13 @@ _URGENCY = {"failed": 0, "expired": 0, "processing": 1, "blocked": 2, "scheduled
 def _counts(steps: list[Task]) -> JSON:
     of = collections.Counter(step.status for step in steps)
     return {
-        "total": len(steps), "completed": of["completed"], "failed": of["failed"] + of["expired"], "cancelled": of["cancelled"],
-        "running": of["processing"], "waiting": of["blocked"] + of["scheduled"] + of["pending"]}
+        "total": len(steps),
+        "completed": of["completed"],
+        "failed": of["failed"] + of["expired"],
+        "cancelled": of["cancelled"],
+        "running": of["processing"],
+        "waiting": of["blocked"] + of["scheduled"] + of["pending"],
+    }
 
 
 @dataclasses.dataclass
@@ -77,8 +82,9 @@ class Workflow:
             needed, joined = {id for step in single for id in step.spec.depends_on}, {step.spec.after_group for step in single}
             steps = [step for step in single if step.id not in needed]
             steps += [step for name, members in self.groups.items() if name not in joined for step in members]
-        return [({"id": step.id} | UNKNOWN_END if step.is_open else step.outcome) | {"ref": step.ref}
-                for step in sorted(steps, key=lambda step: step.id)]
+        return [
+            ({"id": step.id} | UNKNOWN_END if step.is_open else step.outcome) | {"ref": step.ref} for step in sorted(steps, key=lambda step: step.id)
+        ]
 
     def summary(self) -> JSON:
         root = self.root
@@ -90,20 +96,39 @@ class Workflow:
         shown = {step.id for steps in self.groups.values() for step in sorted(steps, key=lambda step: _URGENCY[step.status])[:_SHOWN]}
         listed = [task for task in self.tasks if not task.spec.group or task.id in shown]
         names = {step.id: step.ref for step in listed if step.role == "step"}
-        tasks: list[JSON] = [{
-            "ref": task.ref, "id": task.id, "role": task.role, "task_type": task.spec.task_type, "status": task.status,
-            "depends_on": [names.get(id, id) for id in task.spec.depends_on], "attempt": task.attempt, "worker": task.worker,
-            "started_at": rfc3339(task.started_at) if task.started_at else None,
-            "finished_at": rfc3339(task.finished_at) if task.finished_at else None, "error": explained(task.error),
-        } | {name: group for name in ("group", "after_group") if (group := getattr(task.spec, name))} for task in listed]
+        tasks: list[JSON] = [
+            {
+                "ref": task.ref,
+                "id": task.id,
+                "role": task.role,
+                "task_type": task.spec.task_type,
+                "status": task.status,
+                "depends_on": [names.get(id, id) for id in task.spec.depends_on],
+                "attempt": task.attempt,
+                "worker": task.worker,
+                "started_at": rfc3339(task.started_at) if task.started_at else None,
+                "finished_at": rfc3339(task.finished_at) if task.finished_at else None,
+                "error": explained(task.error),
+            }
+            | {name: group for name in ("group", "after_group") if (group := getattr(task.spec, name))}
+            for task in listed
+        ]
         groups = [{"name": name, "steps": _counts(steps)} for name, steps in self.groups.items()]
-        return self.summary() | ({"groups": groups} if groups else {}) | {
-            "status": self.status, "on_task_failure": self.on_task_failure,
-            "cancel_requested": self.root.is_cancel_requested, "failed_by": self.failed_by.ref if self.failed_by else None,
-            "error": explained(self.root.error), "callback": None,
-            "progress": _counts(self.steps), "tasks": tasks,
-            "edges": [{"from": name, "to": task["ref"]} for task in tasks if task["role"] == "step" for name in task["depends_on"]],
-        }
+        return (
+            self.summary()
+            | ({"groups": groups} if groups else {})
+            | {
+                "status": self.status,
+                "on_task_failure": self.on_task_failure,
+                "cancel_requested": self.root.is_cancel_requested,
+                "failed_by": self.failed_by.ref if self.failed_by else None,
+                "error": explained(self.root.error),
+                "callback": None,
+                "progress": _counts(self.steps),
+                "tasks": tasks,
+                "edges": [{"from": name, "to": task["ref"]} for task in tasks if task["role"] == "step" for name in task["depends_on"]],
+            }
+        )
 
 
 class Workflows:
@@ -122,10 +147,13 @@ class Workflows:
             fingerprint, id, _ = known
             if fingerprint != graph.fingerprint or id not in self.all:
                 raise Problem(
-                    "key-conflict", (
+                    "key-conflict",
+                    (
                         f"this idempotency key was already used for a different request (task {id}); use a new key for a new task; nothing was "
                         "accepted"
-                    ), id=id)
+                    ),
+                    id=id,
+                )
             return self.all[id], True
         id = self.ledger.new_id()
         metadata = {} if graph.name is None else {"name": graph.name}
@@ -144,7 +172,7 @@ class Workflows:
             count = len(workflow.tasks)
             self._add(workflow, graph.steps)
             if graph.added_by:
-                workflow.added_by |= {step.id: graph.added_by for step in workflow.tasks[count:count + len(graph.steps)]}
+                workflow.added_by |= {step.id: graph.added_by for step in workflow.tasks[count : count + len(graph.steps)]}
         gate = self.ledger.tasks.get(workflow.refs.get(GATE, ""))
         if graph.is_last and gate and gate.is_open:
             self.ledger.resolve(gate, "null")
@@ -166,17 +194,24 @@ class Workflows:
         for place, step in enumerate(steps):
             missing = [position for position, id in enumerate(step.spec.depends_on) if not self.ledger.exists(id)]
             if missing:
-                raise Problem("invalid-input", "a step depends on tasks that do not exist; nothing was accepted", [
-                    {"pointer": f"/tasks/{place}/depends_on/{position + len(step.parents)}",
-                     "detail": "must be a step of this workflow or the ID of an existing task"} for position in missing])
+                raise Problem(
+                    "invalid-input",
+                    "a step depends on tasks that do not exist; nothing was accepted",
+                    [
+                        {
+                            "pointer": f"/tasks/{place}/depends_on/{position + len(step.parents)}",
+                            "detail": "must be a step of this workflow or the ID of an existing task",
+                        }
+                        for position in missing
+                    ],
+                )
 
     def _add(self, workflow: Workflow, steps: list[Step]) -> None:
         ids = [self.ledger.new_id() for _ in steps]
         for step in steps:
             step.spec.depends_on = [ids[parent] for parent in step.parents] + step.spec.depends_on
         for id, step in zip(ids, steps):
-            workflow.tasks.append(self.ledger.accept(
-                step.spec, id=id, workflow=workflow.root.id, ref=step.ref, compensation=step.compensation))
+            workflow.tasks.append(self.ledger.accept(step.spec, id=id, workflow=workflow.root.id, ref=step.ref, compensation=step.compensation))
             if step.group:
                 workflow.groups.setdefault(step.group, []).append(workflow.tasks[-1])
                 workflow.open.setdefault(step.group, set()).add(id)
@@ -301,9 +336,9 @@ class Workflows:
         root = workflow.root
         if has_failed:
             first = workflow.failed_by or failed[0]
-            message = (
-                f"step \"{first.ref}\" ({first.id}) {'was cancelled' if first.status == 'cancelled' else first.status}"
-            ) + (f": {first.error['type']}" if first.error else "")
+            message = (f'step "{first.ref}" ({first.id}) {"was cancelled" if first.status == "cancelled" else first.status}') + (
+                f": {first.error['type']}" if first.error else ""
+            )
             broken = [task.ref for task in workflow.tasks if task.role == "compensation" and task.status != "completed"]
             if broken:
                 message += f"; not compensated: {', '.join(broken[:20])}"

@@ -130,7 +130,7 @@ class Connection:
                 if abs((seconds := deadline.remaining()) - (sock.gettimeout() or 0)) > _TIMEOUT_TOLERANCE_SECONDS:
                     sock.settimeout(seconds)
                 if sent < len(request):
-                    sent += (count := sock.send(request[sent:sent + _SOCKET_BYTES]))
+                    sent += (count := sock.send(request[sent : sent + _SOCKET_BYTES]))
                     deadline.extend(count)
                 elif response := parser.take(data := sock.recv(_SOCKET_BYTES)):
                     return response
@@ -163,7 +163,13 @@ class Transport(RetryingTransport):
         self.pool: ConnectionPool[Connection] = ConnectionPool()
 
     def request_once(
-        self, method: str, path: str, body: bytes | None, timeout: float, *, required: dict[str, type] | None = None,
+        self,
+        method: str,
+        path: str,
+        body: bytes | None,
+        timeout: float,
+        *,
+        required: dict[str, type] | None = None,
         headers: dict[str, str] | None = None,
     ) -> typing.Any:
         """Sends a request to the current node. See `AttemptDeadline` for `timeout`, and `read` for the exceptions."""

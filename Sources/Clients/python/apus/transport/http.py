@@ -140,8 +140,12 @@ class ResponseParser:
                 yield
             body, is_last = bytes(self.buffer), True
         return Response(
-            status, headers.get(b"retry-after", b"").decode("latin-1") or None, body, is_last or bool(self.buffer),
-            headers.get(b"apus-key-shards", b"").decode("latin-1"))
+            status,
+            headers.get(b"retry-after", b"").decode("latin-1") or None,
+            body,
+            is_last or bool(self.buffer),
+            headers.get(b"apus-key-shards", b"").decode("latin-1"),
+        )
 
     def _chunks(self) -> collections.abc.Generator[None, None, bytes]:
         body = bytearray()
@@ -158,7 +162,7 @@ class ResponseParser:
                 raise ConnectionError(f"the response is not HTTP: {bytes(self.buffer[:80])!r}")
             yield
         text = bytes(self.buffer[:position])
-        del self.buffer[:position + len(delimiter)]
+        del self.buffer[: position + len(delimiter)]
         return text
 
     def _exactly(self, count: int) -> collections.abc.Generator[None, None, bytes]:

@@ -51,7 +51,8 @@ class NodeList(ProcessLocal):
         token = (os.environ.get("APUS_TOKEN", "") if token is None else token).strip()
         if token and not re.fullmatch(r"apus_[A-Za-z0-9._-]+", token):
             raise ValueError(
-                "the API token (APUS_TOKEN) is malformed; expected a single word that starts with apus_, as printed by `apus tokens create`")
+                "the API token (APUS_TOKEN) is malformed; expected a single word that starts with apus_, as printed by `apus tokens create`"
+            )
         self.addresses = [with_proxy(Address.of(url, token)) for url in urls]
         #: Whether an outage has been logged, so that the pollers that share this list log it only once.
         self.is_outage_logged = False
@@ -122,8 +123,17 @@ class RetryingTransport(NodeList):
         self.failover_seconds = FAILOVER_SECONDS
 
     async def request_with_retries(
-        self, method: str, path: str, body: typing.Any = None, *, timeout: float = DEFAULT_TIMEOUT_SECONDS, wait: float = 0,
-        limit: float = math.inf, is_idempotent: bool = False, required: dict[str, type] | None = None, headers: dict[str, str] | None = None,
+        self,
+        method: str,
+        path: str,
+        body: typing.Any = None,
+        *,
+        timeout: float = DEFAULT_TIMEOUT_SECONDS,
+        wait: float = 0,
+        limit: float = math.inf,
+        is_idempotent: bool = False,
+        required: dict[str, type] | None = None,
+        headers: dict[str, str] | None = None,
     ) -> typing.Any:
         """Tries one node after another, and raises `Unavailable` after `timeout` seconds.
 

@@ -208,7 +208,13 @@ class AsyncTransport(RetryingTransport):
         return self.pools[loop][0]
 
     async def request_once(
-        self, method: str, path: str, body: bytes | None, timeout: float, *, required: dict[str, type] | None = None,
+        self,
+        method: str,
+        path: str,
+        body: bytes | None,
+        timeout: float,
+        *,
+        required: dict[str, type] | None = None,
         headers: dict[str, str] | None = None,
     ) -> typing.Any:
         """See `Transport.request_once`."""

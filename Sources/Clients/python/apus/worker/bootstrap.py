@@ -75,8 +75,12 @@ def _import_application(channel: frames.ChildChannel, settings: Settings, *, is_
         return False
     if is_template:
         application = Application(
-            groups=_task_groups(), scheduled_types=scheduled_types(default_registry), fork_hazards=hazards + _native_threads(),
-            skipped_hooks=describe_skipped_hooks(default_registry), path=[str(entry) for entry in sys.path])
+            groups=_task_groups(),
+            scheduled_types=scheduled_types(default_registry),
+            fork_hazards=hazards + _native_threads(),
+            skipped_hooks=describe_skipped_hooks(default_registry),
+            path=[str(entry) for entry in sys.path],
+        )
         channel.send(frames.IMPORTED, json.dumps(application).encode())
     return True
 

@@ -120,8 +120,13 @@ class SyncChild(Child):
 
     def _must_be_replaced(self) -> bool:
         """Processes that a function left running are killed together with this one."""
-        return (self.was_interrupted or 0 < self.settings.max_tasks <= self.task_count or self.exceeds_memory_limit()
-                or not self.had_children and _has_children())
+        return (
+            self.was_interrupted
+            or 0 < self.settings.max_tasks <= self.task_count
+            or self.exceeds_memory_limit()
+            or not self.had_children
+            and _has_children()
+        )
 
 
 def _has_children() -> bool:

@@ -16,25 +16,45 @@ def add(parser: argparse.ArgumentParser) -> None:
     option("modules", nargs="*", metavar="MODULE", help="shop.tasks, shop/tasks.py, or 'shop.*' for every module `tasks` in the package `shop`")
     option("--node", nargs="+", action="extend", default=[], metavar="URL", help="node URLs, with failover between them (default: APUS_URL)")
     option("--slots", type=_slots, default=4, metavar="N", help="number of worker processes, each running one task at a time (default: 4)")
-    option("--async-slots", type=_slots, default=100, metavar="N", help=(
-        "number of `async` tasks to run concurrently, in one additional process (default: 100)"
-    ))
+    option(
+        "--async-slots",
+        type=_slots,
+        default=100,
+        metavar="N",
+        help=("number of `async` tasks to run concurrently, in one additional process (default: 100)"),
+    )
     option("--queues", nargs="+", action="extend", default=[], metavar="QUEUE", help="take tasks only from these queues (default: all)")
     option("--name", default="", help="the worker's name in the cluster (default: the host name)")
     option("--app", default="", help="the application and its version, such as 'shop 41', for `apus workers` and the dashboard")
     option("--max-tasks", type=_positive, default=0, metavar="N", help="replace a process after this many tasks")
-    option("--max-memory", type=_bytes, default=0, metavar="SIZE", help=(
-        "replace a process if it uses more than this much memory after a task, such as 500M"
-    ))
-    option("--stop-seconds", type=_seconds, default=25, metavar="S", help=(
-        "seconds to allow for a graceful shutdown after SIGTERM or Ctrl-C (default: 25)"
-    ))
-    option("--health", type=_health_target, default="", metavar="[HOST:]PORT|FILE",
-           help="serve /livez, /readyz and /metrics on a port, or touch a file every second")
+    option(
+        "--max-memory",
+        type=_bytes,
+        default=0,
+        metavar="SIZE",
+        help=("replace a process if it uses more than this much memory after a task, such as 500M"),
+    )
+    option(
+        "--stop-seconds",
+        type=_seconds,
+        default=25,
+        metavar="S",
+        help=("seconds to allow for a graceful shutdown after SIGTERM or Ctrl-C (default: 25)"),
+    )
+    option(
+        "--health",
+        type=_health_target,
+        default="",
+        metavar="[HOST:]PORT|FILE",
+        help="serve /livez, /readyz and /metrics on a port, or touch a file every second",
+    )
     option("--reload", action="store_true", help="import the modules again when a source file changes; running tasks keep the old code")
-    option("--log-level", default="", choices=["DEBUG", "INFO", "WARNING", "ERROR"], help=(
-        "log level, which overrides the application's (default: INFO)"
-    ))
+    option(
+        "--log-level",
+        default="",
+        choices=["DEBUG", "INFO", "WARNING", "ERROR"],
+        help=("log level, which overrides the application's (default: INFO)"),
+    )
     parser.set_defaults(run=run)
 
 
@@ -52,10 +72,23 @@ def run(options: argparse.Namespace) -> int:
         Client(*nodes)
     except ValueError as error:
         return _usage_error(str(error))
-    return supervisor.run(Settings(
-        modules=options.modules, nodes=nodes, slots=options.slots, async_slots=options.async_slots, name=options.name, queues=options.queues,
-        stop_seconds=options.stop_seconds, max_tasks=options.max_tasks, max_memory_bytes=options.max_memory, log_level=options.log_level,
-        health=options.health, reload=options.reload, app=options.app))
+    return supervisor.run(
+        Settings(
+            modules=options.modules,
+            nodes=nodes,
+            slots=options.slots,
+            async_slots=options.async_slots,
+            name=options.name,
+            queues=options.queues,
+            stop_seconds=options.stop_seconds,
+            max_tasks=options.max_tasks,
+            max_memory_bytes=options.max_memory,
+            log_level=options.log_level,
+            health=options.health,
+            reload=options.reload,
+            app=options.app,
+        )
+    )
 
 
 def _usage_error(reason: str) -> int:

@@ -35,11 +35,20 @@ class FailedAttempt(typing.NamedTuple):
             error = error.__cause__ or error
         fate = {True: " and will not be retried", False: " and will be retried", None: ""}[self.is_final]
         record = log.makeRecord(
-            log.name, level, __file__, 0, f"task %s (%s) failed on attempt %d{fate}: %s", (self.task_type, self.task_id, self.number, self.reason),
-            None if error is None else (type(error), error, user_traceback(error.__traceback__)), "write", sinfo=stack)
+            log.name,
+            level,
+            __file__,
+            0,
+            f"task %s (%s) failed on attempt %d{fate}: %s",
+            (self.task_type, self.task_id, self.number, self.reason),
+            None if error is None else (type(error), error, user_traceback(error.__traceback__)),
+            "write",
+            sinfo=stack,
+        )
         # Not passed as `extra`, which cannot replace the `apus_task` of the record factory.
-        vars(record).update(apus_task=self.task_id, apus_task_type=self.task_type, apus_attempt=self.number,
-                            apus_error_type=self.reason.partition(":")[0])
+        vars(record).update(
+            apus_task=self.task_id, apus_task_type=self.task_type, apus_attempt=self.number, apus_error_type=self.reason.partition(":")[0]
+        )
         try:
             with reporting_to_sentry(record):
                 log.handle(record)

@@ -63,7 +63,7 @@ class TimedOutcome(typing.NamedTuple):
             lease_size, is_retryable, seconds, size = _RESULT_HEADER.unpack_from(data, position)
             start = position + _RESULT_HEADER.size + lease_size
             position = start + size
-            yield TimedOutcome(Outcome(data[start - lease_size:start].decode(), data[start:position], is_retryable), seconds)
+            yield TimedOutcome(Outcome(data[start - lease_size : start].decode(), data[start:position], is_retryable), seconds)
 
 
 class ChildChannel:
@@ -100,7 +100,7 @@ def _take_frame(buffer: bytearray) -> tuple[bytes, bytes] | None:
     end = _HEADER.size + length
     if len(buffer) < end:
         return None
-    body = bytes(buffer[_HEADER.size:end])
+    body = bytes(buffer[_HEADER.size : end])
     del buffer[:end]
     return kind, body
 
@@ -109,7 +109,10 @@ class SupervisorChannel:
     """The supervisor's end, which never blocks."""
 
     def __init__(
-        self, opened: socket.socket, on_frame: collections.abc.Callable[[bytes, bytes], None], on_close: collections.abc.Callable[[], None],
+        self,
+        opened: socket.socket,
+        on_frame: collections.abc.Callable[[bytes, bytes], None],
+        on_close: collections.abc.Callable[[], None],
     ) -> None:
         self.socket = opened
         self.on_frame = on_frame
@@ -151,7 +154,7 @@ class SupervisorChannel:
         if not self.is_open:
             return
         try:
-            del self.unsent[:self.socket.send(self.unsent)]
+            del self.unsent[: self.socket.send(self.unsent)]
         except BlockingIOError:
             pass
         except OSError:

@@ -79,8 +79,11 @@ class HandlerLoop(threading.Thread):
         elif self.silent_ticks == 1 + _BLOCKED_LOOP_SECONDS / TICK_SECONDS:
             self.is_blocked = True
             running = asyncio.current_task(self.loop) if self.loop.is_running() else None
-            log.error("%s blocks the event loop of all async handlers: move blocking calls to `asyncio.to_thread`, or remove `async`\n%s",
-                      running.get_name() if running else "a callback", format_thread_stack(self.ident))
+            log.error(
+                "%s blocks the event loop of all async handlers: move blocking calls to `asyncio.to_thread`, or remove `async`\n%s",
+                running.get_name() if running else "a callback",
+                format_thread_stack(self.ident),
+            )
 
     def _respond(self) -> None:
         self.silent_ticks = 0
@@ -91,7 +94,10 @@ class LoopCall:
     """An awaitable that can be offered to several loops, and runs on the first that gets to it."""
 
     def __init__(
-        self, make: collections.abc.Callable[[], collections.abc.Awaitable[typing.Any]], name: str, variables: contextvars.Context | None = None,
+        self,
+        make: collections.abc.Callable[[], collections.abc.Awaitable[typing.Any]],
+        name: str,
+        variables: contextvars.Context | None = None,
     ) -> None:
         self.make = make
         self.name = name

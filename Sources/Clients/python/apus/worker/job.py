@@ -38,8 +38,14 @@ def timeout_error(task: dict[str, typing.Any]) -> dict[str, typing.Any]:
 def chunk_task(tasks: list[dict[str, typing.Any]]) -> dict[str, typing.Any]:
     """The tasks of a chunk as one, without what belongs to a single task."""
     return tasks[0] | {
-        "id": "", "token": "", "metadata": {}, "parents": [], "checkpoint": None, "timeout": min(task["timeout"] for task in tasks),
-        "payload": [task["payload"] for task in tasks]}
+        "id": "",
+        "token": "",
+        "metadata": {},
+        "parents": [],
+        "checkpoint": None,
+        "timeout": min(task["timeout"] for task in tasks),
+        "payload": [task["payload"] for task in tasks],
+    }
 
 
 class Job:
@@ -54,7 +60,8 @@ class Job:
         self.task = chunk_task(list(self.tasks.values())) if self.definition.chunk else leased[0]["task"]
         lease = None if self.definition.chunk else LeaseHandle(leased[0]["lease"], environment.progress)
         self.context = Context._from_lease(
-            self.task, _lease=lease, _client=environment.client, _is_stopping=environment.is_stopping, **context_fields)
+            self.task, _lease=lease, _client=environment.client, _is_stopping=environment.is_stopping, **context_fields
+        )
         self.app = environment.app
         self.pid = os.getpid()
         #: The thread in which a plain function is running.
@@ -102,8 +109,11 @@ class Job:
         if not self.definition.chunk:
             return [self._logged(Outcome.returned(next(iter(self.tasks)), result))]
         return [
-            self._logged(Outcome.raised(lease, each, self.definition.final, self.app), each) if isinstance(each, BaseException)
-            else self._logged(Outcome.returned(lease, each)) for lease, each in zip(self.tasks, result)]
+            self._logged(Outcome.raised(lease, each, self.definition.final, self.app), each)
+            if isinstance(each, BaseException)
+            else self._logged(Outcome.returned(lease, each))
+            for lease, each in zip(self.tasks, result)
+        ]
 
     def _raised(self, error: BaseException) -> list[Outcome]:
         self._exit_forked_copy(error)

@@ -19,7 +19,9 @@ def error_document(type: typing.Any, message: typing.Any, retryable: typing.Any 
     """Fits any input to what nodes accept, so that the text of a failure never decides the fate of its task."""
     document = {
         "type": safe_text(type or "failure").encode()[:MAX_NAME_BYTES].decode(errors="ignore"),
-        "message": truncate_middle(safe_text(message), MAX_ERROR_BYTES), "retryable": bool(retryable)}
+        "message": truncate_middle(safe_text(message), MAX_ERROR_BYTES),
+        "retryable": bool(retryable),
+    }
     if retry_after is not None:
         try:
             delay = float(retry_after.total_seconds() if isinstance(retry_after, datetime.timedelta) else retry_after)
@@ -49,7 +51,7 @@ class Outcome:
     @property
     def kind(self) -> str:
         """`result`, `error`, `wait` or `release`."""
-        return self.member[1:self.member.index(b'"', 1)].decode()
+        return self.member[1 : self.member.index(b'"', 1)].decode()
 
     @staticmethod
     def released(lease: str) -> Outcome:

@@ -86,9 +86,16 @@ class Probes:
         sessions = [(session, {"kind": suffix.lstrip(".") or "process"}) for suffix, session in self.supervisor.sessions.items()]
         yield from _metric("slots", "gauge", "Tasks that can run at once.", [(labels, session.config.slots) for session, labels in sessions])
         yield from _metric("slots_busy", "gauge", "Tasks that are running.", [(labels, len(session.attempts)) for session, labels in sessions])
-        yield from _metric("attempts_total", "counter", "Finished attempts.", [
-            ({"task_type": task_type, "outcome": kind}, count)
-            for session, _ in sessions for (task_type, kind), count in sorted(session.outcome_counts.items())])
+        yield from _metric(
+            "attempts_total",
+            "counter",
+            "Finished attempts.",
+            [
+                ({"task_type": task_type, "outcome": kind}, count)
+                for session, _ in sessions
+                for (task_type, kind), count in sorted(session.outcome_counts.items())
+            ],
+        )
         yield from _metric("processes_started_total", "counter", "Processes started to run tasks.", [({}, self.supervisor.table.started_count)])
 
 

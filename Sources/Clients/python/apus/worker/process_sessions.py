@@ -173,8 +173,13 @@ class ProcessSession(LeaseSession):
             # Other tasks in the async process may finish first, unless they are blocked, too.
             may_kill = self.role == SYNC or process.page.is_blocked or all(other in stuck for other in self.attempts_of(process))
             if attempt.overdue_ticks == limit:
-                log.error("%s is still running %d s after its attempt was stopped (%s); killing its process%s",
-                          attempt.name, KILL_AFTER_SECONDS, attempt.stop_reason, "" if may_kill else " once its other tasks have finished")
+                log.error(
+                    "%s is still running %d s after its attempt was stopped (%s); killing its process%s",
+                    attempt.name,
+                    KILL_AFTER_SECONDS,
+                    attempt.stop_reason,
+                    "" if may_kill else " once its other tasks have finished",
+                )
             if may_kill and process.killed_at == math.inf:
                 self.retire(process)
                 process.kill()
@@ -231,7 +236,7 @@ class SyncSession(ProcessSession):
             return 0
         process = self.available.pop()
         if self.config.chunk_seconds is None:
-            attempts = attempts[:self._batch_size(attempts)]
+            attempts = attempts[: self._batch_size(attempts)]
             process.claims.add(len(attempts) - 1)
         for index, attempt in enumerate(attempts):
             process.job_count += self.config.chunk_seconds is None or not index
@@ -341,7 +346,7 @@ class AsyncSession(ProcessSession):
             return 0
         process, limit = self.available[0], self.table.settings.max_tasks
         if self.config.chunk_seconds is None and limit > process.job_count:
-            attempts = attempts[:limit - process.job_count]
+            attempts = attempts[: limit - process.job_count]
         process.job_count += len(attempts)
         self._send_jobs(process, attempts)
         if 0 < limit <= process.job_count:

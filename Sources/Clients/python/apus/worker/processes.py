@@ -78,8 +78,12 @@ class Process:
         flags = getattr(subprocess, "_args_from_interpreter_flags")()  # noqa: B009
         arguments = json.dumps([[str(entry) for entry in sys.path], self.role, *descriptors, os.getpid(), dataclasses.asdict(settings)])
         self.pid = os.posix_spawn(
-            sys.executable, [sys.executable, *flags, "-c", _BOOTSTRAP, arguments], os.environ,
-            file_actions=[(os.POSIX_SPAWN_OPEN, 0, os.devnull, os.O_RDONLY, 0)], setpgroup=0)
+            sys.executable,
+            [sys.executable, *flags, "-c", _BOOTSTRAP, arguments],
+            os.environ,
+            file_actions=[(os.POSIX_SPAWN_OPEN, 0, os.devnull, os.O_RDONLY, 0)],
+            setpgroup=0,
+        )
         os.set_inheritable(self.claims.reader, False)
         self.table.by_pid[self.pid] = self
 

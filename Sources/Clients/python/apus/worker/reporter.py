@@ -79,7 +79,7 @@ class Reporter:
 
     def handle_verdicts(self, batch: list[Outcome], verdicts: list[dict[str, typing.Any]]) -> bool:
         """Queues again what no node could record. Returns whether all was acknowledged."""
-        unrecorded = [outcome for outcome, verdict in zip(batch, verdicts) if verdict["error"]] + batch[len(verdicts):]
+        unrecorded = [outcome for outcome, verdict in zip(batch, verdicts) if verdict["error"]] + batch[len(verdicts) :]
         self.queued.extend(unrecorded)
         return not unrecorded
 

@@ -25,7 +25,7 @@ class LeaseResponse(typing.NamedTuple):
                 leased, end = _decode_prefix(text, position)
                 leases.append((leased, text[position:end]))
                 position = _skip_separator(text, end)
-            rest = json.loads("{" + text[_skip_separator(text, position + 1):])
+            rest = json.loads("{" + text[_skip_separator(text, position + 1) :])
         else:
             # A proxy may have reordered the members.
             rest = json.loads(text)

@@ -207,9 +207,17 @@ class LeaseSession(abc.ABC):
 
     def _request_body(self, most: int, holding: list[str], wait: float) -> bytes:
         config = self.config
-        return to_json({
-            "worker": config.name, "task_types": config.task_types, "queues": config.queues, "lease_seconds": config.lease_seconds,
-            "max": most, "holding": holding, "wait": wait})
+        return to_json(
+            {
+                "worker": config.name,
+                "task_types": config.task_types,
+                "queues": config.queues,
+                "lease_seconds": config.lease_seconds,
+                "max": most,
+                "holding": holding,
+                "wait": wait,
+            }
+        )
 
     def _headers(self) -> dict[str, str]:
         app = f", app={quote_header(self.config.app)}" if self.config.app else ""
@@ -289,7 +297,7 @@ class LeaseSession(abc.ABC):
             if is_chunked and len(self.waiting) < self.config.slots and not self.is_draining and (delay := self._chunk_due - time.monotonic()) > 0:
                 self._chunk_timer = asyncio.get_running_loop().call_later(delay, self.dispatch)
                 return
-            if not (count := self.launch(self.waiting[:self.config.slots] if is_chunked else self.waiting)):
+            if not (count := self.launch(self.waiting[: self.config.slots] if is_chunked else self.waiting)):
                 return
             del self.waiting[:count]
         self._chunk_due = math.inf

@@ -72,13 +72,13 @@ class SharedPage:
         """Replaces the previous progress. Data that does not fit is dropped."""
         start = self._PROGRESS_AT + self._PROGRESS.size
         if start + len(data) <= self._OUTCOMES_AT:
-            self.memory[start:start + len(data)] = data
+            self.memory[start : start + len(data)] = data
             self._PROGRESS.pack_into(self.memory, self._PROGRESS_AT, len(data), zlib.crc32(data))
 
     def read_progress(self) -> bytes:
         length, checksum = self._PROGRESS.unpack_from(self.memory, self._PROGRESS_AT)
         start = self._PROGRESS_AT + self._PROGRESS.size
-        data = self.memory[start:min(start + length, self._OUTCOMES_AT)]
+        data = self.memory[start : min(start + length, self._OUTCOMES_AT)]
         return data if zlib.crc32(data) == checksum else b""
 
     def append_outcome(self, position: int, job_number: int, data: bytes) -> int:
@@ -97,7 +97,7 @@ class SharedPage:
         while position + self._OUTCOME.size <= self.SIZE:
             number, length, checksum = self._OUTCOME.unpack_from(self.memory, position)
             start = position + self._OUTCOME.size
-            data = self.memory[start:min(start + length, self.SIZE)]
+            data = self.memory[start : min(start + length, self.SIZE)]
             if number != job_number or zlib.crc32(data) != checksum:
                 return
             yield from TimedOutcome.decode_all(data)

@@ -143,9 +143,14 @@ class Supervisor:
     def _activate(self, group: TypeGroup) -> None:
         settings, is_async = self.settings, group["role"] == ASYNC
         config = SessionConfig(
-            f"{self.name}{group['suffix']}", group["task_types"], settings.queues,
-            group["chunk"] or (settings.async_slots if is_async else settings.slots), settings.lease_seconds, settings.app,
-            group["chunk_seconds"] if group["chunk"] else None)
+            f"{self.name}{group['suffix']}",
+            group["task_types"],
+            settings.queues,
+            group["chunk"] or (settings.async_slots if is_async else settings.slots),
+            settings.lease_seconds,
+            settings.app,
+            group["chunk_seconds"] if group["chunk"] else None,
+        )
         session = self.sessions.get(group["suffix"])
         if session:
             session.reconfigure(config)

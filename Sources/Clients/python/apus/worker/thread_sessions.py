@@ -93,8 +93,12 @@ class ThreadSession(LeaseSession):
             if first.overdue_ticks == limit and self.runner.cancel(job):
                 log.warning("%s is still running %d s after its attempt ended; cancelling it", job.name, _STUCK_THREAD_SECONDS)
             elif first.overdue_ticks == limit:
-                log.error("%s is still running %d s after its attempt ended, and keeps its slot\n%s",
-                          job.name, _STUCK_THREAD_SECONDS, self.runner.stack(job))
+                log.error(
+                    "%s is still running %d s after its attempt ended, and keeps its slot\n%s",
+                    job.name,
+                    _STUCK_THREAD_SECONDS,
+                    self.runner.stack(job),
+                )
             # A cancelled function has as long again to end.
             if first.overdue_ticks >= (limit if job.thread else 2 * limit):
                 stuck += 1 + len(others)
@@ -105,7 +109,10 @@ class _DaemonExecutor(concurrent.futures.ThreadPoolExecutor):
     """Resolves host names. The default executor delays the exit, and stops working once the main thread has ended."""
 
     def submit(  # type: ignore[override]
-        self, function: collections.abc.Callable[..., typing.Any], /, *arguments: typing.Any,
+        self,
+        function: collections.abc.Callable[..., typing.Any],
+        /,
+        *arguments: typing.Any,
     ) -> concurrent.futures.Future[typing.Any]:
         future: concurrent.futures.Future[typing.Any] = concurrent.futures.Future()
 
@@ -124,7 +131,9 @@ class SessionThread(threading.Thread):
     """Runs the sessions until they are drained or `stop_at` has passed. No application code runs here, so none can delay a lease."""
 
     def __init__(
-        self, configs: collections.abc.Callable[[], list[SessionConfig]], make_session: collections.abc.Callable[[SessionConfig], ThreadSession],
+        self,
+        configs: collections.abc.Callable[[], list[SessionConfig]],
+        make_session: collections.abc.Callable[[SessionConfig], ThreadSession],
         registered: threading.Event,
     ) -> None:
         super().__init__(name="apus-leases", daemon=True)

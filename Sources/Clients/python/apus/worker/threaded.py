@@ -50,8 +50,15 @@ class Worker(Registry, ProcessLocal):
     """
 
     def __init__(
-        self, *nodes: str, slots: int = 4, name: str | None = None, queues: collections.abc.Sequence[str] = (),
-        lease_seconds: float = 30, stop_seconds: float = 25, app: str = "", token: str | None = None,
+        self,
+        *nodes: str,
+        slots: int = 4,
+        name: str | None = None,
+        queues: collections.abc.Sequence[str] = (),
+        lease_seconds: float = 30,
+        stop_seconds: float = 25,
+        app: str = "",
+        token: str | None = None,
     ) -> None:
         Registry.__init__(self)
         self.slots = slots
@@ -111,12 +118,22 @@ class Worker(Registry, ProcessLocal):
 
     def call(self, task_type: str, payload: typing.Any = None, **context: typing.Any) -> typing.Any:
         """Calls a task function without a cluster, for tests. The payload and the result pass through JSON, and exceptions propagate."""
-        task = {"id": f"{uuid.uuid4()}", "task_type": task_type, "queue": "default", "attempt": 1, "token": "1.1.1", "timeout": 300,
-                "metadata": {}, "parents": [], "payload": json.loads(to_json(payload, "payload"))} | context
+        task = {
+            "id": f"{uuid.uuid4()}",
+            "task_type": task_type,
+            "queue": "default",
+            "attempt": 1,
+            "token": "1.1.1",
+            "timeout": 300,
+            "metadata": {},
+            "parents": [],
+            "payload": json.loads(to_json(payload, "payload")),
+        } | context
         if "results" in context:
             task["parents"] = [
                 {"id": f"{uuid.uuid4()}", "status": "completed", "result": result, "result_bytes": len(to_json(result, "results"))}
-                for result in context["results"]]
+                for result in context["results"]
+            ]
         registry = self if task_type in self.handlers else default_registry
         if task_type not in registry.handlers:
             known = sorted(self.handlers.keys() | default_registry.handlers.keys())
@@ -133,8 +150,10 @@ class Worker(Registry, ProcessLocal):
         if not self.handlers:
             others = ", ".join(sorted(default_registry.handlers))
             raise ValueError(
-                f"this worker has no functions. Use apus.work(...) to run those decorated with @apus.task: {others}" if others
-                else "no function is registered: decorate one with @apus.task, and import its module here")
+                f"this worker has no functions. Use apus.work(...) to run those decorated with @apus.task: {others}"
+                if others
+                else "no function is registered: decorate one with @apus.task, and import its module here"
+            )
         if not 1 <= self.slots <= 1000:
             raise ValueError(f"slots must be between 1 and 1000, got {self.slots!r}")
         fork_guard.check()
@@ -163,7 +182,8 @@ class Worker(Registry, ProcessLocal):
             log.info("%s", skipped)
         warn_of_undeclared_schedules(self._urls, scheduled_types(self), self._token)
         sessions = self._sessions = SessionThread(
-            self._session_configs, lambda each: ThreadSession(each, nodes, runner, environment), self._registered)
+            self._session_configs, lambda each: ThreadSession(each, nodes, runner, environment), self._registered
+        )
         if self._stop_at is not None:
             self.stop()
         sessions.start()
@@ -193,7 +213,7 @@ class Worker(Registry, ProcessLocal):
     def _process_name(self, reserved_bytes: int = 0) -> str:
         """Two processes with one name would take each other's leases, so shortening must keep the unique end."""
         suffix = self.name[-7:] if self.name == self._generated_name else f"-{self._suffix}"
-        return self.name.removesuffix(suffix)[:MAX_NAME_BYTES - reserved_bytes - len(suffix)] + suffix
+        return self.name.removesuffix(suffix)[: MAX_NAME_BYTES - reserved_bytes - len(suffix)] + suffix
 
     def _session_configs(self) -> list[SessionConfig]:
         """One session for the functions that take single tasks, and one for each chunk function."""
@@ -205,9 +225,17 @@ class Worker(Registry, ProcessLocal):
         for task_types in groups.values():
             definition = self.definition(task_types[0])
             suffix = f".{zlib.crc32(definition.name.encode()):08x}" if definition.chunk else ""
-            configs.append(SessionConfig(
-                self._process_name(len(suffix)) + suffix, task_types, list(self.queues), definition.chunk or self.slots,
-                self.lease_seconds, self.app, definition.within if definition.chunk else None))
+            configs.append(
+                SessionConfig(
+                    self._process_name(len(suffix)) + suffix,
+                    task_types,
+                    list(self.queues),
+                    definition.chunk or self.slots,
+                    self.lease_seconds,
+                    self.app,
+                    definition.within if definition.chunk else None,
+                )
+            )
         return configs
 
     def _handle_signal(self, number: int, _: types.FrameType | None) -> None:

@@ -77,7 +77,7 @@ def _error_location(error: BaseException) -> str:
     own = [one for one in frames if not is_installed(one[0].f_code.co_filename)]
     frame, line = (own or [one for one in frames if package(one[0]) == package(frames[0][0])])[-1]
     # Directories above a package differ between machines and deploys.
-    file = "/".join(pathlib.PurePath(frame.f_code.co_filename).parts[-2 if package(frame) else -1:])
+    file = "/".join(pathlib.PurePath(frame.f_code.co_filename).parts[-2 if package(frame) else -1 :])
     return f"{one_line(file, 128)}:{line or 0} in {one_line(frame.f_code.co_name, 128)}"
 
 

@@ -1,11 +1,11 @@
 """A shop on FastAPI and async SQLAlchemy. Placing an order submits the task that invoices it, in the same transaction.
 
-    pip install fastapi uvicorn 'sqlalchemy[asyncio]' asyncpg 'psycopg[binary]'
-    export DATABASE_URL=postgresql+asyncpg://shop@localhost/shop APUS_URL=http://127.0.0.1:8000
-    python shop.py                        # creates the tables
-    uvicorn shop:app --port 5000
-    python -m apus worker shop
-    python -m apus relay "$DATABASE_URL"
+pip install fastapi uvicorn 'sqlalchemy[asyncio]' asyncpg 'psycopg[binary]'
+export DATABASE_URL=postgresql+asyncpg://shop@localhost/shop APUS_URL=http://127.0.0.1:8000
+python shop.py                        # creates the tables
+uvicorn shop:app --port 5000
+python -m apus worker shop
+python -m apus relay "$DATABASE_URL"
 """
 
 import asyncio

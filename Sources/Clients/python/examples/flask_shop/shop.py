@@ -1,11 +1,11 @@
 """A shop on Flask and Flask-SQLAlchemy. Placing an order submits the task that invoices it, in the same transaction.
 
-    pip install flask flask-sqlalchemy gunicorn 'psycopg[binary]'
-    export DATABASE_URL=postgresql+psycopg://shop@localhost/shop APUS_URL=http://127.0.0.1:8000
-    flask --app shop create-tables
-    gunicorn shop:app --bind 127.0.0.1:5000 --workers 2
-    python -m apus worker shop
-    python -m apus relay "$DATABASE_URL"
+pip install flask flask-sqlalchemy gunicorn 'psycopg[binary]'
+export DATABASE_URL=postgresql+psycopg://shop@localhost/shop APUS_URL=http://127.0.0.1:8000
+flask --app shop create-tables
+gunicorn shop:app --bind 127.0.0.1:5000 --workers 2
+python -m apus worker shop
+python -m apus relay "$DATABASE_URL"
 """
 
 import dataclasses
