@@ -28,7 +28,12 @@ PYTHON_PACKAGES = "Python packages"
 #: Compiles each module in one compiler run, instead of one for every 25 files and another for its interface. That saves a quarter
 #: of a cold build. With `-num-threads`, the compiler writes an object for each file, which SwiftPM expects.
 WHOLE_MODULE_FLAGS = (
-    "-whole-module-optimization", "-no-emit-module-separately-wmo", "-num-threads", "1", "-Xfrontend", "-enable-single-module-llvm-emission",
+    "-whole-module-optimization",
+    "-no-emit-module-separately-wmo",
+    "-num-threads",
+    "1",
+    "-Xfrontend",
+    "-enable-single-module-llvm-emission",
 )
 #: Unit test targets that use real sockets, files or timers. The others only compute.
 WAITING_TARGETS = {"EventLoop", "Security", "WebServer", "Journal", "Registry", "Peers", "Node", "HTTPAPI", "TaskHandlers", "Traces", "Command"}
@@ -38,11 +43,36 @@ FIRST_TIER_SUITES = {"AnyNode", "WorkStealing", "Crash", "Restart", "LocalCluste
 SECOND_TIER_UNIT_TESTS = ("retainedStateDoesNotGrowOverAYear", "orderHoldsWithFiftyOwnersWhenOneIsSlow")
 #: The files of `Tests/Python` in the second tier: they need a database server or a web framework, build packages, or mainly test the server.
 SECOND_TIER_PYTHON = {
-    "test_outbox", "test_backup", "test_error_causes", "test_large_workflows", "test_packages", "test_history", "test_checkpoint_recovery",
-    "test_observability", "test_tls", "test_operations", "test_combinations", "test_outbox_drivers", "test_relay_database", "test_examples",
-    "test_flask", "test_django_app", "test_django_backend", "test_django_connections", "test_django_example", "test_django_test_cases",
-    "test_declare_checks", "test_steps_crashes", "test_testing_django", "test_gevent", "test_worker_recovery", "test_failover", "test_logging",
-    "test_forward_proxy", "test_process_lifecycle", "test_prefetch",
+    "test_outbox",
+    "test_backup",
+    "test_error_causes",
+    "test_large_workflows",
+    "test_packages",
+    "test_history",
+    "test_checkpoint_recovery",
+    "test_observability",
+    "test_tls",
+    "test_operations",
+    "test_combinations",
+    "test_outbox_drivers",
+    "test_relay_database",
+    "test_examples",
+    "test_flask",
+    "test_django_app",
+    "test_django_backend",
+    "test_django_connections",
+    "test_django_example",
+    "test_django_test_cases",
+    "test_declare_checks",
+    "test_steps_crashes",
+    "test_testing_django",
+    "test_gevent",
+    "test_worker_recovery",
+    "test_failover",
+    "test_logging",
+    "test_forward_proxy",
+    "test_process_lifecycle",
+    "test_prefetch",
 }
 #: The oldest and the newest version that the library supports.
 PYTHON_VERSIONS = ("3.10", "3.15")
@@ -51,15 +81,41 @@ PYTHON_VERSIONS = ("3.10", "3.15")
 VERSION_SENSITIVE_PYTHON = ("typed", "task_definitions", "async", "isolation", "error_causes", "steps", "forks", "worker_interrupts")
 #: The files that `--thorough` adds to those.
 PORTABLE_PYTHON = (
-    "worker_matrix", "logging", "released", "hooks", "failure_reporting", "typed_calls", "codec", "testing", "waits_and_workflows", "round_trip",
-    "version_skew", "testing_async", "django_backend", "timeouts", "connections",
+    "worker_matrix",
+    "logging",
+    "released",
+    "hooks",
+    "failure_reporting",
+    "typed_calls",
+    "codec",
+    "testing",
+    "waits_and_workflows",
+    "round_trip",
+    "version_skew",
+    "testing_async",
+    "django_backend",
+    "timeouts",
+    "connections",
 )
 PYTEST_OPTIONS = ("-q", "-p", "no:cacheprovider", "--disable-plugin-autoload", "--durations=10")
 #: Prefixes of the names of the steps that take longest. They start first, so that the run does not end with one of them alone.
 LONGEST = (
-    "SimulationTests", "FeatureTests", "TaskHandlersTests", "HTTPAPITests", "JournalTests", "ProcessTests/Restart", "ProcessTests/Crash",
-    "ProcessTests/Conformance", "ProcessTests/Partition", "ProcessTests/LargeResults", "packages", "Python 3.", "Python/test_worker_matrix",
-    "Python/test_worker_shutdown", "Browser", "Field/test_network_latency",
+    "SimulationTests",
+    "FeatureTests",
+    "TaskHandlersTests",
+    "HTTPAPITests",
+    "JournalTests",
+    "ProcessTests/Restart",
+    "ProcessTests/Crash",
+    "ProcessTests/Conformance",
+    "ProcessTests/Partition",
+    "ProcessTests/LargeResults",
+    "packages",
+    "Python 3.",
+    "Python/test_worker_matrix",
+    "Python/test_worker_shutdown",
+    "Browser",
+    "Field/test_network_latency",
 )
 
 
@@ -107,7 +163,9 @@ class Plan:
         assert self.pattern or suites >= FIRST_TIER_SUITES, f"these suites do not exist: {FIRST_TIER_SUITES - suites}"
         return [
             self._with_nodes(self._swift_step(f"ProcessTests/{suite}", rf"^ProcessTests\.ProcessTests/{suite}/", Load.WAITING), tier)
-            for suite in sorted(suites) if (suite in FIRST_TIER_SUITES) == (tier is Tier.FIRST)]
+            for suite in sorted(suites)
+            if (suite in FIRST_TIER_SUITES) == (tier is Tier.FIRST)
+        ]
 
     def python_tests(self, tier: Tier) -> list[Step]:
         files = sorted(pathlib.Path("Tests/Python").glob("test_*.py"))
@@ -118,7 +176,8 @@ class Plan:
         files = [f"Tests/Python/test_{name}.py" for name in VERSION_SENSITIVE_PYTHON + (PORTABLE_PYTHON if is_thorough else ())]
         return [
             self._with_nodes(test_step(f"Python {version}", ["scripts/testing/python-version", version, *PYTEST_OPTIONS, *files]), Tier.SECOND)
-            for version in PYTHON_VERSIONS]
+            for version in PYTHON_VERSIONS
+        ]
 
     def current_libraries(self) -> Step:
         return Step("headers of current libraries", ["scripts/testing/current-libraries", str(self.scratch)], Load.COMPUTE, after=(TEST_BUILD,))
@@ -193,8 +252,7 @@ def unavailable(step: Step, need: str) -> Step:
 
 
 def python_packages(*groups: str) -> Step:
-    script = 'for group; do scripts/packaging/pip --group "$group"; done'
-    return Step(PYTHON_PACKAGES, ["sh", "-ec", script, "pip", *groups])
+    return Step(PYTHON_PACKAGES, ["scripts/packaging/pip", *groups])
 
 
 def lint() -> Step:
@@ -213,9 +271,14 @@ def packages(install: bool) -> Step:
 
 def simulation(seeds: int) -> list[Step]:
     """Short, long and busy runs each find some of the planted bugs much sooner than the others. Model runs find different bugs."""
-    runs = [("short", seeds, ["--minutes", "1"]), ("long", (seeds + 3) // 4, ["--minutes", "6"]),
-            ("busy", (seeds + 29) // 30, ["--minutes", "6", "load=400", "intensity=90"]), ("model", (seeds + 1) // 2, ["--model"])]
+    runs = [
+        ("short", seeds, ["--minutes", "1"]),
+        ("long", (seeds + 3) // 4, ["--minutes", "6"]),
+        ("busy", (seeds + 29) // 30, ["--minutes", "6", "load=400", "intensity=90"]),
+        ("model", (seeds + 1) // 2, ["--model"]),
+    ]
     runner = str(RELEASE_BINARY.with_name("SimulatorRunner"))
     return [build_step(SIMULATOR_BUILD, ["scripts/packaging/build", "SimulatorRunner"])] + [
         Step(f"simulator, {kind} runs", [runner, "--seeds", str(count), *options], Load.COMPUTE, after=(SIMULATOR_BUILD,))
-        for kind, count, options in runs]
+        for kind, count, options in runs
+    ]
