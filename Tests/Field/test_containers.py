@@ -18,13 +18,11 @@ ORPHANING_SCRIPT = 'sleep 600 & setsid sleep 0.2 >/dev/null 2>&1 & echo "$1"\n'
 
 @pytest.fixture(scope="module")
 def image(tmp_path_factory):
-    """The image of the project's Dockerfile, with the most recently built package."""
-    packages = sorted((PROJECT / ".build/package").glob("apus_*.deb"), key=lambda path: path.stat().st_mtime)
-    if not packages or not shutil.which("debootstrap"):
-        pytest.skip("requires debootstrap and a package built by scripts/package")
-    root = tmp_path_factory.mktemp("image")
-    yield Image(PROJECT / "scripts/deploy/Dockerfile", packages[-1].parent, root)
-    shutil.rmtree(root, ignore_errors=True)
+    """The image of the project's Dockerfile, with the package that scripts/package has built."""
+    context, directory = PROJECT / ".build/package", tmp_path_factory.mktemp("image")
+    assert (context / "base-image").exists(), "there is no Debian package: run scripts/package first"
+    yield Image(PROJECT / "scripts/deploy/Dockerfile", context, directory, {"APUS_BASE_IMAGE": (context / "base-image").read_text().strip()})
+    shutil.rmtree(directory, ignore_errors=True)
 
 
 def check_orphans_are_reaped(machine, programs, count, **options):
@@ -45,12 +43,12 @@ def check_orphans_are_reaped(machine, programs, count, **options):
     assert node.stop() == 0
 
 
-@pytest.mark.parametrize("count", [100, pytest.param(1000, marks=pytest.mark.long)])
+@pytest.mark.parametrize("count", [100, pytest.param(1000, marks=pytest.mark.thorough)])
 def test_orphaned_processes_are_killed_and_reaped(network, count):
     check_orphans_are_reaped(network.machine(), network.directory / "programs", count)
 
 
-@pytest.mark.long
+@pytest.mark.thorough
 def test_dockerfile_image_runs_a_working_node(network, image):
     """Checks that the node is reachable, that the CA bundle is installed, and that orphaned processes are reaped."""
     assert (image.root / "etc/ssl/certs/ca-certificates.crt").stat().st_size > 100_000

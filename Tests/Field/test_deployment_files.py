@@ -4,7 +4,6 @@ import json
 import os
 import pathlib
 import re
-import shutil
 import subprocess
 import urllib.parse
 import urllib.request
@@ -12,16 +11,30 @@ import urllib.request
 import pytest
 from machines import BINARY, PROJECT, run, wait_until
 
-yaml = pytest.importorskip("yaml")
 DEPLOY = PROJECT / "scripts/deploy"
 
 
+def read_yaml(file):
+    # Imported here, so that pytest can collect this file where pyyaml is not installed.
+    import yaml
+
+    return list(yaml.safe_load_all((DEPLOY / file).read_text()))
+
+
 def resources(file, kind):
-    return [resource for resource in yaml.safe_load_all((DEPLOY / file).read_text()) if resource["kind"] == kind]
+    return [resource for resource in read_yaml(file) if resource["kind"] == kind]
 
 
-(STATEFUL_SET,) = resources("kubernetes.yaml", "StatefulSet")
-(CONTAINER,) = STATEFUL_SET["spec"]["template"]["spec"]["containers"]
+def pod_template():
+    (stateful_set,) = resources("kubernetes.yaml", "StatefulSet")
+    return stateful_set["spec"]["template"]
+
+
+def node_container():
+    (container,) = pod_template()["spec"]["containers"]
+    return container
+
+
 # `exec` runs its command here, and `create secret generic NAME --from-literal KEY=VALUE` writes secrets/NAME/KEY.
 KUBECTL = """
 kubectl() {
@@ -37,7 +50,7 @@ kubectl() {
 def node(network):
     """A node with a cluster key as in the StatefulSet, after the commands at the top of keda.yaml have run."""
     directory = network.directory
-    (mounted,) = (argument.partition("=")[2] for argument in CONTAINER["args"] if argument.startswith("--cluster-key="))
+    (mounted,) = (argument.partition("=")[2] for argument in node_container()["args"] if argument.startswith("--cluster-key="))
     (directory / "cluster-key").write_text(run(BINARY, "key", "new"))
     (directory / "cluster-key").chmod(0o600)
     started = network.machine().node("--cluster-key", directory / "cluster-key", "--http", "0.0.0.0:8000")
@@ -87,23 +100,24 @@ def test_keda_reads_zero_for_an_unused_queue_and_more_after_its_first_task(node)
     wait_until(lambda: all(poll(node, trigger) >= 1 for trigger in triggers), "both triggers request a slot")
 
 
-@pytest.mark.skipif(not shutil.which("prometheus"), reason="prometheus is not installed")
 def test_prometheus_scrapes_a_pod_with_its_token(node):
-    network, file = node.network, DEPLOY / "prometheus/prometheus-kubernetes.yml"
-    (job,) = yaml.safe_load(file.read_text())["scrape_configs"]
+    network = node.network
+    (configuration,) = read_yaml("prometheus/prometheus-kubernetes.yml")
+    (job,) = configuration["scrape_configs"]
     secret = pathlib.Path(job["authorization"]["credentials_file"]).relative_to("/etc/prometheus")
     job["authorization"]["credentials_file"] = str(network.directory / secret)
     # Discovery reports one target for each port of a pod.
     assert job.pop("kubernetes_sd_configs") == [{"role": "pod"}]
-    pod = {f"__meta_kubernetes_pod_label_{name}": value for name, value in STATEFUL_SET["spec"]["template"]["metadata"]["labels"].items()}
+    pod = {f"__meta_kubernetes_pod_label_{name}": value for name, value in pod_template()["metadata"]["labels"].items()}
     job["static_configs"] = [
         {
             "targets": [f"{node.machine.address}:{port['containerPort']}"],
             "labels": {**pod, "__meta_kubernetes_pod_name": "apus-0", "__meta_kubernetes_pod_container_port_name": port["name"]},
         }
-        for port in CONTAINER["ports"]
+        for port in node_container()["ports"]
     ]
-    (network.directory / "prometheus.yml").write_text(yaml.safe_dump({"global": {"scrape_interval": "1s"}, "scrape_configs": [job]}))
+    # JSON is valid YAML.
+    (network.directory / "prometheus.yml").write_text(json.dumps({"global": {"scrape_interval": "1s"}, "scrape_configs": [job]}))
     network.start(
         ["prometheus", "--config.file=prometheus.yml", "--storage.tsdb.path=series", "--web.listen-address=127.0.0.1:9090"],
         network.hub,

@@ -2,7 +2,8 @@
 # Set a cluster key first. Without one, every container on the network has full access to the cluster.
 #
 # export APUS_CLUSTER_KEY=$(./cluster key new)
-# scripts/package && docker compose --file scripts/deploy/compose.yaml up --scale node=5
+# scripts/package && export APUS_BASE_IMAGE=$(cat .build/package/base-image)
+# docker compose --file scripts/deploy/compose.yaml up --scale node=5
 name: apus
 
 services:
@@ -10,10 +11,13 @@ services:
     image: redis:7
     command: redis-server --appendonly yes
     volumes: ["redis:/data"]
+    restart: unless-stopped
   node:
     build:
       context: ../../.build/package
       dockerfile: ../../scripts/deploy/Dockerfile
+      # Taken from the environment. If it is not set, the image is based on Debian 12.
+      args: [APUS_BASE_IMAGE]
     image: apus
     depends_on: [redis]
     environment:
