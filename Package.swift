@@ -8,19 +8,23 @@ import PackageDescription
 // Only the three libraries are declared as products, because a package that depends on this one loads every target of its products.
 // `swift build --product apus` still builds the executable.
 
-let strict: [SwiftSetting] = [
-    .treatAllWarnings(as: .error),
-    .enableUpcomingFeature("ExistentialAny"),
-    .enableUpcomingFeature("InternalImportsByDefault"),
-]
+/// Warnings are errors only for `scripts/test`, because a newer compiler's warning must not break a user's build.
+let strict: [SwiftSetting] =
+    [.enableUpcomingFeature("ExistentialAny"), .enableUpcomingFeature("InternalImportsByDefault")]
+    + (Context.environment["APUS_WARNINGS_AS_ERRORS"] == "1" ? [.treatAllWarnings(as: .error)] : [])
 
 // Tools version 6.2 allows `unsafeFlags` in a package that others depend on by version.
 
+// The flag below is internal to the compiler, so an untested version may not accept it.
+#if compiler(<6.4)
 /// Generates code for the whole target at once, so helper functions are not compiled again for each file. It makes large targets
 /// with many async functions slower to build, so those do not use it.
 let singleObject: [SwiftSetting] = [
     .unsafeFlags(["-Xfrontend", "-enable-single-module-llvm-emission"], .when(configuration: .release))
 ]
+#else
+let singleObject: [SwiftSetting] = []
+#endif
 
 /// For targets outside the per-task code path. Optimizing them would only make the build longer.
 let unoptimized: [SwiftSetting] = singleObject + [.unsafeFlags(["-Onone"], .when(configuration: .release))]
@@ -63,10 +67,8 @@ let package = Package(
         .systemLibrary(name: "ApusCHiredis", path: "Sources/C/Hiredis"),
         .systemLibrary(name: "ApusCCurl", path: "Sources/C/Curl"),
         .systemLibrary(name: "ApusCCrypto", path: "Sources/C/Crypto"),
-        // GLib's include paths come from pkg-config; libvips' own .pc file has flags that SwiftPM prohibits.
-        .systemLibrary(
-            name: "ApusCVips", path: "Sources/C/Vips", pkgConfig: "gobject-2.0", providers: [.apt(["libvips-dev"])]),
-        .target(name: "ApusCImages", dependencies: ["ApusCVips"], path: "Sources/C/Images"),
+        // Loads libvips at run time.
+        .target(name: "ApusCImages", path: "Sources/C/Images"),
 
         // Starts child processes that exit when the node exits.
         .target(name: "ApusCChild", path: "Sources/C/Child"),
@@ -267,7 +269,7 @@ let package = Package(
             [
                 "ApusPrimitives", "ApusViews", "ApusTaskLedger", "ApusWire", "ApusService", "ApusPeers", "ApusNodeCore",
                 logging, "ApusMutator",
-            ]),
+            ], exclude: ["Released"]),
         tests("JournalTests", ["ApusPrimitives", "ApusEventLoop", "ApusJournal", "ApusMutator"]),
         tests(
             "RegistryTests", ["ApusPrimitives", "ApusEventLoop", "ApusRegistry", "ApusMutator", "ApusValueCollector"]),
@@ -283,10 +285,10 @@ let package = Package(
     ]
 )
 
-// Reduces the package to one test target and its dependencies, so that an edit is tested within seconds. See `scripts/test --filter`.
+// Reduces the package to these test targets and their dependencies, so that an edit is tested within seconds. See `scripts/test --filter`.
 if let only = Context.environment["APUS_ONLY"] {
     var needed: Set<String> = []
-    var unvisited = [only]
+    var unvisited = only.split(separator: ",").map(String.init)
     while let name = unvisited.popLast() {
         guard let target = package.targets.first(where: { $0.name == name }), needed.insert(name).inserted else {
             continue

@@ -17,13 +17,13 @@ def run_setup(directory, **versions):
 
 
 def test_every_outdated_library_is_reported(tmp_path):
-    result = run_setup(tmp_path, libcurl="7.86.0", vips="8.9.2")
+    result = run_setup(tmp_path, libcurl="7.80.0", libuv="1.9.2")
     assert result.returncode == 1
-    assert "libcurl 7.86.0 is too old; Apus needs 7.87 or later" in result.stderr
-    assert "vips 8.9.2 is too old; Apus needs 8.13 or later" in result.stderr
+    assert "libcurl 7.80.0 is too old; Apus needs 7.81 or later" in result.stderr
+    assert "libuv 1.9.2 is too old; Apus needs 1.43 or later" in result.stderr
 
 
-@pytest.mark.parametrize("version", ["7.87", "7.87.0", "7.100.1", "8.14.1-DEV"])
+@pytest.mark.parametrize("version", ["7.81", "7.81.0", "7.100.1", "8.14.1-DEV"])
 def test_the_minimum_and_later_versions_are_accepted(tmp_path, version):
     result = run_setup(tmp_path, libcurl=version)
     assert (result.returncode, result.stdout, result.stderr) == (0, "", "")

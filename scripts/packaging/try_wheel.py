@@ -72,7 +72,17 @@ def check_time_zones() -> None:
 
 def check_images_name_the_missing_library() -> None:
     payload = {"operation": "resize", "width": 8, "height": 8, "format": "png", "output": "base64", "input": {"base64": PIXEL}}
-    run("apus", "submit", "image", json.dumps(payload), "--retries", "0", "--wait", expect="libvips", code=1)
+    run(
+        "apus",
+        "submit",
+        "image",
+        json.dumps(payload),
+        "--retries",
+        "0",
+        "--wait",
+        expect="install libvips 8.13 or later (on Debian, the package libvips42)",
+        code=1,
+    )
 
 
 def check_https() -> None:

@@ -1,11 +1,8 @@
 #include <curl/curl.h>
+#include <stdbool.h>
 #include <stdint.h>
 #include <string.h>
 #include <zlib.h>
-
-#if LIBCURL_VERSION_NUM < 0x075700
-#error "Apus needs libcurl 7.87 or later (for CURLOPT_QUICK_EXIT)"
-#endif
 
 /* These values are enum cases up to libcurl 8.12 and macros of type long from 8.13. Swift imports the two forms as different
  * types, so Swift code uses these constants. */
@@ -34,6 +31,30 @@ static inline CURLcode apus_curl_set_pointer(CURL *easy, CURLoption option, void
 
 static inline CURLcode apus_curl_set_headers(CURL *easy, CURLoption option, struct curl_slist *value) {
     return curl_easy_setopt(easy, option, value);
+}
+
+/* Restricts the transfer to SMTP or to HTTP, each with and without TLS. */
+static inline CURLcode apus_curl_restrict_protocols(CURL *easy, bool is_mail) {
+#if LIBCURL_VERSION_NUM >= 0x075500
+    return curl_easy_setopt(easy, CURLOPT_PROTOCOLS_STR, is_mail ? "smtp,smtps" : "http,https");
+#else
+    long protocols = is_mail ? CURLPROTO_SMTP | CURLPROTO_SMTPS : CURLPROTO_HTTP | CURLPROTO_HTTPS;
+    return curl_easy_setopt(easy, CURLOPT_PROTOCOLS, protocols);
+#endif
+}
+
+/* Lets the transfer end without waiting for its DNS resolver thread. Before libcurl 7.87, it always waits. */
+static inline void apus_curl_abandon_resolver(CURL *easy) {
+#if LIBCURL_VERSION_NUM >= 0x075700
+    curl_easy_setopt(easy, CURLOPT_QUICK_EXIT, 1L);
+#else
+    (void)easy;
+#endif
+}
+
+/* The option is a macro in older versions of libcurl, which Swift does not import. */
+static inline CURLcode apus_curl_set_response_timeout(CURL *easy, long seconds) {
+    return curl_easy_setopt(easy, CURLOPT_SERVER_RESPONSE_TIMEOUT, seconds);
 }
 
 /* For CURLOPT_WRITEFUNCTION, CURLOPT_HEADERFUNCTION and CURLOPT_READFUNCTION. */

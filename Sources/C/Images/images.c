@@ -4,13 +4,14 @@
 #include <pthread.h>
 #include <stdio.h>
 #include <string.h>
-#include <vips/vips.h>
+
+#include "libvips.h"
 
 // The libvips and GLib functions in use. They are loaded on first use, because libvips pulls in about a hundred other libraries,
 // which the command-line tool and nodes without image tasks do not need.
 #define FUNCTIONS(X) \
-    X(g_free) X(g_log_set_handler) X(g_object_unref) X(g_signal_connect_data) X(g_strchomp) X(g_strlcpy) \
-    X(g_type_class_ref) X(g_type_class_unref) X(g_type_from_name) X(vips_area_unref) X(vips_array_double_newv) \
+    X(g_free) X(g_log_set_handler) X(g_object_unref) X(g_signal_connect_data) X(g_strchomp) \
+    X(vips_operation_get_flags) X(vips_operation_new) X(vips_area_unref) X(vips_array_double_newv) \
     X(vips_block_untrusted_set) X(vips_cache_set_max) X(vips_concurrency_set) X(vips_copy) X(vips_error) \
     X(vips_error_buffer_copy) X(vips_extract_area) X(vips_flatten) X(vips_foreign_find_load_buffer) \
     X(vips_image_get_blob) X(vips_image_get_height) X(vips_image_get_orientation) X(vips_image_get_typeof) \
@@ -27,40 +28,40 @@ static bool started = false;
 // The error message if libvips could not be started.
 static char start_error[IMAGES_MESSAGE_BYTES];
 
+// Fails if libvips is missing, or is older than 8.13 and so lacks the functions that block untrusted loaders.
 static bool load_library(void) {
     void *library = dlopen("libvips.so.42", RTLD_NOW | RTLD_LOCAL);
-    if (library == NULL) {
-        snprintf(start_error, sizeof start_error, "%s (Debian has it in the package libvips42)", dlerror());
-        return false;
-    }
+    if (library == NULL) return false;
 #define FIND(name) \
-    if ((*(void **)&lib.name = dlsym(library, #name)) == NULL) { \
-        snprintf(start_error, sizeof start_error, "%s", dlerror()); \
-        return false; \
-    }
+    if ((*(void **)&lib.name = dlsym(library, #name)) == NULL) return false;
     FUNCTIONS(FIND)
     return true;
 }
 
 // Discards the warnings that libvips and GLib would print about untrusted images. Real failures are returned as errors.
-static void discard_log(const char *domain, GLogLevelFlags level, const char *text, void *context) {
+static void discard_log(const char *domain, int level, const char *text, void *context) {
     (void)domain, (void)level, (void)text, (void)context;
 }
 
 static void start_library(void) {
-    if (!load_library()) return;
+    if (!load_library()) {
+        snprintf(
+            start_error, sizeof start_error,
+            "install libvips 8.13 or later (on Debian, the package libvips42), and restart the node: %s", dlerror());
+        return;
+    }
     if (lib.vips_init("apus") != 0) {
         snprintf(start_error, sizeof start_error, "it does not start");
         return;
     }
     lib.g_log_set_handler("VIPS", G_LOG_LEVEL_MASK, discard_log, NULL);
     // Allow only the loaders for web formats, which are widely fuzzed and well maintained.
-    lib.vips_operation_block_set("VipsForeignLoad", TRUE);
-    lib.vips_operation_block_set("VipsForeignLoadJpeg", FALSE);
-    lib.vips_operation_block_set("VipsForeignLoadPng", FALSE);
-    lib.vips_operation_block_set("VipsForeignLoadWebp", FALSE);
-    lib.vips_operation_block_set("VipsForeignLoadNsgif", FALSE);
-    lib.vips_block_untrusted_set(TRUE);
+    lib.vips_operation_block_set("VipsForeignLoad", true);
+    lib.vips_operation_block_set("VipsForeignLoadJpeg", false);
+    lib.vips_operation_block_set("VipsForeignLoadPng", false);
+    lib.vips_operation_block_set("VipsForeignLoadWebp", false);
+    lib.vips_operation_block_set("VipsForeignLoadNsgif", false);
+    lib.vips_block_untrusted_set(true);
     // The caller processes several images in parallel, so each gets one thread. The operation cache is disabled.
     lib.vips_concurrency_set(1);
     lib.vips_cache_set_max(0);
@@ -77,17 +78,16 @@ images_status images_start(char message[IMAGES_MESSAGE_BYTES]) {
 // both texts.
 static void take_error_message(char message[IMAGES_MESSAGE_BYTES]) {
     char *text = lib.vips_error_buffer_copy();
-    lib.g_strlcpy(message, lib.g_strchomp(text), IMAGES_MESSAGE_BYTES);
+    snprintf(message, IMAGES_MESSAGE_BYTES, "%s", lib.g_strchomp(text));
     lib.g_free(text);
 }
 
 // Returns whether the loader exists and is not blocked. libvips' format detection also returns blocked loaders.
 static bool is_loader_allowed(const char *loader) {
-    GType type = loader != NULL ? lib.g_type_from_name(loader) : 0;
-    if (type == 0) return false;
-    VipsOperationClass *operation = lib.g_type_class_ref(type);
-    bool is_blocked = (operation->flags & VIPS_OPERATION_BLOCKED) != 0;
-    lib.g_type_class_unref(operation);
+    VipsOperation *operation = loader != NULL ? lib.vips_operation_new(loader) : NULL;
+    if (operation == NULL) return false;
+    bool is_blocked = (lib.vips_operation_get_flags(operation) & VIPS_OPERATION_BLOCKED) != 0;
+    lib.g_object_unref(operation);
     return !is_blocked;
 }
 
@@ -108,17 +108,18 @@ static images_status probe(const void *bytes, size_t length, images_header *head
     return IMAGES_OK;
 }
 
-images_status images_probe(const void *bytes, size_t length, images_header *header, char message[]) {
+images_status images_probe(
+    const void *bytes, size_t length, images_header *header, char message[IMAGES_MESSAGE_BYTES]) {
     if (images_start(message) != IMAGES_OK) return IMAGES_FAILED;
     images_status status = probe(bytes, length, header, message);
     lib.vips_thread_shutdown();
     return status;
 }
 
-static void check_cancellation(VipsImage *image, VipsProgress *progress, void *context) {
+static void check_cancellation(VipsImage *image, void *progress, void *context) {
     (void)progress;
     const images_order *order = context;
-    if (order->is_cancelled(order->context)) lib.vips_image_set_kill(image, TRUE);
+    if (order->is_cancelled(order->context)) lib.vips_image_set_kill(image, true);
 }
 
 // Replaces *image by `next`, the result of an operation on it.
@@ -133,9 +134,9 @@ static int encode(VipsImage *image, const images_order *order, images_output *ou
     switch (order->format) {
     case IMAGES_JPEG:
         return lib.vips_jpegsave_buffer(
-            image, bytes, length, "Q", order->quality, "strip", TRUE, "optimize_coding", TRUE, NULL);
-    case IMAGES_PNG: return lib.vips_pngsave_buffer(image, bytes, length, "strip", TRUE, NULL);
-    case IMAGES_WEBP: return lib.vips_webpsave_buffer(image, bytes, length, "Q", order->quality, "strip", TRUE, NULL);
+            image, bytes, length, "Q", order->quality, "strip", true, "optimize_coding", true, NULL);
+    case IMAGES_PNG: return lib.vips_pngsave_buffer(image, bytes, length, "strip", true, NULL);
+    case IMAGES_WEBP: return lib.vips_webpsave_buffer(image, bytes, length, "Q", order->quality, "strip", true, NULL);
     }
     lib.vips_error("apus", "unknown format");
     return -1;
@@ -159,8 +160,8 @@ static int crop_and_encode(VipsImage **image, const images_order *order, images_
     }
     output->width = lib.vips_image_get_width(*image);
     output->height = lib.vips_image_get_height(*image);
-    lib.vips_image_set_progress(*image, TRUE);
-    lib.g_signal_connect_data(*image, "eval", G_CALLBACK(check_cancellation), (void *)order, NULL, 0);
+    lib.vips_image_set_progress(*image, true);
+    lib.g_signal_connect_data(*image, "eval", (void (*)(void))check_cancellation, (void *)order, NULL, 0);
     return encode(*image, order, output);
 }
 
@@ -198,7 +199,8 @@ static int strip_metadata(VipsImage **image) {
 }
 
 images_status images_render(
-    const void *bytes, size_t length, const images_order *order, images_output *output, char message[]) {
+    const void *bytes, size_t length, const images_order *order, images_output *output,
+    char message[IMAGES_MESSAGE_BYTES]) {
     memset(output, 0, sizeof *output);
     if (images_start(message) != IMAGES_OK) return IMAGES_FAILED;
     VipsImage *image = NULL;

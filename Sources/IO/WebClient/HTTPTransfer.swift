@@ -53,7 +53,7 @@ final class HTTPTransfer {
         apus_curl_set_long(easy, CURLOPT_NOSIGNAL, 1)
         // Do not wait for libcurl's DNS resolver thread when a request ends. The wait would block all other requests,
         // for ten seconds if a name server does not respond. The thread exits on its own.
-        apus_curl_set_long(easy, CURLOPT_QUICK_EXIT, 1)
+        apus_curl_abandon_resolver(easy)
         apus_curl_set_long(easy, CURLOPT_TIMEOUT_MS, Int(max(1, request.timeout.milliseconds)))
         apus_curl_set_long(
             easy, CURLOPT_CONNECTTIMEOUT_MS,
@@ -72,7 +72,7 @@ final class HTTPTransfer {
         }
         apus_curl_set_pointer(easy, CURLOPT_READDATA, context)
         apus_curl_set_long(easy, CURLOPT_HTTP_VERSION, apus_curl_http_1_1)
-        apus_curl_set_text(easy, CURLOPT_PROTOCOLS_STR, "http,https")
+        apus_curl_restrict_protocols(easy, false)
         configureMethodAndBody(curlHandle: easy, callbackContext: context)
         var lines: [String] = request.headers.map { $0.value.isEmpty ? "\($0.name);" : "\($0.name): \($0.value)" }
         // Suppress the headers that libcurl would add by default.

@@ -71,14 +71,14 @@ final class MailTransfer: @unchecked Sendable {
     private func configureCurlHandle(_ curlHandle: UnsafeMutableRawPointer) {
         let context = Unmanaged.passUnretained(self).toOpaque()
         apus_curl_set_text(curlHandle, CURLOPT_URL, mail.server)
-        apus_curl_set_text(curlHandle, CURLOPT_PROTOCOLS_STR, "smtp,smtps")
+        apus_curl_restrict_protocols(curlHandle, true)
         apus_curl_set_text(curlHandle, CURLOPT_PROXY, "")
         apus_curl_set_long(curlHandle, CURLOPT_NOSIGNAL, 1)
         apus_curl_set_long(curlHandle, CURLOPT_CONNECTTIMEOUT_MS, Int(mail.connectTimeout.milliseconds))
         // `shouldContinueTransfer` enforces the real timeouts. Set libcurl's own reply timeout above them, because its
         // default is only two minutes.
         let longest = max(mail.replyTimeout, mail.finalReplyTimeout)
-        apus_curl_set_long(curlHandle, CURLOPT_SERVER_RESPONSE_TIMEOUT, Int(longest.components.seconds) + 10)
+        apus_curl_set_response_timeout(curlHandle, Int(longest.components.seconds) + 10)
         apus_curl_set_text(curlHandle, CURLOPT_MAIL_FROM, "<\(mail.sender)>")
         apus_curl_set_long(curlHandle, CURLOPT_UPLOAD, 1)
         apus_curl_set_size(curlHandle, CURLOPT_INFILESIZE_LARGE, curl_off_t(mail.message.count))

@@ -1,0 +1,46 @@
+"""Runs `./cluster` in a small package, with the real toolchain."""
+
+import pathlib
+import shutil
+import subprocess
+
+import pytest
+
+pytestmark = pytest.mark.second_tier
+PROJECT = pathlib.Path(__file__).parents[2]
+MANIFEST = """// swift-tools-version: 6.2
+import PackageDescription
+let package = Package(name: "apus", targets: [.executableTarget(name: "apus")])
+"""
+
+
+@pytest.fixture
+def package(tmp_path):
+    for name in ("cluster", "scripts/setup", "scripts/packaging/build", "scripts/packaging/swift-build"):
+        (tmp_path / name).parent.mkdir(parents=True, exist_ok=True)
+        shutil.copy(PROJECT / name, tmp_path / name)
+    (tmp_path / "Package.swift").write_text(MANIFEST)
+    (tmp_path / "Sources/apus").mkdir(parents=True)
+    return tmp_path
+
+
+def run_cluster(package, source):
+    (package / "Sources/apus/main.swift").write_text(source)
+    return subprocess.run([package / "cluster"], capture_output=True, text=True, check=False)
+
+
+def test_a_failed_static_link_falls_back_to_dynamic_linking(package):
+    # Only the static link is given a library that does not exist.
+    wrapper = package / "scripts/packaging/swift-build"
+    breakage = 'if [[ $* == *--static-swift-stdlib* ]]; then set -- "$@" -Xlinker -lmissing; fi\nexec swift build'
+    wrapper.write_text(wrapper.read_text().replace("exec swift build", breakage))
+    first = run_cluster(package, 'print("first")')
+    assert (first.returncode, first.stdout) == (0, "first\n") and "static linking failed" in first.stderr, first.stderr
+    second = run_cluster(package, 'print("second")')
+    assert (second.returncode, second.stdout) == (0, "second\n") and "static linking failed" not in second.stderr, second.stderr
+
+
+def test_a_compiler_error_is_shown_and_does_not_disable_static_linking(package):
+    result = run_cluster(package, "print(undefined)")
+    assert result.returncode == 1 and "cannot find 'undefined'" in result.stderr, result.stderr
+    assert "static linking failed" not in (package / ".build/release-build/apus.log").read_text()
