@@ -2,5 +2,5 @@
 public enum Release {
     /// The semantic version. Code written against one version works with all later versions that have the same major
     /// number.
-    public static let version = "1.3.0"
+    public static let version = "1.4.0"
 }
