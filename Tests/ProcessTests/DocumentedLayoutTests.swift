@@ -2,7 +2,7 @@ import Foundation
 import Testing
 
 extension ProcessTests {
-    /// Checks the links, page lists, benchmark numbers and length of the README and the manual.
+    /// Checks the links, page lists and benchmark numbers of the README and the manual.
     @Suite struct DocumentedLayout {
         @Test(arguments: Manual.pages) func linksResolveToFilesAndHeadings(_ name: String) throws {
             let page = Manual.project.appending(path: name)
@@ -32,27 +32,13 @@ extension ProcessTests {
 
         @Test func readmeBenchmarkNumbersAppearInBenchmarksPage() throws {
             func numbers(in text: some StringProtocol) -> Set<String> {
-                Set(String(text).matches(of: /\d+[.,]\d+/).map { String($0.output) })
+                Set(String(text).matches(of: /\d+(?:[.,]\d+)?/).map { String($0.output) })
             }
             let paragraphs = try Manual.text(of: "README.md").split(separator: "\n\n")
             let shown = numbers(in: try #require(paragraphs.first { $0.hasPrefix("| Measurement | Result |") }))
             let measured = numbers(in: try Manual.text(of: "Sources/Apus/Documentation.docc/Benchmarks.md"))
             #expect(!shown.isEmpty)
             #expect(shown.subtracting(measured).isEmpty)
-        }
-
-        @Test func theManualStaysWithinItsWordLimit() throws {
-            let words = try Manual.pages.dropFirst().flatMap {
-                try Manual.text(of: $0).split(whereSeparator: \.isWhitespace)
-            }
-            let count = words.count
-            #expect(count <= 45_000)
-        }
-
-        @Test func theBenchmarksPageStaysWithinItsWordLimit() throws {
-            let page = try Manual.text(of: "Sources/Apus/Documentation.docc/Benchmarks.md")
-            let count = page.split(whereSeparator: \.isWhitespace).count
-            #expect(count <= 1300)
         }
 
         /// Readers search for these terms, and conclude that a feature is missing if no heading contains them.

@@ -5,7 +5,7 @@ public import Foundation
 /// An option that is `nil` falls back to the default of the task type, then of the queue, and then to the built-in
 /// default.
 ///
-/// Size: the properties mirror the fields of a submission in the HTTP API, and are released public API.
+/// The properties mirror the fields of a submission in the HTTP API, and are released public API.
 public struct TaskOptions: Encodable, Hashable, Sendable {
     /// The name of the task's queue.
     public var queue: String?

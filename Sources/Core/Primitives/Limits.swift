@@ -1,6 +1,6 @@
 /// The system's fixed limits, as opposed to configurable settings. Each limit has a test that reaches it.
 ///
-/// Size: this is a namespace of constants without state. Each limit is declared in an extension next to the code that
+/// This is a namespace of constants without state. Each limit is declared in an extension next to the code that
 /// enforces it, so that a change to that code shows the limit too.
 public enum Limits {
     /// The maximum length of a node, queue or task type name.

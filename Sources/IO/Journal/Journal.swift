@@ -41,7 +41,7 @@ public import ApusPrimitives
 ///
 /// All methods must be called on the loop. Callbacks run on the loop, and never from within a call to this type.
 ///
-/// Size: group commit, segment preparation, snapshots and disk-full recovery form one state machine. They share the
+/// Group commit, segment preparation, snapshots and disk-full recovery form one state machine. They share the
 /// buffer and the active segment, and durability depends on the order of their steps.
 ///
 /// `@unchecked`: after `init`, accessed only on the loop.

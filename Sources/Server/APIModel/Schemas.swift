@@ -5,7 +5,7 @@ import ApusViews
 /// Building blocks for the JSON Schemas of the OpenAPI document. The functions are not inlined, because their hundreds
 /// of calls run only once, and inlining them would slow the build.
 ///
-/// Size: this type is large, but it is only a namespace without state. A request's schema is declared next to its
+/// This type is large, but it is only a namespace without state. A request's schema is declared next to its
 /// route, and the schema of a hand-written response next to its writer, so that they change together.
 package enum Schemas {
     @inline(never) package static func reference(toSchema name: String) -> JSONValue {

@@ -5,7 +5,7 @@ package import ApusTaskLedger
 /// The response body of `GET /api/tasks/{id}`. Members that do not apply are written as null, unless noted otherwise.
 /// Task lists omit `payload` and `result`, because a page of them could reach a gigabyte.
 ///
-/// Size: this type has many properties, because it mirrors a flat JSON object of the released API.
+/// This type has many properties, because it mirrors a flat JSON object of the released API.
 public struct TaskDocument: Hashable, Sendable, Decodable {
     public struct Retry: Hashable, Sendable, Codable {
         /// The backoff strategy: `exponential`, `linear`, `fixed` or `none`.

@@ -5,7 +5,7 @@ import ApusWire
 
 /// One member in the response of `GET /api/cluster`.
 ///
-/// Size: this type has many properties but no behavior, because it mirrors a JSON object of the released API.
+/// This type has many properties but no behavior, because it mirrors a JSON object of the released API.
 public struct MemberDocument: ResponseDocument {
     public struct Load: ResponseDocument {
         /// The number of tasks that are ready to start.

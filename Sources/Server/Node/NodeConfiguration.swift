@@ -6,7 +6,7 @@ public import ApusTaskLedger
 
 /// The validated startup settings of a node.
 ///
-/// Size: a flat record of independent values without logic, one for each operator setting, test parameter or host hook.
+/// A flat record of independent values without logic, one for each operator setting, test parameter or host hook.
 /// Components read the few that they need, and the table of settings in the command line writes them by key path.
 public struct NodeConfiguration: Sendable {
     public var name: NodeName

@@ -29,7 +29,7 @@ extension WireError: CustomStringConvertible {
 ///
 /// The basic operations are `@inlinable`, because codecs in other modules call them for every field of every task.
 ///
-/// Size: each encoded type adds its `readValue` method in an extension, next to its encoder. The extensions in other modules
+/// Each encoded type adds its `readValue` method in an extension, next to its encoder. The extensions in other modules
 /// can advance the position only through checked reads.
 public struct ByteReader: Sendable {
     @usableFromInline let bytes: ArraySlice<UInt8>

@@ -3,7 +3,7 @@
 ///
 /// The basic operations are `@inlinable`, because codecs in other modules call them for every field of every task.
 ///
-/// Size: each encoded type adds its `writeContent` method in an extension, next to its decoder. The extensions in other
+/// Each encoded type adds its `writeContent` method in an extension, next to its decoder. The extensions in other
 /// modules cannot access the buffer.
 public struct ByteWriter: Sendable {
     @usableFromInline var buffer: [UInt8] = []

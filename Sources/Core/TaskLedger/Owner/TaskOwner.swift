@@ -32,7 +32,7 @@ public import ApusPrimitives
 /// outcome. Each of these calls `appendEvent`, which appends the entry and updates the parts. `TaskOwner+Commit.swift`
 /// performs the effects once the entry is committed.
 ///
-/// Size: every feature (submission, execution, workflows, failover, retention and so on) decides by calling
+/// Every feature (submission, execution, workflows, failover, retention and so on) decides by calling
 /// `appendEvent`, which updates the ledger, the scheduler, the leases and the timers together. A feature in a type of
 /// its own would need the whole owner as an `inout` argument, so each is an extension in its own file instead. State
 /// and logic that need only one part belong to that part's type.

@@ -7,7 +7,7 @@ import ApusViews
 /// A new statistic is an optional property with a numbered field in the codec below, because nodes of earlier releases
 /// do not send it. `OwnedQueue.currentNodeStatus()` measures the value, and `MemberDocument` shows it in the HTTP API.
 ///
-/// Size: a record of independent statistics that mirrors one wire message. Related values are grouped in nested types.
+/// A record of independent statistics that mirrors one wire message. Related values are grouped in nested types.
 public struct NodeStatus: Hashable, Sendable {
     public struct Ledger: Hashable, Sendable {
         public var id: LedgerID

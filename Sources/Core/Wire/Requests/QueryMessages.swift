@@ -16,7 +16,7 @@ public enum LookupReply: Hashable, Sendable {
 
 /// The filters and the page position for listing tasks.
 ///
-/// Size: a flat record that mirrors the wire message, with one property per encoded field. Most fields are independent
+/// A flat record that mirrors the wire message, with one property per encoded field. Most fields are independent
 /// filters.
 public struct ListRequest: Hashable, Sendable {
     /// A bit mask of the task statuses to match, in which bit n stands for the status with raw value n. 0 matches all

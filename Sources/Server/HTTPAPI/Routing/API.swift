@@ -7,7 +7,7 @@ import Logging
 
 /// The context in which a request is handled: the cluster service, the server's settings and the authenticated caller.
 ///
-/// Size: this type is large, because all route handlers are extensions of it, next to their routes. No handler is
+/// This type is large, because all route handlers are extensions of it, next to their routes. No handler is
 /// mutating, so the extensions share no mutable state. Separate types per resource would all hold this same context.
 struct API: Sendable {
     let service: any ClusterService

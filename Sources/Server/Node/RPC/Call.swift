@@ -18,7 +18,7 @@ enum SenderPolicy: Sendable {
 /// `RPCClient.call` sends a request and waits for the reply, and `RPCClient.notifyInBatches` sends a one-way message.
 /// `CallTable` lists all calls.
 ///
-/// Size: each feature defines its RPCs in an extension beside the code that sends and handles them. These extensions
+/// Each feature defines its RPCs in an extension beside the code that sends and handles them. These extensions
 /// add only static definitions, and no state or behavior.
 struct Call<Request: Sendable, Reply: Sendable>: Sendable {
     /// A callback that receives the handler's reply. Nil means that the outcome is unknown: no reply is sent, and a

@@ -3,7 +3,7 @@ public import ApusTaskLedger
 
 /// The filters and the page position of a task or workflow list.
 ///
-/// Size: a flat record of independent filters, which correspond to query parameters and to the fields of `ListRequest`.
+/// A flat record of independent filters, which correspond to query parameters and to the fields of `ListRequest`.
 public struct TaskQuery: Sendable, Hashable {
     public var statuses: Set<TaskStatus>
     public var queue: String?

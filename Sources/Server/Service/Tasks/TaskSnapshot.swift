@@ -3,7 +3,7 @@ public import ApusTaskLedger
 
 /// The complete state of a task at one point in time.
 ///
-/// Size: a flat copy of a task's state for readers, from which the members of the task's JSON document are built.
+/// A flat copy of a task's state for readers, from which the members of the task's JSON document are built.
 public struct TaskSnapshot: Sendable, Hashable {
     public var id: TaskID
     public var spec: TaskSpec

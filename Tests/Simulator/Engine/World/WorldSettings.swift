@@ -7,7 +7,7 @@ package import Logging
 
 /// The configuration of a `World` and its nodes.
 ///
-/// Size: a flat record of independent settings with defaults, most of which mirror a field of `NodeConfiguration`. Each
+/// A flat record of independent settings with defaults, most of which mirror a field of `NodeConfiguration`. Each
 /// test overrides one or two of them.
 package struct WorldSettings: Sendable {
     package var seed: UInt64
