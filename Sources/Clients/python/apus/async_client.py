@@ -7,8 +7,7 @@ import os
 import typing
 
 from apus.aliases import Duration
-from apus.client import Client
-from apus.operations import Operations
+from apus.client import Client, ClientOperations
 from apus.options import options_to_json
 from apus.outbox import insert_task_async
 from apus.transport.nodes import resolved
@@ -17,18 +16,11 @@ from apus.transport.streams import AsyncTransport
 _AsyncClientType = typing.TypeVar("_AsyncClientType", bound="AsyncClient")
 
 
-class AsyncClient(Operations):
+class AsyncClient(ClientOperations):
     """The async version of `Client`, with the same methods. It can be shared between event loops."""
 
     def __init__(self, *nodes: str, timeout: Duration | None = None, token: str | None = None) -> None:
         super().__init__(AsyncTransport(nodes, token), timeout)
-
-    @classmethod
-    def _from_transport(cls, nodes: typing.Any) -> AsyncClient:
-        """A client that uses an existing transport."""
-        client = cls.__new__(cls)
-        Operations.__init__(client, nodes)
-        return client
 
     async def aclose(self) -> None:
         """Closes the idle connections of the running event loop. The client remains usable."""

@@ -9,7 +9,6 @@ import decimal
 import inspect
 import typing
 
-from apus.codec import current_codec
 from apus.context import Context, attempt_scope
 from apus.definition import Definition, ResultWriter
 from apus.sentry import sentry_isolation_scope
@@ -27,7 +26,7 @@ def run_attempt(definition: Definition, task: dict[str, typing.Any], context: Co
     For a chunk, the payload and the result are lists, and an exception in the result is the failure of one task.
     If a plain function returns an awaitable, as an `async` one behind a decorator does, `wait` runs it while the hooks are still open.
     """
-    current_codec().decode_context(context)
+    context._decode()
     if definition.is_async:
         return run_async_attempt(definition, task["payload"], context)
     with attempt_scope(context), definition.around.enter(), _CaptureVariables():

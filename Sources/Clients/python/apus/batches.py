@@ -5,20 +5,16 @@ from __future__ import annotations
 import collections
 import collections.abc
 import time
-import typing
 
 from apus.aliases import R
 from apus.definition import Call
 from apus.errors import Refused, Unavailable
 from apus.limits import MAX_BATCH_BYTES
+from apus.operations import Operations
 from apus.tasks import TaskHandle
 from apus.tracing import submission_headers
 from apus.transport.nodes import TimeBudget, backoff_delays
 from apus.transport.timeouts import shortest_submit_timeout
-
-if typing.TYPE_CHECKING:
-    from apus.operations import Operations
-
 
 #: Nodes accept ten times as many, but smaller batches report a rejected call sooner.
 _BATCH_TASKS = 1000

@@ -13,15 +13,8 @@ from __future__ import annotations
 
 import collections
 import collections.abc
-import dataclasses
 import hashlib
-import threading
 import typing
-
-if typing.TYPE_CHECKING:
-    from apus.context import Later
-    from apus.loops import LoopPosition
-    from apus.step_store import StepStore
 
 STEPS_MEMBER = "apus:steps"
 _WAITS_MEMBER = "apus:waits"
@@ -74,35 +67,3 @@ def detach_wait_counts(checkpoint: typing.Any) -> tuple[typing.Any, dict[str, in
         return checkpoint, {}
     rest = {name: value for name, value in checkpoint.items() if name != _WAITS_MEMBER}
     return rest.get(_WRAPPED_MEMBER, rest), checkpoint[_WAITS_MEMBER]
-
-
-@dataclasses.dataclass
-class AttemptState:
-    """The mutable part of a `Context`."""
-
-    is_restored: bool = False
-    #: The attempt has ended with an exception, although threads or coroutines that it started may still be running.
-    is_aborted: bool = False
-    #: The latest value of `save`, or else the one that the attempt started with.
-    saved: typing.Any = None
-    waits: WaitCounter = dataclasses.field(default_factory=WaitCounter)
-    #: Raised by a wait or a sleep. No step starts afterwards.
-    suspension: Later | None = None
-    #: The task is suspended even if the function catches `suspension` and returns.
-    is_suspension_binding: bool = False
-    steps: StepStore | None = None
-    #: Guards `steps` and its names, because steps may start in several threads.
-    lock: threading.Lock = dataclasses.field(default_factory=threading.Lock)
-    #: The `sums` of each `resume` loop so far.
-    sums: list[dict[str, typing.Any]] = dataclasses.field(default_factory=list)
-    is_in_loop: bool = False
-    #: The last loop that completed an iteration.
-    position: LoopPosition | None = None
-    #: The keys of the waits in the current iteration.
-    loop_waits: list[str] = dataclasses.field(default_factory=list)
-
-    def reject_steps(self, function: str) -> None:
-        if self.steps:
-            raise RuntimeError(
-                f"{function} cannot be combined with apus.step or apus.sleep, which use the task's checkpoint: return the value from a step instead"
-            )

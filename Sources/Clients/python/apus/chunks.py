@@ -11,8 +11,9 @@ import typing
 
 from apus.codec import current_codec
 from apus.context import Context
-from apus.definition import Definition, ResultWriter, permanent_failure
+from apus.definition import Definition, ResultWriter
 from apus.errors import Failure
+from apus.payloads import permanent_failure
 from apus.serialization import Serializer, SerializerFactory
 
 

@@ -1,4 +1,4 @@
-"""The blocking client, and the default client of typed calls."""
+"""The blocking client, and the operations that it shares with the async client."""
 
 from __future__ import annotations
 
@@ -10,20 +10,42 @@ import typing
 
 from apus.aliases import A, Async, Duration, P, R
 from apus.backups import restore_backup, write_backup
+from apus.batches import submit_in_batches
 from apus.definition import Call
-from apus.operations import Operations
+from apus.operations import Operations, default_operations
 from apus.options import options_to_json
 from apus.outbox import insert_task
-from apus.registry import default_registry
-from apus.tasks import TaskHandle
+from apus.tasks import TaskHandle, send_call
 from apus.transport.blocking import Transport
 from apus.transport.nodes import run_blocking
+from apus.transport.timeouts import shortest_submit_timeout
+from apus.workflows import Workflow, WorkflowHandle
 
 _ClientType = typing.TypeVar("_ClientType", bound="Client")
 
 
+class ClientOperations(Operations):
+    """Adds the operations that return handles."""
+
+    async def submit_many(self, calls: collections.abc.Iterable[Call[R]], *, submit_timeout: Duration | None = None) -> list[TaskHandle[R]]:
+        """Submits calls in batches: `client.submit_many(resize.call(photo) for photo in photos)`. Returns once all are stored.
+
+        `submit_timeout` bounds all batches together. Without it, each batch has the shortest `submit_timeout` of its calls, or the
+        client's timeout. `Refused` names the first call that the cluster rejected. After an exception, some calls may have been submitted.
+        """
+        return await submit_in_batches(self, calls, shortest_submit_timeout(submit_timeout))
+
+    async def submit_call(self, call: Call[R]) -> TaskHandle[R]:
+        """Submits one call."""
+        return await send_call(self, call)
+
+    async def submit_workflow(self, workflow: Workflow) -> WorkflowHandle:
+        """See `Workflow.submit`."""
+        return await workflow._send(self)
+
+
 def blocking(
-    operation: collections.abc.Callable[typing.Concatenate[Operations, P], Async[A]],
+    operation: collections.abc.Callable[typing.Concatenate[ClientOperations, P], Async[A]],
 ) -> collections.abc.Callable[typing.Concatenate[Client, P], A]:
     """Turns an operation into a method of `Client`."""
 
@@ -41,13 +63,13 @@ class Client:
     """
 
     def __init__(self, *nodes: str, timeout: Duration | None = None, token: str | None = None) -> None:
-        self._operations = Operations(Transport(nodes, token), timeout)
+        self._operations = ClientOperations(Transport(nodes, token), timeout)
 
     @classmethod
     def _from_transport(cls, nodes: typing.Any) -> Client:
         """A client that uses an existing transport."""
         client = cls.__new__(cls)
-        client._operations = Operations(nodes)
+        client._operations = ClientOperations(nodes)
         return client
 
     @property
@@ -69,21 +91,20 @@ class Client:
     def __exit__(self, *_: object) -> None:
         self.close()
 
-    submit = blocking(Operations.submit)
-    submit_many = blocking(Operations.submit_many)
-    submit_call = blocking(Operations.submit_call)
-    task = blocking(Operations.task)
-    result = blocking(Operations.result)
-    call = blocking(Operations.call)
-    cancel = blocking(Operations.cancel)
-    complete = blocking(Operations.complete)
-    fail = blocking(Operations.fail)
-    signal = blocking(Operations.signal)
-    upload = blocking(Operations.upload)
-    download = blocking(Operations.download)
-    submit_workflow = blocking(Operations.submit_workflow)
-    retry = blocking(Operations.retry)
-    _ended = blocking(Operations.ended)
+    submit = blocking(ClientOperations.submit)
+    submit_many = blocking(ClientOperations.submit_many)
+    submit_call = blocking(ClientOperations.submit_call)
+    task = blocking(ClientOperations.task)
+    result = blocking(ClientOperations.result)
+    call = blocking(ClientOperations.call)
+    cancel = blocking(ClientOperations.cancel)
+    complete = blocking(ClientOperations.complete)
+    fail = blocking(ClientOperations.fail)
+    signal = blocking(ClientOperations.signal)
+    upload = blocking(ClientOperations.upload)
+    download = blocking(ClientOperations.download)
+    submit_workflow = blocking(ClientOperations.submit_workflow)
+    retry = blocking(ClientOperations.retry)
 
     def submit_in(self, transaction: typing.Any, /, task_type: str, payload: typing.Any = None, **options: typing.Any) -> str:
         """Submits a task only if the transaction of a database session, connection or cursor commits. Returns the task's idempotency key.
@@ -112,19 +133,6 @@ class Client:
         return dict(restore_backup(self._operations._nodes, self.timeout, path, **flags))
 
 
-@functools.cache
-def _cached_client(kind: typing.Any, *settings: str | None) -> typing.Any:
-    """`settings` is only the cache key, so that a change of the environment takes effect."""
-    return kind()
-
-
-def default_client(kind: typing.Any = Client) -> typing.Any:
-    """The client that typed calls use. `kind` is `Client` or `AsyncClient`."""
-    if default_registry.nodes is not None:
-        return kind._from_transport(default_registry.nodes)
-    return _cached_client(kind, *map(os.environ.get, ("APUS_URL", "APUS_TOKEN", "APUS_TIMEOUT", "APUS_PROXY")))
-
-
 def submit_many(calls: collections.abc.Iterable[Call[R]], *, submit_timeout: Duration | None = None) -> list[TaskHandle[R]]:
     """See `Client.submit_many`. On an event loop, use `AsyncClient.submit_many`."""
-    return typing.cast("list[TaskHandle[R]]", default_client().submit_many(calls, submit_timeout=submit_timeout))
+    return run_blocking(submit_in_batches(default_operations(), calls, shortest_submit_timeout(submit_timeout)))

@@ -17,9 +17,7 @@ from apus.encoding import to_json
 from apus.errors import Undecodable
 from apus.limits import BUILTIN_TASK_TYPES, ENCODED_MEMBER
 from apus.logs import log
-
-if typing.TYPE_CHECKING:
-    from apus.context import Context
+from apus.process_state import process_state
 
 
 def is_encoded(value: typing.Any) -> bool:
@@ -51,24 +49,16 @@ class PlainCodec:
     def decoded(self, value: typing.Any, label: str) -> typing.Any:
         return self.require_decoded(self.read(value), label)
 
-    def decode_context(self, context: Context) -> None:
-        """Decodes the checkpoint and the results of other tasks. Those may use another codec, which is an error only if they are read."""
-        if context.checkpoint is None and not context.parents and not context.awaited:
-            return
-        object.__setattr__(context, "checkpoint", self.decoded(context.checkpoint, "checkpoint"))
-        object.__setattr__(context, "parents", self.read(context.parents))
-        object.__setattr__(context, "awaited", self.read(context.awaited))
-
     def redact(self, reason: object) -> str:
         """The text to report to nodes for an error message that may quote a value."""
         return f"{reason}"
 
 
-_installed_codec = PlainCodec()
+_PLAIN_CODEC = PlainCodec()
 
 
 def current_codec() -> PlainCodec:
-    return _installed_codec
+    return process_state.codec or _PLAIN_CODEC
 
 
 _Transform = collections.abc.Callable[[bytes], bytes]
@@ -94,8 +84,7 @@ def use_codec(encode: _Transform, decode: _Transform, *, types: collections.abc.
     sample = b'{"apus":"sample"}'
     if (decoded := decode(codec.encoded(sample))) != sample:
         raise ValueError(f"decode must undo encode: {sample!r} came back as {decoded!r:.80}")
-    global _installed_codec  # noqa: PLW0603
-    _installed_codec = codec
+    process_state.codec = codec
 
 
 class _Undecoded(dict[str, str]):

@@ -16,18 +16,19 @@ import time
 import typing
 
 from apus.aliases import Duration
-from apus.checkpoints import STEPS_MEMBER, AttemptState, WaitCounter, detach_wait_counts, wait_key
+from apus.attempt_client import AttemptClient
+from apus.checkpoints import STEPS_MEMBER, WaitCounter, detach_wait_counts, wait_key
 from apus.codec import current_codec
 from apus.encoding import to_json
 from apus.errors import Stopped, TaskFailed, leaf_exceptions
+from apus.gathering import resubmit_items
 from apus.limits import MAX_AWAITED, MAX_CHECKPOINT_BYTES, MAX_SIGNAL_NAME_BYTES, MAX_WAIT_SECONDS
-from apus.options import TaskId, as_list, option_to_json
+from apus.options import TaskId, TaskReference, as_list, option_to_json
+from apus.process_state import active_task_id
 from apus.progress import LeaseHandle
+from apus.serialization import AttemptScoped
 from apus.step_store import STEP_FILE_SECONDS, StepStore
 from apus.tracing import trace_span
-
-if typing.TYPE_CHECKING:
-    from apus.client import Client
 
 
 class Later(BaseException):
@@ -74,8 +75,40 @@ class RunningStep:
 active_step: contextvars.ContextVar[RunningStep | None] = contextvars.ContextVar("apus.step", default=None)
 
 
+@dataclasses.dataclass
+class AttemptState:
+    """The mutable part of a `Context`."""
+
+    is_restored: bool = False
+    #: The attempt has ended with an exception, although threads or coroutines that it started may still be running.
+    is_aborted: bool = False
+    #: The latest value of `save`, or else the one that the attempt started with.
+    saved: typing.Any = None
+    waits: WaitCounter = dataclasses.field(default_factory=WaitCounter)
+    #: Raised by a wait or a sleep. No step starts afterwards.
+    suspension: Later | None = None
+    #: The task is suspended even if the function catches `suspension` and returns.
+    is_suspension_binding: bool = False
+    steps: StepStore | None = None
+    #: Guards `steps` and its names, because steps may start in several threads.
+    lock: threading.Lock = dataclasses.field(default_factory=threading.Lock)
+    #: The `sums` of each `resume` loop so far.
+    sums: list[dict[str, typing.Any]] = dataclasses.field(default_factory=list)
+    is_in_loop: bool = False
+    #: Returns the checkpoint of the last loop that completed an iteration.
+    loop_checkpoint: collections.abc.Callable[[], typing.Any] | None = None
+    #: The keys of the waits in the current iteration.
+    loop_waits: list[str] = dataclasses.field(default_factory=list)
+
+    def reject_steps(self, function: str) -> None:
+        if self.steps:
+            raise RuntimeError(
+                f"{function} cannot be combined with apus.step or apus.sleep, which use the task's checkpoint: return the value from a step instead"
+            )
+
+
 @dataclasses.dataclass(frozen=True)
-class Context:
+class Context(AttemptScoped):
     """The running attempt. It is available as `apus.current`, and as the second parameter of a raw handler."""
 
     id: str
@@ -93,7 +126,7 @@ class Context:
     #: The value that an earlier attempt passed to `save`, or None.
     checkpoint: typing.Any = None
     _lease: LeaseHandle | None = dataclasses.field(default=None, repr=False)
-    _client: Client | None = dataclasses.field(default=None, repr=False)
+    _client: AttemptClient | None = dataclasses.field(default=None, repr=False)
     _stop: threading.Event = dataclasses.field(default_factory=threading.Event, repr=False)
     _reason: list[str] = dataclasses.field(default_factory=list, repr=False)
     _is_stopping: collections.abc.Callable[[], bool] = dataclasses.field(default=lambda: False, repr=False)
@@ -205,8 +238,6 @@ class Context:
 
         `any`: the first one to arrive ends the wait. Raises `TaskFailed` for a task that ended without a result.
         """
-        from apus.tasks import TaskHandle
-
         signals, tasks = as_list(signal), as_list(task)
         if not signals and not tasks:
             if signal != () or task != ():
@@ -244,17 +275,15 @@ class Context:
             if outcome and outcome["status"] != "completed":
                 raise TaskFailed(outcome)
             value = self._result(outcome) if outcome else None
-            values.append(target._load_result(value) if outcome and isinstance(target, TaskHandle) else value)
-        return values[0] if len(values) == 1 and isinstance(signal or task, (str, TaskHandle)) else values
+            values.append(target._load_result(value) if outcome and isinstance(target, TaskReference) else value)
+        return values[0] if len(values) == 1 and isinstance(signal or task, (str, TaskReference)) else values
 
     def again(self, items: collections.abc.Iterable[typing.Any]) -> None:
         """Submits some items of the function's list as separate tasks, so that the batch can complete without them.
 
         If the list has only one item, this raises `Failure`, so that the item uses its retries and becomes a dead letter on its own.
         """
-        from apus.gathering import resubmit_items
-
-        resubmit_items(self, list(items))
+        resubmit_items(self._client, self.id, self.task_type, self._known.get("batch"), list(items))
 
     def progress(self, fraction: float, note: str | None = None) -> None:
         """Reports progress between 0 and 1, which is shown with the task. It never blocks or fails, so it can be called often."""
@@ -295,6 +324,15 @@ class Context:
         self._reason.append(reason)
         self._stop.set()
 
+    def _decode(self) -> None:
+        """Decodes the checkpoint and the results of other tasks. Those may use another codec, which is an error only if they are read."""
+        if self.checkpoint is None and not self.parents and not self.awaited:
+            return
+        codec = current_codec()
+        object.__setattr__(self, "checkpoint", codec.decoded(self.checkpoint, "checkpoint"))
+        object.__setattr__(self, "parents", codec.read(self.parents))
+        object.__setattr__(self, "awaited", codec.read(self.awaited))
+
     def _restore(self) -> None:
         """Separates the library's parts of the decoded checkpoint from the value that the function sees."""
         state = self._state
@@ -320,8 +358,8 @@ class Context:
         state = self._state
         if state.steps:
             checkpoint = state.steps.checkpoint_for_suspension(later._wait.get("seconds", MAX_WAIT_SECONDS))
-        elif state.position:
-            checkpoint = state.position.checkpoint()
+        elif state.loop_checkpoint:
+            checkpoint = state.loop_checkpoint()
         elif state.waits.was_stored or state.waits.attach(None, later._wait_counts):
             checkpoint = state.saved
         else:
@@ -344,7 +382,7 @@ def attempt_scope(context: Context) -> collections.abc.Iterator[None]:
     context._restore()
     state = context._state
     # Under `apus.testing`, a task can run inside a step of another task that waits for its result.
-    context_token, step_token = active_context.set(context), active_step.set(None)
+    context_token, id_token, step_token = active_context.set(context), active_task_id.set(context.id), active_step.set(None)
     attributes = {"messaging.message.id": context.id, "apus.queue": context.queue, "apus.attempt": context.attempt}
     try:
         with trace_span("process", context.task_type, attributes, context.metadata):
@@ -360,6 +398,7 @@ def attempt_scope(context: Context) -> collections.abc.Iterator[None]:
         raise
     finally:
         active_step.reset(step_token)
+        active_task_id.reset(id_token)
         active_context.reset(context_token)
 
 

@@ -17,10 +17,11 @@ from apus.callables import caches_coroutines, is_async_callable, task_signature,
 from apus.codec import current_codec
 from apus.context import Context
 from apus.encoding import describe_non_json, to_json
-from apus.errors import Failure, NotJSON
+from apus.errors import NotJSON
 from apus.hooks import Hooks
 from apus.limits import DEFAULTS_MEMBER, RESULTS_MEMBER
 from apus.options import ScheduleOption, options_to_json
+from apus.payloads import fill_in_results, incompatible_payload, join_payloads, payload_arguments, permanent_failure
 from apus.policy import Queue
 from apus.serialization import Mismatch, Serializer, SerializerFactory
 
@@ -252,8 +253,6 @@ class Definition:
                 context._known["batch"] = None, list(payload), list(arguments[0])
             return arguments, {}, self._write_result
         if isinstance(payload, list) and self.gathering:
-            from apus.gathering import join_payloads
-
             payload = join_payloads(self.name, self.gathering, payload)
         # A schedule that was created through the HTTP API may have no payload.
         payload = {} if payload is None else payload
@@ -262,8 +261,6 @@ class Definition:
             failure = incompatible_payload if isinstance(payload, list) else permanent_failure
             raise failure(f"{self.name}: the payload must be an object of arguments, got {payload!a:.80}")
         if RESULTS_MEMBER in payload:
-            from apus.workflows import fill_in_results
-
             payload = fill_in_results(payload, context)
         payload = payload_arguments(self.name, payload, names, self.required)
         values = {name: self._load_argument(name, payload[name], f"{self.name}({name})") for name in names if name in payload}
@@ -295,35 +292,13 @@ class Definition:
 ResultWriter = collections.abc.Callable[[typing.Any], typing.Any]
 _SCALAR_TYPES = frozenset({str, int, float, bool, type(None)})
 _PAYLOAD_SIGNATURE = inspect.signature(lambda payload=None: None)
+#: The `definitions` of the default registry, where unpickling looks up a task type.
+default_definitions: dict[str, Definition] = {}
 
 
 def _registered_definition(task_type: str) -> Definition:
-    from apus.registry import default_registry
-
-    return default_registry.definitions[task_type]
-
-
-def payload_arguments(task_type: str, payload: dict[str, typing.Any], names: list[str], required: list[str]) -> dict[str, typing.Any]:
-    """The JSON of each argument, including the defaults that the submitter has recorded."""
-    if list(payload) == names:
-        return payload
-    defaults = payload.get(DEFAULTS_MEMBER)
-    if isinstance(defaults, dict):
-        payload = {name: value for name, value in (defaults | payload).items() if name in names or name in payload and name != DEFAULTS_MEMBER}
-    if unknown := sorted(set(payload) - set(names)):
-        raise incompatible_payload(f"{task_type}() has no parameter {unknown[0]!r}")
-    if missing := [name for name in required if name not in payload]:
-        raise incompatible_payload(f"{task_type}({missing[0]}) is missing")
-    return payload
-
-
-def permanent_failure(reason: object, type: str = "invalid_payload") -> Failure:
-    return Failure(current_codec().redact(reason), type=type, retryable=False)
-
-
-def incompatible_payload(reason: object) -> Failure:
-    """A payload that this version of the function cannot read. It is retried: during a deploy or a rollback, another worker can."""
-    return Failure(current_codec().redact(reason), type="invalid_payload")
+    """Pickles refer to this function by its module and name."""
+    return default_definitions[task_type]
 
 
 class Placeholder:

@@ -6,6 +6,7 @@ import datetime
 import typing
 
 from apus.limits import KEY_CONFLICT
+from apus.process_state import process_state
 
 
 class Failure(Exception):
@@ -70,14 +71,12 @@ class Refused(Exception):
     """The cluster rejected the request, and repeating it will not help. `problem` is the error document."""
 
     def __init__(self, status: int, problem: dict[str, typing.Any]) -> None:
-        from apus.codec import PlainCodec, current_codec
-
         detail = f"{problem.get('detail', status)}"
         details = (f"{error.get('pointer')}: {error.get('detail')}" for error in problem.get("errors") or [] if isinstance(error, dict))
         errors = "; ".join(text for text in details if text not in detail)
         if f"{problem.get('type')}".endswith("#unknown-task-type") and "Apus-Declared" not in detail:
             detail += ". These nodes accept a new type only after a worker has requested it: start a worker first"
-        if f"{problem.get('type')}".endswith(KEY_CONFLICT) and type(current_codec()) is not PlainCodec:
+        if f"{problem.get('type')}".endswith(KEY_CONFLICT) and process_state.codec is not None:
             detail += ". A repeated request matches only if the codec produces the same bytes each time"
         super().__init__(detail + (f" ({errors})" if errors else ""))
         self.status = status

@@ -1,4 +1,4 @@
-"""Tasks whose submissions were merged under a unique key with `on_repeat="append"`."""
+"""Resubmits items of a task whose submissions were merged under a unique key with `on_repeat="append"`."""
 
 from __future__ import annotations
 
@@ -6,48 +6,35 @@ import collections
 import collections.abc
 import typing
 
-from apus.context import Context
-from apus.definition import incompatible_payload, payload_arguments, permanent_failure
+from apus.attempt_client import AttemptClient
 from apus.errors import Failure, Refused
 from apus.limits import KEY_CONFLICT
 
+#: The name of the list parameter, or None for a raw payload; the items as JSON; and the items as the function received them.
+ReceivedBatch = tuple[str | None, list[typing.Any], list[typing.Any]]
 #: The fields that a resubmitted item inherits from the merged task.
 _INHERITED_FIELDS = ("queue", "priority", "max_retries", "retry", "timeout", "delivery", "result_ttl", "metadata", "fairness_key")
 
 
-def join_payloads(task_type: str, parameter: str, payloads: list[typing.Any]) -> dict[str, typing.Any]:
-    """Returns the payload of one call, with the lists of all submissions concatenated."""
-    items: list[typing.Any] = []
-    for payload in payloads:
-        if not isinstance(payload, dict):
-            raise permanent_failure(f"each merged payload must be an object with the list {parameter!r}, got {payload!a:.80}")
-        submitted = payload_arguments(task_type, payload, [parameter], [parameter])[parameter]
-        if not isinstance(submitted, list):
-            raise incompatible_payload(f"{task_type}({parameter}): must be list, got {submitted!a:.80}")
-        items += submitted
-    return {parameter: items}
-
-
-def resubmit_items(context: Context, items: list[typing.Any]) -> None:
+def resubmit_items(client: AttemptClient | None, task_id: str, task_type: str, batch: ReceivedBatch | None, items: list[typing.Any]) -> None:
     """Implements `Context.again`: submits each item as a task of its own."""
-    if "batch" not in context._known:
-        if not context.id:
+    if not batch:
+        if not task_id:
             raise Failure(f"{len(items)} items cannot be resubmitted, because the function is not running as a single task", type="item_failed")
         raise TypeError("again() requires a function whose payload, or only parameter, is a list")
-    parameter, serialized, received = context._known["batch"]
+    parameter, serialized, received = batch
     positions = _item_positions(items, received)
     if not positions:
         return
-    client = context._client
     if len(received) == 1 or not client:
         raise Failure("the attempt failed because the function called again() to retry the task's item", type="item_failed")
-    task = client.task(context.id)
+    task = client.task(task_id)
     options = {field: task[field] for field in _INHERITED_FIELDS if task[field] is not None}
     for position in positions:
         payload = {parameter: [serialized[position]]} if parameter else [serialized[position]]
         try:
             # The key keeps a retried attempt from submitting the item twice.
-            client.submit(context.task_type, payload, idempotency_key=f"again/{context.id}/{position}", **options)
+            client.submit(task_type, payload, idempotency_key=f"again/{task_id}/{position}", **options)
         except Refused as error:
             # A conflict means that an earlier attempt submitted the item, with another trace context or encoding.
             if not f"{error.problem.get('type')}".endswith(KEY_CONFLICT):

@@ -9,6 +9,8 @@ import logging
 import time
 import typing
 
+from apus.process_state import active_task_id
+
 log = logging.getLogger("apus")
 
 
@@ -35,13 +37,11 @@ class _DefaultHandler(logging.StreamHandler):  # type: ignore[type-arg]
 @functools.cache
 def add_task_id_to_records() -> None:
     """Gives every log record the attribute `apus_task`: the id of the running task, or "-"."""
-    from apus.context import active_context
-
     make_record = logging.getLogRecordFactory()
 
     def make_record_with_task(*arguments: typing.Any, **named: typing.Any) -> logging.LogRecord:
         record = make_record(*arguments, **named)
-        record.apus_task = active_context.get().id or "-"
+        record.apus_task = active_task_id.get() or "-"
         return record
 
     logging.setLogRecordFactory(make_record_with_task)

@@ -11,8 +11,7 @@ import time
 import typing
 
 from apus.aliases import A
-from apus.checkpoints import AttemptState
-from apus.context import Context, active_context
+from apus.context import AttemptState, Context, active_context
 from apus.encoding import to_json
 from apus.errors import Stopped, Unavailable
 from apus.limits import MAX_CHECKPOINT_BYTES
@@ -101,7 +100,7 @@ class LoopPosition:
     def complete_row(self) -> None:
         context, state = self.context, self.state
         self.completed = self.row
-        state.position = self
+        state.loop_checkpoint = self.checkpoint
         if state.loop_waits:
             state.waits.forget(state.loop_waits)
             state.loop_waits.clear()

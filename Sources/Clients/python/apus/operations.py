@@ -5,6 +5,7 @@ from __future__ import annotations
 import collections
 import collections.abc
 import contextlib
+import functools
 import math
 import mimetypes
 import os
@@ -12,23 +13,20 @@ import time
 import typing
 import urllib.parse
 
-from apus.aliases import Duration, R
-from apus.batches import submit_in_batches
+from apus.aliases import Duration
 from apus.codec import current_codec
 from apus.definition import Call
 from apus.errors import Refused, TaskFailed, Unavailable
 from apus.keys import task_kind
 from apus.limits import FILE_TRANSFER_SECONDS, FINAL_STATUSES, GENERATED_KEY_SECONDS, MAX_FILE_BYTES, MAX_KEY_SECONDS
-from apus.options import TaskId, option_to_json, options_to_json
-from apus.tasks import TaskHandle
+from apus.options import TaskId, option_to_json, options_to_json, path_segment
+from apus.process_state import process_state
 from apus.tracing import submission_headers
-from apus.transport.http import RAW_RESPONSE, RawBody, path_segment
+from apus.transport.blocking import Transport
+from apus.transport.http import RAW_RESPONSE, RawBody
 from apus.transport.nodes import AdvisedDocument, resolved
-from apus.transport.timeouts import check_timeout, default_timeout, shortest_submit_timeout
-
-if typing.TYPE_CHECKING:
-    from apus.workflows import Workflow, WorkflowHandle
-
+from apus.transport.streams import AsyncTransport
+from apus.transport.timeouts import check_timeout, default_timeout
 
 #: A long poll hides a silent node for as long as it lasts. The first one is shorter, because the node has not responded yet.
 _FIRST_POLL_SECONDS = 0.5
@@ -42,7 +40,7 @@ class _UnavailableWhileWaiting(Unavailable, TimeoutError):
 
 
 class Operations:
-    """The operations of a client. `nodes` is a blocking or an async transport."""
+    """The operations that take and return ids and JSON. Handles are built on them. `nodes` is a blocking or an async transport."""
 
     def __init__(self, nodes: typing.Any, timeout: Duration | None = None) -> None:
         self._nodes = nodes
@@ -98,18 +96,6 @@ class Operations:
         """
         body = {"task_type": task_type, "payload": payload} | options_to_json(options)
         return await self._submit(body, options.get("submit_timeout"), is_declared=False)
-
-    async def submit_many(self, calls: collections.abc.Iterable[Call[R]], *, submit_timeout: Duration | None = None) -> list[TaskHandle[R]]:
-        """Submits calls in batches: `client.submit_many(resize.call(photo) for photo in photos)`. Returns once all are stored.
-
-        `submit_timeout` bounds all batches together. Without it, each batch has the shortest `submit_timeout` of its calls, or the
-        client's timeout. `Refused` names the first call that the cluster rejected. After an exception, some calls may have been submitted.
-        """
-        return await submit_in_batches(self, calls, shortest_submit_timeout(submit_timeout))
-
-    async def submit_call(self, call: Call[R]) -> TaskHandle[R]:
-        """Submits one call."""
-        return TaskHandle(await self._submit(call.body, call.submit_timeout, is_declared=True), call.definition)
 
     async def task(self, id: str, wait: float = 0) -> dict[str, typing.Any]:
         """Returns all fields of a task. With `wait`, it first waits up to that many seconds for the task to end."""
@@ -217,15 +203,44 @@ class Operations:
         """Returns the content of a file that `upload` stored."""
         return bytes(await self._request("GET", f"/api/files/{path_segment(id)}", wait=FILE_TRANSFER_SECONDS, required=RAW_RESPONSE))
 
-    async def submit_workflow(self, workflow: Workflow) -> WorkflowHandle:
-        """See `Workflow.submit`."""
-        return await workflow._send(self)
-
     async def retry(self, id: TaskId, payloads: collections.abc.Mapping[str, typing.Any] | None = None, /, **more: typing.Any) -> None:
         """Retries a task, or the steps of a workflow that have not completed, optionally with new payloads or calls.
 
         Name a workflow's steps by their refs, as in `client.retry(order, pay=13)`, and a single task's payload as `payload=13`.
         """
-        from apus.workflows import retry_with_payloads
+        await _retry_with_payloads(self, option_to_json(id), {**(payloads or {}), **more})
 
-        await retry_with_payloads(self, option_to_json(id), {**(payloads or {}), **more})
+
+async def _retry_with_payloads(client: Operations, id: str, payloads: dict[str, typing.Any]) -> None:
+    task = await client.task(id)
+    id = task["id"]
+
+    def encoded(task_type: str | None, payload: typing.Any, ref: str) -> dict[str, typing.Any]:
+        if isinstance(payload, Call):
+            if task_type not in (None, payload.definition.name, *payload.definition.former):
+                raise TypeError(f"step {ref} has task type {task_type!r}, but the new payload is a call to {payload.definition.name}")
+            task_type, payload = payload.definition.name, payload.body["payload"]
+        if task_type is None and process_state.codec is not None:
+            raise ValueError(f"the codec needs the task type of step {ref!r}, which is unknown: pass a .call() object, or retry the step by its ID")
+        return {"payload": current_codec().write(task_type or "", payload, "payload")}
+
+    if task["workflow"] != task["id"]:
+        if payloads.keys() - {"payload"}:
+            raise TypeError(f"{id} is not a workflow: pass its new payload as payload=")
+        await client._request("POST", f"/api/tasks/{id}/retry", encoded(task["task_type"], payloads["payload"], id) if payloads else None)
+        return
+    listed = (await client._request("GET", f"/api/workflows/{id}"))["tasks"] if payloads else []
+    types = {step["ref"]: step["task_type"] for step in listed if step["role"] == "step"}
+    steps = {ref: encoded(types.get(ref), payload, ref) for ref, payload in payloads.items()}
+    await client._request("POST", f"/api/workflows/{id}/retry", {"tasks": steps})
+
+
+@functools.cache
+def _cached_operations(is_async: bool, *settings: str | None) -> Operations:
+    """`settings` is only the cache key, so that a change of the environment takes effect."""
+    return Operations((AsyncTransport if is_async else Transport)((), None))
+
+
+def default_operations(*, is_async: bool = False) -> Operations:
+    """The operations on the nodes in `APUS_URL`, for typed calls and handles. Unless `is_async` is set, pass their coroutines to `run_blocking`."""
+    return _cached_operations(is_async, *map(os.environ.get, ("APUS_URL", "APUS_TOKEN", "APUS_TIMEOUT", "APUS_PROXY")))

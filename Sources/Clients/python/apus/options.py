@@ -7,16 +7,13 @@ import collections.abc
 import datetime
 import difflib
 import typing
+import urllib.parse
 
 from apus.aliases import Computed, Duration
+from apus.errors import Refused
 from apus.serialization import to_seconds
 from apus.transport.timeouts import check_timeout
 
-if typing.TYPE_CHECKING:
-    from apus.tasks import TaskHandle
-
-
-TaskId: typing.TypeAlias = "str | TaskHandle[typing.Any]"
 ScheduleOption = dict[str, typing.Any] | collections.abc.Sequence[dict[str, typing.Any]]
 #: The options that can be declared as defaults of a task type. All others are sent with each submission.
 TYPE_DEFAULT_OPTIONS = ("queue", "priority", "max_retries", "retry", "timeout", "delivery", "result_ttl")
@@ -26,6 +23,13 @@ class TaskReference:
     """A base class of task handles, which stand for their id in options such as `depends_on`."""
 
     id: str
+
+    def _load_result(self, result: typing.Any) -> typing.Any:
+        """Converts the task's result from JSON."""
+        return result
+
+
+TaskId: typing.TypeAlias = str | TaskReference
 
 
 class Unique(typing.TypedDict, total=False):
@@ -120,3 +124,12 @@ def check_option_names(options: dict[str, typing.Any], names: collections.abc.It
 
 def as_list(value: typing.Any) -> list[typing.Any]:
     return [value] if isinstance(value, (str, TaskReference)) else list(value)
+
+
+def path_segment(name: typing.Any) -> str:
+    """Escapes an id or a name, which may be untrusted input, as one path segment."""
+    text = f"{option_to_json(name)}"
+    # A proxy may decode the escapes and then resolve the dots to another route.
+    if not text or {".", ".."} & set(text.split("/")):
+        raise Refused(404, {"status": 404, "detail": f"{text!r} is not a valid name or id"})
+    return urllib.parse.quote(text, safe="")

@@ -14,7 +14,7 @@ import typing
 from apus.aliases import A, Async, H, Handler, P, R
 from apus.callables import underlying_function
 from apus.chunks import ChunkDefinition
-from apus.definition import Definition
+from apus.definition import Definition, default_definitions
 from apus.errors import Failure
 from apus.hooks import Hooks, is_main_module_copy
 from apus.limits import BUILTIN_TASK_TYPES
@@ -69,8 +69,6 @@ class Registry:
         self.taken = BUILTIN_TASK_TYPES
         self._around = Hooks()
         self._lifespan = Hooks()
-        #: If set, typed calls use this transport instead of the nodes in `APUS_URL`.
-        self.nodes: typing.Any = None
 
     @typing.overload
     def task(self, name: collections.abc.Callable[P, Async[R]], /) -> Task[P, Async[R], P, R]: ...
@@ -207,6 +205,7 @@ def _is_redefinition(existing: Handler, definition: Definition) -> bool:
 
 
 default_registry = Registry()
+default_registry.definitions = default_definitions
 task = default_registry.task
 around = default_registry.around
 lifespan = default_registry.lifespan

@@ -13,11 +13,11 @@ import threading
 import time
 import typing
 
-import apus
 from apus.encoding import one_line, to_json
+from apus.errors import Refused, Unavailable
 from apus.forks import STOP_SIGNALS
 from apus.limits import KEY_CONFLICT, MAX_BATCH_BYTES, MAX_KEY_SECONDS
-from apus.logs import log_to_stderr
+from apus.logs import log, log_to_stderr
 from apus.outbox import Row, RowFailure, Table
 from apus.relay_database import Connect, connector, open_table
 from apus.transport.blocking import Transport
@@ -89,12 +89,12 @@ class Relay:
                     while not self._stop.is_set():
                         has_more = self._run_pass(table)
                         if has_warned:
-                            apus.log.info("the relay has recovered")
+                            log.info("the relay has recovered")
                         failures, has_warned = 0, False
                         if time.monotonic() >= next_reminder:
                             next_reminder = time.monotonic() + _REJECTED_REMINDER_SECONDS
                             if rejected := table.count()[1]:
-                                apus.log.warning("apus_outbox has %d rejected row(s); fix them, then run `python -m apus relay --retry`", rejected)
+                                log.warning("apus_outbox has %d rejected row(s); fix them, then run `python -m apus relay --retry`", rejected)
                         if not has_more:
                             self._stop.wait(self.interval)
             except Exception as error:  # noqa: BLE001  Each driver has its own exceptions, and no row is lost.
@@ -102,7 +102,7 @@ class Relay:
                 # A single failure is routine, such as a server closing an idle connection. A timeout is not.
                 if not self._stop.is_set() and (failures == 2 or failures % 30 == 0 or isinstance(error, TimeoutError)):
                     has_warned = True
-                    apus.log.warning("the relay cannot send rows and will retry: %s", _describe(error))
+                    log.warning("the relay cannot send rows and will retry: %s", _describe(error))
                 self._stop.wait(min(2, 0.05 * 2 ** min(failures, 6)))
 
     def stop(self) -> None:
@@ -138,8 +138,8 @@ class Relay:
                 try:
                     has_more = self._run_pass(table)
                     if has_more is None:
-                        raise apus.Unavailable("another relay holds the lock on apus_outbox")
-                except apus.Unavailable:
+                        raise Unavailable("another relay holds the lock on apus_outbox")
+                except Unavailable:
                     if (delay := next(delays, None)) is None:
                         raise
                     self._nodes.sleep(delay)
@@ -207,7 +207,7 @@ class Relay:
                     required={"results": list},
                     headers={"Apus-Declared": ", ".join(map(quote_header, types))} if types else {},
                 )["results"]
-            except apus.Refused as error:
+            except Refused as error:
                 if error.status not in _ROW_CAUSED_STATUSES:
                     raise
                 if len(batch) > 1:
@@ -215,7 +215,7 @@ class Relay:
                     continue
                 results = [{"error": error.problem | {"status": error.status}}]
             if len(results) != len(batch):
-                raise apus.Unavailable(f"a node returned {len(results)} results for {len(batch)} tasks")
+                raise Unavailable(f"a node returned {len(results)} results for {len(batch)} tasks")
             for row, result in zip(batch, results):
                 outcomes[row.id] = _outcome(row, submissions[row], result)
             if time.monotonic() > deadline:
@@ -248,7 +248,7 @@ def _outcome(row: Row, submission: _Submission, result: dict[str, typing.Any]) -
     # Only this row has the key, so a conflict means that a relay with another token or key window has already submitted it.
     if submission.uses_row_key and f"{problem.get('type')}".endswith(KEY_CONFLICT):
         return None
-    message = one_line(apus.Refused(problem["status"], problem), 1000).replace("\0", "")
+    message = one_line(Refused(problem["status"], problem), 1000).replace("\0", "")
     return RowFailure(message, None if problem["status"] in _INVALID_TASK_STATUSES else min(_MAX_BACKOFF_SECONDS, 0.25 * 2 ** min(row.tries, 10)))
 
 
@@ -256,9 +256,9 @@ def _log_failures(outcomes: _Outcomes) -> None:
     failures = [(id, failure) for id, failure in sorted(outcomes.items()) if failure]
     for id, failure in failures:
         if failure.retry_delay is None:
-            apus.log.error("row %d of apus_outbox was rejected and stays in the table: %s", id, failure.problem)
+            log.error("row %d of apus_outbox was rejected and stays in the table: %s", id, failure.problem)
     if delayed := [(id, failure.problem) for id, failure in failures if failure.retry_delay is not None]:
-        apus.log.warning("will retry rows of apus_outbox (%d in total); row %d failed with: %s", len(delayed), *delayed[0])
+        log.warning("will retry rows of apus_outbox (%d in total); row %d failed with: %s", len(delayed), *delayed[0])
 
 
 def _describe(error: Exception) -> str:
@@ -336,7 +336,7 @@ def _run_until_signal(relay: Relay) -> None:
     thread = relay.start()
     for number in STOP_SIGNALS:
         signal.signal(number, handle_signal)
-    apus.log.info("relay started for table apus_outbox")
+    log.info("relay started for table apus_outbox")
     while thread.is_alive() and not relay._stop.is_set():
         thread.join(TICK_SECONDS)
     # The thread may be blocked in a connection attempt, which cannot be interrupted.

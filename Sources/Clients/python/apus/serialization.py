@@ -31,6 +31,14 @@ from apus.limits import UNSET_MEMBER
 from apus.pydantic_models import aliased_arguments, load_model, model_encodings, unknown_model_keys, without_unset_members
 
 
+class AttemptScoped:
+    """The base class of `Context`. That is a dataclass, but it describes one attempt and cannot be an argument or a result."""
+
+
+def _is_attempt_scoped(kind: typing.Any) -> bool:
+    return AttemptScoped in getattr(kind, "__bases__", ())
+
+
 class Mismatch(TypeError):
     """A value does not match its annotation. The message starts with its path: `resize(width): must be int, got 'wide'`."""
 
@@ -254,12 +262,10 @@ class SerializerFactory:
         self._records: dict[typing.Any, Serializer] = {}
 
     def of(self, kind: typing.Any, path: str) -> Serializer:
-        from apus.context import Context
-
         origin, arguments = typing.get_origin(kind) or kind, typing.get_args(kind)
         if origin in (typing.Union, types.UnionType):
             return self._union(arguments, path)
-        if dataclasses.is_dataclass(origin) and (self.is_raw or origin is not Context):
+        if dataclasses.is_dataclass(origin) and (self.is_raw or not _is_attempt_scoped(origin)):
             return self._records.get(origin) or _Record(self, origin, path).serializer
         if self.is_raw:
             return self._raw(kind, origin, arguments, path)
@@ -279,7 +285,7 @@ class SerializerFactory:
             return self.of(inner or arguments[0], path)
         if isinstance(origin, type) and (serializer := self._class(origin, path)):
             return serializer
-        fix = "use `apus.current` instead" if kind is Context else "pass an id, or a dataclass with supported fields"
+        fix = "use `apus.current` instead" if _is_attempt_scoped(kind) else "pass an id, or a dataclass with supported fields"
         raise TypeError(f"{path}: values of type {getattr(kind, '__name__', kind)} cannot be serialized: {fix}")
 
     def _class(self, kind: typing.Any, path: str) -> Serializer | None:

@@ -8,21 +8,37 @@ import json
 import threading
 import typing
 
+from apus.attempt_client import AttemptClient
 from apus.checkpoints import STEPS_MEMBER
 from apus.codec import current_codec
 from apus.encoding import to_json
 from apus.errors import Failure, Refused, Unavailable
 from apus.limits import MAX_WAIT_SECONDS
-
-if typing.TYPE_CHECKING:
-    from apus.client import Client
-    from apus.context import Context
+from apus.progress import LeaseHandle
 
 #: Still fits into one file after a codec has added a third for base64.
 MAX_STEP_BYTES = 8 << 20
 STEP_FILE_SECONDS = 30 * 86_400
 _INLINE_STEP_BYTES = 3 << 10
 _FILE_MEMBER = "apus:file"
+
+
+class StepAttempt(typing.Protocol):
+    """The members of `Context` that its `StepStore` uses."""
+
+    @property
+    def id(self) -> str: ...
+    @property
+    def task_type(self) -> str: ...
+    @property
+    def _lease(self) -> LeaseHandle | None: ...
+    @property
+    def _client(self) -> AttemptClient | None: ...
+    @property
+    def _now(self) -> collections.abc.Callable[[], float]: ...
+    def check(self) -> None: ...
+    def _encode(self, checkpoint: typing.Any, wait_counts: dict[str, int]) -> typing.Any: ...
+    def _save(self, checkpoint: typing.Any) -> None: ...
 
 
 class StepStore:
@@ -40,7 +56,7 @@ class StepStore:
     `add` and `get` never block. The other methods send requests under a lock, so coroutines call them in a thread.
     """
 
-    def __init__(self, context: Context, checkpoint: dict[str, typing.Any]) -> None:
+    def __init__(self, context: StepAttempt, checkpoint: dict[str, typing.Any]) -> None:
         self._context = context
         self._lock = threading.Lock()
         self._results = {name: to_json(value) for name, value in checkpoint.get(STEPS_MEMBER, {}).items()}
@@ -122,8 +138,8 @@ class StepStore:
         return len(to_json(self._context._encode(self._document(names), {}))) <= _INLINE_STEP_BYTES
 
     @property
-    def _client(self) -> Client:
-        return typing.cast("Client", self._context._client)
+    def _client(self) -> AttemptClient:
+        return typing.cast(AttemptClient, self._context._client)
 
     def _upload(self, names: list[str], previous: dict[str, typing.Any] | None, ttl: float) -> dict[str, typing.Any] | None:
         """Appends the results to the chain that ends with `previous`, and returns the new end."""

@@ -8,8 +8,10 @@ import typing
 
 from apus.aliases import C, P, R, S
 from apus.definition import Call, Definition
+from apus.operations import Operations, default_operations
 from apus.options import Options, TaskReference, check_option_names
 from apus.outbox import insert_task, insert_task_async
+from apus.transport.nodes import run_blocking
 
 if typing.TYPE_CHECKING:
     from typing_extensions import Unpack
@@ -43,47 +45,35 @@ class TaskHandle(TaskReference, typing.Generic[R]):
 
     def result(self, timeout: float | None = 60) -> R:
         """Waits for the function's return value. See `Client.result` for `timeout` and the exceptions."""
-        from apus.client import default_client
-
-        return self._load_result(default_client().result(self.id, timeout))
+        return self._load_result(run_blocking(default_operations().result(self.id, timeout)))
 
     async def aresult(self, timeout: float | None = 60) -> R:
-        from apus.async_client import AsyncClient
-        from apus.client import default_client
-
-        return self._load_result(await default_client(AsyncClient).result(self.id, timeout))
+        return self._load_result(await default_operations(is_async=True).result(self.id, timeout))
 
     def _load_result(self, result: typing.Any) -> R:
         return typing.cast(R, self.definition.result.load(result, f"the result of {self.definition.name}") if self.definition else result)
 
     def wait(self, timeout: float | None = 60) -> str:
         """Waits for the task to finish, and returns its final status. Raises `TimeoutError` if it does not finish in time."""
-        from apus.client import default_client
-
-        return str(default_client()._ended(self.id, timeout)["status"])
+        return str(run_blocking(default_operations().ended(self.id, timeout))["status"])
 
     def status(self) -> str:
-        from apus.client import default_client
-
-        return str(default_client().task(self.id)["status"])
+        return str(run_blocking(default_operations().task(self.id))["status"])
 
     def progress(self) -> Progress | None:
         """Returns None if the task is not running, or its attempt has not reported progress yet."""
-        from apus.client import default_client
-
-        return _progress_of(default_client().task(self.id))
+        return _progress_of(run_blocking(default_operations().task(self.id)))
 
     async def aprogress(self) -> Progress | None:
-        from apus.async_client import AsyncClient
-        from apus.client import default_client
-
-        return _progress_of(await default_client(AsyncClient).task(self.id))
+        return _progress_of(await default_operations(is_async=True).task(self.id))
 
     def cancel(self) -> None:
         """Cancels the task. If it is running, its worker interrupts the attempt."""
-        from apus.client import default_client
+        run_blocking(default_operations().cancel(self.id))
 
-        default_client().cancel(self.id)
+
+async def send_call(client: Operations, call: Call[R]) -> TaskHandle[R]:
+    return TaskHandle(await client._submit(call.body, call.submit_timeout, is_declared=True), call.definition)
 
 
 class Task(typing.Generic[P, C, S, R]):
@@ -103,15 +93,10 @@ class Task(typing.Generic[P, C, S, R]):
 
     def submit(self, *args: S.args, **kwargs: S.kwargs) -> TaskHandle[R]:
         """Submits a call for a worker to run. Returns once the cluster has stored the task."""
-        from apus.client import default_client
-
-        return typing.cast("TaskHandle[R]", default_client().submit_call(self.call(*args, **kwargs)))
+        return run_blocking(send_call(default_operations(), self.call(*args, **kwargs)))
 
     async def asubmit(self, *args: S.args, **kwargs: S.kwargs) -> TaskHandle[R]:
-        from apus.async_client import AsyncClient
-        from apus.client import default_client
-
-        return typing.cast("TaskHandle[R]", await default_client(AsyncClient).submit_call(self.call(*args, **kwargs)))
+        return await send_call(default_operations(is_async=True), self.call(*args, **kwargs))
 
     def submit_in(self, transaction: typing.Any, /, *args: S.args, **kwargs: S.kwargs) -> str:
         """Submits a call only if the database transaction commits. See `Client.submit_in`."""

@@ -14,16 +14,14 @@ import typing
 import uuid
 
 from apus.aliases import Duration, R
-from apus.async_client import AsyncClient
-from apus.client import default_client
-from apus.codec import PlainCodec, current_codec
-from apus.context import Context
-from apus.definition import Call, Definition, Placeholder, permanent_failure
+from apus.codec import current_codec
+from apus.definition import Call, Definition, Placeholder
 from apus.encoding import to_json
 from apus.errors import Refused
 from apus.limits import FINAL_STATUSES, RESULTS_MEMBER
-from apus.operations import Operations
+from apus.operations import Operations, default_operations
 from apus.options import as_list, check_option_names, option_to_json, options_to_json
+from apus.payloads import GROUP_SOURCE
 from apus.tasks import TaskHandle
 from apus.tracing import submission_headers
 from apus.transport.nodes import TimeBudget, backoff_delays, run_blocking
@@ -38,7 +36,6 @@ _MAX_GROUPS = 32
 _MAX_PARENTS = 100
 #: Nodes accept 4 MiB, but count a step as larger than its JSON.
 _PART_BYTES = 3 << 20
-_GROUP = "group"
 #: A workflow has one key for all its steps.
 _SINGLE_TASK_OPTIONS = ("idempotency_key", "idempotency_window")
 _FOLLOW_UPS = ("on_success", "on_failure", "always")
@@ -99,7 +96,7 @@ class Step(Placeholder, typing.Generic[R]):
         """Nodes order the parents of a task like this: steps of the same request, other tasks, signals."""
         parents = sorted(self._parents, key=lambda parent: (isinstance(parent, _Signal), parent not in part))
         self._result_sources = {
-            name: _GROUP
+            name: GROUP_SOURCE
             if name == self._group_parameter
             else [parents.index(each) for each in value]
             if isinstance(value, list)
@@ -326,10 +323,10 @@ class Workflow:
 
         If this is interrupted, call it again: no step is added twice. Another process can do so with the same `idempotency_key`.
         """
-        return typing.cast(WorkflowHandle, default_client().submit_workflow(self))
+        return run_blocking(self._send(default_operations()))
 
     async def asubmit(self) -> WorkflowHandle:
-        return await self._send(default_client(AsyncClient))
+        return await self._send(default_operations(is_async=True))
 
     async def _send(self, client: Operations) -> WorkflowHandle:
         total = self._total_budget()
@@ -378,7 +375,7 @@ class WorkflowHandle(TaskHandle[None]):
 
     def state(self) -> JSON:
         """The response to `GET /api/workflows/ID`."""
-        return typing.cast(JSON, run_blocking(default_client()._operations._request("GET", f"/api/workflows/{self.id}", is_idempotent=True)))
+        return typing.cast(JSON, run_blocking(default_operations()._request("GET", f"/api/workflows/{self.id}", is_idempotent=True)))
 
     def status(self) -> str:
         return str(self.state()["status"])
@@ -388,7 +385,7 @@ class WorkflowHandle(TaskHandle[None]):
         if self._workflow._steps and self._workflow._options.get("on_task_failure") != "pause":
             return super().wait(timeout)
         deadline = time.monotonic() + (float("inf") if timeout is None else timeout)
-        client: Operations = default_client()._operations
+        client = default_operations()
         # A pause does not end a long poll, so the polls are short.
         while (status := run_blocking(client._poll(self.id, 0.5, deadline))["status"]) not in FINAL_STATUSES:
             if (status := run_blocking(client._get_before(deadline, f"/api/workflows/{self.id}"))["status"]) == "paused":
@@ -399,15 +396,16 @@ class WorkflowHandle(TaskHandle[None]):
 
     def cancel(self) -> None:
         """Cancels the steps that have not started, and compensates the completed steps. Running steps continue."""
-        default_client().call("DELETE", f"/api/workflows/{self.id}")
+        run_blocking(default_operations().call("DELETE", f"/api/workflows/{self.id}"))
 
     def retry(self, payloads: collections.abc.Mapping[typing.Any, typing.Any] | None = None, /, **more: typing.Any) -> None:
         """Like `Client.retry`, but keys may be steps: `order.retry({paid: charge.call(8)})`. It also sends any parts that are missing."""
         given = {getattr(step, "ref", step): payload for step, payload in {**(payloads or {}), **more}.items()}
-        steps, client = self._workflow._steps, default_client()
-        client.retry(self.id, {ref: steps[ref]._replacement(payload) if ref in steps else payload for ref, payload in given.items()})
+        steps, client = self._workflow._steps, default_operations()
+        replacements = {ref: steps[ref]._replacement(payload) if ref in steps else payload for ref, payload in given.items()}
+        run_blocking(client.retry(self.id, replacements))
         if self._workflow._parts and not self._ids.keys() >= steps.keys():
-            run_blocking(self._send_rest(client._operations, {}, self._workflow._total_budget()))
+            run_blocking(self._send_rest(client, {}, self._workflow._total_budget()))
 
     async def _send_rest(self, client: Operations, headers: dict[str, str], total: TimeBudget | None) -> None:
         path = f"/api/workflows/{self.id}"
@@ -430,48 +428,3 @@ class WorkflowHandle(TaskHandle[None]):
                         raise
                 await client._sleep(pause)
             self._ids.update({task["ref"]: task["id"] for task in response["tasks"]})
-
-
-async def retry_with_payloads(client: Operations, id: str, payloads: JSON) -> None:
-    task = await client.task(id)
-    id = task["id"]
-
-    def encoded(task_type: str | None, payload: typing.Any, ref: str) -> JSON:
-        if isinstance(payload, Call):
-            if task_type not in (None, payload.definition.name, *payload.definition.former):
-                raise TypeError(f"step {ref} has task type {task_type!r}, but the new payload is a call to {payload.definition.name}")
-            task_type, payload = payload.definition.name, payload.body["payload"]
-        if task_type is None and type(current_codec()) is not PlainCodec:
-            raise ValueError(f"the codec needs the task type of step {ref!r}, which is unknown: pass a .call() object, or retry the step by its ID")
-        return {"payload": current_codec().write(task_type or "", payload, "payload")}
-
-    if task["workflow"] != task["id"]:
-        if payloads.keys() - {"payload"}:
-            raise TypeError(f"{id} is not a workflow: pass its new payload as payload=")
-        await client._request("POST", f"/api/tasks/{id}/retry", encoded(task["task_type"], payloads["payload"], id) if payloads else None)
-        return
-    listed = (await client._request("GET", f"/api/workflows/{id}"))["tasks"] if payloads else []
-    types = {step["ref"]: step["task_type"] for step in listed if step["role"] == "step"}
-    steps = {ref: encoded(types.get(ref), payload, ref) for ref, payload in payloads.items()}
-    await client._request("POST", f"/api/workflows/{id}/retry", {"tasks": steps})
-
-
-def fill_in_results(payload: JSON, context: Context) -> JSON:
-    """Adds the results of other steps to a step's arguments. A list contains only the results of completed steps."""
-
-    def value(source: typing.Any) -> typing.Any:
-        if isinstance(source, int):
-            return context._result(context.parents[source])
-        parents = list(context._paged()) if source == _GROUP else [context.parents[each] for each in source]
-        numbers = [parent.get("ref", "").rpartition("#")[2] for parent in parents]
-        if all(number.isdecimal() for number in numbers):
-            # Nodes sort by id, which is not the order of the steps if the parts reached nodes whose clocks differ.
-            parents = [parents[index] for index in sorted(range(len(parents)), key=lambda index: int(numbers[index]))]
-        return [context._result(parent) for parent in parents if parent["status"] == "completed"]
-
-    arguments = dict(payload)
-    sources = arguments.pop(RESULTS_MEMBER)
-    try:
-        return arguments | {name: value(source) for name, source in sources.items()}
-    except (AttributeError, IndexError, TypeError):
-        raise permanent_failure(f"{RESULTS_MEMBER} does not match the task's {len(context.parents)} dependencies: {sources!a:.80}") from None

@@ -189,7 +189,7 @@ class Graph:
         return refs
 
     def _spec(self, body: JSON, place: str) -> Spec | None:
-        submission = Submission(body, self.now, self.defaults)
+        submission = read_submission(body, self.now, self.defaults)
         for error in submission.reader.errors:
             self.reader.report(place + error["pointer"], error["detail"])
         if submission.reader.errors:
@@ -342,7 +342,12 @@ class Graph:
         return [*path[path.index(place) :], place][::-1]
 
 
-def read_nested(spec: Spec, now: int, defaults: Defaults) -> list[JSON]:
+def read_submission(body: typing.Any, now: int, defaults: Defaults, *, is_scheduled: bool = False) -> Submission:
+    """Parses a task, including any workflow in its payload."""
+    return Submission(body, now, defaults, _read_nested, is_scheduled=is_scheduled)
+
+
+def _read_nested(spec: Spec, now: int, defaults: Defaults) -> list[JSON]:
     """Parses the payload of a task that starts a workflow, sets the task's `nested_types`, and returns the payload's errors."""
     try:
         graph = Graph(json.loads(spec.payload), now, defaults)

@@ -10,10 +10,11 @@ import zoneinfo
 
 from .cron import cron, interval
 from .fields import DAY, HORIZON, NAME, NAME_BYTES, NAME_RULE, Reader, kind, rfc3339
+from .graphs import read_submission
 from .ledger import Ledger
 from .problems import JSON, Problem, quoted
 from .records import NODE, Raw, Spec
-from .submissions import Defaults, Submission
+from .submissions import Defaults
 
 _MEMBERS = ("cron", "interval", "time_zone", "jitter", "overlap", "catch_up", "paused", "task")
 _PAYLOAD_BYTES = 8 << 10
@@ -162,7 +163,9 @@ class Schedules:
         return self._task(value, place, reader, schedule)
 
     def _task(self, value: typing.Any, place: str, reader: Reader, schedule: Schedule) -> Spec | None:
-        submission = Submission(value, self.ledger.now, lambda kind, name: self.defaults(kind, name) if kind == "types" else {}, is_scheduled=True)
+        submission = read_submission(
+            value, self.ledger.now, lambda kind, name: self.defaults(kind, name) if kind == "types" else {}, is_scheduled=True
+        )
         for error in submission.reader.errors:
             reader.report(place + error["pointer"], error["detail"])
         size = len(submission.spec.payload)

@@ -6,12 +6,12 @@ import typing
 
 from .explanations import REASONS, waiting
 from .fields import DAY, NAME, NAME_RULE, RETRIES, Reader, RetryPolicy, kind
-from .graphs import Graph
+from .graphs import Graph, read_submission
 from .problems import JSON, NotInMemory, Problem, quoted
 from .records import NODE, STATUSES
 from .route_base import Query, Response, RouteBase
 from .schedules import Schedule
-from .submissions import Submission, is_id
+from .submissions import is_id
 from .workflow_retries import new_payloads, retry_workflow
 from .workflows import Workflow
 
@@ -29,7 +29,7 @@ class SettingRoutes(RouteBase):
         elif kind == "queues":
             self.PATCH_queues_x(name, {}, body)
         else:
-            spec = Submission({"task_type": name} | body, self.ledger.now, lambda _, __: {}).spec
+            spec = read_submission({"task_type": name} | body, self.ledger.now, lambda _, __: {}).spec
             self.types[name] = {field: getattr(spec, field) for field in body}
 
     # Queues

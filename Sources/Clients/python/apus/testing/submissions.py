@@ -76,10 +76,14 @@ def must_be_later(now: int) -> str:
     return f"must be in the future; the current time is {rfc3339(now)}"
 
 
+#: Parses the workflow in the payload of a task, and returns its errors. It is a parameter because a workflow consists of submissions.
+NestedReader = collections.abc.Callable[[Spec, int, Defaults], list[JSON]]
+
+
 class Submission:
     """Parses one task into `spec`, and collects its validation errors in `reader.errors`."""
 
-    def __init__(self, body: typing.Any, now: int, defaults: Defaults, *, is_scheduled: bool = False) -> None:
+    def __init__(self, body: typing.Any, now: int, defaults: Defaults, read_nested: NestedReader, *, is_scheduled: bool = False) -> None:
         self.reader = Reader()
         self.spec = Spec()
         self.now = now
@@ -100,7 +104,7 @@ class Submission:
         self._check_together()
         if self.unique:
             self.unique.settle(self.spec, named, now)
-        self._check_own_type(named, defaults, is_scheduled)
+        self._check_own_type(named, defaults, read_nested, is_scheduled)
         if self.window is not None and self.spec.key is None:
             self.reader.report("/idempotency_window", NO_KEY)
         self.spec.fingerprint = self._fingerprint(body)
@@ -219,7 +223,7 @@ class Submission:
     def _read_unique(self, value: typing.Any, place: str) -> None:
         self.unique = UniqueFields.read(value, place, self.reader)
 
-    def _check_own_type(self, named: set[str], defaults: Defaults, is_scheduled: bool) -> None:
+    def _check_own_type(self, named: set[str], defaults: Defaults, read_nested: NestedReader, is_scheduled: bool) -> None:
         spec, reader = self.spec, self.reader
         if spec.task_type == WAIT:
             if is_scheduled:
@@ -232,9 +236,6 @@ class Submission:
                     "/expires_at", ("is not allowed for an apus.wait task with dependencies; use expires_in, which counts from when they finish")
                 )
         elif spec.task_type == NESTED:
-            # Imported here, because `graphs` imports this module.
-            from .graphs import read_nested
-
             if spec.delivery == "at_most_once":
                 reader.report(
                     "/delivery", ("cannot be at_most_once for a nested workflow, whose task runs once to start it and again to collect the results")

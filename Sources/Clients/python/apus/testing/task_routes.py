@@ -6,10 +6,10 @@ import typing
 
 from .explanations import explain
 from .fields import HORIZON, Reader, kind, rfc3339
+from .graphs import read_submission
 from .problems import JSON, NotInMemory, Problem
 from .records import NODE, Task
 from .route_base import Query, Response, RouteBase
-from .submissions import Submission
 from .workflow_retries import new_payload
 
 _BATCH = 10_000
@@ -19,7 +19,7 @@ _PAGE = 1000
 class TaskRoutes(RouteBase):
     def POST_tasks(self, query: Query, body: typing.Any) -> Response:
         self.check(query, "wait")
-        submission = Submission(body, self.ledger.now, self.defaults)
+        submission = read_submission(body, self.ledger.now, self.defaults)
         if submission.reader.errors:
             raise Problem.of(submission.reader.errors, "task", "nothing was accepted")
         task, is_repeated = self.ledger.submit(submission.spec)
@@ -52,7 +52,7 @@ class TaskRoutes(RouteBase):
             raise Problem("content-too-large", f"a batch can contain at most {_BATCH} tasks; nothing was accepted")
         results: list[JSON] = []
         for entry in body:
-            submission = Submission(entry, self.ledger.now, self.defaults)
+            submission = read_submission(entry, self.ledger.now, self.defaults)
             try:
                 if submission.reader.errors:
                     raise Problem.of(submission.reader.errors[:4], "task", "nothing was accepted")

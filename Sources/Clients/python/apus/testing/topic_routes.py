@@ -6,10 +6,9 @@ import re
 import typing
 
 from .fields import NAME, NAME_RULE, Reader, kind
-from .graphs import Graph
+from .graphs import Graph, read_submission
 from .problems import JSON, Problem, hint, pointer, quoted, written
 from .route_base import Query, Response, RouteBase
-from .submissions import Submission
 
 _TOPIC = re.compile(r"[\w-]+(\.[\w-]+)*", re.ASCII)
 _PATTERN = re.compile(r"([\w-]+|\*|#)(\.([\w-]+|\*|#))*", re.ASCII)
@@ -114,7 +113,7 @@ class TopicRoutes(RouteBase):
         for name in task:
             if name in _LATER:
                 reader.report(f"/task{pointer(name)}", _LATER[name])
-        submission = Submission(task, self.ledger.now, lambda _, __: {})
+        submission = read_submission(task, self.ledger.now, lambda _, __: {})
         for error in submission.reader.errors:
             reader.report(f"/task{error['pointer']}", error["detail"])
         for path in _PLACE.findall(submission.spec.payload):

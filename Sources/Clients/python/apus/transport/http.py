@@ -14,8 +14,6 @@ import typing
 import urllib.parse
 
 from apus.encoding import safe_text, to_json
-from apus.errors import Refused
-from apus.options import option_to_json
 
 
 class Address(typing.NamedTuple):
@@ -206,15 +204,6 @@ def quote_header(text: str) -> str:
     if text.isascii() and text.isprintable():
         return '"' + text.replace("\\", "\\\\").replace('"', '\\"') + '"'
     return '%"' + "".join(chr(byte) if 0x20 <= byte < 0x7F and byte not in b'%"' else f"%{byte:02x}" for byte in safe_text(text).encode()) + '"'
-
-
-def path_segment(name: typing.Any) -> str:
-    """Escapes an id or a name, which may be untrusted input, as one path segment."""
-    text = f"{option_to_json(name)}"
-    # A proxy may decode the escapes and then resolve the dots to another route.
-    if not text or {".", ".."} & set(text.split("/")):
-        raise Refused(404, {"status": 404, "detail": f"{text!r} is not a valid name or id"})
-    return urllib.parse.quote(text, safe="")
 
 
 def request_head(address: Address, method: str, path: str, headers: dict[str, str]) -> bytes:

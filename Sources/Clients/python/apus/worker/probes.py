@@ -11,8 +11,8 @@ import re
 import time
 import typing
 
-if typing.TYPE_CHECKING:
-    from apus.worker.supervisor import Supervisor
+from apus.worker.process_sessions import ProcessSession
+from apus.worker.processes import ProcessTable
 
 _REQUEST_TIMEOUT_SECONDS = 5
 _MAX_HEADER_LINES = 100
@@ -20,10 +20,18 @@ _MAX_HEADER_LINES = 100
 _MAX_SILENCE_SECONDS = 40
 
 
+class Supervised(typing.Protocol):
+    """The state of the `Supervisor` that the probes report."""
+
+    stop_at: float
+    sessions: dict[str, ProcessSession]
+    table: ProcessTable
+
+
 class Probes:
     """Serves `/livez`, `/readyz` and `/metrics`, or touches a file."""
 
-    def __init__(self, supervisor: Supervisor, target: str) -> None:
+    def __init__(self, supervisor: Supervised, target: str) -> None:
         self.supervisor = supervisor
         self.server: asyncio.Server | None = None
         match = re.fullmatch(r"(?:(.+):)?(\d{1,5})", target)

@@ -264,7 +264,7 @@ def _run_on_new_loop(pending: collections.abc.Awaitable[typing.Any]) -> typing.A
 def default_worker(*nodes: str, **options: typing.Any) -> Worker:
     """A `Worker` for the functions and hooks of `apus.task`, `apus.around` and `apus.lifespan`, including those registered later."""
     worker = Worker(*nodes, **options)
-    vars(worker).update({name: value for name, value in vars(default_registry).items() if name != "nodes"})
+    vars(worker).update(vars(default_registry))
     return worker
 
 
