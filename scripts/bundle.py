@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Generates the single file `apus.py` from the Python package: `scripts/bundle.py [--check]`.
+"""Generates the single file `apus.py` from the Python package: `python3 scripts/bundle.py OUTPUT`.
 
 The file has every module that `apus/__init__.py` imports, directly or not, in one namespace. So those modules import each
 other only as `from apus.MODULE import NAME`, and no two of them define the same top-level name.
@@ -7,6 +7,7 @@ other only as `from apus.MODULE import NAME`, and no two of them define the same
 
 from __future__ import annotations
 
+import argparse
 import ast
 import builtins
 import pathlib
@@ -26,7 +27,7 @@ class Module:
         self.name = name
         path = ROOT.joinpath(*name.split("."))
         self.path = path / "__init__.py" if path.is_dir() else path.with_suffix(".py")
-        self.source = self.path.read_text()
+        self.source = self.path.read_text(encoding="utf-8")
         self.tree = ast.parse(self.source)
 
     def dependencies(self, *, is_eager: bool) -> list[str]:
@@ -108,12 +109,13 @@ def generate() -> str:
 
 
 def main() -> int:
-    target, text = ROOT / "apus.py", generate()
-    if sys.argv[1:] == ["--check"] and target.read_text() != text:
-        print(f"{target} is out of date: run scripts/bundle.py", file=sys.stderr)
-        return 1
-    if not sys.argv[1:]:
-        target.write_text(text)
+    parser = argparse.ArgumentParser(description="Writes the Python library as a single file that a project can copy.")
+    parser.add_argument("output", metavar="OUTPUT", type=pathlib.Path, help="the file to write, such as my-project/apus.py")
+    output = parser.parse_args().output
+    try:
+        output.write_text(generate(), encoding="utf-8")
+    except OSError as error:
+        parser.error(f"cannot write {output}: {error.strerror}")
     return 0
 
 

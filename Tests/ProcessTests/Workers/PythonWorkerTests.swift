@@ -5,7 +5,7 @@ import Testing
 @testable import ApusClientCommands
 
 extension ProcessTests {
-    /// Python workers against a real cluster. They run outside the repository, with only `apus.py`.
+    /// Python workers against a real cluster. They run outside the repository, with only the package.
     @Suite struct PythonWorkers {
         /// A line of the handlers' log: `begin` or `end`, the task ID, the process ID and the time.
         private struct HandlerEvent {
@@ -59,8 +59,9 @@ extension ProcessTests {
             init(_ cluster: LocalCluster) throws {
                 self.cluster = cluster
                 supervisor = try Supervisor()
-                let client = Manual.project.appending(path: "Sources/Clients/python/apus.py").path
-                try FileManager.default.copyItem(atPath: client, toPath: supervisor.directory + "/apus.py")
+                let client = Manual.project.appending(path: "Sources/Clients/python/apus").path
+                try FileManager.default.createSymbolicLink(
+                    atPath: supervisor.directory + "/apus", withDestinationPath: client)
                 try Self.program.write(toFile: supervisor.directory + "/worker.py", atomically: true, encoding: .utf8)
                 try "".write(toFile: log, atomically: true, encoding: .utf8)
             }
@@ -200,7 +201,7 @@ extension ProcessTests {
                     """
                 try program.write(toFile: directory + "/hello.py", atomically: true, encoding: .utf8)
                 let script = """
-                    cd "$0" && cp -r "$2" source && rm apus.py
+                    cd "$0" && cp -r "$2" source && rm apus
                     "$1" -m pip wheel --quiet --no-deps --no-index --no-build-isolation --wheel-dir wheels ./source
                     python3 -m venv user && user/bin/pip install --quiet --no-index ./wheels/apus-*.whl
                     shift 2 && exec user/bin/python hello.py "$@"
