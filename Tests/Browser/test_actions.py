@@ -4,7 +4,7 @@ import json
 import time
 
 import pytest
-from conftest import parse_timestamp, wait_until
+from dashboard import parse_timestamp, wait_until
 from selenium.webdriver.common.keys import Keys
 from selenium.webdriver.support.select import Select
 

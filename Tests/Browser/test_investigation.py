@@ -8,7 +8,7 @@ import time
 import types
 
 import pytest
-from conftest import HERE, Cluster, wait_until
+from dashboard import HERE, Cluster, wait_until
 from selenium.webdriver.common.keys import Keys
 
 LONG_QUEUE_NAME = "customers.switzerland.german-speaking.small-businesses.invoices"

@@ -1,6 +1,6 @@
 """The lists of tasks, dead letters and queues: keyboard navigation, persistent filters and bulk actions."""
 
-from conftest import wait_until
+from dashboard import wait_until
 from selenium.webdriver.common.keys import Keys
 
 

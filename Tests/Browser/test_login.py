@@ -7,7 +7,7 @@ import subprocess
 import urllib.request
 
 import pytest
-from conftest import BINARY, wait_until
+from dashboard import BINARY, wait_until
 
 
 class SecuredNode:

@@ -3,7 +3,9 @@
 import os
 
 import pytest
-from conftest import BINARY, Cluster, wait_until
+from dashboard import BINARY, Cluster, wait_until
+
+pytestmark = pytest.mark.thorough
 
 
 @pytest.fixture

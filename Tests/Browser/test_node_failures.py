@@ -3,7 +3,7 @@
 import re
 import signal
 
-from conftest import parse_timestamp, wait_until
+from dashboard import parse_timestamp, wait_until
 
 COMPLETION_RATE = "return Number(document.querySelector('.stat:nth-child(1) strong').textContent) || 0"
 ALL_PHASES_SHOWN = "return document.querySelectorAll('.phases .revealed:not([hidden])').length === 5"

@@ -4,7 +4,7 @@ import json
 import urllib.parse
 
 import pytest
-from conftest import wait_until
+from dashboard import wait_until
 from selenium.webdriver.common.keys import Keys
 
 MARKUP = "<img src=x onerror=alert(1)><b>&amp;"

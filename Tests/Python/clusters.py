@@ -6,7 +6,7 @@ import urllib.error
 import urllib.parse
 import urllib.request
 
-from conftest import BINARY, free_port, until
+from harness import BINARY, free_port, until
 
 FINAL_STATUSES = ("completed", "failed", "cancelled", "expired")
 

@@ -1,199 +1,100 @@
-"""Fixtures that start real nodes, and user programs that run against them with the single-file `apus.py`.
+"""Fixtures that start real nodes and user programs, and that isolate the test modules of one process from each other.
 
     APUS_TEST_BINARY=.build/debug/apus python3 -m pytest Tests/Python
 
-Requires pytest. Tests poll for conditions instead of sleeping, with timeouts long enough for a busy machine.
+Tests poll for conditions instead of sleeping, with timeouts long enough for a busy machine. Every module must be importable with the
+dependency group `test` or `python-versions` alone, so it imports other packages under `contextlib.suppress(ModuleNotFoundError)`.
+A selected test that lacks its package then fails instead of being skipped.
 """
 
 import compileall
 import contextlib
-import json
+import gc
+import logging
 import os
-import pathlib
-import shutil
-import signal
-import socket
 import subprocess
 import sys
-import textwrap
-import time
-import urllib.error
-import urllib.request
+import unittest.mock
 
 import pytest
+from apus import logs, operations
+from apus.process_state import process_state
+from apus.registry import default_registry
+from clusters import Nodes
+from harness import BINARY, LIBRARY, PROJECT, RESERVED_SOCKETS, Node, Program, only_tasks
 
-PROJECT = pathlib.Path(__file__).resolve().parents[2]
-LIBRARY = PROJECT / "Sources/Clients/python/apus.py"
-BINARY = os.path.abspath(os.environ.get("APUS_TEST_BINARY", PROJECT / ".build/debug/apus"))
-# Otherwise `apus.testing.Node` would run an installed executable, or the newest build.
-os.environ["APUS_PROGRAM"] = BINARY
-#: The temporary files of another pytest process that is compiling the library.
-UNFINISHED_BYTECODE = shutil.ignore_patterns("*.pyc.*")
+#: The `definitions` and `handlers` that a test module registered when it was imported.
+REGISTERED_TASKS = pytest.StashKey()
 
 
 def pytest_configure():
     """Compiles the library once. Otherwise each program of each test would compile it, which doubles its start-up time."""
-    assert compileall.compile_file(LIBRARY, quiet=1) and compileall.compile_dir(LIBRARY.with_suffix(""), quiet=1)
+    assert compileall.compile_dir(LIBRARY / "apus", quiet=1)
 
 
-def copy_library(directory, library=LIBRARY, with_package=False):
-    """Copies the single file, and optionally the package. Their bytecode stays valid, because the modification times are kept."""
-    shutil.copy2(library, directory / "apus.py")
-    if library == LIBRARY:
-        shutil.copytree(LIBRARY.with_name("__pycache__"), directory / "__pycache__", ignore=UNFINISHED_BYTECODE, dirs_exist_ok=True)
-    if with_package:
-        shutil.copytree(LIBRARY.with_suffix(""), directory / "apus", ignore=UNFINISHED_BYTECODE, dirs_exist_ok=True)
+@pytest.hookimpl(wrapper=True)
+def pytest_make_collect_report(collector):
+    """Sets aside each module's `@apus.task` functions, because pytest imports all modules before it runs the first test."""
+    with only_tasks():
+        report = yield
+        if isinstance(collector, pytest.Module):
+            # A module may be collected again, but it is imported only once.
+            collector.stash.setdefault(REGISTERED_TASKS, (dict(default_registry.definitions), dict(default_registry.handlers)))
+    return report
 
 
-def until(condition, description, seconds=30):
-    """Polls `condition` until it returns a truthy value, and returns that value. Fails after `seconds`."""
-    deadline = time.monotonic() + seconds
-    while not (result := condition()):
-        assert time.monotonic() < deadline, f"not within {seconds} s: {description}"
-        time.sleep(0.02)
-    return result
+@contextlib.contextmanager
+def restored_logging():
+    """A worker that runs in this process installs a record factory, and may configure the root logger."""
+    root = logging.getLogger()
+    factory, level, handlers = logging.getLogRecordFactory(), root.level, list(root.handlers)
+    yield
+    logging.setLogRecordFactory(factory)
+    logs.add_task_id_to_records.cache_clear()
+    root.setLevel(level)
+    for handler in set(root.handlers) - set(handlers):
+        if isinstance(handler, logs._DefaultHandler):
+            root.removeHandler(handler)
 
 
-RESERVED_SOCKETS = []
-
-
-def free_port():
-    """Reserves a loopback port. The socket stays bound without listening, so only a server that sets SO_REUSEADDR can use the port."""
-    reserved = socket.socket()
-    reserved.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-    reserved.bind(("127.0.0.1", 0))
-    RESERVED_SOCKETS.append(reserved)
-    return reserved.getsockname()[1]
-
-
-def pytest_unconfigure():
-    for reserved in RESERVED_SOCKETS:
-        reserved.close()
-
-
-class Node:
-    """A single-node cluster."""
-
-    def __init__(self, directory, binary=BINARY):
-        self.directory = directory
-        self.submitted = []
-        for _ in range(5):
-            self.url = f"http://127.0.0.1:{free_port()}"
-            with open(directory / "log", "ab") as log:
-                self.process = subprocess.Popen(
-                    [binary, "node", "--http", self.url[7:], "--peer", f"127.0.0.1:{free_port()}", "--data", directory / "data", "--slots", "4"],
-                    stdout=log,
-                    stderr=log,
-                )
-            # The gossip port is not reserved. If another process has it, the node exits and the loop tries new ports.
-            until(lambda: self.process.poll() is not None or self.is_ready(), "the node is ready")
-            if self.process.poll() is None:
-                return
-        raise AssertionError((directory / "log").read_text())
-
-    def is_ready(self):
-        try:
-            return self.request("GET", "/readyz") is not None
-        except OSError:
-            return False
-
-    def request(self, method, path, body=None):
-        data = None if body is None else json.dumps(body).encode()
-        request = urllib.request.Request(self.url + path, data, {"Content-Type": "application/json"}, method=method)
-        with urllib.request.urlopen(request, timeout=90) as response:
-            return json.loads(response.read() or b"{}")
-
-    def submit(self, task_type, payload=None, **options):
-        """Submits a task and returns its id. Retries until a worker has polled for the type, because the node rejects unknown types."""
-
-        def try_submit():
-            try:
-                self.submitted.append(self.request("POST", "/api/tasks", {"task_type": task_type, "payload": payload, **options})["id"])
-                return self.submitted[-1]
-            except urllib.error.HTTPError as error:
-                assert error.code == 422, error.read()
-
-        return until(try_submit, f"a worker serves {task_type}")
-
-    def task(self, id, wait=0):
-        return self.request("GET", f"/api/tasks/{id}?wait={wait}")
-
-    def wait_for_task(self, id, within=60):
-        """Waits for the task to finish and returns it."""
-        try:
-            return until(lambda: (task := self.task(id, wait=5))["status"] in ("completed", "failed", "cancelled") and task, f"{id} finishes", within)
-        except AssertionError as error:
-            raise AssertionError(f"{error}: {self.request('GET', f'/api/tasks/{id}/events')}") from None
-
-    def cancel_all(self):
-        """Cancels all submitted tasks, so that the next test's worker does not receive them."""
-        while self.submitted:
-            try:
-                self.request("DELETE", f"/api/tasks/{self.submitted.pop()}")
-            except urllib.error.HTTPError as error:
-                assert error.code == 409, error.read()
-
-    def stop(self):
-        self.process.terminate()
-        try:
-            self.process.wait(20)
-        except subprocess.TimeoutExpired:
-            self.process.kill()
-            self.process.wait()
-
-
-def line_buffered_environment():
-    paths = [os.environ.get("PYTHONPATH"), str(pathlib.Path(__file__).resolve().with_name("line_buffering"))]
-    return os.environ | {"PYTHONPATH": os.pathsep.join(filter(None, paths))}
-
-
-class Program:
-    """A user program that runs in a directory with a copy of `apus.py`, and of the `apus` package if `with_package` is set."""
-
-    def __init__(self, directory, source, *arguments, python=sys.executable, with_package=False, library=LIBRARY):
-        self.directory = directory
-        copy_library(directory, library, with_package)
-        (directory / "program.py").write_text(textwrap.dedent(source))
-        self.log = directory / "output"
-        with open(self.log, "wb") as log:
-            self.process = subprocess.Popen(
-                [python, "-u", "-B", "program.py", *arguments],
-                cwd=directory,
-                stdout=log,
-                stderr=log,
-                start_new_session=True,
-                env=line_buffered_environment(),
-            )
-        self.pid = self.process.pid
-
-    @property
-    def output(self):
-        return self.log.read_text()
-
-    def wait_for_output(self, text, seconds=30):
-        """Waits for an output line that contains `text`, and returns the line."""
-
-        def find_line():
-            assert text in self.output or self.process.poll() is None, f"the program exited without printing {text!r}:\n{self.output}"
-            return next((line for line in self.output.splitlines() if text in line), None)
-
-        return until(find_line, f"{text!r} in:\n{self.output}", seconds)
-
-    def wait_for_exit(self, seconds=60):
-        """Waits for the program to exit and returns its exit code."""
-        try:
-            return self.process.wait(seconds)
-        except subprocess.TimeoutExpired:
-            raise AssertionError(f"the program did not exit within {seconds} s:\n{self.output}") from None
-
-    def kill(self):
-        """Kills the program's process group, which includes its child processes."""
-        with contextlib.suppress(ProcessLookupError):
-            os.killpg(self.pid, signal.SIGKILL)
-        self.process.wait()
+@pytest.fixture(scope="module", autouse=True)
+def isolated_module(request):
+    """Registers the module's own tasks, and undoes its changes to the process afterwards."""
+    reserved_count = len(RESERVED_SOCKETS)
+    with (
+        only_tasks(*request.node.stash[REGISTERED_TASKS]),
+        # Otherwise `apus.testing.Node` would run an installed executable, or the newest build.
+        unittest.mock.patch.dict(os.environ, APUS_PROGRAM=BINARY),
+        unittest.mock.patch.object(sys, "path", list(sys.path)),
+        unittest.mock.patch.object(process_state, "codec", None),
+        restored_logging(),
+    ):
+        yield
+    while len(RESERVED_SOCKETS) > reserved_count:
+        RESERVED_SOCKETS.pop().close()
+    # Closes the idle connections of the module's clients.
+    operations._cached_operations.cache_clear()
+    gc.collect()
 
 
 @pytest.fixture(scope="session")
+def single_file(tmp_path_factory):
+    """A directory with the generated `apus.py`, for the `library` of a `Program`."""
+    directory = tmp_path_factory.mktemp("single_file")
+    subprocess.run([sys.executable, PROJECT / "scripts/bundle.py", directory / "apus.py"], check=True)
+    assert compileall.compile_dir(directory, quiet=1)
+    return directory
+
+
+@pytest.fixture(scope="session")
+def earlier_binary():
+    """The executable of the previous release. Tests that use it have the marker `thorough`."""
+    if not (binary := os.environ.get("APUS_TEST_EARLIER_BINARY")):
+        pytest.skip("APUS_TEST_EARLIER_BINARY is not set")
+    return os.path.abspath(binary)
+
+
+@pytest.fixture(scope="module")
 def node(tmp_path_factory):
     node = Node(tmp_path_factory.mktemp("node"))
     yield node
@@ -215,18 +116,16 @@ def run(tmp_path_factory, node):
         program.kill()
 
 
-@pytest.fixture(scope="session")
-def session_nodes(tmp_path_factory):
-    from clusters import Nodes
-
+@pytest.fixture(scope="module")
+def module_nodes(tmp_path_factory):
     nodes = Nodes(tmp_path_factory.mktemp("nodes"), ["a", "b", "c"])
     yield nodes
     nodes.kill(*nodes.processes)
 
 
 @pytest.fixture
-def nodes(session_nodes):
-    """The shared three-node cluster. Restarts any nodes that an earlier test killed."""
-    session_nodes.start(*(name for name in session_nodes.names if name not in session_nodes.processes))
-    session_nodes.wait_until_healthy()
-    return session_nodes
+def nodes(module_nodes):
+    """The module's three-node cluster. Restarts any nodes that an earlier test killed."""
+    module_nodes.start(*(name for name in module_nodes.names if name not in module_nodes.processes))
+    module_nodes.wait_until_healthy()
+    return module_nodes

@@ -9,7 +9,7 @@ import textwrap
 import urllib.parse
 
 import pytest
-from conftest import BINARY, LIBRARY
+from harness import BINARY, LIBRARY
 
 SQLITE = {"ENGINE": "django.db.backends.sqlite3", "NAME": "db.sqlite3"}
 FILES = {
@@ -49,7 +49,7 @@ class Project:
         self.python = sys.executable
         self.processes = []
         inherited = {name: value for name, value in os.environ.items() if not name.startswith(("APUS_", "DJANGO_"))}
-        path = os.pathsep.join([str(LIBRARY.parent), *filter(None, [os.environ.get("PYTHONPATH")])])
+        path = os.pathsep.join([str(LIBRARY), *filter(None, [os.environ.get("PYTHONPATH")])])
         self.environment = inherited | {"PYTHONPATH": path, "APUS_PROGRAM": BINARY, "PYTHONUNBUFFERED": "1"}
 
     def write(self, files):

@@ -5,12 +5,8 @@ import contextlib
 import json
 import socket
 import socketserver
-import sys
 import threading
 
-from conftest import LIBRARY
-
-sys.path.insert(0, str(LIBRARY.parent))
 import apus
 
 

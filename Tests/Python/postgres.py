@@ -10,7 +10,7 @@ import subprocess
 import tempfile
 
 import psycopg
-from conftest import free_port, until
+from harness import free_port, until
 
 
 def _bin_directory():

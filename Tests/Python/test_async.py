@@ -4,7 +4,10 @@ import json
 import socket
 import threading
 
+import pytest
 from test_client_responses import StubServer
+
+pytestmark = pytest.mark.python_versions
 
 HEAD = b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\nConnection: close\r\n\r\n"
 
@@ -68,7 +71,6 @@ def test_concurrent_waits_need_no_extra_threads(run):
         asyncio.run(main())
     print("all of it works")
     """,
-        with_package=True,
     )
     assert program.wait_for_exit() == 0 and "all of it works" in program.output, program.output
     assert "Warning" not in program.output and "Traceback" not in program.output, program.output
@@ -95,7 +97,6 @@ def test_every_response_yields_a_result_refused_or_unavailable(run):
             asyncio.run(main())
             """,
                 url=stub.url,
-                with_package=True,
             )
             assert program.wait_for_exit() == 0 and program.output.strip() == kind, program.output
             assert all(body["payload"] == {"a": 1} for _, body in stub.requests) and len({json.dumps(body) for _, body in stub.requests}) == 1
@@ -127,17 +128,5 @@ def test_a_chunked_response_is_decoded(run):
         asyncio.run(main())
         """,
             url=f"http://127.0.0.1:{server.getsockname()[1]}",
-            with_package=True,
         )
         assert program.wait_for_exit() == 0 and program.output.strip() == "{'a': 1} {'a': 1}", program.output
-
-
-def test_the_single_file_has_everything_but_the_relay(run):
-    program = run("""
-    import apus
-
-    print(apus.__file__.endswith("apus.py"), apus.AsyncClient.__name__, apus.resume.__name__, apus.Workflow.__name__)
-    apus.Relay
-    """)
-    assert program.wait_for_exit() == 1 and program.output.startswith("True AsyncClient resume Workflow"), program.output
-    assert "ImportError: apus.Relay is not included in the single-file apus.py; install the apus package" in program.output

@@ -11,17 +11,16 @@ import pathlib
 import re
 import stat
 import subprocess
-import sys
 import threading
 import urllib.error
 import urllib.request
 import zlib
 
-import pytest
-from conftest import BINARY, LIBRARY, Node, until
-
-sys.path.insert(0, str(LIBRARY.parent))
 import apus
+import pytest
+from harness import BINARY, Node, until
+
+pytestmark = pytest.mark.second_tier
 
 LARGE = {"text": "é" * 100_000}
 

@@ -3,7 +3,9 @@
 import os
 
 import pytest
-from conftest import until
+from harness import until
+
+pytestmark = pytest.mark.second_tier
 
 #: A task that makes no progress fails after five interruptions, so use more than five.
 CRASH_COUNT = 20 if os.environ.get("APUS_THOROUGH") else 6
@@ -56,9 +58,10 @@ ROWS = """
     """
 
 
-@pytest.mark.skipif(not os.environ.get("APUS_THOROUGH"), reason="each crash waits 5 s for the lease to expire")
+# Each crash waits 5 s for the lease to expire.
+@pytest.mark.thorough
 def test_a_resumed_loop_counts_each_row_once_across_worker_kills(run, node, tmp_path):
-    worker = run(ROWS, with_package=True)
+    worker = run(ROWS)
     task, saved = node.submit("rows", f"{tmp_path}/end", max_retries=0), 0
 
     def advanced_row():
@@ -70,7 +73,7 @@ def test_a_resumed_loop_counts_each_row_once_across_worker_kills(run, node, tmp_
         worker.kill()
         until(lambda: node.task(task)["status"] != "processing", "the node has detected the lost worker")
         saved = advanced_row()
-        worker = run(ROWS, with_package=True)
+        worker = run(ROWS)
     (tmp_path / "end").touch()
     ended = node.wait_for_task(task)
     row, total = ended["result"]

@@ -152,13 +152,13 @@ def test_a_worker_keeps_running_after_invalid_responses(run):
 
             worker = apus.Worker(sys.argv[1])
 
-            acknowledged, handle_verdicts = [], apus.Reporter.handle_verdicts
+            acknowledged, handle_verdicts = [], apus.worker.reporter.Reporter.handle_verdicts
 
             def record(reporter, batch, verdicts):
                 acknowledged.extend(verdicts if batch else [])
                 return handle_verdicts(reporter, batch, verdicts)
 
-            apus.Reporter.handle_verdicts = record
+            apus.worker.reporter.Reporter.handle_verdicts = record
 
             def wait():
                 while not acknowledged: time.sleep(0.01)

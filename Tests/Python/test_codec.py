@@ -5,16 +5,16 @@ import contextlib
 import json
 import os
 import subprocess
-import sys
 import textwrap
 import zlib
 
-import pytest
-from conftest import LIBRARY, Node, Program, free_port, until
-
-sys.path.insert(0, str(LIBRARY.parent))
 import apus
 import apus.testing
+import pytest
+from apus.process_state import process_state
+from harness import Node, Program, free_port, until
+
+pytestmark = pytest.mark.portable
 
 SHOP = """
     import sqlite3, sys
@@ -104,12 +104,10 @@ def test_no_plain_text_reaches_the_disk_of_a_node_or_redis(redis, tmp_path_facto
         monkeypatch.setenv("APUS_URL", node.url)
         directory = tmp_path_factory.mktemp("worker")
         (directory / "shop.py").write_text(textwrap.dedent(SHOP))
-        worker = Program(
-            directory, "import runpy; runpy.run_module('apus', run_name='__main__')", "worker", "shop", "--slots", "1", with_package=True
-        )
+        worker = Program(directory, "import runpy; runpy.run_module('apus', run_name='__main__')", "worker", "shop", "--slots", "1")
         stack.callback(worker.kill)
         until(lambda: {"open", "pay.raw"} <= {each["name"] for each in node.request("GET", "/api/task-types")["task_types"]}, "the worker has polled")
-        client = Program(tmp_path_factory.mktemp("client"), SHOP, "client", with_package=True)
+        client = Program(tmp_path_factory.mktemp("client"), SHOP, "client")
         stack.callback(client.kill)
         assert client.wait_for_exit() == 0, client.output + worker.output
         assert node.wait_for_task(client.wait_for_output("last").split()[1])["result"] == "everybody reads this"
@@ -126,7 +124,7 @@ def test_no_plain_text_reaches_the_disk_of_a_node_or_redis(redis, tmp_path_facto
 @pytest.fixture
 def shop(monkeypatch):
     """An in-memory cluster. Any codec that the test installs is removed afterwards."""
-    monkeypatch.setattr(apus.codec, "_installed_codec", apus.codec.PlainCodec())
+    monkeypatch.setattr(process_state, "codec", None)
     with apus.testing.Cluster() as cluster:
         yield cluster
 
@@ -165,17 +163,17 @@ def test_a_worker_that_cannot_decode_leaves_the_task_to_another(shop, has_anothe
 
     plain = shout.submit("plain")
     apus.use_codec(zlib.compress, zlib.decompress)
-    right, encoded = apus.codec._installed_codec, shout.submit("encoded")
-    apus.codec._installed_codec = apus.codec.PlainCodec()
+    right, encoded = process_state.codec, shout.submit("encoded")
+    process_state.codec = None
     if has_another:
         apus.use_codec(base64.b16encode, base64.b16decode)
-    wrong = apus.codec._installed_codec
+    wrong = process_state.codec
     assert plain.result() == "PLAIN" and encoded.status() == "scheduled"
     assert [failure.type for failure in shop.failures] == ["undecodable"]
-    apus.codec._installed_codec = right
+    process_state.codec = right
     shop.advance(minutes=2)
     assert encoded.result() == "ENCODED"
-    apus.codec._installed_codec = wrong
+    process_state.codec = wrong
     with pytest.raises(apus.Undecodable, match="a different codec or key" if has_another else "no codec"):
         encoded.result()
     assert shop.client.result(shop.client.submit("after", depends_on=[encoded])) == "not asked"
@@ -225,4 +223,4 @@ def test_use_codec_rejects_invalid_functions(shop):
         apus.use_codec(bytes.hex, bytes.fromhex)
     with pytest.raises(TypeError, match="two functions"):
         apus.use_codec("zlib", None)
-    assert type(apus.codec._installed_codec) is apus.codec.PlainCodec
+    assert type(apus.codec.current_codec()) is apus.codec.PlainCodec

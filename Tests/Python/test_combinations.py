@@ -3,17 +3,16 @@
 import json
 import shutil
 import subprocess
-import sys
 import threading
 import urllib.error
 import urllib.request
 
+import apus
 import pytest
 from clusters import Nodes
-from conftest import LIBRARY, free_port, until
+from harness import free_port, until
 
-sys.path.insert(0, str(LIBRARY.parent))
-import apus
+pytestmark = pytest.mark.second_tier
 
 
 @pytest.fixture(scope="module")

@@ -10,8 +10,10 @@ import warnings
 import weakref
 
 import pytest
-from conftest import until
 from faulty_servers import ACCEPTED, CLIENTS, Server, accepting, apus, start_at_first_node
+from harness import until
+
+pytestmark = pytest.mark.portable
 
 both_clients = pytest.mark.parametrize("new_client", CLIENTS.values(), ids=CLIENTS)
 POOL_SIZE = apus.transport.pool.MAX_IDLE_CONNECTIONS

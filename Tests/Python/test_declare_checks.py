@@ -1,8 +1,10 @@
 """What `declare` and `check` report: name collisions, schedules, invalid options, and Django projects that are not set up."""
 
 import pytest
-from conftest import Node, until
+from harness import Node, until
 from test_typed_declare import SHOP, declare
+
+pytestmark = pytest.mark.second_tier
 
 
 @pytest.fixture(scope="module")

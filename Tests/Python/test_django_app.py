@@ -8,8 +8,10 @@ import zipfile
 
 import psycopg
 import pytest
-from conftest import LIBRARY, until
 from django_projects import SQLITE, postgres_database, postgres_fixture, project_fixture  # noqa: F401
+from harness import LIBRARY, until
+
+pytestmark = pytest.mark.second_tier
 
 FILES = {
     "shop/tasks.py": """
@@ -199,7 +201,7 @@ def test_the_admin_page_lists_rows_and_retries_them_only_with_permission(project
 
 def test_the_wheel_contains_the_migration_and_the_commands(tmp_path):
     pytest.importorskip("setuptools")
-    source = shutil.copytree(LIBRARY.parent, tmp_path / "source", ignore=shutil.ignore_patterns("__pycache__"))
+    source = shutil.copytree(LIBRARY, tmp_path / "source", ignore=shutil.ignore_patterns("__pycache__"))
     subprocess.run([sys.executable, "-c", "from setuptools import build_meta; build_meta.build_wheel('..')"], cwd=source, check=True)
     with zipfile.ZipFile(next(tmp_path.glob("*.whl"))) as wheel:
         names = {pathlib.Path(name) for name in wheel.namelist() if name.startswith("apus/django/")}

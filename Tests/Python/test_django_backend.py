@@ -3,6 +3,8 @@
 import pytest
 from django_projects import project_fixture  # noqa: F401
 
+pytestmark = [pytest.mark.second_tier, pytest.mark.portable]
+
 TASKS = """
     import asyncio
     import pathlib

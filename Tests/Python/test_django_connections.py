@@ -4,8 +4,10 @@ import json
 
 import psycopg
 import pytest
-from conftest import until
 from django_projects import postgres_database, postgres_fixture, project_fixture  # noqa: F401
+from harness import until
+
+pytestmark = pytest.mark.second_tier
 
 TASKS = """
     import asyncio, os

@@ -5,10 +5,13 @@ import shutil
 import urllib.error
 import urllib.request
 
-from conftest import LIBRARY, free_port, until
+import pytest
 from django_projects import postgres_database, postgres_fixture, project_fixture  # noqa: F401
+from harness import LIBRARY, free_port, until
 
-EXAMPLE = LIBRARY.parent / "examples/django_shop"
+pytestmark = pytest.mark.second_tier
+
+EXAMPLE = LIBRARY / "examples/django_shop"
 
 
 def test_orders_are_shipped_across_a_rollback_a_database_restart_and_a_node_failure(project, postgres, nodes):

@@ -3,6 +3,8 @@
 import pytest
 from django_projects import SQLITE, postgres_database, postgres_fixture, project_fixture  # noqa: F401
 
+pytestmark = pytest.mark.second_tier
+
 FILES = {
     "shop/models.py": """
         from django.db import models

@@ -5,8 +5,10 @@ import sys
 import textwrap
 
 import pytest
-from conftest import Program
+from harness import LIBRARY, Program
 from test_process_worker import Worker
+
+pytestmark = [pytest.mark.second_tier, pytest.mark.python_versions]
 
 PAY = """\
     import json
@@ -93,7 +95,7 @@ def shop(tmp_path_factory, node):
             None,
             "some have failed (2 sub-exceptions) [PaymentError: first]",
             "7 in charge",
-            marks=pytest.mark.skipif(sys.version_info < (3, 11), reason="ExceptionGroup needs Python 3.11"),
+            marks=pytest.mark.skipif(sys.version_info < (3, 11), reason="needs Python 3.11"),
         ),
         ("circle", None, "one [KeyError]", "34 in circle"),
     ],
@@ -101,12 +103,12 @@ def shop(tmp_path_factory, node):
 def test_an_error_starts_with_its_cause_and_location(shop, function, argument, cause, location):
     first, second, empty, trace = shop(function, argument)["error"]["message"].split("\n", 3)
     assert (first, second, empty) == (cause, f"  at shop/pay.py:{location}, shop 42", "")
-    assert "Traceback (most recent call last):" in trace and "in pay\n" in trace and "apus.py" not in trace
+    assert "Traceback (most recent call last):" in trace and "in pay\n" in trace and f"{LIBRARY}" not in trace
 
 
 def test_library_frames_are_omitted_from_the_traceback(shop):
     message = shop("library", None)["error"]["message"]
-    assert message.split("\n")[1] == "  at shop/pay.py:44 in library, shop 42" and "apus.py" not in message, message
+    assert message.split("\n")[1] == "  at shop/pay.py:44 in library, shop 42" and f"{LIBRARY}" not in message, message
 
 
 def test_a_long_traceback_is_truncated_in_the_middle_and_events_keep_the_cause(shop, node):

@@ -6,13 +6,17 @@ import signal
 import subprocess
 import sys
 
-import httpx
 import psycopg
 import pytest
-from conftest import LIBRARY, free_port, until
+from harness import LIBRARY, free_port, until
 from postgres import Postgres
 
-EXAMPLES = LIBRARY.parent / "examples"
+with contextlib.suppress(ModuleNotFoundError):
+    import httpx
+
+pytestmark = pytest.mark.second_tier
+
+EXAMPLES = LIBRARY / "examples"
 #: For each example: the SQLAlchemy driver, and the Python arguments that create the tables and start the web server.
 COMMANDS = {
     "fastapi_shop": ("asyncpg", "shop.py", "-m uvicorn shop:app --host 127.0.0.1 --port {port}"),
@@ -36,7 +40,7 @@ def test_the_example_handles_commits_rollbacks_and_a_database_restart(example, n
     with Postgres() as postgres, contextlib.ExitStack() as stack:
         url = f"{postgres.server}/postgres".replace("postgresql", f"postgresql+{driver}", 1)
         # gunicorn puts its control socket below HOME.
-        environment = os.environ | {"DATABASE_URL": url, "APUS_URL": ",".join(nodes.urls), "PYTHONPATH": f"{LIBRARY.parent}", "HOME": f"{tmp_path}"}
+        environment = os.environ | {"DATABASE_URL": url, "APUS_URL": ",".join(nodes.urls), "PYTHONPATH": f"{LIBRARY}", "HOME": f"{tmp_path}"}
         output = stack.enter_context(open(log, "ab"))
         stack.callback(lambda: print(log.read_text()))
         web = stack.enter_context(httpx.Client(base_url=f"http://127.0.0.1:{port}", timeout=30, trust_env=False))
@@ -97,7 +101,7 @@ def test_the_example_is_short_and_passes_strict_type_checks(example, tmp_path):
     result = subprocess.run(
         [sys.executable, "-m", "mypy", "--strict", "--follow-imports=silent", "--cache-dir", tmp_path, source],
         cwd=tmp_path,
-        env=os.environ | {"MYPYPATH": f"{LIBRARY.parent}"},
+        env=os.environ | {"MYPYPATH": f"{LIBRARY}"},
         capture_output=True,
         text=True,
         check=False,

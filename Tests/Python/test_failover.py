@@ -9,6 +9,8 @@ import pytest
 from faulty_servers import ACCEPTED, CLIENTS, Server, accepting, apus, response, silent, start_at_first_node
 from test_timeouts import broken_url, unbounded  # noqa: F401
 
+pytestmark = pytest.mark.second_tier
+
 both_clients = pytest.mark.parametrize("new_client", CLIENTS.values(), ids=CLIENTS)
 
 

@@ -3,7 +3,9 @@
 from datetime import datetime
 
 import pytest
-from conftest import Program, until
+from harness import Program, until
+
+pytestmark = pytest.mark.portable
 
 
 @pytest.fixture(scope="module")

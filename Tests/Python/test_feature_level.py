@@ -1,21 +1,20 @@
-"""Upgrading from the executable in `APUS_TEST_EARLIER_BINARY`: rollback is possible until a new feature raises the feature level."""
+"""A rolling upgrade from the previous release, and a rolling rollback to it, under load.
 
+Both releases support the same feature level, so a mixed cluster accepts every feature, and no feature prevents the rollback.
+"""
+
+import concurrent.futures
 import itertools
-import os
-import sys
 import threading
 
+import apus
 import pytest
 from clusters import Nodes
-from conftest import LIBRARY, until
+from harness import BINARY, until
 
-sys.path.insert(0, str(LIBRARY.parent))
-
-import apus
-
-EARLIER_BINARY = os.environ.get("APUS_TEST_EARLIER_BINARY")
-pytestmark = pytest.mark.skipif(not EARLIER_BINARY, reason="APUS_TEST_EARLIER_BINARY is not set")
-NEW_FEATURE_REQUESTS = [
+pytestmark = pytest.mark.thorough
+#: Each of these raises the cluster's feature level.
+FEATURE_REQUESTS = [
     ("/api/tasks", {"task_type": "echo", "unique": "k"}),
     ("/api/tasks", {"task_type": "apus.wait"}),
     ("/api/signals/paid", 1),
@@ -28,9 +27,9 @@ NEW_FEATURE_REQUESTS = [
 
 
 @pytest.fixture
-def nodes(tmp_path):
+def nodes(tmp_path, earlier_binary):
     nodes = Nodes(tmp_path, ["a", "b", "c"])
-    nodes.start(*nodes.names, binary=EARLIER_BINARY)
+    nodes.start(*nodes.names, binary=earlier_binary)
     yield nodes
     nodes.kill(*nodes.processes)
 
@@ -41,7 +40,7 @@ def replace_node(nodes, name, **options):
     nodes.wait_until_healthy()
 
 
-def test_rollback_is_possible_until_a_new_feature_is_used(nodes):
+def test_a_rolling_upgrade_and_rollback_under_load_lose_no_tasks(nodes, earlier_binary):
     nodes.wait_until_healthy()
     client, ids, is_done = apus.Client(*nodes.urls, timeout=60), [], threading.Event()
 
@@ -52,37 +51,36 @@ def test_rollback_is_possible_until_a_new_feature_is_used(nodes):
                 return
 
     def check():
-        for n, id in enumerate(list(ids)):
+        for n, id in enumerate(ids):
             task = nodes.wait_for_task(id) if n % 10 else nodes.task(id)
             assert (task["status"], task["result"] if n % 10 else task["payload"]) == ("completed" if n % 10 else "scheduled", n)
+        assert nodes.call("GET", "/api/queues/crawl")["settings"]["per_key"]["concurrency"] == 1
 
-    loading = threading.Thread(target=load)
-    loading.start()
-    try:
-        replace_node(nodes, "a")
-        replace_node(nodes, "b")
-        for path, body in NEW_FEATURE_REQUESTS:
-            status, problem, _ = nodes.send("POST", path, body, at="a")
-            assert status == 409 and problem["type"].endswith("#older-member") and " c " in f" {problem['detail']}", (path, body, problem)
-        replace_node(nodes, "c")
-        assert loading.is_alive()
-    finally:
-        is_done.set()
-        loading.join()
+    def replace_under_load(name, **options):
+        submitted = len(ids)
+        replace_node(nodes, name, **options)
+        until(lambda: loading.done() or len(ids) > submitted, "the cluster accepts tasks")
 
-    nodes.kill(*nodes.names)
-    nodes.start(*nodes.names, binary=EARLIER_BINARY)
-    nodes.wait_until_healthy()
+    with concurrent.futures.ThreadPoolExecutor() as executor:
+        loading = executor.submit(load)
+        try:
+            replace_under_load("a")
+            replace_under_load("b")
+            for path, body in FEATURE_REQUESTS:
+                nodes.call("POST", path, body, at="a")
+            # Limits per key need the highest feature level.
+            nodes.call("PATCH", "/api/queues/crawl", {"per_key": {"concurrency": 1}}, at="a")
+            replace_under_load("c")
+            for name in nodes.names:
+                replace_under_load(name, binary=earlier_binary)
+        finally:
+            is_done.set()
+        loading.result()
     check()
 
-    nodes.kill(*nodes.names)
-    nodes.start(*nodes.names)
-    nodes.wait_until_healthy()
-    for path, body in NEW_FEATURE_REQUESTS:
-        nodes.call("POST", path, body)
-    nodes.stop("c")
-    nodes.start("c", binary=EARLIER_BINARY)
-    until(lambda: nodes.processes["c"].poll() is not None, "the earlier executable rejects the data directory")
-    assert nodes.processes.pop("c").returncode != 0
-    nodes.restart("c")
-    check()
+    # Each release must also recover the data that the other one has left after a crash.
+    for binary in (BINARY, earlier_binary):
+        nodes.kill(*nodes.names)
+        nodes.start(*nodes.names, binary=binary)
+        nodes.wait_until_healthy()
+        check()

@@ -1,17 +1,19 @@
 """`apus.flask.init_app` gives every attempt its own application context, for each kind of function and both workers."""
 
 import asyncio
-import sys
+import contextlib
 
-import flask
-import pytest
-from conftest import LIBRARY, until
-from flask_sqlalchemy import SQLAlchemy
-from test_process_worker import start_worker  # noqa: F401
-
-sys.path.insert(0, str(LIBRARY.parent))
 import apus.flask
 import apus.testing
+import pytest
+from harness import until
+from test_process_worker import start_worker  # noqa: F401
+
+with contextlib.suppress(ModuleNotFoundError):
+    import flask
+    from flask_sqlalchemy import SQLAlchemy
+
+pytestmark = pytest.mark.second_tier
 
 TASKS = """
     import asyncio, os, sys
@@ -72,7 +74,7 @@ TASKS = """
 
 @pytest.mark.parametrize("worker_kind", ["processes", "threads"])
 def test_each_attempt_has_its_own_context(node, run, start_worker, worker_kind):  # noqa: F811
-    worker = start_worker(TASKS, "--slots", "1") if worker_kind == "processes" else run(TASKS, with_package=True)
+    worker = start_worker(TASKS, "--slots", "1") if worker_kind == "processes" else run(TASKS)
     ids = {}
     for kind in ("plain", "thread", "async", "chunk", "async_chunk"):
         for name in (f"{kind} fails", f"{kind} 1", f"{kind} 2"):

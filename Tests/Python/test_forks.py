@@ -4,6 +4,8 @@ import signal
 
 import pytest
 
+pytestmark = pytest.mark.python_versions
+
 #: Each process submits built-in `echo` tasks and checks that it receives its own results.
 SUBMIT = """
     import ctypes, multiprocessing, os, sys, threading, time

@@ -9,9 +9,11 @@ import socket
 import urllib.parse
 
 import pytest
-from conftest import free_port
 from faulty_servers import CLIENTS, Server, apus, silent
+from harness import free_port
 from test_tls import authority, processes, start, start_https_node  # noqa: F401
+
+pytestmark = pytest.mark.second_tier
 
 both_clients = pytest.mark.parametrize("new_client", CLIENTS.values(), ids=CLIENTS)
 LOGIN = "Proxy-Authorization: Basic bWU6cEBzcw==\r\n"

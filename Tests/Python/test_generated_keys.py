@@ -3,15 +3,12 @@
 import functools
 import multiprocessing
 import operator
-import sys
 import uuid
 
-import pytest
-from conftest import LIBRARY, until
-
-sys.path.insert(0, str(LIBRARY.parent))
 import apus
+import pytest
 from apus.keys import KeyGenerator, random_key
+from harness import until
 
 
 def owners(client, count=40, **options):

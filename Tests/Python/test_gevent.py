@@ -2,6 +2,8 @@
 
 import pytest
 
+pytestmark = pytest.mark.second_tier
+
 
 def test_functions_run_concurrently_and_see_no_event_loop(run):
     pytest.importorskip("gevent")

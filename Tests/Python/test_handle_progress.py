@@ -4,8 +4,8 @@ import asyncio
 import datetime
 import threading
 
-from conftest import until
 from faulty_servers import apus
+from harness import until
 
 
 def test_a_handle_reports_the_progress_of_the_running_attempt(node, monkeypatch):

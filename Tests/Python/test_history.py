@@ -1,14 +1,15 @@
 """The metrics history and the task archive of real nodes, across restarts, disk loss and file corruption."""
 
 import datetime
-import os
 import shutil
 import time
 
 import pytest
 from clusters import Nodes
-from conftest import until
+from harness import until
 from history_fixtures import write_history
+
+pytestmark = pytest.mark.second_tier
 
 DAY = 86_400
 
@@ -217,19 +218,21 @@ def test_a_node_that_cannot_write_its_history_keeps_running_and_reports_it(singl
     single_node.run_task("a")
 
 
-@pytest.mark.skipif("APUS_TEST_EARLIER_BINARY" not in os.environ, reason="APUS_TEST_EARLIER_BINARY is not set")
-def test_an_older_node_is_listed_as_missing_and_can_open_a_newer_data_directory(three_nodes):
-    earlier = os.environ["APUS_TEST_EARLIER_BINARY"]
+@pytest.mark.thorough
+def test_the_previous_release_shares_history_and_can_open_a_newer_data_directory(earlier_binary, three_nodes):
     three_nodes.start("a", "b")
-    three_nodes.start("c", binary=earlier)
+    three_nodes.start("c", binary=earlier_binary)
     three_nodes.wait_until_healthy()
-    task = three_nodes.run_task("a")
-    response = three_nodes.request("b", "/api/tasks/ended")
-    assert ([found["id"] for found in response["tasks"]], response["missing"]) == ([task], ["c"])
-    assert three_nodes.request("b", "/api/history", step=60)["missing"] == ["c"]
-    assert "tag=73" not in (three_nodes.directory / "c.log").read_text()
+    tasks = [three_nodes.run_task("a"), three_nodes.run_task("c")]
+    for name in "bc":
+        response = three_nodes.request(name, "/api/tasks/ended")
+        assert (sorted(found["id"] for found in response["tasks"]), response["missing"]) == (sorted(tasks), [])
+        assert three_nodes.request(name, "/api/history", step=60)["missing"] == []
+    # A node logs the tag of a request that it cannot read.
+    assert "tag=" not in (three_nodes.directory / "c.log").read_text()
     three_nodes.stop("a")
     assert three_nodes.files("a", "*.ended")
-    three_nodes.start("a", binary=earlier)
+    three_nodes.start("a", binary=earlier_binary)
     three_nodes.wait_until_healthy()
-    assert three_nodes.request("a", f"/api/tasks/{task}")["status"] == "completed"
+    assert three_nodes.request("a", f"/api/tasks/{tasks[0]}")["status"] == "completed"
+    assert tasks[0] in [found["id"] for found in three_nodes.request("a", "/api/tasks/ended")["tasks"]]

@@ -3,13 +3,11 @@
 import asyncio
 import contextvars
 import signal
-import sys
 
-import pytest
-from conftest import LIBRARY
-
-sys.path.insert(0, str(LIBRARY.parent))
 import apus
+import pytest
+
+pytestmark = pytest.mark.portable
 
 
 def test_around_hooks_wrap_each_attempt_in_registration_order():
@@ -219,7 +217,6 @@ def test_one_trace_covers_the_submission_and_the_attempt(run):
     assert {format(span.context.trace_id, "032x") for span in finished} == {trace_id}
     print(*sorted(f"{span.name}: {span.status.status_code.name}" for span in finished), sep="\\n")
     """,
-        with_package=True,
     )
     assert program.wait_for_exit() == 0, program.output
     # Skip the log lines of the failure, which precede the spans.

@@ -5,12 +5,12 @@ import socketserver
 import sys
 import threading
 
+import apus
 import pytest
-from conftest import LIBRARY, until
+from harness import until
 from test_process_worker import start_worker  # noqa: F401
 
-sys.path.insert(0, str(LIBRARY.parent))
-import apus
+pytestmark = pytest.mark.python_versions
 
 
 @pytest.fixture
@@ -154,7 +154,7 @@ def test_a_chunk_excludes_cancelled_tasks_and_starts_before_the_timeout(start_wo
     assert [line for line in worker.output.splitlines() if "rows:" in line] == ["rows: ['hurried']"]
 
 
-@pytest.mark.skipif(sys.version_info < (3, 11), reason="asyncio.TaskGroup needs Python 3.11")
+@pytest.mark.skipif(sys.version_info < (3, 11), reason="needs Python 3.11")
 def test_exceptions_keep_their_meaning_in_a_task_group(run, node):
     program = run("""
         import asyncio, sys

@@ -1,6 +1,9 @@
 """Nested workflows, groups, submission in parts, and workflow retries, over HTTP on three nodes."""
 
-from conftest import until
+import pytest
+from harness import until
+
+pytestmark = pytest.mark.second_tier
 
 
 def step(ref, task_type="echo", payload=None, **fields):

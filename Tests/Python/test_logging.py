@@ -9,8 +9,10 @@ import textwrap
 import threading
 
 import pytest
-from conftest import until
+from harness import until
 from test_process_worker import start_worker  # noqa: F401
+
+pytestmark = [pytest.mark.second_tier, pytest.mark.portable]
 
 TASKS = textwrap.dedent("""
     import logging, os, sys, time

@@ -8,7 +8,9 @@ import urllib.error
 import urllib.request
 
 import pytest
-from conftest import BINARY, Program, until
+from harness import BINARY, Program, until
+
+pytestmark = pytest.mark.second_tier
 
 WORKER = """
 import os, sys, apus

@@ -9,15 +9,14 @@ import signal
 import socket
 import stat
 import subprocess
-import sys
 import zlib
 
+import apus
 import pytest
 from clusters import Nodes
-from conftest import BINARY, LIBRARY, Node, until
+from harness import BINARY, Node, until
 
-sys.path.insert(0, str(LIBRARY.parent))
-import apus
+pytestmark = pytest.mark.second_tier
 
 HOSTILE = "x\x1b[2J\x1b[31m\x1b]0;title\x07\x9b\u202e\r\nforged"
 CONTROLS = re.compile("[\x00-\x09\x0b-\x1f\x7f-\x9f\u202e]")
@@ -84,7 +83,7 @@ def test_an_api_that_is_open_to_the_network_is_reported(tmp_path):
     """The node runs in its own network namespace, so that its open port is unreachable from outside the test."""
     isolated = ["unshare", "--net", "sh", "-c", 'ip link set lo up && exec "$@"', "sh"]
     if subprocess.run([*isolated, "true"], capture_output=True, check=False).returncode != 0:
-        pytest.skip("network namespaces are not permitted")
+        pytest.skip("needs root to create a network namespace")
     with open(tmp_path / "log", "wb") as log:
         node = subprocess.Popen([*isolated, BINARY, "node", "--http", "0.0.0.0:8000", "--data", tmp_path / "data"], stderr=log)
 

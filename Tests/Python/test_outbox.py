@@ -16,14 +16,16 @@ import subprocess
 import sys
 import uuid
 
+import apus
 import psycopg
-import psycopg2
 import pytest
-from conftest import LIBRARY, Node, Program, until
+from harness import LIBRARY, Node, Program, until
 from postgres import Postgres
 
-sys.path.insert(0, str(LIBRARY.parent))
-import apus
+with contextlib.suppress(ModuleNotFoundError):
+    import psycopg2
+
+pytestmark = pytest.mark.second_tier
 
 #: Keeps tasks scheduled, so that tests can count them.
 DELAYED = {"delay": 3600}
@@ -97,7 +99,7 @@ each_driver = pytest.mark.parametrize("shop", ["psycopg", "psycopg2", "sqlite3"]
 def run_relay_command(*arguments, **environment):
     completed = subprocess.run(
         [sys.executable, "-B", "-m", "apus", "relay", *arguments],
-        env=os.environ | {"PYTHONPATH": f"{LIBRARY.parent}"} | environment,
+        env=os.environ | {"PYTHONPATH": f"{LIBRARY}"} | environment,
         capture_output=True,
         text=True,
         timeout=60,
@@ -310,7 +312,6 @@ def test_a_forked_child_runs_its_own_relay_without_affecting_the_parent(shop, ru
         shop.address,
         shop.queue,
         url=shop.node.url,
-        with_package=True,
     )
     assert program.wait_for_exit() == 0, program.output
     assert shop.payloads() == list(range(7))
@@ -411,7 +412,7 @@ def test_every_commit_yields_one_task_when_the_program_relays_and_node_are_kille
 
         def start(name):
             arguments = (ORDERS, address, f"{count}") if name == "program" else (RELAY, "relay", address, "--node", node.url, "--interval", "0.01")
-            return Program(tmp_path_factory.mktemp("program"), *arguments, with_package=True)
+            return Program(tmp_path_factory.mktemp("program"), *arguments)
 
         programs = {name: start(name) for name in ("program", "relay 1", "relay 2")}
         stack.callback(lambda: [program.kill() for program in programs.values()])

@@ -9,23 +9,23 @@ import sys
 import textwrap
 import types
 
-import aiosqlite
-import asyncpg
-import psycopg
-import psycopg2
-import psycopg2.pool
-import pytest
-import sqlalchemy
-from conftest import LIBRARY, free_port
-from postgres import Postgres
-from sqlalchemy import orm
-from sqlalchemy.ext import asyncio as async_orm
-
-sys.path.insert(0, str(LIBRARY.parent))
 import apus
+import psycopg
+import pytest
+from harness import LIBRARY, free_port
+from postgres import Postgres
+
+with contextlib.suppress(ModuleNotFoundError):
+    import aiosqlite
+    import asyncpg
+    import psycopg2
+    import psycopg2.pool
+    import sqlalchemy
+    from sqlalchemy import orm
+    from sqlalchemy.ext import asyncio as async_orm
 
 # No call in a transaction may warn about autocommit, or leave a coroutine unawaited.
-pytestmark = pytest.mark.filterwarnings("error::RuntimeWarning", "error::pytest.PytestUnraisableExceptionWarning")
+pytestmark = [pytest.mark.second_tier, pytest.mark.filterwarnings("error::RuntimeWarning", "error::pytest.PytestUnraisableExceptionWarning")]
 #: Text that resembles the parameter placeholders of every driver.
 TEXT = "100% %s ? :p1 $1 {} ' \N{SNOWMAN}"
 
@@ -160,7 +160,7 @@ def test_submit_in_accepts_a_psycopg_raw_cursor(database):
 @pytest.mark.parametrize(
     "open_source",
     [
-        pytest.param(orm.Session, id="Session"),
+        pytest.param(lambda engine: orm.Session(engine), id="Session"),  # noqa: PLW0108  Collection must not need SQLAlchemy.
         pytest.param(lambda engine: orm.scoped_session(orm.sessionmaker(engine)), id="scoped_session"),
         pytest.param(lambda engine: engine.connect(), id="Connection"),
         pytest.param(lambda engine: engine.raw_connection(), id="raw_connection"),
@@ -175,7 +175,7 @@ def test_submit_in_accepts_sqlalchemy_sessions_and_connections(database, open_so
 @pytest.mark.parametrize(
     "open_source",
     [
-        pytest.param(async_orm.AsyncSession, id="AsyncSession"),
+        pytest.param(lambda engine: async_orm.AsyncSession(engine), id="AsyncSession"),  # noqa: PLW0108
         pytest.param(lambda engine: async_orm.async_scoped_session(async_orm.async_sessionmaker(engine), asyncio.current_task), id="scoped"),
         pytest.param(lambda engine: engine.connect(), id="AsyncConnection"),
     ],
@@ -258,7 +258,7 @@ def test_asubmit_in_accepts_aiosqlite_and_async_psycopg(database, uses_cursor):
 
 
 def run_program(source, *arguments):
-    program = f"import sys; sys.path.insert(0, {str(LIBRARY.parent)!r})\n{textwrap.dedent(source)}"
+    program = f"import sys; sys.path.insert(0, {str(LIBRARY)!r})\n{textwrap.dedent(source)}"
     result = subprocess.run([sys.executable, "-B", "-c", program, *arguments], capture_output=True, text=True, timeout=60, check=False)
     assert result.returncode == 0, result.stderr
     return result.stdout

@@ -8,7 +8,9 @@ import sys
 import textwrap
 
 import pytest
-from conftest import BINARY, LIBRARY, PROJECT, until
+from harness import BINARY, LIBRARY, PROJECT, until
+
+pytestmark = pytest.mark.second_tier
 
 PIP = sys.executable, "-m", "pip", "--quiet", "--disable-pip-version-check", "--python"
 SHOP = """
@@ -30,7 +32,7 @@ def run(*command, directory, **environment):
     return completed.stdout
 
 
-@pytest.fixture(scope="session")
+@pytest.fixture(scope="module")
 def packages(tmp_path_factory):
     """Builds the packages. Returns the paths of the wheel and the source distribution."""
     directory = tmp_path_factory.mktemp("packages")
@@ -105,7 +107,7 @@ def test_the_source_distribution_provides_a_worker(packages, environment, tmp_pa
 
 def test_the_library_installs_from_a_git_url_and_as_editable(environment, tmp_path, node):
     repository = tmp_path / "repository"
-    shutil.copytree(LIBRARY.parent, repository / "Sources/Clients/python", ignore=shutil.ignore_patterns("__pycache__"))
+    shutil.copytree(LIBRARY, repository / "Sources/Clients/python", ignore=shutil.ignore_patterns("__pycache__"))
     author = "-c", "user.name=test", "-c", "user.email=test@localhost"
     for command in (["init", "--quiet"], ["add", "."], [*author, "commit", "--quiet", "--message", "The library"]):
         run("git", *command, directory=repository)
@@ -119,7 +121,7 @@ def test_the_library_installs_from_a_git_url_and_as_editable(environment, tmp_pa
 
 def test_the_library_works_from_its_source_directory(tmp_path, node):
     (tmp_path / "shop.py").write_text(textwrap.dedent(SHOP))
-    assert worker_completes_task(sys.executable, tmp_path, node.url, PYTHONPATH=str(LIBRARY.parent))
+    assert worker_completes_task(sys.executable, tmp_path, node.url, PYTHONPATH=str(LIBRARY))
 
 
 def test_the_library_and_the_server_have_the_same_version(packages):

@@ -6,8 +6,10 @@ import signal
 import urllib.request
 
 import pytest
-from conftest import until
+from harness import until
 from test_process_worker import start_worker  # noqa: F401
+
+pytestmark = pytest.mark.second_tier
 
 TASKS = """
     import os, signal, time

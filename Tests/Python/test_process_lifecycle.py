@@ -15,7 +15,9 @@ import urllib.request
 
 import pytest
 import test_process_worker
-from conftest import LIBRARY, Node, free_port, until
+from harness import LIBRARY, Node, free_port, until
+
+pytestmark = pytest.mark.second_tier
 
 start_worker = test_process_worker.start_worker
 
@@ -50,7 +52,7 @@ def test_a_process_is_replaced_after_max_tasks_or_max_memory(start_worker, node)
     assert node.wait_for_task(node.submit("pid-life", 200_000_000))["result"] != node.wait_for_task(node.submit("pid-life"))["result"]
 
 
-@pytest.mark.skipif(os.geteuid() != 0, reason="creating a PID namespace requires root")
+@pytest.mark.skipif(os.geteuid() != 0, reason="needs root to create a PID namespace")
 def test_as_pid_1_the_worker_reaps_orphaned_processes(start_worker, node):
     """The orphans leave their handler's process group, and their parent exits without waiting for them."""
     worker = start_worker(
@@ -98,7 +100,7 @@ def create_memory_cgroup():
 def test_an_out_of_memory_kill_is_reported_as_such(start_worker, node):
     group = create_memory_cgroup()
     if not group:
-        pytest.skip("cannot create a cgroup")
+        pytest.skip("needs root and a writable cgroup file system")
     try:
         worker = start_worker(
             """
@@ -376,7 +378,7 @@ def test_check_lists_the_task_definitions_without_running_them(tmp_path):
         async def report(): raise ValueError("it has run")
         """)
     )
-    environment = os.environ | {"PYTHONPATH": str(LIBRARY.parent), "APUS_URL": ""}
+    environment = os.environ | {"PYTHONPATH": str(LIBRARY), "APUS_URL": ""}
 
     def check(module):
         return subprocess.run(

@@ -10,7 +10,7 @@ import textwrap
 import time
 
 import pytest
-from conftest import Program, copy_library, line_buffered_environment, until
+from harness import Program, program_environment, until
 
 
 class Worker(Program):
@@ -18,7 +18,6 @@ class Worker(Program):
 
     def __init__(self, directory, source, url, *arguments, before=()):
         self.directory = directory
-        copy_library(directory, with_package=True)
         (directory / "tasks.py").write_text(textwrap.dedent(source))
         self.log = directory / "output"
         with open(self.log, "wb") as log:
@@ -28,7 +27,7 @@ class Worker(Program):
                 stdout=log,
                 stderr=log,
                 start_new_session=True,
-                env=line_buffered_environment(),
+                env=program_environment(),
             )
         self.pid = self.process.pid
 

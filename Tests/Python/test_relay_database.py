@@ -9,18 +9,19 @@ import signal
 import socket
 import sqlite3
 import subprocess
-import sys
 import threading
 import uuid
 
+import apus
 import psycopg
-import psycopg2
 import pytest
-from conftest import LIBRARY, Program, free_port, until
+from harness import Program, free_port, until
 from postgres import Postgres
 
-sys.path.insert(0, str(LIBRARY.parent))
-import apus
+with contextlib.suppress(ModuleNotFoundError):
+    import psycopg2
+
+pytestmark = pytest.mark.second_tier
 
 #: A program that runs the relay command. If the first argument is JSON, it holds the settings of Django's default database.
 COMMAND = """
@@ -79,9 +80,7 @@ def start_relay(node, tmp_path_factory):
             if connector == "django":
                 options = psycopg.conninfo.conninfo_to_dict(url) | {"prepare_threshold": 1, "server_side_binding": True}
                 database = json.dumps({"ENGINE": "django.db.backends.postgresql", "NAME": options["dbname"], "OPTIONS": options})
-            relay = Program(
-                tmp_path_factory.mktemp("relay"), COMMAND, database, "--node", node.url, "--interval", "0.01", *arguments, with_package=True
-            )
+            relay = Program(tmp_path_factory.mktemp("relay"), COMMAND, database, "--node", node.url, "--interval", "0.01", *arguments)
             stack.callback(relay.kill)
             return relay
 

@@ -1,61 +1,71 @@
-"""Programs written for earlier releases run unchanged with the current or the earlier library, on current or earlier nodes.
+"""Programs written for earlier releases run unchanged with the current or an earlier library, on current or earlier nodes.
 
-`APUS_TEST_EARLIER_BINARY` names the executable of the earlier release. The earlier library is read from git history.
+`APUS_TEST_EARLIER_BINARY` names the executable of the previous release. The earlier libraries are read from git history.
 """
 
-import os
 import pathlib
 import signal
 import subprocess
 
 import pytest
-from conftest import LIBRARY, PROJECT, Node
+from harness import LIBRARY, PROJECT, Node
+
+pytestmark = pytest.mark.portable
 
 PROGRAM = pathlib.Path(__file__).with_name("released.py").read_text()
-# The releases have no tags, so this is the one place that maps a version to its commit.
-RELEASES = {"1.0": "de97643", "1.1": "1f272f2", "1.2": "fab01d76"}
-RELEASE = RELEASES["1.1"]
+#: The commits of the releases whose libraries must work with current nodes. The releases have no tags.
+RELEASES = dict([("1.1", "1f272f2"), (PROJECT / "Tests/Support/previous-release").read_text().split()])
 
 
 @pytest.fixture(scope="module")
-def earlier_node(tmp_path_factory):
-    if not (binary := os.environ.get("APUS_TEST_EARLIER_BINARY")):
-        pytest.skip("APUS_TEST_EARLIER_BINARY is not set")
-    node = Node(tmp_path_factory.mktemp("earlier"), os.path.abspath(binary))
+def earlier_node(tmp_path_factory, earlier_binary):
+    node = Node(tmp_path_factory.mktemp("earlier"), earlier_binary)
     yield node
     node.stop()
 
 
-@pytest.fixture(scope="module")
-def earlier_library(tmp_path_factory):
-    shown = subprocess.run(["git", "show", f"{RELEASE}:{LIBRARY.relative_to(PROJECT)}"], cwd=PROJECT, capture_output=True, check=False)
-    if shown.returncode != 0:
-        pytest.skip(f"this checkout lacks commit {RELEASE}")
-    file = tmp_path_factory.mktemp("earlier") / "apus.py"
-    file.write_bytes(shown.stdout)
-    return file
+@pytest.fixture
+def library(request, tmp_path_factory):
+    """The directory with the current package, the current single file, or the library of a release."""
+    if request.param == "package":
+        return LIBRARY
+    if request.param == "single_file":
+        return request.getfixturevalue("single_file")
+    directory = tmp_path_factory.mktemp("library")
+    tree = f"{RELEASES[request.param]}:{LIBRARY.relative_to(PROJECT)}"
+    archive = subprocess.run(["git", "archive", tree], cwd=PROJECT, capture_output=True, check=False)
+    if archive.returncode != 0:
+        pytest.skip(f"this checkout lacks commit {RELEASES[request.param]}")
+    subprocess.run(["tar", "-x", "-C", directory], input=archive.stdout, check=True)
+    return directory
 
 
-@pytest.fixture(params=[("current", "node"), ("current", "earlier_node"), ("earlier", "node")], ids="-at-".join)
-def library_and_node(request):
-    """Returns a (library, node) combination of the current and the earlier release."""
-    library, node = request.param
-    return LIBRARY if library == "current" else request.getfixturevalue("earlier_library"), request.getfixturevalue(node)
+@pytest.fixture
+def target(request):
+    """The node that a program uses: `node` or `earlier_node`."""
+    return request.getfixturevalue(request.param)
 
 
-def test_a_program_that_uses_every_released_name_still_runs(run, library_and_node):
-    library, node = library_and_node
-    program = run(PROGRAM, url=node.url, library=library)
+each_combination = pytest.mark.parametrize(
+    ("library", "target"),
+    [*((library, "node") for library in ("package", "single_file", *RELEASES)), pytest.param("package", "earlier_node", marks=pytest.mark.thorough)],
+    indirect=True,
+)
+
+
+@each_combination
+def test_a_program_that_uses_every_released_name_still_runs(run, library, target):
+    program = run(PROGRAM, url=target.url, library=library)
     assert program.wait_for_exit() == 0 and "all of it works" in program.output, program.output
 
 
-def test_module_level_task_functions_still_run_in_a_worker(run, library_and_node):
-    library, node = library_and_node
-    program = run(PROGRAM, "work", url=node.url, library=library)
-    task = node.submit("total", {"items": [{"name": "a", "price": 2}, {"name": "b"}]})
-    assert node.wait_for_task(task)["result"] == 3
-    assert node.wait_for_task(node.submit("nothing", queue="released"))["result"] is None
-    wrong = node.wait_for_task(node.submit("total", {"items": [{"price": 2}]}, max_retries=0))["error"]
+@each_combination
+def test_module_level_task_functions_still_run_in_a_worker(run, library, target):
+    program = run(PROGRAM, "work", url=target.url, library=library)
+    task = target.submit("total", {"items": [{"name": "a", "price": 2}, {"name": "b"}]})
+    assert target.wait_for_task(task)["result"] == 3
+    assert target.wait_for_task(target.submit("nothing", queue="released"))["result"] is None
+    wrong = target.wait_for_task(target.submit("total", {"items": [{"price": 2}]}, max_retries=0))["error"]
     assert wrong["type"] == "invalid_payload" and "payload.items[0].name is missing" in wrong["message"]
     program.process.send_signal(signal.SIGTERM)
     assert program.wait_for_exit() == 0 and "work has returned" in program.output, program.output
@@ -91,13 +101,10 @@ else:
 """
 
 
+@pytest.mark.thorough
 def test_typed_calls_work_with_an_earlier_node(run, earlier_node):
-    """A 1.1 node accepts a type only after a worker has requested it. Later nodes accept what a typed call declares."""
-    if "/api/apps" not in earlier_node.request("GET", "/openapi.json")["paths"]:
-        early = run(TYPED, "call", url=earlier_node.url, with_package=True)
-        assert early.wait_for_exit() == 0 and "refused:" in early.output and "worker" in early.output, early.output
-    run(TYPED, "work", url=earlier_node.url, with_package=True)
+    run(TYPED, "work", url=earlier_node.url)
     earlier_node.wait_for_task(earlier_node.submit("add", {"a": 1}))
     earlier_node.wait_for_task(earlier_node.submit("double", {"rows": 1}))
-    caller = run(TYPED, "call", url=earlier_node.url, with_package=True)
+    caller = run(TYPED, "call", url=earlier_node.url)
     assert caller.wait_for_exit() == 0 and "3 6 [0, 2, 4, 6, 8, 10, 12]" in caller.output, caller.output

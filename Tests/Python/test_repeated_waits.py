@@ -6,9 +6,11 @@ import itertools
 import uuid
 import zlib
 
+import apus
 import pytest
-from conftest import until
-from test_testing_parity import apus, cluster, module_node, wait_for_task  # noqa: F401
+from apus.process_state import process_state
+from backends import cluster, module_node, wait_for_task  # noqa: F401
+from harness import until
 
 SHORT = 0.02
 
@@ -103,7 +105,7 @@ def test_a_single_wait_leaves_the_checkpoint_as_older_workers_expect_it(cluster)
 
 
 def test_wait_counts_survive_a_codec(cluster, monkeypatch):
-    monkeypatch.setattr(apus.codec, "_installed_codec", apus.codec.current_codec())
+    monkeypatch.setattr(process_state, "codec", None)
     apus.use_codec(zlib.compress, zlib.decompress)
     assert wait_for_task(cluster, waits_with_timeouts.submit(unique_name(), [SHORT] * 3, 7).id)["result"] == [None, 4, 7]
 

@@ -3,14 +3,10 @@
 import http.client
 import io
 import random
-import sys
 import types
 
-import pytest
-from conftest import LIBRARY
-
-sys.path.insert(0, str(LIBRARY.parent))
 import apus
+import pytest
 
 
 def random_response(rng):

@@ -9,17 +9,15 @@ import itertools
 import json
 import pathlib
 import random
-import sys
 import threading
 import typing
 import uuid
 import zoneinfo
 
-import pytest
-from conftest import LIBRARY
-
-sys.path.insert(0, str(LIBRARY.parent))
 import apus
+import pytest
+
+pytestmark = pytest.mark.portable
 
 pydantic = pytest.importorskip("pydantic")
 Field = pydantic.Field

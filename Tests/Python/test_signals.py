@@ -2,7 +2,7 @@
 
 import random
 
-from conftest import until
+from harness import until
 
 FILE_BYTES = 12_000_000
 

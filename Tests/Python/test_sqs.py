@@ -1,15 +1,18 @@
 """The SQS endpoint of a real node, used through unmodified boto3 with access keys."""
 
 import concurrent.futures
+import contextlib
 import hashlib
 import threading
 
-import boto3
-import botocore.config
-import botocore.exceptions
 import pytest
 from clusters import Nodes
-from conftest import free_port
+from harness import free_port
+
+with contextlib.suppress(ModuleNotFoundError):
+    import boto3
+    import botocore.config
+    import botocore.exceptions
 
 
 @pytest.fixture(scope="module")

@@ -14,14 +14,18 @@ import sys
 import threading
 import uuid
 
+import apus
 import pytest
-from conftest import until
-from test_testing_parity import apus, cluster, module_node, wait_for_task  # noqa: F401
+from apus.process_state import process_state
+from backends import cluster, module_node, wait_for_task  # noqa: F401
+from harness import until
+
+pytestmark = pytest.mark.python_versions
 
 effects = collections.Counter()
 observed = []
 bodies = {}
-needs_task_group = pytest.mark.skipif(sys.version_info < (3, 11), reason="asyncio.TaskGroup is new in Python 3.11")
+needs_task_group = pytest.mark.skipif(sys.version_info < (3, 11), reason="needs Python 3.11")
 
 
 @dataclasses.dataclass
@@ -345,11 +349,11 @@ def test_a_codec_encodes_the_checkpoint_and_the_files(cluster, monkeypatch):
         assert observed
         return values == ["sesame" * 450, "sesame"]
 
-    monkeypatch.setattr(apus.codec, "_installed_codec", plain := apus.codec.current_codec())
+    monkeypatch.setattr(process_state, "codec", None)
     apus.use_codec(base64.b85encode, base64.b85decode)
     task = run(cluster, body, max_retries=0)
     with monkeypatch.context() as patch:
-        patch.setattr(apus.codec, "_installed_codec", plain)
+        patch.setattr(process_state, "codec", None)
         (file,) = step_file_sizes(cluster, task)
         stored = f"{cluster.client.task(task['id'])['checkpoint']} {cluster.client.download(file)}"
     assert stored.count("apus:encoded") == 2 and "sesame" not in stored and "large" not in stored

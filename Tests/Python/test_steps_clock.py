@@ -4,8 +4,9 @@ import asyncio
 import collections
 import datetime
 
+import apus
 import pytest
-from test_testing_parity import Cluster, apus
+from apus.testing import Cluster
 
 WEEK = datetime.timedelta(weeks=1)
 LARGE = "x" * 5000

@@ -8,12 +8,14 @@ import http.server
 import signal
 import threading
 
+import apus
 import pytest
 from clusters import Nodes
-from conftest import free_port, until
+from harness import free_port, until
 from test_process_worker import start_worker  # noqa: F401
-from test_testing_parity import apus
 from test_tokens import token  # noqa: F401
+
+pytestmark = pytest.mark.second_tier
 
 TASKS = """
     import os, pathlib, sys, time, urllib.request

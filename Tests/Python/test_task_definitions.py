@@ -7,13 +7,14 @@ import socket
 import subprocess
 import sys
 
-import pytest
-from conftest import LIBRARY
-
-sys.path.insert(0, str(LIBRARY.parent))
 import apus
 import apus.testing
+import pytest
 from apus import declare
+from apus.process_state import process_state
+from harness import LIBRARY, only_tasks
+
+pytestmark = pytest.mark.python_versions
 
 DAY = datetime.date(2026, 1, 2)
 
@@ -84,7 +85,7 @@ def test_callables_that_cannot_work_are_rejected():
         registry.task(Calendar().advance)
 
 
-@pytest.mark.skipif(sys.version_info < (3, 14), reason="annotations are evaluated lazily since Python 3.14")
+@pytest.mark.skipif(sys.version_info < (3, 14), reason="needs Python 3.14")
 def test_a_lazy_annotation_may_name_a_later_class(tmp_path):
     (tmp_path / "shop.py").write_text("""
 import dataclasses, functools
@@ -115,17 +116,16 @@ with __import__("apus.testing").testing.Cluster():
     assert [task.submit(Size(1)).result() for task in (typed, chunked, cached)] == [Size(1)] * 3 and raw.submit({"width": 1}).result() == 1
 """)
     completed = subprocess.run(
-        [sys.executable, "-B", "shop.py"], cwd=tmp_path, env={"PYTHONPATH": str(LIBRARY.parent)}, capture_output=True, text=True, check=False
+        [sys.executable, "-B", "shop.py"], cwd=tmp_path, env={"PYTHONPATH": str(LIBRARY)}, capture_output=True, text=True, check=False
     )
     assert (completed.returncode, completed.stderr) == (0, "")
 
 
 @pytest.fixture
-def default_registry(monkeypatch):
+def default_registry():
     """The default registry, emptied for one test."""
-    monkeypatch.setattr(apus.registry.default_registry, "definitions", {})
-    monkeypatch.setattr(apus.registry.default_registry, "handlers", {})
-    return apus.registry.default_registry
+    with only_tasks():
+        yield apus.registry.default_registry
 
 
 def test_the_handle_of_a_bound_method_can_be_pickled(default_registry):
@@ -182,7 +182,7 @@ def test_an_invalid_schedule_is_rejected_at_import(schedule, message):
 
 
 def test_a_codec_encodes_the_arguments_of_a_schedule(monkeypatch):
-    monkeypatch.setattr(apus.codec, "_installed_codec", apus.codec.current_codec())
+    monkeypatch.setattr(process_state, "codec", None)
     apus.use_codec(lambda data: data[::-1], lambda data: data[::-1])
     payload = schedules_of(apus.every(60, args=[7]))["report"]["task"]["payload"]
     assert list(payload) == ["apus:encoded"] and apus.codec.current_codec().read(payload) == {"days": 7}

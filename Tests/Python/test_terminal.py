@@ -10,7 +10,7 @@ import subprocess
 import termios
 
 import pytest
-from conftest import BINARY, Node, until
+from harness import BINARY, Node, until
 
 LONGEST_NAME = "customers.switzerland.enterprise.monthly.statements.and.invoice"
 

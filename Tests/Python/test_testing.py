@@ -11,12 +11,11 @@ import textwrap
 import threading
 import time
 
-import pytest
-
-sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[2] / "Sources/Clients/python"))
-
 import apus
+import pytest
 from apus.testing import Cluster, NotInMemory
+
+pytestmark = pytest.mark.portable
 
 runs = []
 

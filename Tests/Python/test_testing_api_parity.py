@@ -1,15 +1,10 @@
 """The in-memory cluster and a real node must return identical responses to the same requests, including error messages."""
 
 import json
-import pathlib
 import re
-import sys
-
-import pytest
-
-sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[2] / "Sources/Clients/python"))
 
 import apus
+import pytest
 from apus.testing import Cluster
 
 UNKNOWN_ID = "01a29967-ed9a-755c-8000-0cc7218ee5ae"

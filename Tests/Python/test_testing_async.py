@@ -5,9 +5,12 @@ import contextlib
 import math
 import time
 
+import apus
 import pytest
-from conftest import free_port
-from test_testing_parity import Cluster, apus
+from apus.testing import Cluster
+from harness import free_port
+
+pytestmark = pytest.mark.portable
 
 
 @pytest.fixture
@@ -56,6 +59,7 @@ def test_a_task_uses_a_stream_of_the_test(worker, how, in_thread):
     asyncio.run(asyncio.to_thread(asyncio.run, main()) if in_thread else main())
 
 
+@pytest.mark.second_tier
 def test_a_task_shares_an_sqlalchemy_engine_with_the_test(worker, tmp_path):
     pytest.importorskip("aiosqlite")
     sqlalchemy, extension = pytest.importorskip("sqlalchemy"), pytest.importorskip("sqlalchemy.ext.asyncio")

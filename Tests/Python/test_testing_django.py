@@ -6,9 +6,11 @@ import subprocess
 import sys
 
 import pytest
-from conftest import until
 from django_projects import FILES as PROJECT_FILES
 from django_projects import project_fixture  # noqa: F401
+from harness import until
+
+pytestmark = pytest.mark.second_tier
 
 FILES = {
     "settings.py": """
@@ -123,7 +125,7 @@ def python(request, tmp_path_factory):
     is_new = "import sys; sys.exit(sys.version_info < (3, 12))"
     found = next((path for path in candidates if subprocess.run([path, "-c", is_new], capture_output=True, check=False).returncode == 0), None)
     if not found:
-        pytest.skip("Python 3.12 or later is not installed")
+        pytest.skip("needs Python 3.12")
     directory = tmp_path_factory.mktemp("django")
     subprocess.run([found, "-m", "venv", "--without-pip", directory], check=True)
     subprocess.run(

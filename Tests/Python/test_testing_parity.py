@@ -1,20 +1,18 @@
 """Tests that run against both the in-memory cluster and a real node, because programs must see the same behavior in both."""
 
+# ruff: noqa: F811  Imported fixtures are shadowed by the parameters that request them.
+
 import asyncio
 import dataclasses
 import datetime
 import decimal
 import json
 import pathlib
-import sys
-
-import pytest
-from conftest import until
-
-sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[2] / "Sources/Clients/python"))
 
 import apus
-from apus.testing import Cluster, Node
+import pytest
+from backends import cluster, module_node, wait_for_task  # noqa: F401
+from harness import until
 
 FINAL_STATUSES = ("completed", "failed", "cancelled", "expired")
 seen = []
@@ -79,46 +77,9 @@ def both_sum(rows: list[int]) -> list[int]:
     return [row + 1 for row in rows]
 
 
-class InMemoryBackend:
-    def __init__(self, cluster):
-        self.client = cluster.client
-        self.advance_clock = lambda: cluster.advance(seconds=1)
-
-
-class RealNodeBackend:
-    def __init__(self, node):
-        self.client = node.client
-        self.advance_clock = lambda: None
-
-
-@pytest.fixture(scope="module")
-def module_node(tmp_path_factory):
-    with Node(tmp_path_factory.mktemp("both")) as node:
-        yield node
-
-
-@pytest.fixture(params=["memory", "node"])
-def cluster(request, monkeypatch):
+@pytest.fixture(autouse=True)
+def no_earlier_payloads():
     seen.clear()
-    if request.param == "memory":
-        with Cluster() as cluster:
-            yield InMemoryBackend(cluster)
-    else:
-        node = request.getfixturevalue("module_node")
-        monkeypatch.setenv("APUS_URL", node.url)
-        yield RealNodeBackend(node)
-
-
-def wait_for_task(cluster, id):
-    """Waits for the task to finish and returns it."""
-
-    def poll():
-        task = cluster.client.task(id, wait=1)
-        if task["status"] not in FINAL_STATUSES:
-            cluster.advance_clock()
-        return task["status"] in FINAL_STATUSES and task
-
-    return until(poll, f"task {id} has ended")
 
 
 def parse_timestamp(text):

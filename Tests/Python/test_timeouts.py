@@ -9,8 +9,10 @@ import sqlite3
 import threading
 
 import pytest
-from conftest import free_port
 from faulty_servers import CLIENTS, Server, accepting, apus, full_backlog, silent, trickling
+from harness import free_port
+
+pytestmark = pytest.mark.portable
 
 both_clients = pytest.mark.parametrize("new_client", CLIENTS.values(), ids=CLIENTS)
 registry = apus.Registry()
@@ -113,9 +115,9 @@ def test_submit_timeout_never_reaches_a_node(node, monkeypatch):
 def test_the_environment_sets_the_timeout_of_all_clients(monkeypatch):
     with Server(silent) as server:
         monkeypatch.setenv("APUS_URL", server.url)
-        assert apus.Client().timeout == apus.AsyncClient().timeout == apus.client.default_client().timeout == 30
+        assert apus.Client().timeout == apus.AsyncClient().timeout == apus.operations.default_operations().timeout == 30
         monkeypatch.setenv("APUS_TIMEOUT", "0.2")
-        assert apus.Client().timeout == apus.AsyncClient().timeout == apus.client.default_client().timeout == 0.2
+        assert apus.Client().timeout == apus.AsyncClient().timeout == apus.operations.default_operations().timeout == 0.2
         assert apus.Client(timeout=7).timeout == 7
         with pytest.raises(apus.Unavailable):
             unbounded.submit()

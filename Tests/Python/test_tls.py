@@ -15,8 +15,10 @@ import threading
 import time
 
 import pytest
-from conftest import BINARY, PROJECT, Program, free_port, until
+from harness import BINARY, PROJECT, Program, free_port, until
 from pki import Authority
+
+pytestmark = pytest.mark.second_tier
 
 ENVIRONMENT = {name: value for name, value in os.environ.items() if not name.startswith("APUS_") and name != "SSL_CERT_FILE"}
 SECURITY_MANUAL = (PROJECT / "Sources/Apus/Documentation.docc/Security.md").read_text()

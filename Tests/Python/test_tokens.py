@@ -45,7 +45,6 @@ def test_clients_and_workers_send_their_token(node, run, token):
             print("refused", error.status)
         """,
         token,
-        with_package=True,
     )
     assert program.wait_for_exit() == 0, program.output
     assert all(line in program.output for line in ("result shop", "async shop", "refused 403")), program.output

@@ -18,11 +18,10 @@ import sys
 import typing
 import uuid
 
-import pytest
-from conftest import LIBRARY
-
-sys.path.insert(0, str(LIBRARY.parent))
 import apus
+import pytest
+
+pytestmark = pytest.mark.python_versions
 
 
 class Color(enum.Enum):
@@ -194,7 +193,7 @@ def test_json_from_other_languages_is_converted(kind: typing.Any, payload: typin
         (tuple[int, int], (1, 2, 3), "f(value): must have 2 elements, got 3"),
         (typing.Literal["a", 1], "b", "f(value): must be 'a' or 1, got 'b'"),
         (typing.Any, {1}, "f(value) is of type set, which JSON cannot represent"),
-        pytest.param(Marked, {}, "f(value).street is missing", marks=pytest.mark.skipif(sys.version_info < (3, 11), reason="it has no `Required`")),
+        pytest.param(Marked, {}, "f(value).street is missing", marks=pytest.mark.skipif(sys.version_info < (3, 11), reason="needs Python 3.11")),
     ],
 )
 def test_an_error_names_the_field(kind: typing.Any, value: typing.Any, message: str) -> None:

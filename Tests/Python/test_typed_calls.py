@@ -3,8 +3,11 @@
 import json
 import signal
 
-from conftest import until
+import pytest
+from harness import until
 from test_client_responses import Handler, StubServer
+
+pytestmark = pytest.mark.portable
 
 SHOP = """
     import dataclasses, datetime, decimal, os, pathlib, sys, time
@@ -52,7 +55,7 @@ def test_typed_calls_return_typed_results(run):
             error = failed.task["error"]
             assert failed.task["attempt"] == 1 and error["type"] == "KeyError", failed.task
             lines = error["message"].splitlines()
-            assert "program.py" in lines[1] and "in charge" in lines[1] and "apus.py" not in error["message"], error
+            assert "program.py" in lines[1] and "in charge" in lines[1] and "/apus/" not in error["message"], error
         later = resize.with_options(delay=datetime.timedelta(hours=1), queue=apus.Queue("images")).submit(pathlib.Path("a.png"))
         assert later.status() == "scheduled" and client.task(later.id)["queue"] == "images"
         try:
@@ -65,7 +68,6 @@ def test_typed_calls_return_typed_results(run):
         assert [task.result().width for task in many[::100]] == list(range(2, 1203, 100)) and len({task.id for task in many}) == 1201
         print("all of it works")
     """,
-        with_package=True,
     )
     assert program.wait_for_exit() == 0 and "all of it works" in program.output, program.output
 
@@ -96,7 +98,6 @@ def test_a_typed_call_is_accepted_before_any_worker_has_started(run):
     with apus.default_worker().running():
         print(first.result(), *(task.result() for task in others))
     """,
-        with_package=True,
     )
     assert program.wait_for_exit() == 0 and program.output.strip() == "2 4 4", program.output
 
@@ -140,7 +141,6 @@ def test_a_batch_whose_response_is_lost_is_resent_with_the_same_keys(run):
             print(refused)
         """,
             url=stub.url,
-            with_package=True,
         )
         assert program.wait_for_exit() == 0, program.output
     assert program.output.splitlines() == ["['1', '2']", "größe.call({'width': 3}): no such queue"]
@@ -166,7 +166,6 @@ def test_a_chunk_of_tasks_is_one_call(run, node):
 
     apus.work(sys.argv[1], slots=1)
     """,
-        with_package=True,
     )
     node.submit("alone")
     first = node.submit("insert", 0)
@@ -205,15 +204,15 @@ def test_a_resumed_loop_continues_where_the_last_attempt_stopped(run, node):
         complete_lines = program.output.rpartition("\n")[0]
         return [(int(line.split()[1]), float(line.split()[2])) for line in complete_lines.splitlines() if line.startswith("row ")]
 
-    killed = run(source, with_package=True)
+    killed = run(source)
     task = node.submit("load", {})
     until(lambda: len(rows(killed)) > 400, "the first worker makes progress")
     killed.kill()
-    terminated = run(source, with_package=True)
+    terminated = run(source)
     until(lambda: len(rows(terminated)) > 50, "the second worker makes progress")
     terminated.process.send_signal(signal.SIGTERM)
     assert terminated.wait_for_exit() == 0, terminated.output
-    last = run(source, with_package=True)
+    last = run(source)
     assert node.wait_for_task(task)["status"] == "completed"
     assert "first" not in terminated.output + last.output
     before, between, after = rows(killed), rows(terminated), rows(last)

@@ -8,7 +8,7 @@ import subprocess
 import sys
 
 import pytest
-from conftest import LIBRARY, PROJECT
+from harness import LIBRARY, PROJECT
 
 #: mypy must report exactly the lines that end with `# wrong`.
 SAMPLE = """
@@ -154,7 +154,7 @@ def test_mypy_reports_exactly_the_marked_lines(tmp_path: pathlib.Path) -> None:
     completed = subprocess.run(
         [mypy, "--strict", "--no-error-summary", "--cache-dir", tmp_path / "cache", "--python-version", "3.10", "sample.py"],
         cwd=tmp_path,
-        env=os.environ | {"MYPYPATH": str(LIBRARY.parent)},
+        env=os.environ | {"MYPYPATH": str(LIBRARY)},
         capture_output=True,
         text=True,
         timeout=300,

@@ -5,7 +5,7 @@ import os
 import subprocess
 import sys
 
-from conftest import LIBRARY
+from harness import LIBRARY
 from test_client_responses import Handler, StubServer
 
 SHOP = """
@@ -70,7 +70,7 @@ def declare(directory, source, *arguments, url="http://127.0.0.1:1", file="shop/
         text=True,
         timeout=120,
         check=False,
-        env=os.environ | {"PYTHONPATH": f"{LIBRARY.parent}:{directory}", "APUS_URL": url} | variables,
+        env=os.environ | {"PYTHONPATH": f"{LIBRARY}:{directory}", "APUS_URL": url} | variables,
     )
     return completed.returncode, completed.stdout + completed.stderr
 

@@ -1,16 +1,12 @@
 """How functions are mapped to task type names, and how name conflicts are handled."""
 
-import pathlib
 import subprocess
 import sys
 
-import pytest
-
-sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[2] / "Sources/Clients/python"))
-
 import apus
+import pytest
 from apus.testing import Cluster, NotInMemory
-from conftest import LIBRARY
+from harness import LIBRARY
 
 
 def test_the_library_lists_the_same_built_in_types_as_a_node(node):
@@ -88,7 +84,7 @@ if __name__ == "__main__":
     print(worker.call("first", {}), worker.call("first", {}))
 """)
     completed = subprocess.run(
-        [sys.executable, "-B", "shop.py"], cwd=tmp_path, env={"PYTHONPATH": str(LIBRARY.parent)}, capture_output=True, text=True, check=False
+        [sys.executable, "-B", "shop.py"], cwd=tmp_path, env={"PYTHONPATH": str(LIBRARY)}, capture_output=True, text=True, check=False
     )
     assert (completed.stdout, completed.stderr) == ("around\naround\n__main__ __main__\n", "")
 

@@ -4,7 +4,7 @@ import concurrent.futures
 import datetime
 import itertools
 
-from conftest import until
+from harness import until
 
 
 def run_now(nodes, id):

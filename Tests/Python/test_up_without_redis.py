@@ -5,7 +5,7 @@ import os
 import subprocess
 
 import pytest
-from conftest import BINARY, until
+from harness import BINARY, until
 
 
 @pytest.fixture

@@ -2,14 +2,13 @@
 
 import dataclasses
 import enum
-import sys
 import typing
 
-import pytest
-from conftest import LIBRARY, until
-
-sys.path.insert(0, str(LIBRARY.parent))
 import apus
+import pytest
+from harness import until
+
+pytestmark = pytest.mark.portable
 
 
 class Carrier(enum.Enum):

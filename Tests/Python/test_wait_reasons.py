@@ -1,6 +1,6 @@
 """The explanations that `/api/tasks/{id}/why` gives for a waiting task."""
 
-from conftest import until
+from harness import until
 
 SLOW = """
     import sys, threading

@@ -11,10 +11,14 @@ import os
 import time
 import uuid
 
+import apus
 import pytest
-from conftest import until
+from apus.process_state import process_state
+from backends import cluster, module_node, wait_for_task  # noqa: F401
+from harness import until
 from test_process_worker import start_worker  # noqa: F401
-from test_testing_parity import apus, cluster, module_node, wait_for_task  # noqa: F401
+
+pytestmark = pytest.mark.portable
 
 calls = []
 
@@ -316,7 +320,7 @@ def test_an_invalid_workflow_is_rejected_before_any_part_is_sent(monkeypatch):
 
 
 def test_a_codec_encodes_batches_signals_nested_workflows_and_retry_payloads(cluster, monkeypatch):
-    monkeypatch.setattr(apus.codec, "_installed_codec", apus.codec.current_codec())
+    monkeypatch.setattr(process_state, "codec", None)
     # Like a real cipher, this codec produces different bytes on every call.
     apus.use_codec(lambda text: os.urandom(4) + base64.b85encode(text), lambda data: base64.b85decode(data[4:]))
     (batch,) = {flow_index.submit([Box(item)]) for item in (4711001, 13, 4711002)}
@@ -338,7 +342,7 @@ def test_a_codec_encodes_batches_signals_nested_workflows_and_retry_payloads(clu
     with pytest.raises(ValueError, match="use client.retry"):
         cluster.client.call("POST", f"/api/workflows/{handle.id}/retry", {"tasks": {}})
 
-    monkeypatch.setattr(apus.codec, "_installed_codec", apus.codec.PlainCodec())
+    monkeypatch.setattr(process_state, "codec", None)
     for task in cluster.client.call("GET", "/api/tasks?limit=12")["tasks"]:
         kept = cluster.client.task(task["id"])
         assert not any(secret in f"{[kept['payload'], kept['result']]}" for secret in ("sesame", "471100"))

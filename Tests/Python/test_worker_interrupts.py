@@ -1,16 +1,13 @@
 """`apus.work()` logs its activity, and interrupts attempts that were cancelled, timed out or are being shut down."""
 
-import pathlib
 import signal
-import sys
 import textwrap
 
-import pytest
-from conftest import until
-
-sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[2] / "Sources/Clients/python"))
-
 import apus
+import pytest
+from harness import until
+
+pytestmark = pytest.mark.python_versions
 
 WORK = """
     import asyncio, sys, time
@@ -50,7 +47,7 @@ WORK = """
 
 
 def test_async_functions_are_cancelled_immediately(run, node):
-    program = run(WORK, "0.5", with_package=True)
+    program = run(WORK, "0.5")
     cancelled = node.submit("rest", {"name": "cancelled"})
     program.wait_for_output("begun cancelled")
     node.request("DELETE", f"/api/tasks/{cancelled}")
@@ -71,7 +68,7 @@ def test_async_functions_are_cancelled_immediately(run, node):
 
 
 def test_the_worker_logs_startup_failures_and_shutdown(run, node):
-    program = run(WORK, "5", with_package=True)
+    program = run(WORK, "5")
     node.submit("go_wrong", max_retries=0)
     program.wait_for_output("serves block, checks, go_wrong, rest")
     program.wait_for_output("OSError: the bank is unavailable")
@@ -84,7 +81,7 @@ def test_the_worker_logs_startup_failures_and_shutdown(run, node):
 
 
 def test_the_logging_configuration_of_the_program_is_kept(run, node):
-    program = run("import logging\nlogging.basicConfig(format='mine: %(message)s')\n" + textwrap.dedent(WORK), "5", with_package=True)
+    program = run("import logging\nlogging.basicConfig(format='mine: %(message)s')\n" + textwrap.dedent(WORK), "5")
     node.submit("go_wrong", max_retries=0)
     program.wait_for_output("mine: task go_wrong")
     assert "serves" not in program.output
@@ -92,7 +89,7 @@ def test_the_logging_configuration_of_the_program_is_kept(run, node):
 
 @pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGTERM])
 def test_a_second_signal_releases_running_tasks(run, node, number):
-    program = run(WORK, "600", with_package=True)
+    program = run(WORK, "600")
     task = node.submit("block")
     program.wait_for_output("begun")
     program.process.send_signal(signal.SIGINT)

@@ -4,8 +4,10 @@ import re
 import signal
 
 import pytest
-from conftest import Program, until
+from harness import Program, until
 from test_process_worker import Worker, start_worker  # noqa: F401
+
+pytestmark = pytest.mark.portable
 
 KINDS = ["plain", "async", "decorated", "thread", "chunk", "async_chunk", "thread_chunk"]
 ASYNC_KINDS = {"async", "decorated", "async_chunk"}

@@ -6,8 +6,10 @@ import resource
 import signal
 
 import pytest
-from conftest import until
+from harness import until
 from test_process_worker import start_worker  # noqa: F401
+
+pytestmark = pytest.mark.second_tier
 
 MAIN = """
     if __name__ == "__main__":
@@ -62,7 +64,7 @@ def test_a_stop_does_not_wait_for_a_thread_that_has_timed_out(run, node):
         """
     import apus, sys, time
 
-    post, requests = apus.Link.post, []
+    post, requests = apus.transport.link.Link.post, []
 
     def count(link, path, *arguments):
         requests.append(path)
@@ -76,7 +78,7 @@ def test_a_stop_does_not_wait_for_a_thread_that_has_timed_out(run, node):
         print("few requests:", len(requests) < 10, flush=True)
         time.sleep(600)
 
-    apus.Link.post = count
+    apus.transport.link.Link.post = count
     """
         + MAIN
     )

@@ -4,7 +4,7 @@ import signal
 import time
 
 import pytest
-from conftest import until
+from harness import until
 
 UNRESPONSIVE_WORKER = """
     import asyncio, concurrent.futures, logging, sys, threading, time
@@ -132,7 +132,7 @@ def test_the_worker_exits_if_its_reporter_thread_crashes(run, node):
 
         worker = apus.Worker(sys.argv[1])
         worker.task("unheard")(lambda: 1)
-        apus.Reporter.add = broken
+        apus.worker.reporter.Reporter.add = broken
         worker.run()
         """)
     node.submit("unheard")
@@ -168,14 +168,14 @@ def test_a_stop_just_before_a_lease_request_is_not_missed(run):
 
         worker = apus.Worker(sys.argv[1], stop_seconds=float("inf"))
         worker.task("heard")(lambda: 1)
-        post, requests = apus.Link.post, []
+        post, requests = apus.transport.link.Link.post, []
 
         def stop_first(self, *arguments, **more):
             requests.append(1)
             if len(requests) == 2: worker.stop()
             return post(self, *arguments, **more)
 
-        apus.Link.post = stop_first
+        apus.transport.link.Link.post = stop_first
         worker.run()
         """)
     assert program.wait_for_exit(10) == 0, program.output

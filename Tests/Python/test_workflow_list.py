@@ -3,7 +3,7 @@
 import re
 
 import pytest
-from conftest import Node, until
+from harness import Node, until
 
 
 @pytest.fixture(scope="module")

@@ -1,0 +1,178 @@
+"""Real nodes, and user programs that run against them.
+
+Tests import these helpers from here, because the module name `conftest` is ambiguous when pytest collects several directories.
+"""
+
+import contextlib
+import json
+import os
+import pathlib
+import signal
+import socket
+import subprocess
+import sys
+import textwrap
+import time
+import unittest.mock
+import urllib.error
+import urllib.request
+
+from apus.registry import default_registry
+
+PROJECT = pathlib.Path(__file__).resolve().parents[2]
+#: The directory that contains the package.
+LIBRARY = PROJECT / "Sources/Clients/python"
+BINARY = os.path.abspath(os.environ.get("APUS_TEST_BINARY", PROJECT / ".build/debug/apus"))
+
+
+def until(condition, description, seconds=30):
+    """Polls `condition` until it returns a truthy value, and returns that value. Fails after `seconds`."""
+    deadline = time.monotonic() + seconds
+    while not (result := condition()):
+        assert time.monotonic() < deadline, f"not within {seconds} s: {description}"
+        time.sleep(0.02)
+    return result
+
+
+RESERVED_SOCKETS = []
+
+
+def free_port():
+    """Reserves a loopback port. The socket stays bound without listening, so only a server that sets SO_REUSEADDR can use the port."""
+    reserved = socket.socket()
+    reserved.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+    reserved.bind(("127.0.0.1", 0))
+    RESERVED_SOCKETS.append(reserved)
+    return reserved.getsockname()[1]
+
+
+class Node:
+    """A single-node cluster."""
+
+    def __init__(self, directory, binary=BINARY):
+        self.directory = directory
+        self.submitted = []
+        for _ in range(5):
+            self.url = f"http://127.0.0.1:{free_port()}"
+            with open(directory / "log", "ab") as log:
+                self.process = subprocess.Popen(
+                    [binary, "node", "--http", self.url[7:], "--peer", f"127.0.0.1:{free_port()}", "--data", directory / "data", "--slots", "4"],
+                    stdout=log,
+                    stderr=log,
+                )
+            # The gossip port is not reserved. If another process has it, the node exits and the loop tries new ports.
+            until(lambda: self.process.poll() is not None or self.is_ready(), "the node is ready")
+            if self.process.poll() is None:
+                return
+        raise AssertionError((directory / "log").read_text())
+
+    def is_ready(self):
+        try:
+            return self.request("GET", "/readyz") is not None
+        except OSError:
+            return False
+
+    def request(self, method, path, body=None):
+        data = None if body is None else json.dumps(body).encode()
+        request = urllib.request.Request(self.url + path, data, {"Content-Type": "application/json"}, method=method)
+        with urllib.request.urlopen(request, timeout=90) as response:
+            return json.loads(response.read() or b"{}")
+
+    def submit(self, task_type, payload=None, **options):
+        """Submits a task and returns its id. Retries until a worker has polled for the type, because the node rejects unknown types."""
+
+        def try_submit():
+            try:
+                self.submitted.append(self.request("POST", "/api/tasks", {"task_type": task_type, "payload": payload, **options})["id"])
+                return self.submitted[-1]
+            except urllib.error.HTTPError as error:
+                assert error.code == 422, error.read()
+
+        return until(try_submit, f"a worker serves {task_type}")
+
+    def task(self, id, wait=0):
+        return self.request("GET", f"/api/tasks/{id}?wait={wait}")
+
+    def wait_for_task(self, id, within=60):
+        """Waits for the task to finish and returns it."""
+        try:
+            return until(lambda: (task := self.task(id, wait=5))["status"] in ("completed", "failed", "cancelled") and task, f"{id} finishes", within)
+        except AssertionError as error:
+            raise AssertionError(f"{error}: {self.request('GET', f'/api/tasks/{id}/events')}") from None
+
+    def cancel_all(self):
+        """Cancels all submitted tasks, so that the next test's worker does not receive them."""
+        while self.submitted:
+            try:
+                self.request("DELETE", f"/api/tasks/{self.submitted.pop()}")
+            except urllib.error.HTTPError as error:
+                assert error.code == 409, error.read()
+
+    def stop(self):
+        self.process.terminate()
+        try:
+            self.process.wait(20)
+        except subprocess.TimeoutExpired:
+            self.process.kill()
+            self.process.wait()
+
+
+def program_environment(library=LIBRARY):
+    """The environment of a program that imports `apus` from the directory `library`, and writes whole lines."""
+    paths = [str(library), os.environ.get("PYTHONPATH"), str(pathlib.Path(__file__).resolve().with_name("line_buffering"))]
+    return os.environ | {"PYTHONPATH": os.pathsep.join(filter(None, paths))}
+
+
+class Program:
+    """A user program that runs in its own directory. `library` is the directory that contains its `apus` package or `apus.py`."""
+
+    def __init__(self, directory, source, *arguments, python=sys.executable, library=LIBRARY):
+        self.directory = directory
+        (directory / "program.py").write_text(textwrap.dedent(source))
+        self.log = directory / "output"
+        with open(self.log, "wb") as log:
+            self.process = subprocess.Popen(
+                [python, "-u", "-B", "program.py", *arguments],
+                cwd=directory,
+                stdout=log,
+                stderr=log,
+                start_new_session=True,
+                env=program_environment(library),
+            )
+        self.pid = self.process.pid
+
+    @property
+    def output(self):
+        return self.log.read_text()
+
+    def wait_for_output(self, text, seconds=30):
+        """Waits for an output line that contains `text`, and returns the line."""
+
+        def find_line():
+            assert text in self.output or self.process.poll() is None, f"the program exited without printing {text!r}:\n{self.output}"
+            return next((line for line in self.output.splitlines() if text in line), None)
+
+        return until(find_line, f"{text!r} in:\n{self.output}", seconds)
+
+    def wait_for_exit(self, seconds=60):
+        """Waits for the program to exit and returns its exit code."""
+        try:
+            return self.process.wait(seconds)
+        except subprocess.TimeoutExpired:
+            raise AssertionError(f"the program did not exit within {seconds} s:\n{self.output}") from None
+
+    def kill(self):
+        """Kills the program's process group, which includes its child processes."""
+        with contextlib.suppress(ProcessLookupError):
+            os.killpg(self.pid, signal.SIGKILL)
+        self.process.wait()
+
+
+@contextlib.contextmanager
+def only_tasks(definitions=(), handlers=()):
+    """Replaces the tasks of the default registry."""
+    with (
+        unittest.mock.patch.dict(default_registry.definitions, definitions, clear=True),
+        unittest.mock.patch.dict(default_registry.handlers, handlers, clear=True),
+    ):
+        yield
