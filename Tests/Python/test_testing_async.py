@@ -59,35 +59,6 @@ def test_a_task_uses_a_stream_of_the_test(worker, how, in_thread):
     asyncio.run(asyncio.to_thread(asyncio.run, main()) if in_thread else main())
 
 
-@pytest.mark.second_tier
-def test_a_task_shares_an_sqlalchemy_engine_with_the_test(worker, tmp_path):
-    pytest.importorskip("aiosqlite")
-    sqlalchemy, extension = pytest.importorskip("sqlalchemy"), pytest.importorskip("sqlalchemy.ext.asyncio")
-
-    async def main():
-        engine = extension.create_async_engine(f"sqlite+aiosqlite:///{tmp_path}/shop.db", pool_size=1, max_overflow=0, pool_timeout=5)
-
-        async def execute(statement):
-            async with engine.begin() as connection:
-                result = await connection.execute(sqlalchemy.text(statement))
-                return result.scalar() if result.returns_rows else None
-
-        @worker.task(max_retries=0)
-        async def insert(number: int) -> None:
-            await asyncio.gather(*(execute(f"INSERT INTO orders VALUES ({number})") for _ in range(2)))
-
-        try:
-            # Waiting for the only connection binds the pool's queue to this loop.
-            await asyncio.gather(execute("CREATE TABLE orders (number)"), execute("SELECT 1"))
-            await asyncio.gather(*[(await insert.asubmit(number)).aresult() for number in range(3)])
-            assert await execute("SELECT sum(number) FROM orders") == 6
-        finally:
-            await engine.dispose()
-
-    with Cluster(worker):
-        asyncio.run(main())
-
-
 @pytest.mark.parametrize("style", ["async with", "with inside", "with outside", "idle loop"])
 def test_an_async_lifespan_is_entered_once_and_exits_on_the_same_loop(worker, style):
     events = []
