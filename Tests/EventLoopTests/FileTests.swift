@@ -66,11 +66,15 @@ struct FileTests {
         }
     }
 
-    @Test(.enabled(if: geteuid() != 0, "root can write to read-only files"))
-    func replaceFailsInReadOnlyDirectory() async throws {
+    @Test func replaceFailsInReadOnlyDirectory() async throws {
         try await withTemporaryDirectory { directory in
             chmod(directory, 0o500)
             defer { chmod(directory, 0o700) }
+            // Root may write anywhere, so this thread accesses files as nobody. For other users, the call has no effect.
+            let symbol = try #require(dlsym(nil, "setfsuid") as UnsafeMutableRawPointer?)
+            let setFileSystemUser = unsafeBitCast(symbol, to: (@convention(c) (uid_t) -> Int32).self)
+            _ = setFileSystemUser(65534)
+            defer { _ = setFileSystemUser(geteuid()) }
             let error = #expect(throws: SystemError.self) {
                 try DurableFile.replaceFile(at: directory + "/f", with: [1])
             }

@@ -37,4 +37,24 @@ import Testing
         cluster.world.run(for: .milliseconds(500))
         #expect(runs.count { $0.node != victim } == 2)
     }
+
+    enum Silence: CaseIterable { case powerLoss, partition, pause }
+
+    /// No peer can prove that a silent node has stopped, so its tasks wait for gossip's timeout and then for its permit to
+    /// expire.
+    @Test(arguments: Silence.allCases) func aSilentNodesTasksRestartWithinFourSeconds(_ silence: Silence) throws {
+        let victim = try #require(Silence.allCases.firstIndex(of: silence))
+        try submit(2, milliseconds: 60_000, at: victim)
+        cluster.world.run(for: .seconds(1))
+        try #require(runs.map(\.node) == [victim, victim])
+        switch silence {
+        case .powerLoss: cluster.world.nodes[victim].crash(.powerLoss)
+        case .partition: cluster.world.network.partition([[victim], (0..<3).filter { $0 != victim }])
+        case .pause: cluster.world.nodes[victim].pause()
+        }
+        cluster.world.run(for: .seconds(2))
+        #expect(runs.count == 2, "the silent node's permit is still valid")
+        cluster.world.run(for: .seconds(2))
+        #expect(runs.count { $0.node != victim } == 2)
+    }
 }

@@ -96,7 +96,7 @@ def test_slow_smtp_server_does_not_block_other_tasks(node):
     node.await_completed(slow)
 
 
-@pytest.mark.long
+@pytest.mark.thorough
 def test_email_that_takes_over_a_minute_is_sent_once(node):
     (id,) = submit_email(node, 65)
     node.await_completed([id], 120)

@@ -13,7 +13,7 @@ def start_distant_nodes(network, milliseconds, loss=0, environment=()):
     return [machine.node("--peer", f"{machine.delayed_address}:9000", "--seeds", seeds, environment=environment) for machine in machines], relay
 
 
-@pytest.mark.parametrize("round_trip", [pytest.param(0.1, marks=pytest.mark.long), pytest.param(100, marks=pytest.mark.long), 600])
+@pytest.mark.parametrize("round_trip", [pytest.param(0.1, marks=pytest.mark.thorough), pytest.param(100, marks=pytest.mark.thorough), 600])
 def test_cluster_forms_and_fails_over_at_any_round_trip_time(network, round_trip):
     nodes, _ = start_distant_nodes(network, round_trip / 2)
     formed = await_healthy(nodes)

@@ -72,7 +72,7 @@ def stream_until_completed(proxy, id):
     return False
 
 
-@pytest.mark.long
+@pytest.mark.thorough
 def test_long_polls_and_idle_streams_outlast_proxy_timeouts(cluster):
     """By default, the proxies time out after 50 or 60 seconds without data from the server."""
 

@@ -4,7 +4,7 @@ import pytest
 from machines import run, wait_until
 
 
-@pytest.mark.long
+@pytest.mark.thorough
 def test_unreachable_event_subscribers_release_their_slots(network):
     node, client_machine = network.machine().node(), network.machine()
     wait_until(lambda: node.request("GET", "/readyz")[0] == 200, "the node is ready")

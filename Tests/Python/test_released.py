@@ -34,8 +34,9 @@ def library(request, tmp_path_factory):
     directory = tmp_path_factory.mktemp("library")
     tree = f"{RELEASES[request.param]}:{LIBRARY.relative_to(PROJECT)}"
     archive = subprocess.run(["git", "archive", tree], cwd=PROJECT, capture_output=True, check=False)
-    if archive.returncode != 0:
-        pytest.skip(f"this checkout lacks commit {RELEASES[request.param]}")
+    if archive.returncode != 0 and (PROJECT / ".git/shallow").exists():
+        pytest.skip("needs the history that a shallow clone lacks")
+    assert archive.returncode == 0, archive.stderr
     subprocess.run(["tar", "-x", "-C", directory], input=archive.stdout, check=True)
     return directory
 

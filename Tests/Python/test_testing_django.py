@@ -125,7 +125,7 @@ def python(request, tmp_path_factory):
     is_new = "import sys; sys.exit(sys.version_info < (3, 12))"
     found = next((path for path in candidates if subprocess.run([path, "-c", is_new], capture_output=True, check=False).returncode == 0), None)
     if not found:
-        pytest.skip("needs Python 3.12")
+        pytest.skip("needs an installed interpreter of Python 3.12 or later")
     directory = tmp_path_factory.mktemp("django")
     subprocess.run([found, "-m", "venv", "--without-pip", directory], check=True)
     subprocess.run(

@@ -41,7 +41,7 @@ import Testing
         }
     }
 
-    @Test(.enabled(if: RedisServer.valkey != nil, "valkey-server is not on the PATH"))
+    @Test(.enabled(if: RedisServer.valkey != nil, "needs valkey-server, which --thorough installs"))
     func valkeyInClusterModeStoresResults() async throws {
         try await withCluster(of: 2, program: try #require(RedisServer.valkey)) { servers in
             for server in servers { try await expectResultsAreStored(through: server) }

@@ -36,8 +36,10 @@ def test_a_failed_static_link_falls_back_to_dynamic_linking(package):
     wrapper.write_text(wrapper.read_text().replace("exec swift build", breakage))
     first = run_cluster(package, 'print("first")')
     assert (first.returncode, first.stdout) == (0, "first\n") and "static linking failed" in first.stderr, first.stderr
+    assert "-lmissing" in (package / ".build/release-build/apus.log").read_text()
     second = run_cluster(package, 'print("second")')
-    assert (second.returncode, second.stdout) == (0, "second\n") and "static linking failed" not in second.stderr, second.stderr
+    assert "-lmissing" not in (package / ".build/release-build/apus.log").read_text(), "the static link is tried only once"
+    assert (second.returncode, second.stdout) == (0, "second\n"), second.stderr
 
 
 def test_a_compiler_error_is_shown_and_does_not_disable_static_linking(package):

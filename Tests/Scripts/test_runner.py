@@ -1,4 +1,4 @@
-"""The scheduler of `scripts/test`, with real processes."""
+"""The scheduler and the summary of `scripts/test`, with real processes."""
 
 import os
 import pathlib
@@ -10,8 +10,10 @@ import pytest
 sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[2] / "scripts/testing"))
 
 import report
-from runner import PORTS_PER_STEP, Load, Runner, Step
+import skips
+from runner import NOT_RUN, PORTS_PER_JOB, Load, Runner, Step
 
+PROJECT = pathlib.Path(__file__).resolve().parents[2]
 SPIN = "while :; do :; done"
 
 
@@ -28,10 +30,10 @@ def run(logs, *steps, jobs=2):
 def test_failure_is_reported_and_skips_only_dependent_steps(tmp_path, capsys):
     broken = shell("broken", "echo 'error: the cause'; exit 3", follow_ups=lambda: [shell("follow-up", "true")])
     runner = run(tmp_path, broken, shell("dependent", "true", after=("broken",)), shell("other", "true"))
-    report.print_summary(runner)
+    assert not report.print_summary(runner, lambda reason: True)
     assert runner.failed and set(runner.results) == {"broken", "other"}
     output = capsys.readouterr().out
-    assert "skipped dependent" in output and "error: the cause" in output and "all passed" not in output
+    assert "not started: dependent" in output and "error: the cause" in output and "PASSED" not in output
 
 
 def test_follow_ups_are_listed_after_their_step_and_start_by_rank(tmp_path):
@@ -79,10 +81,56 @@ def test_waiting_steps_run_concurrently_with_separate_ports(tmp_path):
         for name, script in [("read", f"cat {pipe}"), ("write", f": >{pipe}")]
     ]
     runner = run(tmp_path, *ends)
-    assert not runner.failed and {int(result.output) for result in runner.results.values()} == {PORTS_PER_STEP, 2 * PORTS_PER_STEP}
+    assert not runner.failed and {int(result.output) for result in runner.results.values()} == {PORTS_PER_JOB, 2 * PORTS_PER_JOB}
 
 
 def test_steps_with_the_same_lock_do_not_overlap(tmp_path):
     """`mkdir` fails if the other step is between its two commands."""
     steps = [shell(name, f"mkdir {tmp_path}/held; sleep 0.3; rmdir {tmp_path}/held", lock="build") for name in "ab"]
     assert not run(tmp_path, *steps).failed
+
+
+def test_a_step_with_several_jobs_is_not_overtaken(tmp_path):
+    steps = [shell("first", "sleep 0.2"), shell("wide", "echo $TEST_APUS_PORT_OFFSETS", jobs=2), shell("last", "true")]
+    runner = run(tmp_path, *steps)
+    assert list(runner.results) == ["first", "wide", "last"]
+    assert runner.results["wide"].output == f"{PORTS_PER_JOB} {2 * PORTS_PER_JOB}\n"
+
+
+def pytest_step(directory, source):
+    (directory / "test_example.py").write_text(f"import pytest\n{source}\n")
+    return Step("example", [sys.executable, "-m", "pytest", "--disable-plugin-autoload", str(directory)], report_option="--junitxml")
+
+
+@pytest.mark.parametrize(
+    ("reason", "is_thorough", "passes"),
+    [("runs only with --thorough", False, True), ("runs only with --thorough", True, False), ("needs a database", False, False)],
+)
+def test_every_skip_is_listed_and_an_unexpected_one_fails(tmp_path, capsys, reason, is_thorough, passes):
+    runner = run(tmp_path, pytest_step(tmp_path, f"def test_runs(): pass\ndef test_left_out(): pytest.skip({reason!r})"))
+    assert report.print_summary(runner, lambda reason: skips.is_expected(reason, is_thorough)) == passes
+    output = capsys.readouterr().out
+    assert f"skipped: {reason}\n  example: test_example.test_left_out\n" in output and "1 tests passed, 0 failed, 1 skipped" in output
+
+
+def test_a_skipped_module_and_an_unavailable_step_are_unexpected_skips(tmp_path, capsys):
+    (tmp_path / "test_other.py").write_text("def test_runs(): pass\n")
+    steps = [pytest_step(tmp_path, "pytest.importorskip('no_such_module')"), shell("field", f"echo needs root; exit {NOT_RUN}")]
+    assert not report.print_summary(run(tmp_path, *steps), lambda reason: skips.is_expected(reason, is_thorough=False))
+    failures = [line for line in capsys.readouterr().out.splitlines() if line.startswith("FAILED unexpected skip")]
+    assert len(failures) == 2 and "no_such_module" in failures[0] and "field: the whole step: needs root" in failures[1]
+
+
+@pytest.mark.parametrize("source", ["", "import os\ndef test_exits(): os._exit(0)"])
+def test_a_step_that_reports_no_test_fails(tmp_path, source):
+    assert run(tmp_path, pytest_step(tmp_path, source)).failed
+
+
+def test_only_field_tests_are_skipped_without_root(tmp_path):
+    (tmp_path / "not_root.py").write_text("import os\nos.geteuid = lambda: 1000\n")
+    tests = [str(PROJECT / "Tests/Field/test_clocks.py"), f"{__file__}::test_steps_with_the_same_lock_do_not_overlap"]
+    step = Step(
+        "both", [sys.executable, "-m", "pytest", "-p", "not_root", *tests], environment={"PYTHONPATH": str(tmp_path)}, report_option="--junitxml"
+    )
+    reasons = {test.name.split(".")[0]: test.skip_reason for test in run(tmp_path, step).results["both"].tests}
+    assert reasons == {"test_clocks": "needs root, because machines are network namespaces", "test_runner": None}

@@ -12,6 +12,7 @@ import typing
 
 import plan
 import report
+import skips
 from plan import Tier
 from runner import CORES, MAX_JOBS, Runner, Step
 
@@ -34,6 +35,7 @@ class Parser(argparse.ArgumentParser):
 
 def parse_options() -> argparse.Namespace:
     parser = Parser(prog="scripts/test", description=DESCRIPTION, formatter_class=argparse.RawDescriptionHelpFormatter, allow_abbrev=False)
+    parts = parser.add_mutually_exclusive_group()
     for part, text in {
         "all": "both tiers. The second adds all other tests with real processes, the manual's commands, the browser, PostgreSQL, proxies, "
         "the packages and the simulator, all with a release build",
@@ -43,13 +45,14 @@ def parse_options() -> argparse.Namespace:
         "processes": "only the tests that start real processes, of both tiers",
         "field": "only Tests/Field, including its long tests: distant networks, containers, proxies, slow disks. Needs root",
     }.items():
-        parser.add_argument(f"--{part}", dest="part", action="store_const", const=part, help=text)
+        parts.add_argument(f"--{part}", dest="part", action="store_const", const=part, help=text)
     parser.add_argument(
         "--thorough",
         action="store_true",
-        help=f"like --all, with --seeds {THOROUGH_SEEDS}, the long test cases, "
-        "all cases of the property tests, and most of the library's tests under the oldest and the newest Python",
+        help=f"the release check: like --all --strict, with --seeds {THOROUGH_SEEDS}, the long tests, all cases of the property tests, upgrades "
+        "from the previous release, the planted bugs, sanitizers and Valkey. With --filter or a part such as --processes, only those tests",
     )
+    parser.add_argument("--strict", action="store_true", help="fail if a test or a step is skipped for a reason that skips.py does not list")
     parser.add_argument(
         "--seeds", type=int, metavar="N", help=f"like --all, with N short simulator runs, N/4 long, N/30 busy and N/2 model runs ({SEEDS})"
     )
@@ -62,8 +65,7 @@ def parse_options() -> argparse.Namespace:
     parser.add_argument(
         "--sanitize",
         choices=["thread", "address"],
-        help="the unit tests, or with --processes those tests, in a build with "
-        "this sanitizer. Only EventLoop and Registry are clean under `thread`, which cannot see the standard library's Mutex",
+        help="the unit tests, or with --processes those tests, in a build with this sanitizer. Only EventLoop and Registry are clean under `thread`",
     )
     parser.add_argument("--release", action="store_true", help="all real processes run the release build, as those of the second tier do")
     parser.add_argument(
@@ -71,13 +73,15 @@ def parse_options() -> argparse.Namespace:
         type=int,
         metavar="N",
         default=min(JOBS_PER_CORE * CORES, MAX_JOBS),
-        help=f"how many steps that mostly wait run at a time ({JOBS_PER_CORE} for each core, at most {MAX_JOBS})",
+        help=f"how many test processes that mostly wait run at a time ({JOBS_PER_CORE} for each core, at most {MAX_JOBS})",
     )
     options = parser.parse_args()
     if any(number is not None and number < 1 for number in (options.jobs, options.seeds)):
         parser.error("--jobs and --seeds must be at least 1")
     if options.jobs > MAX_JOBS:
-        parser.error(f"--jobs must be at most {MAX_JOBS}, because each step needs its own range of ports")
+        parser.error(f"--jobs must be at most {MAX_JOBS}, because each job needs its own range of ports")
+    if options.filter and options.part in ("simulation", "field"):
+        parser.error(f"--filter selects Swift tests, and --{options.part} has none")
     try:
         re.compile(options.filter or "")
     except re.error as error:
@@ -115,15 +119,15 @@ def release_tiers(options: argparse.Namespace, groups: set[str]) -> set[Tier]:
     return {Tier.SECOND} if groups & {"second processes", "field"} and not (options.filter or options.sanitize) else set()
 
 
-def lock_build_directory(scratch: pathlib.Path, exclusive: bool) -> pathlib.Path:
-    """Building a single target replaces the test bundle, so beside another run it gets a directory of its own."""
+def lock_build_directory(scratch: pathlib.Path) -> None:
+    """Holds the lock until the process exits. Another run would replace the test bundle, the logs and the reports."""
     scratch.mkdir(parents=True, exist_ok=True)
-    lock = os.open(scratch / "tests.lock", os.O_WRONLY | os.O_CREAT)
+    lock = os.open(scratch / "tests.lock", os.O_WRONLY | os.O_CREAT, 0o644)
     try:
-        fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB if exclusive else fcntl.LOCK_SH)
+        fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
     except BlockingIOError:
-        return scratch / "apart"
-    return scratch
+        print(f"waiting for another test run in {scratch}", flush=True)
+        fcntl.flock(lock, fcntl.LOCK_EX)
 
 
 def swift_steps(tests: plan.Plan, groups: set[str], is_quick: bool) -> list[Step]:
@@ -139,58 +143,72 @@ def swift_steps(tests: plan.Plan, groups: set[str], is_quick: bool) -> list[Step
     return steps
 
 
-def other_steps(tests: plan.Plan, groups: set[str], is_thorough: bool) -> list[Step]:
+def other_steps(tests: plan.Plan, groups: set[str]) -> list[Step]:
     """The steps that `--filter` leaves out, apart from the simulator's."""
     steps: list[Step] = []
     if "lint" in groups:
         steps.append(plan.lint())
     if "first processes" in groups:
-        steps += [*tests.python_tests(Tier.FIRST), plan.pytest_step(pathlib.Path("Tests/Scripts"))]
+        steps.append(tests.python_tests(Tier.FIRST))
     if "second processes" in groups:
-        steps += [*tests.python_tests(Tier.SECOND), tests.browser_tests(), *tests.field_tests(with_long=False)]
-        steps += [plan.packages(install=True), tests.current_libraries(), *tests.python_versions(is_thorough)]
+        steps += [plan.packages(install=True), tests.browser_tests(), tests.python_tests(Tier.SECOND), *tests.python_versions()]
+        steps += [tests.field_tests(with_long=tests.is_thorough), tests.library_headers()]
     if "field" in groups:
-        steps += [plan.packages(install=False), *tests.field_tests(with_long=True)]
+        steps += [plan.packages(install=False), tests.field_tests(with_long=True)]
+    if "unit" in groups and tests.is_thorough and not tests.sanitizer:
+        steps += map(plan.sanitized_tests, plan.SANITIZED_TARGETS)
     return steps
 
 
 def main() -> int:
     options = parse_options()
+    # These would silently leave tests out.
+    for name in ("PYTEST_ADDOPTS", "APUS_ONLY", "APUS_QUICK"):
+        os.environ.pop(name, None)
     if options.thorough:
         os.environ["APUS_THOROUGH"] = "1"
     is_thorough = os.environ.get("APUS_THOROUGH") == "1"
     target = only_target(options)
     groups = {"unit"} if target else selected_groups(options)
     needs_all_tools = bool(groups & {"second processes", "field"})
-    if subprocess.run(["scripts/setup", "--quiet", "--all-tests" if needs_all_tools else "--tests"], check=False).returncode != 0:
+    tools = "--tests" if not needs_all_tools else "--thorough-tests" if is_thorough else "--all-tests"
+    if subprocess.run(["scripts/setup", "--quiet", tools], check=False).returncode != 0:
         return 1
 
     # Each set of compiler flags has its own directory, so that alternating between them rebuilds nothing.
     scratch = pathlib.Path(".build", f"sanitize-{options.sanitize}" if options.sanitize else "incremental" if options.filter else "")
+    lock_build_directory(scratch)
     tests = plan.Plan(
-        lock_build_directory(scratch, exclusive=bool(target)),
+        scratch,
         options.sanitize,
         is_incremental=bool(options.filter or options.sanitize),
         release_tiers=release_tiers(options, groups),
         pattern=None if target else options.filter,
+        is_thorough=is_thorough,
+        max_jobs=options.jobs,
     )
     # Builds run in this order. Each one makes tests ready that mostly wait, and the next build uses the CPU time that they leave.
     steps = [tests.debug_build()] if groups & {*PROCESS_GROUPS, "field"} else []
     if tests.release_tiers or (needs_all_tools and not options.filter):
         steps.append(plan.release_build())
+    if is_thorough and groups & {"second processes", "field"}:
+        steps.append(plan.previous_release())
+    if is_thorough and "unit" in groups:
+        steps.append(plan.valkey())
     if groups - {"simulation", "field"}:
-        steps.append(tests.test_build(lambda: swift_steps(tests, groups, is_quick=not (is_thorough or options.filter)), target))
+        steps.append(tests.test_build(lambda: swift_steps(tests, groups, is_quick=not (is_thorough or options.filter)), [target] if target else []))
     if groups != {"simulation"}:
         steps.append(plan.python_packages("lint", "test", *(["test-all"] if needs_all_tools else [])))
     if not options.filter:
-        steps += other_steps(tests, groups, is_thorough)
         if "simulation" in groups:
             steps += plan.simulation(options.seeds or (THOROUGH_SEEDS if is_thorough else SEEDS))
+            steps += plan.planted_bugs() if is_thorough else []
+        steps += other_steps(tests, groups)
 
     runner = Runner(tests.scratch / "test-logs", options.jobs)
     runner.run(steps)
-    report.print_summary(runner)
-    return int(runner.failed)
+    is_strict = options.strict or is_thorough
+    return 0 if report.print_summary(runner, lambda reason: not is_strict or skips.is_expected(reason, is_thorough)) else 1
 
 
 if __name__ == "__main__":

@@ -1,7 +1,7 @@
 """The steps of a test run, and the tier of each.
 
-The first tier is `scripts/test`. A suite or a file that no list here names belongs to the second tier if it is in
-`Tests/ProcessTests`, and to the first otherwise, so `scripts/test --all` always runs everything.
+The first tier is `scripts/test`. A Swift suite that no list here names belongs to the second tier if it is in `Tests/ProcessTests`,
+and to the first otherwise. Python tests select their tier with the markers in `.pytest.ini`.
 """
 
 import collections.abc
@@ -17,105 +17,41 @@ from runner import NOT_RUN, Load, Step
 
 PYTHON = str(pathlib.Path(".build/venv/bin/python").absolute())
 RELEASE_BINARY = pathlib.Path(".build/release-build/release/apus").absolute()
+PREVIOUS_BINARY = pathlib.Path(".build/previous-release").absolute()
+VALKEY_PREFIX = pathlib.Path(".build/valkey").absolute()
 
 #: The names of steps that others depend on.
 DEBUG_BUILD = "debug build of apus"
 TEST_BUILD = "debug build of the tests"
 RELEASE_BUILD = "release build"
+PREVIOUS_BUILD = "build of the previous release"
 SIMULATOR_BUILD = "simulator build"
+PLANTED_BUILD = "simulator build with planted bugs"
 PYTHON_PACKAGES = "Python packages"
+PACKAGES = "packages"
+VALKEY = "Valkey installation"
 
 #: Compiles each module in one compiler run, instead of one for every 25 files and another for its interface. That saves a quarter
 #: of a cold build. With `-num-threads`, the compiler writes an object for each file, which SwiftPM expects.
-WHOLE_MODULE_FLAGS = (
-    "-whole-module-optimization",
-    "-no-emit-module-separately-wmo",
-    "-num-threads",
-    "1",
-    "-Xfrontend",
-    "-enable-single-module-llvm-emission",
-)
+WHOLE_MODULE_FLAGS = "-whole-module-optimization -no-emit-module-separately-wmo -num-threads 1 -Xfrontend -enable-single-module-llvm-emission"
 #: Unit test targets that use real sockets, files or timers. The others only compute.
 WAITING_TARGETS = {"EventLoop", "Security", "WebServer", "Journal", "Registry", "Peers", "Node", "HTTPAPI", "TaskHandlers", "Traces", "Command"}
+#: The targets that `--thorough` tests with each sanitizer. Those under `address` call C or use unsafe pointers. The other targets are
+#: not clean under `thread`, which cannot see the standard library's Mutex.
+SANITIZED_TARGETS = {
+    "address": ("Primitives", "Wire", "Digests", "EventLoop", "Security", "WebServer", "Journal", "Registry", "Peers", "TaskHandlers"),
+    "thread": ("EventLoop", "Registry"),
+}
 #: The suites of `Tests/ProcessTests` in the first tier: submit anywhere, steal, kill, restart, status, and the README.
 FIRST_TIER_SUITES = {"AnyNode", "WorkStealing", "Crash", "Restart", "LocalClusterCommands", "ReadmeCommands", "DocumentedLayout"}
-#: The unit tests that disable themselves in a quick run. The second tier runs them.
+#: The unit tests that a quick run leaves to the second tier.
 SECOND_TIER_UNIT_TESTS = ("retainedStateDoesNotGrowOverAYear", "orderHoldsWithFiftyOwnersWhenOneIsSlow")
-#: The files of `Tests/Python` in the second tier: they need a database server or a web framework, build packages, or mainly test the server.
-SECOND_TIER_PYTHON = {
-    "test_outbox",
-    "test_backup",
-    "test_error_causes",
-    "test_large_workflows",
-    "test_packages",
-    "test_history",
-    "test_checkpoint_recovery",
-    "test_observability",
-    "test_tls",
-    "test_operations",
-    "test_combinations",
-    "test_outbox_drivers",
-    "test_relay_database",
-    "test_examples",
-    "test_flask",
-    "test_django_app",
-    "test_django_backend",
-    "test_django_connections",
-    "test_django_example",
-    "test_django_test_cases",
-    "test_declare_checks",
-    "test_steps_crashes",
-    "test_testing_django",
-    "test_gevent",
-    "test_worker_recovery",
-    "test_failover",
-    "test_logging",
-    "test_forward_proxy",
-    "test_process_lifecycle",
-    "test_prefetch",
-}
 #: The oldest and the newest version that the library supports.
 PYTHON_VERSIONS = ("3.10", "3.15")
-#: The files of `Tests/Python` that also run under those versions. They cover what changes between versions: annotations, asyncio,
-#: exception groups and forking.
-VERSION_SENSITIVE_PYTHON = ("typed", "task_definitions", "async", "isolation", "error_causes", "steps", "forks", "worker_interrupts")
-#: The files that `--thorough` adds to those.
-PORTABLE_PYTHON = (
-    "worker_matrix",
-    "logging",
-    "released",
-    "hooks",
-    "failure_reporting",
-    "typed_calls",
-    "codec",
-    "testing",
-    "waits_and_workflows",
-    "round_trip",
-    "version_skew",
-    "testing_async",
-    "django_backend",
-    "timeouts",
-    "connections",
-)
-PYTEST_OPTIONS = ("-q", "-p", "no:cacheprovider", "--disable-plugin-autoload", "--durations=10")
 #: Prefixes of the names of the steps that take longest. They start first, so that the run does not end with one of them alone.
-LONGEST = (
-    "SimulationTests",
-    "FeatureTests",
-    "TaskHandlersTests",
-    "HTTPAPITests",
-    "JournalTests",
-    "ProcessTests/Restart",
-    "ProcessTests/Crash",
-    "ProcessTests/Conformance",
-    "ProcessTests/Partition",
-    "ProcessTests/LargeResults",
-    "packages",
-    "Python 3.",
-    "Python/test_worker_matrix",
-    "Python/test_worker_shutdown",
-    "Browser",
-    "Field/test_network_latency",
+LONGEST = re.compile(
+    "SimulationTests|FeatureTests|TaskHandlersTests|HTTPAPITests|JournalTests|Python|Browser|Field|packages"
+    "|ProcessTests/(Restart|Crash|Conformance|Partition|LargeResults)"
 )
 
 
@@ -136,14 +72,18 @@ class Plan:
     release_tiers: set[Tier]
     #: A regular expression that selects Swift tests. None selects all tests.
     pattern: str | None
+    is_thorough: bool
+    #: The most processes in which one pytest step may run tests.
+    max_jobs: int = 1
 
     def debug_build(self) -> Step:
         """The executable is built on its own, so that the Python tests can run while the Swift tests compile."""
-        return build_step(DEBUG_BUILD, self._swift_build("--product", "apus"))
+        return self._swift_build(DEBUG_BUILD, "--product", "apus")
 
-    def test_build(self, tests: collections.abc.Callable[[], list[Step]], only_target: str | None) -> Step:
-        environment = {"APUS_ONLY": only_target} if only_target else {}
-        return dataclasses.replace(build_step(TEST_BUILD, self._swift_build("--build-tests")), environment=environment, follow_ups=tests)
+    def test_build(self, tests: collections.abc.Callable[[], list[Step]], only_targets: collections.abc.Sequence[str]) -> Step:
+        step = self._swift_build(self._label(TEST_BUILD), "--build-tests")
+        environment = {"APUS_ONLY": ",".join(only_targets)} if only_targets else {}
+        return dataclasses.replace(step, environment=step.environment | environment, follow_ups=tests)
 
     def unit_tests(self, is_quick: bool) -> list[Step]:
         targets = sorted({test.split(".")[0] for test in self._swift_tests()} - {"ProcessTests"})
@@ -167,59 +107,82 @@ class Plan:
             if (suite in FIRST_TIER_SUITES) == (tier is Tier.FIRST)
         ]
 
-    def python_tests(self, tier: Tier) -> list[Step]:
-        files = sorted(pathlib.Path("Tests/Python").glob("test_*.py"))
-        return [self._with_nodes(pytest_step(file), tier) for file in files if (file.stem in SECOND_TIER_PYTHON) == (tier is Tier.SECOND)]
+    def python_tests(self, tier: Tier) -> Step:
+        markers = "not second_tier and not thorough"
+        if tier is Tier.SECOND:
+            markers = "second_tier or thorough" if self.is_thorough else "second_tier and not thorough"
+        return self._pytest_step(f"Python, {tier.name.lower()} tier", ["-m", markers, "Tests/Python", "Tests/Scripts"], tier, jobs=4)
 
-    def python_versions(self, is_thorough: bool) -> list[Step]:
+    def python_versions(self) -> list[Step]:
         """The library's tests under the oldest and the newest Python that it supports."""
-        files = [f"Tests/Python/test_{name}.py" for name in VERSION_SENSITIVE_PYTHON + (PORTABLE_PYTHON if is_thorough else ())]
+        markers = "(python_versions or portable) and not thorough" if self.is_thorough else "python_versions and not thorough"
         return [
-            self._with_nodes(test_step(f"Python {version}", ["scripts/testing/python-version", version, *PYTEST_OPTIONS, *files]), Tier.SECOND)
+            self._pytest_step(f"Python {version}", ["-m", markers, "Tests/Python"], pytest=("scripts/testing/python-version", version))
             for version in PYTHON_VERSIONS
         ]
 
-    def current_libraries(self) -> Step:
-        return Step("headers of current libraries", ["scripts/testing/current-libraries", str(self.scratch)], Load.COMPUTE, after=(TEST_BUILD,))
+    def library_headers(self) -> Step:
+        command = ["scripts/testing/library-headers", str(self.scratch)]
+        return Step("headers of the oldest and newest libraries", command, Load.COMPUTE, after=(self._label(TEST_BUILD),))
 
     def browser_tests(self) -> Step:
-        step = self._with_nodes(pytest_step(pathlib.Path("Tests/Browser")), Tier.SECOND)
+        step = self._pytest_step("Browser", ["-m", "" if self.is_thorough else "not thorough", "Tests/Browser"])
         return step if shutil.which("chromedriver") else unavailable(step, "chromium-driver")
 
-    def field_tests(self, with_long: bool) -> list[Step]:
-        selection = [] if with_long else ["-m", "not long"]
-        files = sorted(pathlib.Path("Tests/Field").glob("test_*.py"))
-        steps = [self._with_nodes(pytest_step(file, "-rA", *selection), Tier.SECOND) for file in files]
+    def field_tests(self, with_long: bool) -> Step:
+        # `-rA` prints the output of passed tests, which has their measurements.
+        step = self._pytest_step("Field", ["-rA", "-m", "" if with_long else "not thorough", "Tests/Field"], jobs=3)
         if os.geteuid() != 0:
-            return [unavailable(step, "root") for step in steps]
+            return unavailable(step, "root")
         # Container images are made from the Debian package.
-        return [dataclasses.replace(step, after=(*step.after, "packages")) for step in steps] if with_long else steps
+        return dataclasses.replace(step, after=(*step.after, PACKAGES)) if with_long else step
+
+    def _pytest_step(
+        self, name: str, arguments: list[str], tier: Tier = Tier.SECOND, jobs: int = 1, pytest: tuple[str, ...] = (PYTHON, "-m", "pytest")
+    ) -> Step:
+        jobs = min(jobs, self.max_jobs)
+        step = test_step(name, [*pytest, "-q", "-n", str(jobs if jobs > 1 else 0), *arguments])
+        return self._with_nodes(dataclasses.replace(step, after=(PYTHON_PACKAGES,), jobs=jobs, report_option="--junitxml"), tier)
 
     def _with_nodes(self, step: Step, tier: Tier) -> Step:
-        """Gives the step the executable of its tier, and makes it wait for that build."""
+        """Gives the step the executables of its tier, and makes it wait for their builds."""
         build, binary = (RELEASE_BUILD, RELEASE_BINARY) if tier in self.release_tiers else (DEBUG_BUILD, self.scratch.absolute() / "debug/apus")
+        after = [*step.after, build]
         environment = {"APUS_TEST_BINARY": os.environ.get("APUS_TEST_BINARY") or str(binary), "TEST_APUS_INVARIANTS": "1"}
-        return dataclasses.replace(step, after=(*step.after, build), environment=step.environment | environment)
+        if self.is_thorough and tier is Tier.SECOND:
+            after.append(PREVIOUS_BUILD)
+            environment["APUS_TEST_EARLIER_BINARY"] = os.environ.get("APUS_TEST_EARLIER_BINARY") or str(PREVIOUS_BINARY)
+        return dataclasses.replace(step, after=tuple(after), environment=step.environment | environment)
 
-    def _swift_build(self, *selection: str) -> list[str]:
+    def _label(self, name: str) -> str:
+        return f"{name} with the {self.sanitizer} sanitizer" if self.sanitizer else name
+
+    def _swift_build(self, name: str, *selection: str) -> Step:
         # Debug information slows the build down, and only the reports of sanitizers need it.
         options = ["--sanitize", self.sanitizer] if self.sanitizer else ["-debug-info-format", "none"]
         # SwiftPM needs an index of the tests, but not of Foundation and the standard library.
-        for flag in ("-index-ignore-system-modules", *(() if self.is_incremental else WHOLE_MODULE_FLAGS)):
+        for flag in ("-index-ignore-system-modules", *(() if self.is_incremental else WHOLE_MODULE_FLAGS.split())):
             options += ["-Xswiftc", flag]
-        return ["scripts/packaging/swift-build", *selection, "--scratch-path", str(self.scratch), *options]
+        step = build_step(name, ["scripts/packaging/swift-build", *selection, "--scratch-path", str(self.scratch), *options])
+        return dataclasses.replace(step, environment={"APUS_WARNINGS_AS_ERRORS": "1"})
 
     def _unit_step(self, target: str, is_quick: bool) -> Step:
-        step = self._swift_step(target, rf"^{target}\.", Load.WAITING if target.removesuffix("Tests") in WAITING_TARGETS else Load.COMPUTE)
-        step.environment["APUS_QUICK"] = str(int(is_quick))
+        load = Load.WAITING if target.removesuffix("Tests") in WAITING_TARGETS else Load.COMPUTE
+        step = self._swift_step(self._label(target), rf"^{target}\.", load)
+        step.environment.update(APUS_QUICK=str(int(is_quick)))
         # Targets already run in parallel. In one process, tests that compute would hold the threads that others' timers need.
         step.command.append("--no-parallel")
+        if is_quick:
+            step.command.extend(["--skip", "|".join(SECOND_TIER_UNIT_TESTS)])
+        if target == "RegistryTests" and self.is_thorough:
+            step.environment["PATH"] = f"{os.environ['PATH']}:{VALKEY_PREFIX}/bin"
+            return dataclasses.replace(step, after=(*step.after, VALKEY))
         return step
 
     def _swift_step(self, name: str, prefix: str, load: Load) -> Step:
         selection = f"(?={prefix}).*(?:{self.pattern})" if self.pattern else prefix
         step = test_step(name, [*self._test_bundle(), "--filter", selection], load)
-        return dataclasses.replace(step, after=(PYTHON_PACKAGES,), environment={"APUS_PYTHON": PYTHON})
+        return dataclasses.replace(step, after=(PYTHON_PACKAGES,), environment={"APUS_PYTHON": PYTHON}, report_option="--xunit-output")
 
     def _swift_tests(self) -> list[str]:
         """The names of the tests that were built and match the pattern."""
@@ -237,22 +200,19 @@ def build_step(name: str, command: list[str]) -> Step:
 
 
 def test_step(name: str, command: list[str], load: Load = Load.WAITING) -> Step:
-    return Step(name, command, load, rank=-1 if name.startswith(LONGEST) else 0)
-
-
-def pytest_step(path: pathlib.Path, *options: str) -> Step:
-    # pytest exits with 5 if a marker deselects every test of the file.
-    script = '"$@"; code=$?; exit $((code == 5 ? 0 : code))'
-    command = ["bash", "-c", script, "pytest", PYTHON, "-m", "pytest", *PYTEST_OPTIONS, *options, str(path)]
-    return dataclasses.replace(test_step(str(path.relative_to("Tests").with_suffix("")), command), after=(PYTHON_PACKAGES,))
+    return Step(name, command, load, rank=-1 if LONGEST.match(name) else 0)
 
 
 def unavailable(step: Step, need: str) -> Step:
-    return Step(step.name, ["sh", "-c", f"echo 'it needs {need}'; exit {NOT_RUN}"])
+    return Step(step.name, ["sh", "-c", f"echo 'needs {need}'; exit {NOT_RUN}"])
 
 
 def python_packages(*groups: str) -> Step:
     return Step(PYTHON_PACKAGES, ["scripts/packaging/pip", *groups])
+
+
+def valkey() -> Step:
+    return Step(VALKEY, ["scripts/testing/conda-environment", str(VALKEY_PREFIX), "valkey-server"])
 
 
 def lint() -> Step:
@@ -263,8 +223,12 @@ def release_build() -> Step:
     return build_step(RELEASE_BUILD, ["scripts/packaging/build", "apus"])
 
 
+def previous_release() -> Step:
+    return build_step(PREVIOUS_BUILD, ["scripts/testing/previous-release"])
+
+
 def packages(install: bool) -> Step:
-    step = test_step("packages", ["scripts/package", *(["--test"] if install else [])])
+    step = test_step(PACKAGES, ["scripts/package", *(["--test"] if install else [])])
     step = dataclasses.replace(step, after=(RELEASE_BUILD,))
     return step if os.geteuid() == 0 and shutil.which("debootstrap") else unavailable(step, "root and debootstrap")
 
@@ -282,3 +246,23 @@ def simulation(seeds: int) -> list[Step]:
         Step(f"simulator, {kind} runs", [runner, "--seeds", str(count), *options], Load.COMPUTE, after=(SIMULATOR_BUILD,))
         for kind, count, options in runs
     ]
+
+
+def planted_bugs() -> list[Step]:
+    """Each run updates the same patched copy of the package, so they share a lock."""
+    command = ["scripts/simulate", "--mutants", "--seeds", "1000"]
+    return [
+        build_step(PLANTED_BUILD, [*command, "--options"]),
+        Step("planted bugs", command, Load.COMPUTE, after=(PLANTED_BUILD,), lock="planted bugs", rank=-1),
+        Step("planted bugs of the model runs", [*command, "--model"], Load.COMPUTE, after=(PLANTED_BUILD,), lock="planted bugs"),
+    ]
+
+
+def sanitized_tests(sanitizer: str) -> Step:
+    """Builds the targets that `--thorough` tests with this sanitizer, and then runs their tests at the quick scale."""
+    tests = Plan(pathlib.Path(f".build/thorough-{sanitizer}"), sanitizer, is_incremental=False, release_tiers=set(), pattern=None, is_thorough=True)
+
+    def steps() -> list[Step]:
+        return [dataclasses.replace(step, environment=step.environment | {"APUS_THOROUGH": "0"}) for step in tests.unit_tests(is_quick=True)]
+
+    return tests.test_build(steps, [f"{target}Tests" for target in SANITIZED_TARGETS[sanitizer]])

@@ -1,47 +1,61 @@
 """The summary at the end of a test run."""
 
+import collections
+import collections.abc
 import re
 import time
 
 from runner import NOT_RUN, Result, Runner
 
 SLOWEST_COUNT = 10
-ERROR_LINE = re.compile(r"error:|✘|↳|recorded an issue|Fatal|Sanitizer|^E  |^FAILED|^ERROR|^VIOLATIONS")
-NOTABLE_LINE = re.compile(r"^(?:measured:|\d+ runs|faults:|recovery after healing|no violation).*", re.MULTILINE)
-SWIFT_DURATION = re.compile(r"Test (?!run |case )(?P<name>\S+).* (?:passed|failed) after (?P<seconds>[\d.]+) seconds")
-PYTEST_DURATION = re.compile(r"^(?P<seconds>[\d.]+)s (?:call|setup) +\S+?::(?P<name>.+)", re.MULTILINE)
-TEST_COUNT = re.compile(r"Test run with (\d+) test|^=*\s?(?:\d+ failed, )?(\d+) passed", re.MULTILINE)
+MAX_ERROR_LINES = 40
+#: Finds the cause of a failure that no report describes, such as a compiler error or a crash.
+ERROR_LINE = re.compile(r"error:|✘|↳|Fatal|Sanitizer|^VIOLATIONS|SURVIVES")
+NOTABLE_LINE = re.compile(r"^(?:measured:|\d+ runs|faults:|recovery after healing|no violation|all \d+ planted).*", re.MULTILINE)
 
 
-def print_summary(runner: Runner) -> None:
+def print_summary(runner: Runner, is_skip_allowed: collections.abc.Callable[[str], bool]) -> bool:
+    """Returns whether the run passed: no step failed, and `is_skip_allowed` accepts the reason of every skip."""
     results = list(runner.results.values())
     print()
     for result in results:
         for line in NOTABLE_LINE.findall(result.output):
             print(line)
     print_slowest_tests(results)
+    skips = skips_by_reason(results)
+    for reason, names in skips.items():
+        print(f"\nskipped: {reason}", *names, sep="\n  ")
     for result in results:
         if result.failed:
             print_failure(result)
 
     print()
+    failures = [result.step.name for result in results if result.failed]
+    failures += [f"unexpected skip of {names[0]}: {reason}" for reason, names in skips.items() if not is_skip_allowed(reason)]
+    for failure in failures:
+        print(f"FAILED {failure}")
+    tests = [test for result in results for test in result.tests if test.skip_reason is None]
+    failed_count = sum(bool(test.failures) for test in tests)
+    counts = f"{len(tests) - failed_count} tests passed, {failed_count} failed, {sum(map(len, skips.values()))} skipped"
+    duration = f"{len(results)} steps in {time.monotonic() - runner.started:.0f} s"
+    print(f"{'FAILED' if failures else 'PASSED'}: {counts}; {duration}; logs are in {runner.logs}")
+    return not failures
+
+
+def skips_by_reason(results: list[Result]) -> dict[str, list[str]]:
+    """The names of the skipped tests, and of the steps that this machine cannot run."""
+    skips = collections.defaultdict(list)
     for result in results:
-        if result.failed:
-            print(f"FAILED {result.step.name}")
-        elif result.code == NOT_RUN:
-            print(f"not run: {result.step.name}:", *result.output.splitlines()[-1:])
-    tests = sum(int(swift or python) for result in results for swift, python in TEST_COUNT.findall(result.output))
-    verdict = "FAILED" if runner.failed else "all passed"
-    print(f"{verdict}: {len(results)} steps with {tests} tests in {time.monotonic() - runner.started:.0f} s; logs are in {runner.logs}")
+        if result.code == NOT_RUN:
+            skips["".join(result.output.splitlines()[-1:])].append(f"{result.step.name}: the whole step")
+        for test in result.tests:
+            if test.skip_reason is not None:
+                skips[test.skip_reason].append(f"{result.step.name}: {test.name}")
+    return dict(sorted(skips.items()))
 
 
 def print_slowest_tests(results: list[Result]) -> None:
-    durations = [
-        (float(match["seconds"]), f"{result.step.name}: {match['name']}")
-        for result in results
-        for pattern in (SWIFT_DURATION, PYTEST_DURATION)
-        for match in pattern.finditer(result.output)
-    ]
+    durations = [(test.seconds, f"{result.step.name}: {test.name}") for result in results for test in result.tests]
     if durations:
         print("\nslowest tests, in elapsed time beside other steps:")
     for seconds, name in sorted(durations, reverse=True)[:SLOWEST_COUNT]:
@@ -51,6 +65,7 @@ def print_slowest_tests(results: list[Result]) -> None:
 def print_failure(result: Result) -> None:
     lines = result.output.splitlines()
     print(f"\n== {result.step.name} failed with exit code {result.code}; the full output is in {result.log}")
-    errors = [line for line in lines[:-15] if ERROR_LINE.search(line)]
-    for line in [*errors[:40], "-- the last lines", *lines[-15:]]:
+    errors = [f"{test.name}: {failure}" for test in result.tests for failure in test.failures]
+    errors = errors or [line for line in lines[:-15] if ERROR_LINE.search(line)]
+    for line in [*errors[:MAX_ERROR_LINES], "-- the last lines", *lines[-15:]]:
         print(line[:2000])

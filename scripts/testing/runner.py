@@ -14,14 +14,15 @@ import subprocess
 import time
 
 from activity import read_activity
+from junit import TestCase, read_report
 
 CORES = len(os.sched_getaffinity(0))
 PROGRESS_INTERVAL_SECONDS = 60
 KILL_GRACE_SECONDS = 10
 #: How often a silent step's processes are examined during its `silence_limit_seconds`.
 SAMPLES_PER_SILENCE_LIMIT = 60
-#: The size of each WAITING step's range of ports for `apus up --ports auto`.
-PORTS_PER_STEP = 16
+#: The size of each job's range of ports for `apus up --ports auto`.
+PORTS_PER_JOB = 16
 #: With more ranges, the peer ports (from 9000) would reach the SQS ports (from 9324).
 MAX_JOBS = 19
 #: A step exits with this code (EX_TEMPFAIL) if the machine lacks something that it needs.
@@ -49,6 +50,10 @@ class Step:
     environment: dict[str, str] = dataclasses.field(default_factory=dict)
     #: Returns the steps that are known only once this one has passed, such as the suites in a test bundle.
     follow_ups: collections.abc.Callable[[], list["Step"]] = list
+    #: The number of processes in which a WAITING step runs tests. Each one counts as a job, and gets its own range of ports.
+    jobs: int = 1
+    #: The option with which the command takes the path of its JUnit XML report. Such a step fails unless it reports a test.
+    report_option: str | None = None
     #: Steps with a lower rank start first.
     rank: int = 0
     #: The step is considered hung after this much time without output; see `HangDetector`.
@@ -63,6 +68,7 @@ class Result:
     seconds: float
     #: CPU time of the step's process and of the children that it waited for.
     cpu_seconds: float
+    tests: list[TestCase]
 
     @property
     def failed(self) -> bool:
@@ -116,15 +122,20 @@ def low_priority_prefix() -> list[str]:
 class RunningStep:
     """A step's process. It leads a process group, so that stopping the step also stops its children."""
 
-    def __init__(self, step: Step, logs: pathlib.Path, port_offset: int) -> None:
+    def __init__(self, step: Step, logs: pathlib.Path, port_offsets: list[int]) -> None:
         self.step = step
-        self.port_offset = port_offset
+        self.port_offsets = port_offsets
         self.log = logs / (re.sub(r"\W+", "-", step.name) + ".log")
         self.started = time.monotonic()
         priority = low_priority_prefix() if step.load is Load.COMPUTE else []
         # Without a duration, `timeout` only creates the process group, forwards signals to it, and follows them with SIGKILL.
         command = ["timeout", f"--kill-after={KILL_GRACE_SECONDS}", "0", *priority, *step.command]
-        environment = os.environ | {"TEST_APUS_PORT_OFFSET": str(port_offset)} | step.environment
+        self._report = self.log.with_suffix(".xml").absolute()
+        self._report.unlink(missing_ok=True)
+        if step.report_option:
+            command += [step.report_option, str(self._report)]
+        offsets = [str(offset) for offset in port_offsets or [0]]
+        environment = os.environ | {"TEST_APUS_PORT_OFFSET": offsets[0], "TEST_APUS_PORT_OFFSETS": " ".join(offsets)} | step.environment
         self.log.unlink(missing_ok=True)
         with self.log.open("ab") as log:
             self.process = subprocess.Popen(command, env=environment, stdin=subprocess.DEVNULL, stdout=log, stderr=log)
@@ -148,19 +159,26 @@ class RunningStep:
                 self.stop()
             return None
         self.process.returncode = os.waitstatus_to_exitcode(status)
+        code, tests = self.process.returncode, read_report(self._report)
         if self._is_hung:
-            with self.log.open("a") as log:
-                log.write(f"\nerror: the step was stopped because it printed nothing for {self.step.silence_limit_seconds:g} s\n")
-        # A process that handles SIGTERM may exit with 0.
-        code = 128 + signal.SIGTERM if self._is_hung else self.process.returncode
-        return Result(self.step, self.log, code, self.seconds, usage.ru_utime + usage.ru_stime)
+            # A process that handles SIGTERM may exit with 0.
+            code = 128 + signal.SIGTERM
+            self._log_error(f"the step was stopped because it printed nothing for {self.step.silence_limit_seconds:g} s")
+        elif code == 0 and self.step.report_option and not tests:
+            code = 1
+            self._log_error("the step reported no test")
+        return Result(self.step, self.log, code, self.seconds, usage.ru_utime + usage.ru_stime, tests)
+
+    def _log_error(self, message: str) -> None:
+        with self.log.open("a") as log:
+            log.write(f"\nerror: {message}\n")
 
 
 class Runner:
     """Starts steps by rank and then in the order given, as soon as their prerequisites have passed and their load fits."""
 
     def __init__(self, logs: pathlib.Path, jobs: int) -> None:
-        """`jobs` is the number of WAITING steps that run at a time."""
+        """`jobs` limits the sum of the jobs of the WAITING steps that run at a time."""
         self.logs = logs
         self.jobs = jobs
         self.results: dict[str, Result] = {}
@@ -194,24 +212,32 @@ class Runner:
             for each in self._running:
                 each.process.wait()
         for step in self._pending:
-            self._print_progress(f"skipped {step.name}: it needs {', '.join(step.after)}")
+            self._print_progress(f"not started: {step.name}, which needs {', '.join(step.after)}")
         assert self.failed or not self._pending, "a step names a prerequisite that does not exist"
 
     def _start_ready(self) -> None:
+        are_jobs_reserved = False
         for step in sorted(self._pending, key=lambda step: step.rank):
-            if self._fits(step) and all(name in self.results and not self.results[name].failed for name in step.after):
-                self._pending.remove(step)
-                self._running.append(RunningStep(step, self.logs, self._free_port_offset() if step.load is Load.WAITING else 0))
+            is_locked = step.lock and any(each.step.lock == step.lock for each in self._running)
+            if is_locked or not all(name in self.results and not self.results[name].failed for name in step.after):
+                continue
+            if step.load is Load.COMPUTE:
+                if sum(each.step.load is Load.COMPUTE for each in self._running) < CORES:
+                    self._start(step, [])
+            elif not are_jobs_reserved and len(offsets := self._free_port_offsets()) >= min(step.jobs, self.jobs):
+                self._start(step, offsets[: step.jobs])
+            else:
+                # Otherwise later steps would take each job as it becomes free, and a step with several jobs would run last.
+                are_jobs_reserved = True
 
-    def _fits(self, step: Step) -> bool:
-        if step.lock and any(each.step.lock == step.lock for each in self._running):
-            return False
-        return sum(each.step.load is step.load for each in self._running) < (CORES if step.load is Load.COMPUTE else self.jobs)
+    def _start(self, step: Step, port_offsets: list[int]) -> None:
+        self._pending.remove(step)
+        self._running.append(RunningStep(step, self.logs, port_offsets))
 
-    def _free_port_offset(self) -> int:
-        """The first range is never used, because the developer's own cluster may be running there."""
-        offsets = {PORTS_PER_STEP * (index + 1) for index in range(self.jobs)}
-        return min(offsets - {each.port_offset for each in self._running})
+    def _free_port_offsets(self) -> list[int]:
+        """One for each free job. The first range is never used, because the developer's own cluster may be running there."""
+        offsets = {PORTS_PER_JOB * (index + 1) for index in range(self.jobs)}
+        return sorted(offsets.difference(*(each.port_offsets for each in self._running)))
 
     def _collect(self) -> bool:
         """Reports the steps that have finished, and returns whether there were any."""

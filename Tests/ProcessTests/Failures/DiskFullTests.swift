@@ -102,7 +102,7 @@ extension ProcessTests {
             }
         }
 
-        @Test(.enabled("runs only with the thorough tests") { ProcessTests.isThorough })
+        @Test(.enabled("runs only with --thorough") { ProcessTests.isThorough })
         func nodeWithFullDiskForwardsTasksToPeers() async throws {
             try await LocalCluster.run(.init(smallDiskMegabytes: Self.megabytes)) { cluster in
                 let node = cluster.nodes[0]

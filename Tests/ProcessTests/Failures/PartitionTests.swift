@@ -177,7 +177,7 @@ extension ProcessTests {
             #expect(waiting <= maxStalled, "\(label)")
         }
 
-        @Test(.enabled("runs only with the thorough tests") { ProcessTests.isThorough })
+        @Test(.enabled("runs only with --thorough") { ProcessTests.isThorough })
         func flappingLinkDoesNotSplitCluster() async throws {
             try await LocalCluster.run(.init(hasNetwork: true)) { cluster in
                 let network = try network(of: cluster)
@@ -278,7 +278,8 @@ extension ProcessTests {
         }
 
         /// Unlike a killed process, an unplugged node sends no connection resets, so peers must wait for a timeout.
-        @Test func unpluggedNodeFailsOverWithinFiveSeconds() async throws {
+        /// `ClusterTimingTests` bounds the duration of this failover on the virtual clock.
+        @Test func unpluggedNodeFailsOverBeforeTCPTimesOut() async throws {
             try await LocalCluster.run(.init(hasNetwork: true)) { cluster in
                 let network = try network(of: cluster)
                 let victim = cluster.nodes[2]

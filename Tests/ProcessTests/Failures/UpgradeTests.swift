@@ -50,8 +50,17 @@ extension ProcessTests {
             try await supervisor.tearDown()
         }
 
-        @Test func rollingUpgradeUnderLoadLosesNoTasksOrFields() async throws {
-            try await LocalCluster.run(.init(version: .earlier)) { cluster in
+        @Test func unknownTaskFieldsSurviveRollingRestart() async throws {
+            try await replaceEachNodeUnderLoad(from: .withoutNewestTaskField)
+        }
+
+        @Test(.enabled("runs only with --thorough") { ProcessTests.isThorough })
+        func rollingUpgradeFromPreviousReleaseLosesNoTasks() async throws {
+            try await replaceEachNodeUnderLoad(from: .previousRelease)
+        }
+
+        private func replaceEachNodeUnderLoad(from version: Binary.Version) async throws {
+            try await LocalCluster.run(.init(version: version)) { cluster in
                 let load = LoadGenerator(cluster)
                 var submitted: [(id: TaskID, step: Int)] = []
                 try await load.run {
@@ -62,7 +71,7 @@ extension ProcessTests {
                         submitted += try await node.submit(Self.tasksWithSubmitter(step)).map { ($0, step) }
                     }
                 }
-                reportMeasurement("each node replaced by the next version under load: \(load.summary)")
+                reportMeasurement("rolling upgrade from \(version) under load: \(load.summary)")
                 let tasks = try await cluster.awaitOutcomes(of: load.accepted)
                 #expect(tasks.allSatisfy { $0.status == "completed" })
                 for task in tasks { load.recordOutcome(task, source: "the end") }

@@ -25,22 +25,24 @@ enum Binary {
         throw HarnessError("no apus binary next to \(bundlePaths): build it, or set APUS_TEST_BINARY")
     }
 
+    /// The executable of the previous release, which `scripts/test --thorough` builds.
+    static let previousRelease = ProcessInfo.processInfo.environment["APUS_TEST_EARLIER_BINARY"]
+
     /// The version of `apus` that a node runs.
     enum Version {
         case tested
-        /// The executable at `APUS_TEST_EARLIER_BINARY`, or otherwise the debug build with the newest task field
-        /// disabled.
-        case earlier
-
-        private static var earlierPath: String? { ProcessInfo.processInfo.environment["APUS_TEST_EARLIER_BINARY"] }
+        /// The debug build, which treats the newest task field as unknown.
+        case withoutNewestTaskField
+        case previousRelease
 
         func path(for environment: [String: String]) throws -> String {
-            if self == .earlier, let path = Self.earlierPath { return path }
-            return try Binary.path(for: environment)
+            guard self == .previousRelease else { return try Binary.path(for: environment) }
+            guard let path = Binary.previousRelease else { throw HarnessError("APUS_TEST_EARLIER_BINARY is not set") }
+            return path
         }
 
         var environment: [String: String] {
-            self == .earlier && Self.earlierPath == nil ? ["TEST_APUS_KNOWN_TASK_FIELDS": "15"] : [:]
+            self == .withoutNewestTaskField ? ["TEST_APUS_KNOWN_TASK_FIELDS": "15"] : [:]
         }
     }
 

@@ -66,7 +66,8 @@ extension ProcessTests {
         /// If `APUS_TEST_EARLIER_BINARY` is set, the nodes initially run that version.
         @Test func clusterKeyIsEnabledRotatedAndDisabledUnderLoad() async throws {
             let keys = (0..<3).map { _ in ClusterKey.random() }
-            try await LocalCluster.run(.init(version: .earlier)) { cluster in
+            let version: Binary.Version = Binary.previousRelease == nil ? .tested : .previousRelease
+            try await LocalCluster.run(.init(version: version)) { cluster in
                 let load = LoadGenerator(cluster)
                 var nodes = cluster.nodes
                 try await load.run {

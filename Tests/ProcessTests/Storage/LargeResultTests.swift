@@ -78,7 +78,7 @@ extension ProcessTests {
             }
         }
 
-        @Test(.enabled("runs only with the thorough tests") { ProcessTests.isThorough })
+        @Test(.enabled("runs only with --thorough") { ProcessTests.isThorough })
         func leavingNodeHandsOverLargeResult() async throws {
             try await LocalCluster.run(.init(hasRedis: false)) { cluster in
                 let id = try await submitTaskWithLargeResult(to: cluster)
@@ -92,7 +92,7 @@ extension ProcessTests {
             }
         }
 
-        @Test(.enabled("runs only with the thorough tests") { ProcessTests.isThorough })
+        @Test(.enabled("runs only with --thorough") { ProcessTests.isThorough })
         func damagedReplicaIsReplaced() async throws {
             try await LocalCluster.run(.init(hasRedis: false)) { cluster in
                 let id = try await submitTaskWithLargeResult(to: cluster)

@@ -12,7 +12,8 @@ extension ProcessTests {
 
         /// `URLSession` trusts only the system's certificate authorities. This test therefore runs `aCallArrives` in a
         /// subprocess that has a test authority mounted over the system store.
-        @Test(.enabled { await SmallDisk.isAvailable }) func clientTrustsSystemCertificateAuthority() async throws {
+        @Test(.enabled("requires mount namespaces") { await SmallDisk.isAvailable })
+        func clientTrustsSystemCertificateAuthority() async throws {
             let supervisor = try Supervisor()
             let result: Result<Void, any Error>
             do { result = .success(try await runWithTestAuthority(in: supervisor)) } catch { result = .failure(error) }

@@ -172,8 +172,8 @@ extension ProcessTests {
             }
         }
 
-        /// Builds the manual's examples in a separate package that depends on Apus by URL.
-        @Test(.enabled(if: isThorough, "compiling takes about a minute"))
+        /// Builds the manual's examples in a separate package that depends on Apus by URL, which takes a minute.
+        @Test(.enabled(if: isThorough, "runs only with --thorough"))
         func manualExampleBuildsAndRunsAsPackage() async throws {
             let page = try Manual.text(of: "Sources/Apus/Documentation.docc/Swift.md")
             let blocks = page.matches(of: /```swift\n([^`]+)```/).map { String($0.output.1) }

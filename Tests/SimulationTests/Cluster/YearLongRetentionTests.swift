@@ -1,4 +1,3 @@
-import ApusMutator
 import ApusNodeCore
 import ApusPrimitives
 import ApusService
@@ -151,8 +150,7 @@ import Testing
         "queues_with_metrics": 10, "task_types_of_nodes": 5, "lost_links": 2,
     ]
 
-    @Test(.enabled(if: !TestScale.isQuick, "runs in the second test tier"))
-    func retainedStateDoesNotGrowOverAYear() {
+    @Test func retainedStateDoesNotGrowOverAYear() {
         let workload = DailyWorkload(Self.settings)
         workload.world.run(for: .seconds(10))
         workload.run(through: 0..<1)

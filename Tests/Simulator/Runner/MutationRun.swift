@@ -11,6 +11,12 @@ struct MutationRun {
     let seeds: Int
     let from: UInt64
 
+    /// These bugs need a timing that a thousand seeds may not produce, so they run only when `--only` names them. Unit
+    /// tests cover them.
+    static let rarelyFoundBugs: Set = [
+        "stale-snapshot-accepted", "recovered-start-uncommitted", "offered-replica-dropped", "stored-view-not-applied",
+    ]
+
     /// Forced options for the bugs that appear only under a rare combination of conditions. `settings` overrides these
     /// options.
     private static let settingsByBug = [

@@ -7,9 +7,6 @@ import Synchronization
 ///
 /// The processes share no state. A trap therefore ends only one process, and is reported like any other violation.
 final class RunnerPool: Sendable {
-    /// The real time after which a run counts as hung.
-    static let runTimeoutSeconds = 300.0
-
     private struct State {
         var runners: [RunnerProcess] = []
     }
@@ -86,17 +83,15 @@ final class RunnerProcess: Sendable {
                 var line = try JSONEncoder().encode(request)
                 line.append(UInt8(ascii: "\n"))
                 try state.input?.write(contentsOf: line)
-                if let response = try Self.readLine(&state) {
+                if let response = Self.readLine(&state) {
                     let report = try JSONDecoder().decode(SimulationReport.self, from: response)
                     // The child exits after this report, so the next request needs a new process.
                     if report.failure?.property == Invariant.assertionFailed.rawValue { Self.terminateProcess(&state) }
                     return report
                 }
-                return makeLostProcessReport(&state, request: request, invariant: .trapped)
-            } catch is Timeout {
-                return makeLostProcessReport(&state, request: request, invariant: .hung)
+                return makeLostProcessReport(&state, request: request)
             } catch {
-                return makeLostProcessReport(&state, request: request, invariant: .trapped, reason: "\(error)")
+                return makeLostProcessReport(&state, request: request, reason: "\(error)")
             }
         }
     }
@@ -104,8 +99,6 @@ final class RunnerProcess: Sendable {
     func shutDown() { state.withLock { Self.terminateProcess(&$0) } }
 
     // MARK: Process management
-
-    private struct Timeout: Error {}
 
     private func launchProcess(_ state: inout State) throws {
         let process = Process()
@@ -137,12 +130,13 @@ final class RunnerProcess: Sendable {
     }
 
     private func makeLostProcessReport(
-        _ state: inout State, request: SimulationRequest, invariant property: Invariant, reason: String = ""
+        _ state: inout State, request: SimulationRequest, reason: String = ""
     ) -> SimulationReport {
         var detail = reason
+        var property = Invariant.trapped
         if let process = state.process {
-            if property == .hung { kill(process.processIdentifier, SIGKILL) }
             process.waitUntilExit()
+            if process.terminationReason == .uncaughtSignal, process.terminationStatus == SIGPROF { property = .hung }
             detail +=
                 process.terminationReason == .uncaughtSignal
                 ? "signal \(process.terminationStatus)" : "exit status \(process.terminationStatus)"
@@ -158,10 +152,9 @@ final class RunnerProcess: Sendable {
         return report
     }
 
-    /// Reads one line from the child. Returns nil at the end of the output, and throws `Timeout` if the run hangs.
-    private static func readLine(_ state: inout State) throws -> Data? {
+    /// Reads one line from the child. Returns nil at the end of the output.
+    private static func readLine(_ state: inout State) -> Data? {
         guard let output = state.output else { return nil }
-        let deadline = Date().addingTimeInterval(RunnerPool.runTimeoutSeconds)
         var chunk = [UInt8](repeating: 0, count: 1 << 16)
         while true {
             if let end = state.buffer.firstIndex(of: UInt8(ascii: "\n")) {
@@ -169,12 +162,6 @@ final class RunnerProcess: Sendable {
                 state.buffer = Data(state.buffer[(end + 1)...])
                 return Data(line)
             }
-            var poller = pollfd(fd: output.fileDescriptor, events: Int16(POLLIN), revents: 0)
-            let remainingSeconds = deadline.timeIntervalSinceNow
-            guard remainingSeconds > 0 else { throw Timeout() }
-            let ready = poll(&poller, 1, Int32(min(remainingSeconds * 1000 + 1, 1_000_000)))
-            if ready == 0 { throw Timeout() }
-            if ready < 0, errno == EINTR { continue }
             let count = read(output.fileDescriptor, &chunk, chunk.count)
             if count < 0, errno == EINTR { continue }
             guard count > 0 else { return nil }

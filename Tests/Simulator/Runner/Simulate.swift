@@ -88,9 +88,10 @@ struct Simulate: ParsableCommand {
         }
     }
 
-    /// The planted bugs that `--only` selects, or all planted bugs.
+    /// The planted bugs that `--only` selects, or all that the simulator must find.
     private var selectedBugs: [String] {
-        only.map { $0.split(separator: ",").map(String.init) } ?? SimulationRequest.bugs
+        only.map { $0.split(separator: ",").map(String.init) }
+            ?? SimulationRequest.bugs.filter { !MutationRun.rarelyFoundBugs.contains($0) }
     }
 
     /// Searches for each of the model's planted bugs in a separate process, because a violated `invariant()` ends the

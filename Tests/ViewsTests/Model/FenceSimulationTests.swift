@@ -49,7 +49,7 @@ import Testing
 
     /// Verifies that the invariant checks detect the bugs they are meant to detect.
     @Test(
-        .enabled(if: ViewSimulationTests.runsFlawTests, "requires a release build or APUS_FLAWS=1"),
+        .enabled(if: ViewSimulationTests.runsFlawTests, "runs only with --thorough"),
         arguments: FenceFlaw.allCases) func everyInjectedFlawIsDetected(flaw: FenceFlaw)
     {
         let limit = Self.environmentNumber("APUS_SEEDS") ?? 3000

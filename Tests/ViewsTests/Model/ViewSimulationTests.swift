@@ -61,18 +61,11 @@ import Testing
         #expect(tally.claimed > 0 && tally.alone > 0 && tally.forced > 0 && tally.recovered > 0)
     }
 
-    /// Whether to run the injected flaw tests. Detecting rare flaws takes thousands of runs, which is too slow for a
-    /// debug build.
-    static let runsFlawTests: Bool = {
-        #if DEBUG
-        ProcessInfo.processInfo.environment["APUS_FLAWS"] != nil
-        #else
-        true
-        #endif
-    }()
+    /// Whether to run the injected flaw tests. Detecting a rare flaw takes thousands of runs.
+    static let runsFlawTests = environmentNumber("APUS_THOROUGH") == 1
 
     /// Verifies that the invariant checks detect the bugs they are meant to detect.
-    @Test(.enabled(if: runsFlawTests, "requires a release build or APUS_FLAWS=1"), arguments: EnvironmentFlaw.allCases)
+    @Test(.enabled(if: runsFlawTests, "runs only with --thorough"), arguments: EnvironmentFlaw.allCases)
     func everyInjectedFlawIsDetected(flaw: EnvironmentFlaw) { Self.expectDetection(of: .environment(flaw)) }
 
     /// A planted bug affects the whole process, so no other test may run at the same time.

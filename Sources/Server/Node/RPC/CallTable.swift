@@ -7,6 +7,8 @@ enum CallTable {
     struct Row: Sendable {
         let tag: MessageTag
         let senderPolicy: SenderPolicy
+        /// The `Call`, through which tests reach the codecs of every message.
+        let call: any Sendable
         /// Decodes a frame and calls its handler. The `PeerReply` is nil for a one-way message.
         let dispatch: @Sendable (Frame, NodeContext, NodeID, PeerReply?) throws(WireError) -> Void
 
@@ -14,6 +16,7 @@ enum CallTable {
         init<Request, Reply>(_ call: Call<Request, Reply>) {
             tag = call.tag
             senderPolicy = call.senderPolicy
+            self.call = call
             dispatch = { frame, node, peer, reply throws(WireError) in
                 guard reply != nil || Reply.self == Void.self else {
                     throw .invalid("request sent as a one-way message")
