@@ -268,7 +268,7 @@ let package = Package(
             "NodeTests",
             [
                 "ApusPrimitives", "ApusViews", "ApusTaskLedger", "ApusWire", "ApusService", "ApusPeers", "ApusNodeCore",
-                logging, "ApusMutator",
+                "ApusHistory", logging, "ApusMutator",
             ], exclude: ["Released"]),
         tests("JournalTests", ["ApusPrimitives", "ApusEventLoop", "ApusJournal", "ApusMutator"]),
         tests(

@@ -1,5 +1,9 @@
+import ApusHistory
 import ApusMutator
 import ApusPrimitives
+import ApusWire
+
+@testable import ApusNodeCore
 
 /// Generates valid bodies of a message without knowing its layout.
 ///
@@ -13,13 +17,30 @@ struct MessageSampler {
     /// Sampling ends after this many consecutive bodies that are abandoned or have nothing new.
     private static let maxFruitlessBodies = 200
 
+    /// These requests are one length-prefixed value, which random bytes cannot grow into.
+    private static let historyRequests: [String: [UInt8]] = {
+        func entry<Request, Reply>(_ call: Call<Request, Reply>, _ request: Request) -> (String, [UInt8]) {
+            (AnyCodec(call.request, call.tag, "request").name, call.request.encode(call.tag, request, at: .zero).body)
+        }
+        guard let node = NodeName("n") else { return [:] }
+        let (start, end) = (Timestamp(milliseconds: 3_600_000), Timestamp(milliseconds: 7_200_000))
+        let query = HistoryQuery(from: start, until: end, step: .quarter, taskType: "t", queue: "q", by: .queue)
+        let file = HistorySegmentFile(HistorySegment(at: start, node: node, process: 7), isDownsampled: true, size: 9)
+        var search = ArchiveQuery(text: "x", limit: 5)
+        (search.statuses, search.taskType, search.queue) = (6, "t", "q")
+        return Dictionary(uniqueKeysWithValues: [
+            entry(.historySegments, query), entry(.historySegmentPart, file),
+            entry(.historySums, HistoryAggregateRequest(query, files: [file])), entry(.archivedTasks, search),
+        ])
+    }()
+
     let codec: AnyCodec
     private var random = Mutator([[]])
 
     init(_ codec: AnyCodec) { self.codec = codec }
 
     mutating func sample() -> [[UInt8]] {
-        var bodies: [[UInt8]] = []
+        var bodies = Self.historyRequests[codec.name].map { [$0] } ?? []
         var coveredPaths: Set<String> = []
         var fruitlessCount = 0
         while fruitlessCount < Self.maxFruitlessBodies {

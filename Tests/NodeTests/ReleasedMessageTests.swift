@@ -7,8 +7,8 @@ import Testing
 /// `Released/peer-messages.txt` has bodies of every request and reply, as the previous release encodes them. Each line
 /// has the codec's name, the body in hexadecimal after an `x`, and the values that the body decodes to.
 ///
-/// With `APUS_RECORD=1`, the values are recorded again, which is needed after an enum case is renamed or properties are
-/// reordered. The bodies must not change until the next release, when the file is emptied and recorded anew.
+/// `APUS_RECORD=1` adds the messages that have no line yet, and records the values again, which is needed after an enum
+/// case is renamed or properties are reordered. It never changes a body. At a release, empty the file and record it.
 @Suite struct ReleasedMessageTests {
     private static let file = URL(filePath: #filePath).deletingLastPathComponent().appending(
         path: "Released/peer-messages.txt")
@@ -33,13 +33,9 @@ import Testing
 
     private static func record() throws {
         var samples = try loadSamples()
-        if samples.isEmpty {
-            for codec in AnyCodec.all {
-                var sampler = MessageSampler(codec)
-                let bodies = sampler.sample()
-                FileHandle.standardError.write(Data("\(codec.name): \(bodies.count) bodies\n".utf8))
-                samples += bodies.map { Sample(codec: codec, body: $0) }
-            }
+        for codec in AnyCodec.all where !samples.contains(where: { $0.codec.name == codec.name }) {
+            var sampler = MessageSampler(codec)
+            samples += sampler.sample().map { Sample(codec: codec, body: $0) }
         }
         let lines = try samples.map { sample in
             let values = Leaf.all(in: try sample.codec.reencode(sample.body).value).map(\.text)
