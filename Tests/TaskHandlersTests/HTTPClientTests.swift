@@ -11,6 +11,17 @@ import Testing
         func run(_ job: UnownedJob?) { job?.runSynchronously(on: asUnownedTaskExecutor()) }
     }
 
+    /// An IPv6 socket address is longer than the `sockaddr` that libcurl declares.
+    @Test(arguments: ["127.0.0.1", "::1", "::ffff:127.0.0.1"])
+    func addressFilterReceivesTheWholeAddress(_ address: String) async throws {
+        let client = try HTTPClient(name: "test-client", rule: { _ in "is refused" })
+        let url = address.contains(":") ? "http://[\(address)]:1/" : "http://\(address):1/"
+        await #expect(throws: TransferError.refused(address: address, reason: "is refused")) {
+            try await client.send(OutboundRequest(.get, url, timeout: .seconds(30), maxResponseBytes: 100))
+        }
+        await client.shutdown()
+    }
+
     /// A new transfer usually gets the memory address of the one that just finished, so the address alone does not
     /// identify a request.
     @Test func cancellingFinishedRequestDoesNotCancelTheNextOne() async throws {

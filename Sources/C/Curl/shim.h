@@ -66,6 +66,11 @@ static inline CURLcode apus_curl_set_opener(CURL *easy, curl_opensocket_callback
     return curl_easy_setopt(easy, CURLOPT_OPENSOCKETFUNCTION, callback);
 }
 
+/* Returns the address in place. An IPv6 address extends beyond the declared member, so a copy of that member would truncate it. */
+static inline const struct sockaddr *apus_curl_socket_address(const struct curl_sockaddr *target) {
+    return &target->addr;
+}
+
 /* Installs two callbacks. `progress` runs about once per second, and aborts the transfer by returning 1. `trace` receives the
    data that is sent and received. */
 static inline void apus_curl_watch_transfer(CURL *easy, curl_xferinfo_callback progress, curl_debug_callback trace,

@@ -128,12 +128,12 @@ final class HTTPTransfer {
     }
 
     private func openSocketIfAllowed(to target: UnsafeMutablePointer<curl_sockaddr>) -> curl_socket_t {
-        let reason = withUnsafePointer(to: target.pointee.addr) { address -> (String, String)? in
-            guard let address = SocketIP(address) else { return ("the address", "is neither IPv4 nor IPv6") }
-            return rule?(address).map { (address.description, $0) }
+        guard let address = SocketIP(apus_curl_socket_address(target)) else {
+            abortError = .refused(address: "the address", reason: "is neither IPv4 nor IPv6")
+            return CURL_SOCKET_BAD
         }
-        if let (address, reason) = reason {
-            abortError = .refused(address: address, reason: reason)
+        if let reason = rule?(address) {
+            abortError = .refused(address: address.description, reason: reason)
             return CURL_SOCKET_BAD
         }
         return socket(
