@@ -118,65 +118,55 @@ struct MutationRun {
         "not-found-despite-timeout": ["lookups=200", "crash=1000", "intensity=160"],
     ]
 
-    private struct State {
-        var next = 0
-        var found: SimulationReport?
-        var runs = 0
-    }
-
     /// Searches for each bug, prints the results, and returns whether all bugs were found.
+    ///
+    /// The jobs take different bugs instead of different seeds, because the first seed finds most bugs.
     func detectsAllBugs(_ bugs: [String]) -> Bool {
-        var survivors: [String] = []
-        for bug in bugs {
-            let began = Date()
-            let (found, runs) = searchForBug(bug)
-            let seconds = ReportFormatter.formatNumber(Date().timeIntervalSince(began))
-            if let found, let failure = found.failure {
-                ReportFormatter.printAndFlush(
-                    "\(ReportFormatter.pad(bug, toWidth: 28)) found after \(ReportFormatter.pad("\(runs)", toWidth: 4)) runs, \(seconds) s: seed \(found.seed), "
-                        + "\(failure.property): \(failure.detail.prefix(160))")
-            } else {
-                survivors.append(bug)
-                ReportFormatter.printAndFlush(
-                    "\(ReportFormatter.pad(bug, toWidth: 28)) SURVIVES \(runs) runs, \(seconds) s")
+        let remaining = Mutex(bugs[...])
+        let survivors = Mutex<[String]>([])
+        pool.runJobs { runner in
+            while let bug = remaining.withLock({ $0.popFirst() }) {
+                if !isDetected(bug, by: runner) { survivors.withLock { $0.append(bug) } }
             }
         }
+        let names = survivors.withLock { $0 }
         print(
-            survivors.isEmpty
+            names.isEmpty
                 ? "all \(bugs.count) planted bugs were found"
-                : "\(survivors.count) of \(bugs.count) planted bugs survive: \(survivors.joined(separator: ", "))")
-        return survivors.isEmpty
+                : "\(names.count) of \(bugs.count) planted bugs survive: \(names.joined(separator: ", "))")
+        return names.isEmpty
+    }
+
+    private func isDetected(_ bug: String, by runner: RunnerProcess) -> Bool {
+        let began = Date()
+        func report(_ verdict: String, runs: Int, _ detail: String = "") {
+            let seconds = ReportFormatter.formatNumber(Date().timeIntervalSince(began))
+            ReportFormatter.printAndFlush(
+                "\(ReportFormatter.pad(bug, toWidth: 32)) \(verdict) \(runs) runs, \(seconds) s\(detail)")
+        }
+        for runs in 1...seeds {
+            var request = SimulationRequest(
+                seed: from + UInt64(runs - 1), settings: (Self.settingsByBug[bug] ?? []) + settings)
+            request.bug = bug
+            if let failure = runner.run(request).failure, !failsWithoutBug(request) {
+                report(
+                    "found after", runs: runs,
+                    ": seed \(request.seed), \(failure.property): \(failure.detail.prefix(160))")
+                return true
+            }
+            // `scripts/test` stops a step that prints nothing.
+            if runs.isMultiple(of: 25), runs < seeds { report("not found yet after", runs: runs) }
+        }
+        report("SURVIVES", runs: seeds)
+        return false
     }
 
     private func failsWithoutBug(_ request: SimulationRequest) -> Bool {
         var request = request
         request.bug = nil
-        return pool.run(request).failure != nil
-    }
-
-    private func searchForBug(_ bug: String) -> (SimulationReport?, Int) {
-        let state = Mutex(State())
-        let settings = (Self.settingsByBug[bug] ?? []) + settings
-        let seeds = seeds
-        let from = from
-        pool.runAll(
-            nextRequest: {
-                state.withLock { state in
-                    guard state.next < seeds, state.found == nil else { return nil }
-                    defer { state.next += 1 }
-                    var request = SimulationRequest(seed: from + UInt64(state.next), settings: settings)
-                    request.bug = bug
-                    return request
-                }
-            },
-            onReport: { request, report in
-                // A run that also fails without the bug does not count.
-                let isFound = report.failure != nil && !failsWithoutBug(request)
-                state.withLock { state in
-                    state.runs += 1
-                    if isFound, state.found == nil { state.found = report }
-                }
-            })
-        return state.withLock { ($0.found, $0.runs) }
+        guard let failure = pool.run(request).failure else { return false }
+        let arguments = (["--seed \(request.seed)"] + request.settings).joined(separator: " ")
+        ReportFormatter.printAndFlush("this run fails without a planted bug (\(failure.property)): \(arguments)")
+        return true
     }
 }

@@ -22,12 +22,19 @@ final class RunnerPool: Sendable {
         nextRequest: @escaping @Sendable () -> SimulationRequest?,
         onReport: @escaping @Sendable (SimulationRequest, SimulationReport) -> Void
     ) {
+        runJobs { runner in
+            while let request = nextRequest() { onReport(request, runner.run(request)) }
+        }
+    }
+
+    /// Calls `job` on `jobs` threads, each with a process of its own, and waits until all calls have returned.
+    func runJobs(_ job: @escaping @Sendable (RunnerProcess) -> Void) {
         let group = DispatchGroup()
         for _ in 0..<jobs {
             group.enter()
             Thread.detachNewThread { [self] in
                 let runner = makeRunner(isHashingFixed: true)
-                while let request = nextRequest() { onReport(request, runner.run(request)) }
+                job(runner)
                 runner.shutDown()
                 group.leave()
             }
