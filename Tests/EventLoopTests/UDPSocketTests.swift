@@ -12,10 +12,10 @@ struct UDPSocketTests {
             let record = ValueCollector<[UInt8]>()
             try await loop.run {
                 let echo = SocketHolder()
-                echo.socket = try UDPSocket(on: loop, bind: Address(host: host, port: 0)) { bytes, sender in
+                let server = try UDPSocket(on: loop, bind: Address(host: host, port: 0)) { bytes, sender in
                     echo.socket?.send(Array(bytes), to: sender)
                 }
-                let server = try #require(echo.socket)
+                echo.socket = server
                 let client = try UDPSocket(on: loop, bind: Address(host: host, port: 0)) { bytes, sender in
                     #expect(sender == server.localAddress)
                     record.append(Array(bytes))
@@ -31,7 +31,7 @@ struct UDPSocketTests {
 
     /// `@unchecked`: only accessed on the loop.
     final class SocketHolder: @unchecked Sendable {
-        var socket: UDPSocket?
+        weak var socket: UDPSocket?
     }
 
     @Test func burstArrivesInOrder() async throws {

@@ -1,10 +1,12 @@
 import Foundation
 import Testing
 
+private let isThoroughRun = ProcessInfo.processInfo.environment["APUS_THOROUGH"] == "1"
+
 /// Clusters of real processes. A test process runs one test at a time; `scripts/test` runs several suites in parallel processes.
-@Suite(.serialized, .timeLimit(.minutes(6)))
+@Suite(.serialized, .timeLimit(.minutes(isThoroughRun ? 14 : 6)))
 struct ProcessTests {
     /// Whether `APUS_THOROUGH=1` is set, which enables additional and longer tests that are too slow to run for every
     /// change.
-    static let isThorough = ProcessInfo.processInfo.environment["APUS_THOROUGH"] == "1"
+    static let isThorough = isThoroughRun
 }

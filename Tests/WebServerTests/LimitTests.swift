@@ -162,6 +162,8 @@ import Testing
             for client in network.clients where !client.isReading { client.delegate?.didDrain() }
         }
         await server.shutdown()
+        // Like a real stream, a closed client must release its connection, which refers to the client.
+        await network.onLoop { for client in network.clients { client.delegate = nil } }
         await network.loop.shutdown()
     }
 

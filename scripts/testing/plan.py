@@ -172,6 +172,10 @@ class Plan:
         step.environment.update(APUS_QUICK=str(int(is_quick)))
         # Targets already run in parallel. In one process, tests that compute would hold the threads that others' timers need.
         step.command.append("--no-parallel")
+        if self.sanitizer == "address":
+            # The journal's crash tests abandon journals on purpose.
+            suppressions = pathlib.Path("scripts/testing/leak-suppressions").absolute()
+            step.environment["LSAN_OPTIONS"] = "detect_leaks=0" if target == "JournalTests" else f"suppressions={suppressions}"
         if is_quick:
             step.command.extend(["--skip", "|".join(SECOND_TIER_UNIT_TESTS)])
         if target == "RegistryTests" and self.is_thorough:

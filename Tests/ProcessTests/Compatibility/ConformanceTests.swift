@@ -106,7 +106,7 @@ extension ProcessTests {
                 arguments: ["-c", "cd \"$1\" && shift && exec \"$@\"", "sh", directory, python] + arguments,
                 environment: Binary.environment, logPath: log)
             // The fuzzer shares the processors with other tests, so it gets nearly all the time that the suite allows.
-            let code = try await exitCode(of: shell, within: .seconds(320))
+            let code = try await exitCode(of: shell, within: .seconds(isThorough ? 780 : 320))
             return (code, try String(contentsOfFile: log, encoding: .utf8))
         }
     }

@@ -29,9 +29,8 @@ final class Supervisor: Sendable {
             now=$(sed 's/.*) //' "/proc/$pid/stat" 2>/dev/null | cut -d' ' -f20)
             [ "$now" = "${entry#*:}" ] && kill -KILL "$pid"
         done
-        for process in /proc/[0-9]*; do
-            [ "$process" != "/proc/$$" ] && grep -qsF "$0" "$process/environ" "$process/cmdline" && kill -KILL "${process#/proc/}"
-        done
+        set -- /proc/[0-9]*/environ /proc/[0-9]*/cmdline
+        for pid in $(grep -lsF "$0" "$@" | cut -d/ -f3); do [ "$pid" != $$ ] && kill -KILL "$pid"; done
         for name in $namespaces; do ip netns delete "$name"; done
         rm -rf "$0"
         """
@@ -72,7 +71,8 @@ final class Supervisor: Sendable {
     /// Kills the remaining processes and removes the directory.
     func tearDown() async throws {
         close(pipe)
-        guard try await shell.waitForExit(within: .seconds(20)) else {
+        // The directory may hold a whole build, which takes long to delete while other tests keep the disk busy.
+        guard try await shell.waitForExit(within: .seconds(120)) else {
             throw HarnessError("the supervisor did not exit")
         }
     }
