@@ -40,6 +40,19 @@ import Testing
                 == "IncompleteSignature")
     }
 
+    @Test func everyDigitOfTheSignatureMustMatch() throws {
+        let valid = Array(Self.authorization.utf8)
+        var acceptedCount = 0
+        for index in valid.indices.suffix(64) {
+            for digit in "07af".utf8 where digit != valid[index] {
+                var forged = valid
+                forged[index] = digit
+                if try errorName(authorization: String(decoding: forged, as: UTF8.self)) == nil { acceptedCount += 1 }
+            }
+        }
+        #expect(acceptedCount == 0)
+    }
+
     @Test(arguments: [-901, -900, 900, 901]) func signatureIsValidForFifteenMinutes(seconds: Int) throws {
         #expect(try (errorName(secondsLater: seconds) == nil) == (abs(seconds) <= 900))
     }

@@ -42,6 +42,13 @@ public enum MD5 {
     }
 }
 
+public enum ConstantTime {
+    /// Compares a secret with a guess, in a time that does not reveal how many bytes of the guess are correct.
+    public static func areEqual(_ secret: [UInt8], _ guess: [UInt8]) -> Bool {
+        secret.count == guess.count && CRYPTO_memcmp(secret, guess, secret.count) == 0
+    }
+}
+
 public enum Hex {
     /// Returns two lowercase digits per byte.
     public static func encode(_ bytes: ArraySlice<UInt8>) -> String {

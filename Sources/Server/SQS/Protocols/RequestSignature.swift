@@ -62,10 +62,7 @@ struct RequestSignature {
         let signed = "\(Self.algorithm)\n\(date)\n\(scope.joined(separator: "/"))\n\(digest)"
         var key = Array(("AWS4" + secret).utf8)
         for part in scope + [signed] { key = SHA256.authenticationCode(of: Array(part.utf8), key: key) }
-        let expected = Hex.encode(key[...]).utf8
-        // Compare all bytes, so that the timing does not reveal how many are correct.
-        guard expected.count == signature.utf8.count, zip(expected, signature.utf8).reduce(0, { $0 | $1.0 ^ $1.1 }) == 0
-        else {
+        guard ConstantTime.areEqual(Array(Hex.encode(key[...]).utf8), Array(signature.utf8)) else {
             throw Self.mismatch(
                 "The signature does not match. Check the secret access key, and that no proxy changes the Host header.")
         }
