@@ -21,6 +21,11 @@ import Testing
         BackupWriter(cluster: cluster, newest: id, epoch: .zero, at: Timestamp(milliseconds: 0))
     }
 
+    @Test func onlyWhitespaceMakesALineBlank() throws {
+        #expect(try BackupLines(Array(" \t\r\n\n".utf8), unixEpoch: .zero).items.isEmpty)
+        #expect(throws: BackupFailure.self) { try BackupLines([0, 0, 0x0A], unixEpoch: .zero) }
+    }
+
     /// Returns a backup file that consists of two pages.
     private func backupFile() throws -> [UInt8] {
         var first = writer()

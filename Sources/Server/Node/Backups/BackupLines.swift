@@ -44,7 +44,7 @@ struct BackupLines: Sendable {
             let end = bytes[start...].firstIndex(of: 0x0A) ?? bytes.count
             defer { start = end + 1 }
             number += 1
-            guard bytes[start..<end].contains(where: { $0 > 0x20 }) else { continue }
+            guard !BackupText.isBlank(bytes[start..<end]) else { continue }
             let line: Line
             do throws(JSONError) {
                 line = try Self.parseLine(in: bytes, range: start..<end)

@@ -5,6 +5,11 @@ import ApusPrimitives
 package enum BackupText {
     package static func lineCount(of bytes: [UInt8]) -> Int { bytes.count { $0 == 0x0A } }
 
+    /// Returns whether the line has only whitespace. Other control characters, such as a block of zeros, are damage.
+    package static func isBlank(_ line: some Sequence<UInt8>) -> Bool {
+        line.allSatisfy { $0 == 0x20 || $0 == 0x09 || $0 == 0x0D }
+    }
+
     /// Converts CRLF line endings to LF. A backup is written without any CR, so this restores the original bytes.
     package static func withoutCarriageReturns(_ bytes: [UInt8]) -> [UInt8] {
         bytes.contains(0x0D) ? bytes.filter { $0 != 0x0D } : bytes
@@ -19,12 +24,12 @@ package enum BackupText {
         let lines = bytes.split(separator: 0x0A, omittingEmptySubsequences: false).map { line in
             JSONPullParser.rawValue(atPath: ["kind"], in: Array(line)).map(spellings.contains) == true ? [] : line
         }
-        return (Array(lines.joined(separator: [0x0A])), lines.count { $0.contains { $0 > 0x20 } })
+        return (Array(lines.joined(separator: [0x0A])), lines.count { !isBlank($0) })
     }
 
     /// Returns the first JSON syntax error in the non-blank lines, or nil if there is none.
     package static func syntaxError(in bytes: [UInt8]) -> (offset: Int, reason: String)? {
-        for line in bytes.split(separator: 0x0A) where line.contains(where: { $0 > 0x20 }) {
+        for line in bytes.split(separator: 0x0A) where !isBlank(line) {
             var parser = JSONPullParser(bytes, in: line.indices, maximumDepth: 4 * Limits.jsonDepth + 1)
             do {
                 try parser.skipValue()
