@@ -9,11 +9,21 @@
 #include <sys/prctl.h>
 #include <sys/socket.h>
 #include <sys/types.h>
+#include <unistd.h>
 #include <uv.h>
 
 #include "ring.h"
 
 /* Wrappers for variadic functions and control message macros, which Swift cannot use. */
+
+/* Returns the number of processors that the process may use. Before libuv 1.44, its CPU affinity is ignored. */
+static inline unsigned apus_available_parallelism(void) {
+#if UV_VERSION_HEX >= 0x012c00
+    return uv_available_parallelism();
+#else
+    return (unsigned)sysconf(_SC_NPROCESSORS_ONLN);
+#endif
+}
 
 /* Names the calling thread. The kernel truncates the name to 15 bytes. */
 static inline void apus_name_thread(const char *name) {

@@ -9,7 +9,7 @@ public enum Processors {
     ///
     /// - Parameter fileSystemRoot: The directory that contains `/proc` and `/sys`. Empty means the real root.
     static func availableCPUCount(fileSystemRoot: String) -> Int {
-        let affinityCount = Int(uv_available_parallelism())
+        let affinityCount = Int(apus_available_parallelism())
         let allowed = cgroupDirectories(fileSystemRoot: fileSystemRoot).compactMap {
             cpuQuota(ofCgroup: $0, fileSystemRoot: fileSystemRoot)
         }.min()
