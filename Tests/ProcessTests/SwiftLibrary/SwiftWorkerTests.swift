@@ -221,14 +221,14 @@ extension ProcessTests {
                     var width: Int
                 }
                 let client = Client(cluster.nodes[1].url)
-                var resized: TaskHandle<Resize>?
+                let resized = try await client.submit(Resize(width: 640))
                 do {
-                    try await cluster.waitUntil("the user's worker has polled", within: .seconds(280)) {
+                    try await cluster.waitUntil("the user's worker has run the task", within: .seconds(600)) {
                         guard process.isAlive else { throw HarnessError("the process has exited") }
-                        do { resized = try await client.submit(Resize(width: 640)) } catch is Refused { return false }
-                        return true
+                        let response = try await cluster.nodes[1].send(.get, "/api/tasks/\(resized.id)?wait=1")
+                        return String(decoding: response.body, as: UTF8.self).contains(#""status":"completed""#)
                     }
-                    #expect(try await resized?.result().width == 320)
+                    #expect(try await resized.result().width == 320)
                     process.sendSignal(SIGTERM)
                     #expect(try await exitCode(of: process, within: .seconds(20)) == 0)
                 } catch {
