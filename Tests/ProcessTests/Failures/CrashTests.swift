@@ -21,10 +21,7 @@ extension ProcessTests {
                     ids += accepted
                     if node === victim { victimTasks = Set(accepted) }
                 }
-                try await cluster.waitUntil("all nodes are busy") {
-                    let runs = try cluster.runs()
-                    return runs.count >= 100 && Set(runs.map(\.node)).count == 3
-                }
+                let completed = try await cluster.awaitCompletedTasks(perNode: 30)
                 let killedAt = wallClockMilliseconds
                 try await victim.kill()
 
@@ -46,11 +43,14 @@ extension ProcessTests {
                 #expect(document.recovered > 0)
                 #expect(document.lost == 0)
 
-                try checkRuns(try cluster.runs(), ids: ids, victim: victim.name)
-                let interruptions = Dictionary(grouping: tasks, by: \.interruptions).mapValues(\.count)
-                // Each of the victim's 4 slots interrupts its running task, and at most one task that had finished but
-                // was not yet reported.
-                #expect(1200 - (interruptions[0] ?? 0) <= 8, "\(interruptions)")
+                let runs = try cluster.runs()
+                try checkRuns(runs, ids: ids, victim: victim.name)
+                #expect(try cluster.repeatedRuns(of: completed) == [], "a completed task ran again")
+                // A task that only waited for a slot is not interrupted. Each of the victim's 4 slots may have been
+                // about to log its task.
+                let ranOnVictim = Set(runs.filter { $0.node == victim.name }.map(\.task))
+                let unlogged = tasks.filter { $0.interruptions > 0 && !ranOnVictim.contains($0.id.description) }
+                #expect(unlogged.count <= 4, "\(unlogged.map(\.id))")
                 try await cluster.awaitHealthy(survivors, within: .seconds(10))
             }
         }

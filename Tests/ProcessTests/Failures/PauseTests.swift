@@ -17,7 +17,7 @@ extension ProcessTests {
                 var ids: [TaskID] = []
                 for node in cluster.nodes { ids += try await node.submit(100, "sleep", payload) }
                 func runCountOfPausedNode() throws -> Int { try cluster.runs().count { $0.node == pausedNode.name } }
-                try await cluster.waitUntil("the node has started tasks") { try runCountOfPausedNode() > 0 }
+                let completed = try await cluster.awaitCompletedTasks(perNode: 4)
                 // Suspend the node in the middle of its handlers. If it stopped after a handler was allowed to start
                 // but before the handler logged its start, the test could not determine whether the task was running.
                 let count = try runCountOfPausedNode()
@@ -54,7 +54,7 @@ extension ProcessTests {
                     $0.contains { $0.node == pausedNode.name && runsBeforePause.contains($0) }
                 }
                 #expect(interrupted.count == reruns.count, "only the tasks that the node was running are rerun")
-                #expect(reruns.count <= 4, "no more reruns than the node has slots")
+                #expect(try cluster.repeatedRuns(of: completed) == [], "a completed task ran again")
                 #expect(Set(runs.map { "\($0.task) \($0.token)" }).count == runs.count, "a token was used twice")
                 let discarded = try await cluster.nodes[0].cluster().members.reduce(0) {
                     $0 + Int($1.duplicatesDiscarded ?? 0)

@@ -33,11 +33,7 @@ extension ProcessTests {
             try await LocalCluster.run { cluster in
                 var ids: [TaskID] = []
                 for node in cluster.nodes { ids += try await node.submit(Self.mixedTasks(Self.tasksPerNode)) }
-                try await cluster.waitUntil("all nodes are busy") {
-                    let runs = try cluster.runs()
-                    return runs.count >= 60 && Set(runs.map(\.node)).count == 3
-                }
-                let recorded = try await completedTasks(cluster)
+                let completed = try await cluster.awaitCompletedTasks(perNode: 20)
                 // Suspend all nodes first. Otherwise, a survivor could remove the first killed node from the voters,
                 // and a lost disk would then be a second failure.
                 for node in cluster.nodes { try node.signal(SIGSTOP) }
@@ -63,11 +59,13 @@ extension ProcessTests {
                 #expect(tasks.count == ids.count)
                 let others = tasks.filter { $0.status != "completed" }
                 #expect(others.isEmpty, "\(others.prefix(3))")
+                let recorded = Dictionary(uniqueKeysWithValues: completed.map { ($0.id, $0) })
                 for task in tasks {
                     guard let earlier = recorded[task.id] else { continue }
                     #expect(earlier.finishedAt == task.finishedAt && earlier.worker == task.worker, "\(task.id)")
                 }
-                try checkRuns(try cluster.runs(), startedBefore: before.count, ids: ids, slots: 12)
+                #expect(try cluster.repeatedRuns(of: completed) == [], "a completed task ran again")
+                try checkRuns(try cluster.runs(), startedBefore: before.count, ids: ids)
                 try await cluster.awaitHealthy(returning, within: .seconds(30))
                 for node in returning { #expect(try await node.cluster().lost == 0) }
             }
@@ -93,24 +91,13 @@ extension ProcessTests {
             }
         }
 
-        /// Returns the completed tasks, as listed by the first node.
-        private func completedTasks(_ cluster: LocalCluster) async throws -> [TaskID: TaskDocument] {
-            let page = try await cluster.nodes[0].get(
-                "/api/tasks?status=completed&limit=1000", as: TaskListDocument.self)
-            return Dictionary(uniqueKeysWithValues: page.tasks.map { ($0.id, $0) })
-        }
-
-        /// Checks that reruns are limited to tasks that were running or had just finished at the kill, and that no
-        /// fencing token is reused.
-        private func checkRuns(
-            _ runs: [LocalCluster.HandlerRun], startedBefore count: Int, ids: [TaskID], slots: Int
-        ) throws {
+        /// Checks that no task runs twice after the restart, and that no fencing token is reused.
+        private func checkRuns(_ runs: [LocalCluster.HandlerRun], startedBefore count: Int, ids: [TaskID]) throws {
             #expect(Set(runs.map(\.task)) == Set(ids.map(\.description)), "exactly the submitted tasks ran")
             #expect(Set(runs.map { "\($0.task) \($0.token)" }).count == runs.count, "a token was used twice")
             let after = Dictionary(grouping: runs.dropFirst(count), by: \.task).values.filter { $0.count > 1 }
             #expect(after.isEmpty, "run twice after the restart: \(after.prefix(3))")
             reportMeasurement("run again after the restart: \(runs.count - ids.count)")
-            #expect(runs.count - ids.count <= 2 * slots, "only tasks that were running or being recorded are rerun")
         }
 
         @Test func rollingRestartUnderLoadLosesNoTasks() async throws {

@@ -332,6 +332,25 @@ struct LocalCluster: Sendable {
             return HandlerRun(task: words[0], token: words[1], node: words[2])
         }
     }
+
+    /// Waits until each node has run at least `count` tasks that are listed as completed, and returns all such tasks.
+    ///
+    /// These tasks must not run again after a failure. The number of other reruns has no fixed bound, because a node
+    /// starts its next task without waiting for the previous outcome to commit.
+    func awaitCompletedTasks(perNode count: Int) async throws -> [TaskDocument] {
+        var tasks: [TaskDocument] = []
+        try await waitUntil("each node has completed \(count) tasks") {
+            tasks = try await nodes[0].get("/api/tasks?status=completed&limit=1000", as: TaskListDocument.self).tasks
+            return nodes.allSatisfy { node in tasks.count { $0.worker == node.name } >= count }
+        }
+        return tasks
+    }
+
+    /// Returns the runs of those `tasks` that have run more than once.
+    func repeatedRuns(of tasks: [TaskDocument]) throws -> [[HandlerRun]] {
+        let runsByTask = Dictionary(grouping: try runs(), by: \.task)
+        return tasks.compactMap { runsByTask[$0.id.description] }.filter { $0.count > 1 }
+    }
 }
 
 /// Summarizes the view, members, ledgers and warnings in one line, for failure messages.
