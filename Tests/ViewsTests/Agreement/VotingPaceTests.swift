@@ -6,13 +6,15 @@ import Testing
 @Suite struct VotingPaceTests {
     /// Simulates the other voters, whose responses arrive after a fixed delay.
     private struct Voters {
-        let delay: Duration
+        var delay: Duration
+        /// The requests that are sent before this time get no response.
+        var unreachableUntil = Instant.zero
         var promised: [NodeName: Ballot] = [:]
         var responses: [(at: Instant, message: ViewMessage)] = []
         var ballots: Set<Ballot> = []
 
         mutating func receive(_ effects: [ViewAgreement.Effect], at now: Instant) {
-            for case .send(let sent, let name, _) in effects {
+            for case .send(let sent, let name, _) in effects where now >= unreachableUntil {
                 let body: ViewMessage.Body
                 switch sent.body {
                 case .prepare(let ballot):
@@ -29,13 +31,11 @@ import Testing
         }
     }
 
-    @Test(arguments: [0, 100, 240, 300, 600, 3000]) func viewIsDecidedRegardlessOfVoteLatency(milliseconds: Int64) {
-        var harness = AgreementHarness(Example.record(), myself: member("a", generation: 9))
-        harness.confirmAfterRestart()
-        var voters = Voters(delay: .milliseconds(milliseconds))
-        voters.receive(harness.handleAndPersist(.desired(Example.next)), at: harness.now)
+    /// Runs the agreement until it installs `view`, for at most a minute.
+    private func decide(_ view: View, in harness: inout AgreementHarness, with voters: inout Voters) {
+        voters.receive(harness.handleAndPersist(.desired(view)), at: harness.now)
         let end = harness.now + .seconds(60)
-        while harness.machine.installed != Example.next, harness.now < end {
+        while harness.machine.installed != view, harness.now < end {
             let next = voters.responses.indices.min { voters.responses[$0].at < voters.responses[$1].at }
             if let next, voters.responses[next].at <= harness.machine.nextDeadline ?? .distantFuture {
                 let response = voters.responses.remove(at: next)
@@ -46,7 +46,28 @@ import Testing
                 voters.receive(harness.handleAndPersist(.tick), at: harness.now)
             }
         }
-        #expect(harness.machine.installed == Example.next)
+        #expect(harness.machine.installed == view)
+    }
+
+    @Test(arguments: [0, 100, 240, 300, 600, 3000]) func viewIsDecidedRegardlessOfVoteLatency(milliseconds: Int64) {
+        var harness = AgreementHarness(Example.record(), myself: member("a", generation: 9))
+        harness.confirmAfterRestart()
+        var voters = Voters(delay: .milliseconds(milliseconds))
+        decide(Example.next, in: &harness, with: &voters)
         #expect(voters.ballots.count <= (milliseconds < 250 ? 1 : 8), "the node learns how long votes take")
+    }
+
+    @Test func lostRequestAfterSlowVotesDoesNotDelayTheNextView() {
+        var harness = AgreementHarness(Example.record(), myself: member("a", generation: 9))
+        harness.confirmAfterRestart()
+        var voters = Voters(delay: .seconds(3))
+        decide(Example.next, in: &harness, with: &voters)
+
+        var view = Example.next
+        view.number += 1
+        let start = harness.now
+        voters = Voters(delay: .zero, unreachableUntil: start + .milliseconds(100))
+        decide(view, in: &harness, with: &voters)
+        #expect(harness.now - start <= .milliseconds(250))
     }
 }

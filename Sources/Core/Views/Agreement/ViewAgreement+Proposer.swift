@@ -14,7 +14,17 @@ extension ViewAgreement {
         var phase: Phase
         /// The distinct voters that have voted in the current phase.
         var votes: [StoreHolder] = []
+        /// When the current phase times out.
         var deadline: Instant
+        /// When the request of the current phase is sent again.
+        var resendAt = Instant.distantFuture
+
+        var request: ViewMessage.Body {
+            switch phase {
+            case .preparing: .prepare(ballot)
+            case .proposing(let view): .propose(ballot, view)
+            }
+        }
     }
 
     /// Sets the view that this node should propose, and schedules a ballot. Nil withdraws the proposal. A ballot reads
@@ -78,7 +88,7 @@ extension ViewAgreement {
             ballot: ballot, isForced: desired?.isForced(after: view) ?? false, phase: .preparing(best: nil),
             deadline: now + phaseTimeout)
         pace.recordVoteRequest(ballot, isProposal: false, at: now)
-        sendToOtherVoters(.prepare(ballot), into: &effects)
+        requestMissingVotes(at: now, into: &effects)
         let sender = makeMessage(.prepare(ballot), viewNumber: 0).sender
         handlePrepare(ballot, from: sender, at: now, into: &effects)
     }
@@ -117,7 +127,7 @@ extension ViewAgreement {
         attempt.deadline = now + phaseTimeout
         pace.recordVoteRequest(ballot, isProposal: true, at: now)
         self.attempt = attempt
-        sendToOtherVoters(.propose(ballot, view), into: &effects)
+        requestMissingVotes(at: now, into: &effects)
         let sender = makeMessage(.propose(ballot, view), viewNumber: 0).sender
         handleProposal(view, in: ballot, from: sender, at: now, into: &effects)
     }
@@ -153,11 +163,17 @@ extension ViewAgreement {
         proposeAt = now + .nanoseconds(Int64.random(in: pause / 2...pause, using: &random)) + rankDelay * rank
     }
 
-    private func sendToOtherVoters(_ body: ViewMessage.Body, into effects: inout [Effect]) {
-        guard let view = record.view else { return }
-        for voter in view.voters where voter.name != myself.id.name {
+    /// Sends the request of the current phase to the other voters that have not responded to it.
+    ///
+    /// The request is repeated at the unscaled phase timeout. One slow vote can raise the timeout to 10 s, and a lost
+    /// message would then leave a primary that has accepted its own replacement without a permit for that long.
+    mutating func requestMissingVotes(at now: Instant, into effects: inout [Effect]) {
+        guard let view = record.view, let attempt else { return }
+        self.attempt?.resendAt = now + settings.phaseTimeout
+        let message = makeMessage(attempt.request, viewNumber: view.number &+ 1)
+        for voter in view.voters where voter.name != myself.id.name && !attempt.votes.contains(voter) {
             guard let address = address(of: voter.name) else { continue }
-            effects.append(.send(makeMessage(body, viewNumber: view.number &+ 1), to: voter.name, address: address))
+            effects.append(.send(message, to: voter.name, address: address))
         }
     }
 

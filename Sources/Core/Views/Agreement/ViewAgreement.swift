@@ -18,6 +18,7 @@ public import ApusPrimitives
 ///   finish. Failed ballots back off exponentially with jitter. A voter that has accepted a view which remains
 ///   undecided eventually proposes that view, even without a desired view.
 /// - **Slow networks and disks.** All delays and timeouts scale with the measured voting latency (`VotingPace`).
+///   Unanswered vote requests are repeated at the unscaled timeout.
 /// - **Lagging nodes.** A request about an older view gets the newer view in response, and a node that learns of a
 ///   newer view fetches it. A node installs any later view, even one that is already obsolete.
 /// - **Restart.** `isConfirmed` is false until a majority of the voters of the node's last view have reported to *this
@@ -222,7 +223,8 @@ public struct ViewAgreement: Sendable {
 
     /// The latest time at which the caller must send `.tick`. Nil if nothing is scheduled.
     public var nextDeadline: Instant? {
-        [proposeAt, attempt?.deadline, confirmation.nextRequest, claimAt, coldStartUntil].compactMap { $0 }.min()
+        [proposeAt, attempt?.deadline, attempt?.resendAt, confirmation.nextRequest, claimAt, coldStartUntil]
+            .compactMap { $0 }.min()
     }
 
     public mutating func handle(_ event: Event, at now: Instant, into effects: inout [Effect]) {
@@ -270,6 +272,7 @@ public struct ViewAgreement: Sendable {
         if let coldStartUntil, now >= coldStartUntil { endColdStart(at: now, into: &effects) }
         if let claimAt, now >= claimAt { requestTieBreakClaim(at: now, into: &effects) }
         if let attempt, now >= attempt.deadline { abandonBallot(at: now) }
+        if let attempt, now >= attempt.resendAt { requestMissingVotes(at: now, into: &effects) }
         if let proposeAt, now >= proposeAt { beginBallot(at: now, into: &effects) }
     }
 
