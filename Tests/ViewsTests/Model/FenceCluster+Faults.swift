@@ -27,7 +27,10 @@ extension FenceCluster {
         guard let primary = newest?.ledger(Self.ledger)?.primary.name,
             let index = nodes.firstIndex(where: { $0.name == primary })
         else { return }
-        log("\(primary) is to be overthrown")
+        log("\(primary) will be deposed")
+        if chance(10), let successor = nodes.filter({ $0.name != primary }).randomElement(using: &random) {
+            return replaceVoters(with: successor.name, andThenRemove: primary)
+        }
         isSlow = chance(40)
         isReplacingVoters = chance(30)
         if isReplacingVoters {
@@ -47,8 +50,19 @@ extension FenceCluster {
         if chance(40) {
             queue.add(.followUpFault(.crashSuccessor(of: primary)), at: now + randomMilliseconds(300...1200))
         }
-        if chance(15) { queue.add(.followUpFault(.wipeVoterDisk), at: now + randomMilliseconds(200...1200)) }
+        if chance(flaw == .wipedVoterGrants ? 100 : 15) {
+            queue.add(.followUpFault(.wipeVoterDisk), at: now + randomMilliseconds(200...1200))
+        }
         queue.add(.restoreNetwork, at: now + randomMilliseconds(1500...4500))
+    }
+
+    /// Deposes the primary in a view that none of its voters votes on or learns of.
+    private mutating func replaceVoters(with successor: NodeName, andThenRemove primary: NodeName) {
+        soleVoter = successor
+        nodesToRemove = []
+        for node in nodes.indices { nodes[node].dropsDecisions = nodes[node].name != successor }
+        queue.add(.followUpFault(.removePrimary(primary)), at: now + randomMilliseconds(200...800))
+        queue.add(.restoreNetwork, at: now + randomMilliseconds(3000...5000))
     }
 
     mutating func injectFollowUpFault(_ fault: FollowUpFault) {
@@ -78,6 +92,7 @@ extension FenceCluster {
         }
         isSlow = false
         isReplacingVoters = false
+        soleVoter = nil
     }
 
     private mutating func partitionNetwork() {
@@ -128,7 +143,7 @@ extension FenceCluster {
 
     mutating func healAllFaults() throws(Violation) {
         isHealed = true
-        log("all is well")
+        log("all faults are healed")
         restoreNetwork()
         for index in nodes.indices {
             try resumeNode(index)
@@ -177,6 +192,12 @@ extension FenceCluster {
     }
 
     private mutating func chooseVoters(_ next: inout View, of eligible: [Member]) -> Bool {
+        if let voter = next.voters.first(where: { $0.name == soleVoter }),
+            eligible.contains(where: { $0.voter == voter })
+        {
+            next.voters = [voter]
+            return true
+        }
         let kept = next.voters.filter { voter in eligible.contains { $0.voter == voter } }
         let isEnough = kept.count == next.voters.count && (!isQuiet || kept.count >= (eligible.count + 1) / 2)
         guard !isEnough || isReplacingVoters || !isQuiet && chance(15) else { return true }

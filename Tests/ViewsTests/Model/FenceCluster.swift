@@ -135,6 +135,8 @@ struct FenceCluster {
     var isSlow = false
     /// Whether proposed views replace the voters with nodes that still receive decisions.
     var isReplacingVoters = false
+    /// The node that proposed views make the only voter. The former voters never learn that such a view was decided.
+    var soleVoter: NodeName?
     var trace: ((String) -> Void)?
 
     /// The latest term in which a task was started.
@@ -356,6 +358,10 @@ struct FenceCluster {
     private mutating func install(_ view: View, at index: Int) throws(Violation) {
         let wasListed = nodes[index].view?.member(nodes[index].id) != nil
         log("\(nodes[index].id) installs \(view.fenceSummary)")
+        if let soleVoter, view.voters.map(\.name) == [soleVoter] {
+            // Otherwise a former voter would finish the ballot, and decide the view itself.
+            for other in nodes.indices where nodes[other].name != soleVoter { nodes[other].dropsViewMessages = true }
+        }
         // In 70% of cases, the node knows which processes are down, draining, or replaced by a later generation.
         let present = chance(70) ? nodes.map { (id: $0.id, isStopped: !$0.isUp || $0.isDraining) } : []
         if flaw == .waitForLastOnly, let before = nodes[index].view {

@@ -48,14 +48,13 @@ import Testing
     }
 
     /// Verifies that the invariant checks detect the bugs they are meant to detect.
-    @Test(
-        .enabled(if: ViewSimulationTests.runsFlawTests, "runs only with --thorough"),
-        arguments: FenceFlaw.allCases) func everyInjectedFlawIsDetected(flaw: FenceFlaw)
-    {
+    @Test(ViewSimulationTests.detectsFlaws, arguments: FenceFlaw.allCases)
+    func everyFencingFlawIsDetected(flaw: FenceFlaw) {
         let limit = Self.environmentNumber("APUS_SEEDS") ?? 3000
         for seed in 1...limit {
             if let violation = Self.runSimulation(seed, flaw: flaw).0 {
                 print("\(flaw.rawValue): \(violation)")
+                #expect(Self.runSimulation(seed).0 == nil, "the run also fails without the flaw")
                 return
             }
         }

@@ -61,17 +61,16 @@ import Testing
         #expect(tally.claimed > 0 && tally.alone > 0 && tally.forced > 0 && tally.recovered > 0)
     }
 
-    /// Whether to run the injected flaw tests. Detecting a rare flaw takes thousands of runs.
-    static let runsFlawTests = environmentNumber("APUS_THOROUGH") == 1
+    /// Detecting a rare flaw takes thousands of runs, so `scripts/simulate --mutants` runs these tests with optimization.
+    static let detectsFlaws = ConditionTrait.enabled(
+        if: AgreementBug.arePlanted, "requires a build with Tests/Simulator/planted-bugs.patch")
 
     /// Verifies that the invariant checks detect the bugs they are meant to detect.
-    @Test(.enabled(if: runsFlawTests, "runs only with --thorough"), arguments: EnvironmentFlaw.allCases)
+    @Test(detectsFlaws, arguments: EnvironmentFlaw.allCases)
     func everyInjectedFlawIsDetected(flaw: EnvironmentFlaw) { Self.expectDetection(of: .environment(flaw)) }
 
     /// A planted bug affects the whole process, so no other test may run at the same time.
-    @Test(
-        .enabled(if: AgreementBug.arePlanted, "requires a build with Tests/Simulator/planted-bugs.patch"), .serialized,
-        arguments: AgreementBug.allCases)
+    @Test(detectsFlaws, .serialized, arguments: AgreementBug.allCases)
     func everyPlantedAgreementBugIsDetected(bug: AgreementBug) {
         AgreementBug.plant(bug)
         defer { AgreementBug.plant(nil) }
@@ -84,6 +83,9 @@ import Testing
         for seed in 1...limit {
             if let violation = Self.runSimulation(seed, flaw: flaw, into: &tally) {
                 print("\(flaw): \(violation)")
+                guard case .mutation = flaw else { return }
+                AgreementBug.plant(nil)
+                #expect(Self.runSimulation(seed, flaw: flaw, into: &tally) == nil, "the run also fails without the bug")
                 return
             }
         }
