@@ -5,9 +5,12 @@ import ApusViews
 
 /// Checks that workers receive the best task of the whole cluster, whichever node owns that task.
 ///
-/// Tasks with the same priority, queue and fairness key are ordered only by age. A worker must therefore not receive a
-/// task while an older such task has been ready on any node for `maxReadyTime`. The check is skipped if a limit may
-/// hold the older task back, or a fault may have hidden it from other nodes.
+/// Tasks with the same priority, queue and fairness key are ordered only by age. Workers must therefore not keep
+/// receiving tasks while an older such task has been ready on any node for `maxReadyTime`. The check is skipped if a
+/// limit may hold the older task back, or a fault may have hidden it from other nodes.
+///
+/// A task may be skipped once, because a node selects from lists that are up to `Limits.offerAge` old. If a worker has
+/// meanwhile returned an even older task, the owner leases that task in place of a selected one.
 ///
 /// `@unchecked`: used only on the simulation thread.
 final class WorkerOrderChecker: @unchecked Sendable {
@@ -22,6 +25,8 @@ final class WorkerOrderChecker: @unchecked Sendable {
     private let submissions: Submissions
     /// The number of ready tasks that were compared with a started task.
     private(set) var checkCount = 0
+    /// When each task was first skipped.
+    private var firstSkippedAt: [TaskID: Instant] = [:]
 
     init(_ groundTruth: GroundTruth, _ submissions: Submissions) {
         self.groundTruth = groundTruth
@@ -39,7 +44,10 @@ final class WorkerOrderChecker: @unchecked Sendable {
         else { return nil }
         for node in world.nodes {
             let found = node.inspect { [self] core -> TaskID? in
-                guard let view = core.view, hasNoLimits(known.task.spec, in: view) else { return nil }
+                // The ground truth learns of a view only at the next inspection, and that view may have ended a pause.
+                guard let view = core.view, view.number == groundTruth.view?.number,
+                    hasNoLimits(known.task.spec, in: view)
+                else { return nil }
                 return core.servedLedgers.lazy.flatMap(\.copy.state.tasks).first { record in
                     guard record.status == .pending, record.spec.type == SimulatedWorkers.taskType,
                         record.attempts == 0,
@@ -53,15 +61,23 @@ final class WorkerOrderChecker: @unchecked Sendable {
                     // that owns the task.
                     let drift = (world.now - readyAt) * (2 * world.settings.drift)
                     return readyAt < since && readyAt + Self.tolerance + drift < known.sentAt
+                        && recordSkipAndCheckIfRepeated(of: record.id)
                 }?.id
             }
             guard let better = found ?? nil, let readyAt = submissions[better]?.acceptedAt else { continue }
             return Violation(
                 .overtaken,
                 "a worker at node \(run.node) started \(run.task), but \(better) at node \(node.index) became ready "
-                    + "\((known.sentAt - readyAt).milliseconds) ms earlier and is still ready", at: world.now)
+                    + "\((known.sentAt - readyAt).milliseconds) ms earlier and was skipped before", at: world.now)
         }
         return nil
+    }
+
+    /// Returns whether the task was also skipped before all nodes last refreshed their lists of ready tasks.
+    private func recordSkipAndCheckIfRepeated(of id: TaskID) -> Bool {
+        let first = firstSkippedAt[id] ?? world.now
+        firstSkippedAt[id] = first
+        return world.now - first > Limits.offerAge * 2
     }
 
     /// Returns whether the task was ready as soon as it was accepted, and no client has requested a change to it.
