@@ -28,7 +28,12 @@ struct MutationRun {
             "queues=4", "settings=60", "long=200", "load=80", "crash=1000", "intensity=160",
         ],
         "recovered-start-uncommitted": ["copies=1", "poison=1", "intensity=20", "load=400"],
-        "credits-before-reports": ["queues=4", "settings=20", "crash=1000", "intensity=160", "load=400"],
+        "credits-before-reports": [
+            "queues=4", "settings=20", "long=100", "load=120", "slots=8", "nodes=5", "latency=20000", "loss=0",
+            "step-cost=0", "workers=0", "sqs=0", "scenarios=0", "workflows=0", "topics=0", "intensity=60", "crash=0",
+            "join=1000", "leave=1000",
+        ],
+        "redrive-without-key": ["sqs=600", "key-bytes=0", "load=10", "disk=12000", "crash=1000", "intensity=400"],
         "snapshot-without-tail": [
             "segment=8192", "load=400", "crash=1000", "intensity=160", "disk=12000", "step-cost=400",
         ],
@@ -118,7 +123,8 @@ struct MutationRun {
         "not-found-despite-timeout": ["lookups=200", "crash=1000", "intensity=160"],
     ]
 
-    /// Searches for each bug, prints the results, and returns whether all bugs were found.
+    /// Searches for each bug, prints the results, and returns whether all bugs were found. A run that also fails without
+    /// its bug has found a real fault, in Apus or in a checker, and ends the search for that bug as a failure.
     ///
     /// The jobs take different bugs instead of different seeds, because the first seed finds most bugs.
     func detectsAllBugs(_ bugs: [String]) -> Bool {
@@ -133,7 +139,7 @@ struct MutationRun {
         print(
             names.isEmpty
                 ? "all \(bugs.count) planted bugs were found"
-                : "\(names.count) of \(bugs.count) planted bugs survive: \(names.joined(separator: ", "))")
+                : "\(names.count) of \(bugs.count) planted bugs were not found: \(names.joined(separator: ", "))")
         return names.isEmpty
     }
 
@@ -148,7 +154,8 @@ struct MutationRun {
             var request = SimulationRequest(
                 seed: from + UInt64(runs - 1), settings: (Self.settingsByBug[bug] ?? []) + settings)
             request.bug = bug
-            if let failure = runner.run(request).failure, !failsWithoutBug(request) {
+            if let failure = runner.run(request).failure {
+                guard !failsWithoutBug(request) else { return false }
                 report(
                     "found after", runs: runs,
                     ": seed \(request.seed), \(failure.property): \(failure.detail.prefix(160))")
