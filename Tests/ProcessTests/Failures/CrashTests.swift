@@ -43,16 +43,19 @@ extension ProcessTests {
                 #expect(document.recovered > 0)
                 #expect(document.lost == 0)
 
-                let runs = try cluster.runs()
-                try checkRuns(runs, ids: ids, victim: victim.name)
+                try checkRuns(try cluster.runs(), ids: ids, victim: victim.name)
+                checkInterruptions(of: tasks, runs: try cluster.runs(), victim: victim.name)
                 #expect(try cluster.repeatedRuns(of: completed) == [], "a completed task ran again")
-                // A task that only waited for a slot is not interrupted. Each of the victim's 4 slots may have been
-                // about to log its task.
-                let ranOnVictim = Set(runs.filter { $0.node == victim.name }.map(\.task))
-                let unlogged = tasks.filter { $0.interruptions > 0 && !ranOnVictim.contains($0.id.description) }
-                #expect(unlogged.count <= 4, "\(unlogged.map(\.id))")
                 try await cluster.awaitHealthy(survivors, within: .seconds(10))
             }
+        }
+
+        /// Checks that tasks which only waited for one of the victim's slots do not count as interrupted.
+        private func checkInterruptions(of tasks: [TaskDocument], runs: [LocalCluster.HandlerRun], victim: String) {
+            let ranOnVictim = Set(runs.filter { $0.node == victim }.map(\.task))
+            let others = tasks.filter { $0.interruptions > 0 && !ranOnVictim.contains($0.id.description) }.map(\.id)
+            // Each of the victim's 4 slots may have been about to log its task.
+            #expect(others.count <= 4, "\(others)")
         }
 
         /// Checks that every task ran, that the survivors ran no task twice, and that no fencing token was granted
