@@ -77,7 +77,9 @@ extension ProcessTests {
         func minorityStopsMajorityContinuesAndClusterReunitesAfterHealing(_ count: Int, conditions: LinkConditions)
             async throws
         {
-            try await LocalCluster.run(.init(nodes: count, hasNetwork: true)) { cluster in
+            // With fewer replicas, the minority could hold all replicas of a ledger, which would then be unavailable.
+            let arguments = ["--copies", "\(count / 2 + 1)"]
+            try await LocalCluster.run(.init(nodes: count, hasNetwork: true, nodeArguments: arguments)) { cluster in
                 let network = try network(of: cluster)
                 let minority = Array(cluster.nodes.suffix(count / 2))
                 let majority = Array(cluster.nodes.dropLast(count / 2))
