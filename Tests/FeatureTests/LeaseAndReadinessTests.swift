@@ -18,6 +18,23 @@ import Testing
         try cluster.reportOutcome(lease, .completed(Array("1".utf8)))
     }
 
+    @Test func anOwnerThatHasNotLoadedItsLedgerConfirmsNoExtension() throws {
+        let cluster = try APICluster(nodes: 3)
+        try cluster.submit(at: 0)
+        let lease = try #require(try cluster.leaseReadyTasks(at: 0).first).lease
+        try cluster.reportOutcome(lease, .released)
+        for node in cluster.world.nodes { node.crash(.kill) }
+        for node in cluster.world.nodes { node.start() }
+
+        var stopped: [StoppedLease]?
+        for _ in 0..<10_000 where stopped == nil {
+            cluster.world.run(for: .milliseconds(1))
+            guard cluster.world.nodes[0].state == .up else { continue }
+            stopped = try cluster.callService(onNodeAt: 0) { await $0.workers.extendLeases([lease], by: .seconds(600)) }
+        }
+        #expect(stopped?.map(\.lease) == [lease])
+    }
+
     @Test func aPollSeesEveryTaskThatWasAcceptedOrReleasedBeforeIt() throws {
         let cluster = try APICluster(nodes: 3)
         for round in 0..<10 {

@@ -39,6 +39,13 @@ final class WorkerLeaseServer: @unchecked Sendable {
             for: leaseRequest, as: holder, via: workerNode.name, maxBytes: Limits.leasedBytes, at: node.now,
             timestamp: node.timestamp)
         queue.scheduleTurn()
+        // A response confirms an extension. After a restart or a failover, the view may name this node as the owner of a
+        // ledger that it does not serve.
+        if leaseRequest.wanted == 0,
+            !Set(leaseRequest.held.map(\.attempt.ledger)).isSubset(of: queue.owner.ownedLedgers)
+        {
+            return reply(nil)
+        }
         let extended = queue.owner.ledgersWithUncommittedDurationChanges(of: leaseRequest.held)
         // A fixed lease whose deadline was moved to now must have ended by the time that its holder gets the response.
         if !extended.isEmpty, leaseRequest.leaseMilliseconds == 0 {
