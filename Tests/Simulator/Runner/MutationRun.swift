@@ -123,27 +123,31 @@ struct MutationRun {
         "not-found-despite-timeout": ["lookups=200", "crash=1000", "intensity=160"],
     ]
 
-    /// Searches for each bug, prints the results, and returns whether all bugs were found. A run that also fails without
-    /// its bug has found a real fault, in Apus or in a checker, and ends the search for that bug as a failure.
+    /// Searches for each bug, prints the results, and returns whether all bugs were found and no run failed without
+    /// its bug. Such a run has found a real fault, in Apus or in a checker.
     ///
     /// The jobs take different bugs instead of different seeds, because the first seed finds most bugs.
     func detectsAllBugs(_ bugs: [String]) -> Bool {
         let remaining = Mutex(bugs[...])
         let survivors = Mutex<[String]>([])
+        let realFailures = Mutex<[String]>([])
         pool.runJobs { runner in
             while let bug = remaining.withLock({ $0.popFirst() }) {
-                if !isDetected(bug, by: runner) { survivors.withLock { $0.append(bug) } }
+                var failures: [String] = []
+                if !isDetected(bug, by: runner, realFailures: &failures) { survivors.withLock { $0.append(bug) } }
+                realFailures.withLock { $0 += failures }
             }
         }
-        let names = survivors.withLock { $0 }
+        let (names, failures) = (survivors.withLock { $0 }, realFailures.withLock { $0 })
         print(
             names.isEmpty
                 ? "all \(bugs.count) planted bugs were found"
-                : "\(names.count) of \(bugs.count) planted bugs were not found: \(names.joined(separator: ", "))")
-        return names.isEmpty
+                : "\(names.count) of \(bugs.count) planted bugs survive: \(names.joined(separator: ", "))")
+        for failure in failures { print(failure) }
+        return names.isEmpty && failures.isEmpty
     }
 
-    private func isDetected(_ bug: String, by runner: RunnerProcess) -> Bool {
+    private func isDetected(_ bug: String, by runner: RunnerProcess, realFailures: inout [String]) -> Bool {
         let began = Date()
         func report(_ verdict: String, runs: Int, _ detail: String = "") {
             let seconds = ReportFormatter.formatNumber(Date().timeIntervalSince(began))
@@ -155,7 +159,10 @@ struct MutationRun {
                 seed: from + UInt64(runs - 1), settings: (Self.settingsByBug[bug] ?? []) + settings)
             request.bug = bug
             if let failure = runner.run(request).failure {
-                guard !failsWithoutBug(request) else { return false }
+                if let realFailure = describeFailureWithoutBug(request) {
+                    realFailures.append(realFailure)
+                    continue
+                }
                 report(
                     "found after", runs: runs,
                     ": seed \(request.seed), \(failure.property): \(failure.detail.prefix(160))")
@@ -168,12 +175,11 @@ struct MutationRun {
         return false
     }
 
-    private func failsWithoutBug(_ request: SimulationRequest) -> Bool {
+    private func describeFailureWithoutBug(_ request: SimulationRequest) -> String? {
         var request = request
         request.bug = nil
-        guard let failure = pool.run(request).failure else { return false }
+        guard let failure = pool.run(request).failure else { return nil }
         let arguments = (["--seed \(request.seed)"] + request.settings).joined(separator: " ")
-        ReportFormatter.printAndFlush("this run fails without a planted bug (\(failure.property)): \(arguments)")
-        return true
+        return "FAILED without a planted bug (\(failure.property)): scripts/simulate \(arguments)"
     }
 }
