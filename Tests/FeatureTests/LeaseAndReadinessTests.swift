@@ -1,6 +1,7 @@
 import ApusPrimitives
 import ApusService
 import ApusTaskLedger
+import Synchronization
 import Testing
 
 @testable import ApusSimulator
@@ -33,6 +34,26 @@ import Testing
             stopped = try cluster.callService(onNodeAt: 0) { await $0.workers.extendLeases([lease], by: .seconds(600)) }
         }
         #expect(stopped?.map(\.lease) == [lease])
+    }
+
+    @Test(arguments: [1, 2]) func aStoppingNodeConfirmsItsSubmissionsBeforeItHandsOver(slowNode: Int) throws {
+        let cluster = try APICluster(nodes: 3)
+        let response = Mutex<[SubmissionOutcome]?>(nil)
+        cluster.world.nodes[slowNode].pause()
+        cluster.world.nodes[0].callService {
+            await $0.submission.submit([TaskSpec(type: "run_number")])
+        } _: { outcomes in
+            response.withLock { $0 = outcomes }
+        }
+        cluster.world.run(for: .milliseconds(5))
+        cluster.world.nodes[0].leave()
+        cluster.world.run(for: .milliseconds(400))
+        cluster.world.nodes[slowNode].resume()
+
+        try cluster.wait(for: "the response") { response.withLock { $0 != nil } }
+        let outcome = response.withLock { $0?.first }
+        if case .accepted = outcome { return }
+        Issue.record("the task was not accepted: \(String(describing: outcome))")
     }
 
     @Test func aPollSeesEveryTaskThatWasAcceptedOrReleasedBeforeIt() throws {

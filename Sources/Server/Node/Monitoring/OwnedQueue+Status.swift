@@ -11,7 +11,7 @@ extension OwnedQueue {
     func currentLoadDigest() -> LoadDigest {
         LoadDigest(
             ready: UInt32(clamping: owner.readyCount), unfinished: UInt32(clamping: owner.unfinishedCount),
-            headPriority: owner.bestPriority?.rawValue ?? 0, isDraining: isDraining,
+            headPriority: owner.bestPriority?.rawValue ?? 0, isDraining: isDrainAnnounced,
             freeSlots: UInt16(clamping: node.components.slots.onLoop { $0.freeSlots }),
             oldestAge: UInt32(clamping: owner.nextReadyTaskWaitTime(at: node.now).milliseconds / 100))
     }

@@ -9,9 +9,11 @@ final class CommitWaiters {
     /// Bound: at most one entry per request that waits for a commit.
     private var waiting: [UInt64: (Bool) -> Void] = [:]
     private var deadlines: Deque<(request: UInt64, at: Instant)> = []
-    private var lastRequest: UInt64 = 0
+    private(set) var lastRequest: UInt64 = 0
 
     var isEmpty: Bool { waiting.isEmpty }
+
+    func hasWaiter(upToRequest requestNumber: UInt64) -> Bool { waiting.keys.contains { $0 <= requestNumber } }
 
     /// Returns a new number for a request that is about to append ledger entries.
     func nextRequestNumber() -> UInt64 {

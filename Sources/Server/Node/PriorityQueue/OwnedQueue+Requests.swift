@@ -207,4 +207,7 @@ extension Limits {
     /// How long a request waits for its commit. The timeout rarely expires, because an unresponsive backup replica is
     /// replaced much sooner.
     static let commitDeadline = Duration.seconds(10)
+    /// The longest time that a draining node delays its handover for uncommitted requests. It allows for the replacement
+    /// of a replica that does not respond.
+    static let drainCommitTimeout = Duration.seconds(2)
 }

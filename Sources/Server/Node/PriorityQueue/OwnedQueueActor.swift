@@ -21,6 +21,8 @@ actor OwnedQueue {
     var owner: TaskOwner
     private(set) var view: View?
     private(set) var isDraining = false
+    /// Whether gossip reports the drain, which starts the handover of the ledgers.
+    private(set) var isDrainAnnounced = false
     private(set) var isStopped = false
 
     var isDecisionDue = false
@@ -163,13 +165,28 @@ actor OwnedQueue {
     /// Stops accepting work. Gossip announces the drain, and a new view then moves the ledgers to their backup
     /// replicas.
     func drain() {
+        let wasDraining = isDraining
         isDraining = true
         // Stop starting tasks before any peer learns of the drain. A node that takes over a ledger from a draining node
         // starts its tasks at once, without the usual failover wait.
         node.fence.stopTaskStartsForDrain()
         node.components.slots.onLoop { $0.drain() }
-        maintenance.publishLoadToGossip(from: self)
+        if !wasDraining { announceDrain(afterRequest: commits.lastRequest, by: node.now + Limits.drainCommitTimeout) }
         handleReadinessChange()
+    }
+
+    /// Announces the drain once the requests that were admitted before it are committed. After the handover, this node
+    /// could only tell their clients that the outcome is unknown.
+    private func announceDrain(afterRequest request: UInt64, by deadline: Instant) {
+        guard !isStopped else { return }
+        guard node.now >= deadline || !commits.hasWaiter(upToRequest: request) else {
+            _ = node.scheduler.schedule(after: .milliseconds(5)) { [self] in
+                onLoop { $0.announceDrain(afterRequest: request, by: deadline) }
+            }
+            return
+        }
+        isDrainAnnounced = true
+        maintenance.publishLoadToGossip(from: self)
     }
 
     func releaseLedgersAndRejoin(as identity: NodeID) {
