@@ -12,6 +12,7 @@ import contextlib
 import gc
 import logging
 import os
+import signal
 import subprocess
 import sys
 import unittest.mock
@@ -28,8 +29,15 @@ REGISTERED_TASKS = pytest.StashKey()
 
 
 def pytest_configure():
-    """Compiles the library once. Otherwise each program of each test would compile it, which doubles its start-up time."""
+    # Otherwise each program of each test would compile the library, which doubles its start-up time.
     assert compileall.compile_dir(LIBRARY / "apus", quiet=1)
+    signal.signal(signal.SIGTERM, interrupt_once)
+
+
+def interrupt_once(*_):
+    """Ends the run as Ctrl-C does, so that fixtures stop the programs that run in sessions of their own."""
+    signal.signal(signal.SIGTERM, lambda *_: None)
+    raise KeyboardInterrupt
 
 
 @pytest.hookimpl(wrapper=True)

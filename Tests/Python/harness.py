@@ -26,10 +26,13 @@ BINARY = os.path.abspath(os.environ.get("APUS_TEST_BINARY", PROJECT / ".build/de
 
 
 def until(condition, description, seconds=30):
-    """Polls `condition` until it returns a truthy value, and returns that value. Fails after `seconds`."""
+    """Polls `condition` until it returns a truthy value, and returns that value. Fails after `seconds`.
+
+    `description` may be a function, to describe the state at the deadline.
+    """
     deadline = time.monotonic() + seconds
     while not (result := condition()):
-        assert time.monotonic() < deadline, f"not within {seconds} s: {description}"
+        assert time.monotonic() < deadline, f"not within {seconds} s: {description() if callable(description) else description}"
         time.sleep(0.02)
     return result
 
@@ -152,7 +155,7 @@ class Program:
             assert text in self.output or self.process.poll() is None, f"the program exited without printing {text!r}:\n{self.output}"
             return next((line for line in self.output.splitlines() if text in line), None)
 
-        return until(find_line, f"{text!r} in:\n{self.output}", seconds)
+        return until(find_line, lambda: f"{text!r} in:\n{self.output}", seconds)
 
     def wait_for_exit(self, seconds=60):
         """Waits for the program to exit and returns its exit code."""

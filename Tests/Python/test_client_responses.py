@@ -65,30 +65,33 @@ def test_every_response_yields_a_result_refused_or_unavailable(run):
         (200, b"[1]", only_call_succeeds),
         (200, b'{"id": null, "status": 7}', only_call_succeeds),
     ]
+    # Only `Unavailable` lasts until the timeout.
+    timeouts = [[0.3 if kind == "Unavailable" else 30 for kind in kinds] for _, _, kinds in cases]
     with contextlib.ExitStack() as stack:
         servers = [stack.enter_context(StubServer((status, text))) for status, text, _ in cases]
         program = run(
             """
-            import concurrent.futures, sys
+            import concurrent.futures, json, sys
             import apus
 
-            def outcomes(url):
-                client = apus.Client(url, timeout=0.3)
+            CALLS = [lambda client: client.submit("echo"), lambda client: client.task("1"), lambda client: client.result("1", timeout=60),
+                     lambda client: client.call("GET", "/x y/\u00fc")]
+
+            def outcomes(url, timeouts):
                 kinds = []
-                for send in (lambda: client.submit("echo"), lambda: client.task("1"), lambda: client.result("1", timeout=1),
-                            lambda: client.call("GET", "/x y/\u00fc")):
+                for send, timeout in zip(CALLS, timeouts):
                     try:
-                        send()
+                        send(apus.Client(url, timeout=timeout))
                         kinds.append("ok")
                     except (apus.Refused, apus.Unavailable) as error:
                         kinds.append(type(error).__name__)
                 return kinds
 
-            with concurrent.futures.ThreadPoolExecutor(len(sys.argv)) as pool:
-                print(*pool.map(outcomes, sys.argv[1:]), sep="\\n")
+            urls, timeouts = json.loads(sys.argv[2])
+            with concurrent.futures.ThreadPoolExecutor(len(urls)) as pool:
+                print(*pool.map(outcomes, urls, timeouts), sep="\\n")
             """,
-            *[server.url for server in servers[1:]],
-            url=servers[0].url,
+            json.dumps([[server.url for server in servers], timeouts]),
         )
         assert program.wait_for_exit() == 0, program.output
     assert program.output.splitlines() == [str(kinds) for _, _, kinds in cases]

@@ -72,7 +72,7 @@ def test_library_exceptions_can_be_passed_between_processes(run):
         import multiprocessing, sys
         import apus
 
-        client = apus.Client(sys.argv[1], timeout=1)
+        client = apus.Client(sys.argv[1])
 
         def trigger(how):
             if how == "failed": client.result(client.submit("fail", {"message": "no"}, max_retries=0))
@@ -95,16 +95,15 @@ def test_library_exceptions_can_be_passed_between_processes(run):
 def test_a_forked_child_inherits_no_client_sockets(run, node):
     """A socket left open in the child would also keep the node from noticing that the parent has exited."""
     program = run("""
-        import os, sys, threading
+        import contextlib, os, sys, threading
         import apus
 
         client = apus.Client(sys.argv[1])
-        client.submit("echo")
-        # This thread is waiting for a response during the fork.
-        long = client.submit("sleep", {"seconds": 1})
-        waiting = threading.Thread(target=client.result, args=[long])
-        waiting.start()
-        while client.task(long)["status"] != "processing": pass
+        delayed = client.submit("echo", delay=600)
+
+        def wait_for_result():
+            with contextlib.suppress(apus.TaskFailed):
+                client.result(delayed)
 
         def sockets():
             found = []
@@ -113,12 +112,17 @@ def test_a_forked_child_inherits_no_client_sockets(run, node):
                 except OSError: pass
             return [name for name in found if name.startswith("socket:")]
 
-        assert len(sockets()) == 2, sockets()
+        # This thread has a connection in use during the fork, and the main thread leaves an idle one.
+        waiting = threading.Thread(target=wait_for_result)
+        waiting.start()
+        while len(sockets()) < 2:
+            client.task(delayed)
         child = os.fork()
         if not child:
             print("sockets of the child:", len(sockets()))
             os._exit(0)
         os.waitpid(child, 0)
+        client.cancel(delayed)
         waiting.join()
         print("the parent has", len(sockets()))
         """)
@@ -192,6 +196,9 @@ POOL = """
         process.start()
         process.terminate()
         process.join()
+        # `start` in the other slot's thread may have reaped the process, and not yet stored its exit code.
+        while process.exitcode is None:
+            time.sleep(0.01)
         return process.exitcode
 
     @worker.task("forget")

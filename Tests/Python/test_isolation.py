@@ -105,6 +105,31 @@ def test_except_exception_does_not_swallow_the_interrupt(start_worker, node):  #
     assert "after the stop" not in worker.output
 
 
+def test_a_process_whose_fork_was_slow_is_interrupted_and_not_killed(start_worker, node):  # noqa: F811
+    worker = start_worker("""
+        import os, time
+        import apus
+
+        template = os.getpid()
+        # Delays the short-lived process between the template and the child, as a busy machine can.
+        os.register_at_fork(after_in_parent=lambda: os.getpid() == template or time.sleep(2))
+
+        @apus.task
+        def cleans_up() -> None:
+            try:
+                print("working", flush=True)
+                while True:
+                    time.sleep(0.05)
+            except apus.Stopped as stopped:
+                print("caught:", stopped, flush=True)
+                raise
+        """)
+    id = node.submit("cleans_up", {})
+    worker.wait_for_output("working")
+    node.request("DELETE", f"/api/tasks/{id}")
+    worker.wait_for_output("caught: cancelled")
+
+
 def test_stopped_is_a_picklable_exception():
     stopped = pickle.loads(pickle.dumps(apus.Stopped("lost")))
     assert isinstance(stopped, Exception) and isinstance(stopped, apus.Stopped) and repr(stopped) == "Stopped('lost')"

@@ -9,6 +9,7 @@ from runner import NOT_RUN, Result, Runner
 
 SLOWEST_COUNT = 10
 MAX_ERROR_LINES = 40
+MAX_FAILED_TESTS = 10
 #: Finds the cause of a failure that no report describes, such as a compiler error or a crash.
 ERROR_LINE = re.compile(r"error:|✘|↳|Fatal|Sanitizer|^VIOLATIONS|SURVIVES")
 NOTABLE_LINE = re.compile(r"^(?:measured:|\d+ runs|faults:|recovery after healing|no violation|all \d+ planted).*", re.MULTILINE)
@@ -34,6 +35,7 @@ def print_summary(runner: Runner, is_skip_allowed: collections.abc.Callable[[str
     failures += [f"unexpected skip of {names[0]}: {reason}" for reason, names in skips.items() if not is_skip_allowed(reason)]
     for failure in failures:
         print(f"FAILED {failure}")
+    print_failed_tests(results)
     tests = [test for result in results for test in result.tests if test.skip_reason is None]
     failed_count = sum(bool(test.failures) for test in tests)
     counts = f"{len(tests) - failed_count} tests passed, {failed_count} failed, {sum(map(len, skips.values()))} skipped"
@@ -60,6 +62,13 @@ def print_slowest_tests(results: list[Result]) -> None:
         print("\nslowest tests, in elapsed time beside other steps:")
     for seconds, name in sorted(durations, reverse=True)[:SLOWEST_COUNT]:
         print(f"{seconds:7.1f} s  {name[:120]}")
+
+
+def print_failed_tests(results: list[Result]) -> None:
+    """One line each, because a CI service may show only the end of the output."""
+    failures = [f"{test.name}: {' '.join(test.failures[0].split())}" for result in results for test in result.tests if test.failures]
+    for failure in failures[:MAX_FAILED_TESTS]:
+        print(f"  {failure[:300]}")
 
 
 def print_failure(result: Result) -> None:

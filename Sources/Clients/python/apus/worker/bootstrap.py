@@ -139,7 +139,7 @@ def _fork_on_request(channel: frames.ChildChannel) -> tuple[str, frames.ChildCha
             return None
         # The first fork exits at once, so that the supervisor adopts the second and learns how it ends.
         intermediate = os.fork()
-        if not intermediate and not os.fork():
+        if not intermediate and _fork_orphan():
             channel.socket.close()
             os.setpgid(0, 0)
             return role.decode(), frames.ChildChannel(socket.socket(fileno=descriptors[0])), descriptors[1], descriptors[2]
@@ -148,3 +148,13 @@ def _fork_on_request(channel: frames.ChildChannel) -> tuple[str, frames.ChildCha
         for descriptor in descriptors:
             os.close(descriptor)
         os.waitpid(intermediate, 0)
+
+
+def _fork_orphan() -> bool:
+    """Returns True in the child, once its parent has exited. Before that, `Child.handle_signal` would take the supervisor for dead."""
+    parent = os.getpid()
+    if os.fork():
+        return False
+    while os.getppid() == parent:
+        time.sleep(0.001)
+    return True
