@@ -22,7 +22,7 @@ from apus import logs, operations
 from apus.process_state import process_state
 from apus.registry import default_registry
 from clusters import Nodes
-from harness import BINARY, LIBRARY, PROJECT, RESERVED_SOCKETS, Node, Program, only_tasks
+from harness import BINARY, LIBRARY, PROJECT, RESERVED_SOCKETS, Node, Program, kill_sessions, only_tasks
 
 #: The `definitions` and `handlers` that a test module registered when it was imported.
 REGISTERED_TASKS = pytest.StashKey()
@@ -35,8 +35,9 @@ def pytest_configure():
 
 
 def interrupt_once(*_):
-    """Ends the run as Ctrl-C does, so that fixtures stop the programs that run in sessions of their own."""
+    """Ends the run as Ctrl-C does, so that fixtures clean up. Those that need a node fail, because the signal has stopped it too."""
     signal.signal(signal.SIGTERM, lambda *_: None)
+    kill_sessions()
     raise KeyboardInterrupt
 
 

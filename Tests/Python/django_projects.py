@@ -9,7 +9,7 @@ import textwrap
 import urllib.parse
 
 import pytest
-from harness import BINARY, LIBRARY
+from harness import BINARY, LIBRARY, start_session
 
 SQLITE = {"ENGINE": "django.db.backends.sqlite3", "NAME": "db.sqlite3"}
 FILES = {
@@ -91,9 +91,7 @@ class Project:
 
     def start(self, *arguments):
         with open(self.directory / "log", "ab") as log:
-            self.processes.append(
-                subprocess.Popen([self.python, *arguments], cwd=self.directory, env=self.environment, stdout=log, stderr=log, start_new_session=True)
-            )
+            self.processes.append(start_session([self.python, *arguments], cwd=self.directory, env=self.environment, stdout=log, stderr=log))
         return self.processes[-1]
 
     @property

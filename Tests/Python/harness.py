@@ -126,6 +126,22 @@ def program_environment(library=LIBRARY):
     return os.environ | {"PYTHONPATH": os.pathsep.join(filter(None, paths))}
 
 
+SESSION_LEADERS = []
+
+
+def start_session(command, **options):
+    """Starts a process in a new session, which a signal to the test run reaches only through `kill_sessions`."""
+    process = subprocess.Popen(command, start_new_session=True, **options)
+    SESSION_LEADERS[:] = [*(leader for leader in SESSION_LEADERS if leader.poll() is None), process]
+    return process
+
+
+def kill_sessions():
+    for leader in SESSION_LEADERS:
+        if leader.poll() is None:
+            os.killpg(leader.pid, signal.SIGKILL)
+
+
 class Program:
     """A user program that runs in its own directory. `library` is the directory that contains its `apus` package or `apus.py`."""
 
@@ -134,12 +150,11 @@ class Program:
         (directory / "program.py").write_text(textwrap.dedent(source))
         self.log = directory / "output"
         with open(self.log, "wb") as log:
-            self.process = subprocess.Popen(
+            self.process = start_session(
                 [python, "-u", "-B", "program.py", *arguments],
                 cwd=directory,
                 stdout=log,
                 stderr=log,
-                start_new_session=True,
                 env=program_environment(library),
             )
         self.pid = self.process.pid

@@ -8,7 +8,7 @@ import sys
 
 import psycopg
 import pytest
-from harness import LIBRARY, free_port, until
+from harness import LIBRARY, free_port, start_session, until
 from postgres import Postgres
 
 with contextlib.suppress(ModuleNotFoundError):
@@ -46,13 +46,12 @@ def test_the_example_handles_commits_rollbacks_and_a_database_restart(example, n
         web = stack.enter_context(httpx.Client(base_url=f"http://127.0.0.1:{port}", timeout=30, trust_env=False))
 
         def start(arguments):
-            process = subprocess.Popen(
+            process = start_session(
                 [sys.executable, "-B", *arguments.split()],
                 cwd=EXAMPLES / example,
                 env=environment,
                 stdout=output,
                 stderr=output,
-                start_new_session=True,
             )
             stack.callback(stop, process)
             return process

@@ -4,13 +4,12 @@ import contextlib
 import os
 import pathlib
 import signal
-import subprocess
 import sys
 import textwrap
 import time
 
 import pytest
-from harness import Program, program_environment, until
+from harness import Program, program_environment, start_session, until
 
 
 class Worker(Program):
@@ -21,12 +20,11 @@ class Worker(Program):
         (directory / "tasks.py").write_text(textwrap.dedent(source))
         self.log = directory / "output"
         with open(self.log, "wb") as log:
-            self.process = subprocess.Popen(
+            self.process = start_session(
                 [*before, sys.executable, "-u", "-B", "-m", "apus", "worker", "tasks", *arguments, "--node", url],
                 cwd=directory,
                 stdout=log,
                 stderr=log,
-                start_new_session=True,
                 env=program_environment(),
             )
         self.pid = self.process.pid

@@ -15,7 +15,7 @@ import sys
 
 import pytest
 from clusters import Nodes
-from harness import free_port, until
+from harness import free_port, start_session, until
 
 APPLICATIONS = pathlib.Path(__file__).resolve().with_name("sqs_frameworks")
 MANUAL = APPLICATIONS.parents[2] / "Sources/Apus/Documentation.docc/SQS.md"
@@ -49,9 +49,7 @@ class Processes:
         # Nothing else is inherited, so that the clients find no proxy, AWS profile or real key.
         environment |= {"PATH": os.environ["PATH"], "HOME": str(self.directory)}
         with open(self.directory / f"{name}.log", "wb") as log:
-            self.running[name] = subprocess.Popen(
-                command, cwd=self.directory, env=environment, stdin=subprocess.PIPE, stdout=log, stderr=log, bufsize=0, start_new_session=True
-            )
+            self.running[name] = start_session(command, cwd=self.directory, env=environment, stdin=subprocess.PIPE, stdout=log, stderr=log, bufsize=0)
 
     def wait_until(self, condition, description):
         def check():
