@@ -126,6 +126,13 @@ def test_a_step_that_reports_no_test_fails(tmp_path, source):
     assert run(tmp_path, pytest_step(tmp_path, source)).failed
 
 
+def test_the_summary_ends_with_a_failure_that_contains_control_characters(tmp_path, capsys):
+    xml = '<testsuite><testcase name="draws"><failure message="\x1b[H"/></testcase></testsuite>'
+    step = Step("screen", ["sh", "-c", f"echo '{xml}' > $1; exit 1"], report_option="--report")
+    assert not report.print_summary(run(tmp_path, step), lambda reason: True)
+    assert "FAILED screen\n  draws: ?[H\nFAILED: 0 tests passed, 1 failed" in capsys.readouterr().out
+
+
 def test_only_field_tests_are_skipped_without_root(tmp_path):
     (tmp_path / "not_root.py").write_text("import os\nos.geteuid = lambda: 1000\n")
     tests = [str(PROJECT / "Tests/Field/test_clocks.py"), f"{__file__}::test_steps_with_the_same_lock_do_not_overlap"]

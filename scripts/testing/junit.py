@@ -2,7 +2,11 @@
 
 import dataclasses
 import pathlib
+import re
 from xml.etree import ElementTree
+
+#: Swift Testing copies control characters from a failure into its report, although XML forbids them.
+FORBIDDEN_BYTES = re.compile(rb"[\x00-\x08\x0b\x0c\x0e-\x1f]")
 
 
 @dataclasses.dataclass(frozen=True)
@@ -17,7 +21,7 @@ class TestCase:
 def read_report(path: pathlib.Path) -> list[TestCase]:
     """Returns no tests if the process ended before it had written its report."""
     try:
-        return [read_case(case) for case in ElementTree.parse(path).iter("testcase")]
+        return [read_case(case) for case in ElementTree.fromstring(FORBIDDEN_BYTES.sub(b"?", path.read_bytes())).iter("testcase")]
     except (FileNotFoundError, ElementTree.ParseError):
         return []
 

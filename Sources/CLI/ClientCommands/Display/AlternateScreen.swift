@@ -1,4 +1,5 @@
 import Glibc
+import Synchronization
 
 /// The terminal's alternate screen, with unbuffered key input and a hidden cursor.
 ///
@@ -7,9 +8,11 @@ enum AlternateScreen {
     private static let enterSequence: StaticString = "\u{1B}[?1049h\u{1B}[?25l\u{1B}[?7l\u{1B}[H\u{1B}[2J"
     private static let exitSequence: StaticString = "\u{1B}[?7h\u{1B}[?25h\u{1B}[?1049l"
 
-    // Signal handlers cannot take locks, so these variables are set before any handler can read them.
+    /// Set before any signal handler can read it.
     nonisolated(unsafe) private static var savedSettings = termios()
+    /// Accessed only inside `withExclusiveTerminal`.
     nonisolated(unsafe) private static var isOpen = false
+    private static let isTerminalInUse = Atomic(false)
 
     private static let fatalSignals = [
         SIGINT, SIGTERM, SIGHUP, SIGQUIT, SIGABRT, SIGSEGV, SIGBUS, SIGILL, SIGFPE, SIGTRAP,
@@ -19,6 +22,8 @@ enum AlternateScreen {
         guard tcgetattr(STDIN_FILENO, &savedSettings) == 0 else {
             throw CommandFailure("standard input is not a terminal; use --once to print a single table")
         }
+        // The lazy initialization of a static variable is not async-signal-safe.
+        withExclusiveTerminal {}
         for number in fatalSignals {
             signal(number) { number in
                 AlternateScreen.close()
@@ -38,27 +43,46 @@ enum AlternateScreen {
     }
 
     private static func switchToRawModeAndAlternateScreen() {
-        var raw = savedSettings
-        raw.c_lflag &= ~tcflag_t(ICANON | ECHO)
-        tcsetattr(STDIN_FILENO, TCSANOW, &raw)
-        writeEscapeSequence(enterSequence)
-        isOpen = true
+        withExclusiveTerminal {
+            var raw = savedSettings
+            raw.c_lflag &= ~tcflag_t(ICANON | ECHO)
+            tcsetattr(STDIN_FILENO, TCSANOW, &raw)
+            writeEscapeSequence(enterSequence)
+            isOpen = true
+        }
     }
 
     /// Restores the normal screen. Makes only async-signal-safe calls, so signal handlers may call it.
     static func close() {
-        guard isOpen else { return }
-        isOpen = false
-        writeEscapeSequence(exitSequence)
-        tcsetattr(STDIN_FILENO, TCSANOW, &savedSettings)
+        withExclusiveTerminal {
+            guard isOpen else { return }
+            isOpen = false
+            writeEscapeSequence(exitSequence)
+            tcsetattr(STDIN_FILENO, TCSANOW, &savedSettings)
+        }
     }
 
     private static func writeEscapeSequence(_ text: StaticString) {
         _ = write(STDOUT_FILENO, text.utf8Start, text.utf8CodeUnitCount)
     }
 
-    /// Overwrites the previous frame line by line, in a single write.
+    /// Overwrites the previous frame line by line, in a single write. Does nothing once the normal screen is restored,
+    /// which a signal handler can do on another thread at any time.
     static func drawFrame(_ lines: [String]) {
-        writeUnescapedOutput("\u{1B}[H" + lines.map { renderForTerminal($0) + "\u{1B}[K" }.joined(separator: "\r\n"))
+        let frame = "\u{1B}[H" + lines.map { renderForTerminal($0) + "\u{1B}[K" }.joined(separator: "\r\n")
+        withExclusiveTerminal { if isOpen { writeUnescapedOutput(frame) } }
+    }
+
+    /// A lock that signal handlers can take. Its holder blocks signals, so no handler waits for the thread it interrupted.
+    private static func withExclusiveTerminal(_ body: () -> Void) {
+        var (blocked, previous) = (sigset_t(), sigset_t())
+        sigfillset(&blocked)
+        // A background process must still be stopped when it changes the terminal's settings.
+        sigdelset(&blocked, SIGTTOU)
+        pthread_sigmask(SIG_BLOCK, &blocked, &previous)
+        while isTerminalInUse.exchange(true, ordering: .acquiring) { poll(nil, 0, 1) }
+        body()
+        isTerminalInUse.store(false, ordering: .releasing)
+        pthread_sigmask(SIG_SETMASK, &previous, nil)
     }
 }
