@@ -224,6 +224,18 @@ struct FileTests {
         }
     }
 
+    @Test func directoryCanBeBorrowedOnlyWhileNoNodeUsesIt() async throws {
+        try await withTemporaryDirectory { directory in
+            #expect(throws: SystemError.self, "no node has used it") { try DirectoryLock.borrow(directory) {} }
+            let lock = try DirectoryLock(directory)
+            #expect(throws: SystemError.self) { try DirectoryLock.borrow(directory) {} }
+            lock.release()
+            let secondBorrower = try DirectoryLock.borrow(directory) { try? DirectoryLock.borrow(directory) { true } }
+            #expect(secondBorrower == nil)
+            try DirectoryLock(directory).release()
+        }
+    }
+
     @Test func lockConflictReportsHolderProcess() async throws {
         try await withTemporaryDirectory { directory in
             let holder = Process()

@@ -102,6 +102,19 @@ import Testing
         #expect(Set(responses) == (hasRedis ? ["3"] : ["3", "410"]))
     }
 
+    @Test(arguments: [false, true]) func deadLetterEvictionNeverLeavesAWorkflowWithMissingSteps(hasRedis: Bool) throws {
+        let cluster = try APICluster {
+            ($0.retention.deadLetters, $0.retention.retryableWorkflowTasks, $0.hasRedis) = (0, 0, hasRedis)
+        }
+        let id = try cluster.submitWorkflow(["a": "", "b": "", "c": #""depends_on": ["a", "b"]"#])
+        try cluster.runReadyTasks(failing: ["c"])
+        cluster.world.run(for: .seconds(5))
+        #expect(try cluster.request("GET", "/api/tasks?status=failed")["tasks"] == "[]")
+        let response = try cluster.request("GET", "/api/workflows/\(id)")
+        let total: String? = response.status == 200 ? response["progress.total"] : "\(response.status)"
+        #expect(total == (hasRedis ? "3" : "410"))
+    }
+
     @Test func failoverDoesNotExtendResultTTLInRedis() throws {
         let cluster = try APICluster()
         let id = try cluster.submit(#""result_ttl": 8"#)

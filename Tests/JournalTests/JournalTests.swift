@@ -64,7 +64,7 @@ final class JournalFixture: @unchecked Sendable {
             switch event {
             case .full: true
             case .spaceAvailable: false
-            case .failed, .clockCorrectionFailed, .snapshotEnded: nil
+            case .failed, .clockCorrectionFailed, .damaged, .snapshotEnded: nil
             }
         }
     }

@@ -94,6 +94,11 @@ final class MemoryVolume: Volume, @unchecked Sendable {
         syncedFiles[name] = file
     }
 
+    func moveFiles(_ fileNames: [String], toNewSubdirectory name: String) throws(SystemError) -> String {
+        try performBlocking(fileNames.map { .remove($0) } + [.syncDirectory])
+        return name
+    }
+
     func replace(
         _ name: String, with bytes: [UInt8], completion: @escaping @Sendable (Result<Void, SystemError>) -> Void
     ) {

@@ -49,7 +49,7 @@ struct SmallDiskTests {
                     switch event {
                     case .full: events.withLock { $0.append(true) }
                     case .spaceAvailable: events.withLock { $0.append(false) }
-                    case .failed, .clockCorrectionFailed, .snapshotEnded: break
+                    case .failed, .clockCorrectionFailed, .damaged, .snapshotEnded: break
                     }
                 }
                 /// Appends 10 KiB. Returns true once the record is durable, and false if the journal has no space for

@@ -73,9 +73,14 @@ import Testing
         let name = try #require(NodeName("b"))
         let holder = StoreHolder(name: name, store: StoreID(7))
         let holderBytes: [UInt8] = [1, 0x62, 0, 0, 0, 0, 0, 0, 0, 7]
-        try expectEncoding(
-            .replicaPosition, ReplicaPosition(ledger: LedgerID(3), replica: holder, term: Term(5), sequence: 6),
-            [3] + holderBytes + [0, 0, 0, 0, 0, 0, 0, 5, 0, 0, 0, 0, 0, 0, 0, 6])
+        let position = ReplicaPosition(ledger: LedgerID(3), replica: holder, term: Term(5), sequence: 6)
+        let positionBytes = [1, 3] + holderBytes + [0, 0, 0, 0, 0, 0, 0, 5, 0, 0, 0, 0, 0, 0, 0, 6]
+        var report = ReplicaReport(positions: [position], primaries: nil)
+        try expectEncoding(.replicaReport, report, positionBytes)
+        report.positions[0].isVerified = false
+        let gap = LedgerGap(lastSequence: 8, milliseconds: 9)
+        report.primaries = [.init(ledger: LedgerID(4), term: Term(7), isCallerFollower: true, gaps: [gap])]
+        try expectEncoding(.replicaReport, report, positionBytes + [2, 2, 1, 3] + [4, 7, 1, 4, 7, 1, 1, 8, 9])
         try expectEncoding(
             .resultNeedsRequest, ResultNeedsRequest(holder: holder, ids: [ResultID(task: task, token: attempt.token)]),
             holderBytes + [1] + taskBytes + [4, 5, 6])

@@ -76,7 +76,7 @@ public struct LedgerLoss: Hashable, Sendable {
 /// - There are `Limits.keyShards` shards. Each belongs to a listed ledger, or to ledger 0 if there are no ledgers.
 /// - Moves are sorted by shard, and each targets a listed ledger other than the shard's current ledger.
 ///
-/// Replicas need not be members. A ledger whose replicas are all down stays listed, but is unavailable.
+/// Replicas need not be members. A ledger without a living, complete replica stays listed, but is unavailable.
 public struct View: Hashable, Sendable {
     public var number: UInt64
     public var cluster: ClusterID
@@ -102,6 +102,7 @@ public struct View: Hashable, Sendable {
     public var tieMarker: UInt64?
     /// The task counts of deleted ledgers, kept so that the cluster's totals never decrease.
     public var retired = Retired()
+    public var missing = MissingMembers()
 
     /// The task counts of deleted ledgers, on which nodes need not agree. Any two values compare as equal, because
     /// earlier releases omit the counts, and their copy of a view must still equal this release's copy.

@@ -26,8 +26,8 @@ public enum MessageTag: UInt16, Sendable, CaseIterable {
     case status = 9
     /// From any node to a node with spare capacity: forwards submitted tasks for that node to accept.
     case forward = 10
-    /// From a voter to a ledger's replicas: reads their log positions, so that a failover can choose the most complete
-    /// replica.
+    /// From a voter to a ledger's replicas: reads their log positions, so that a failover can choose a complete replica.
+    /// Also from an unlisted replica to the primary: checks whether the replica may be deleted.
     case positions = 11
     /// Member to member: exchanges the full gossip state.
     case pushPull = 12

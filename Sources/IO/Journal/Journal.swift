@@ -82,6 +82,7 @@ public final class Journal: @unchecked Sendable {
     var watermarkTimer: (any ScheduledAction)?
 
     var snapshots: SnapshotState
+    var scrub = ScrubState()
     var shortage = Shortage()
     var counters = Counters()
     var failure: SystemError?

@@ -55,6 +55,8 @@ public enum JournalEvent: Sendable {
     case spaceAvailable
     /// A wall-clock correction could not be saved. After a restart, ages are computed from uncorrected timestamps.
     case clockCorrectionFailed(SystemError)
+    /// Scrubbing has found damage, as described. The caller must write a snapshot to replace the damaged segment.
+    case damaged(String)
     /// A snapshot has become durable. `superseded` is the number of earlier segments that are now being removed.
     case snapshotEnded(superseded: Int)
 }

@@ -46,6 +46,11 @@ public struct RecoveryDocument: ResponseDocument {
     public var lostLedgers: [Ledger]
     @Field("kept_ledgers") public var keptLedgers: [Ledger]
     @Field(
+        "waiting_ledgers",
+        "The entries of `kept_ledgers` that wait for an absent replica, because their reachable replicas may be incomplete."
+    )
+    public var waitingLedgers: [Ledger]?
+    @Field(
         "forced_view",
         "The version of the cluster configuration that the recovery created. Null if no recovery took place.")
     public var forcedView: UInt64?
@@ -63,6 +68,7 @@ public struct RecoveryDocument: ResponseDocument {
         }
         lostLedgers = report.lostLedgers.map(Ledger.init)
         keptLedgers = report.survivingLedgers.map(Ledger.init)
+        waitingLedgers = report.waitingLedgers.map(Ledger.init)
         self.forcedView = forcedView
     }
 }

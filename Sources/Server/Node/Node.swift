@@ -83,6 +83,7 @@ public final class Node: Sendable {
         var platform = NodePlatform(
             scheduler: loop, transport: links, authenticator: authenticator, registry: registry, volume: volume,
             results: DiskVolume(configuration.dataDirectory, on: loop),
+            directories: DiskDirectories(ownPath: URL(filePath: configuration.dataDirectory).path, loop: loop),
             history: HistoryPlatform(dataDirectory: configuration.dataDirectory),
             openGossip: { received, unreachable in
                 try UDPSocket(
@@ -146,6 +147,9 @@ public final class Node: Sendable {
     /// A description of the failure that forces the node to stop without handing over its work. Nil while the node is
     /// healthy, and during a requested shutdown.
     public var fatalFailure: String? { core.fatalFailure }
+
+    /// Whether `fatalFailure` is one that the node repairs when it starts again.
+    public var needsRestart: Bool { fatalFailure == StoredNode.outdatedCopyMessage }
 
     /// Makes `waitForStopReason` return. Call this when the node is about to be shut down anyway.
     public func cancelWaitForStopReason() { core.cancelWaitForStopReason() }

@@ -1,6 +1,6 @@
 import ApusEventLoop
 
-/// The components of a node: the five actors, and the classes that support them. The classes are accessed only on the
+/// The components of a node: the actors, and the classes that support them. The classes are accessed only on the
 /// event loop.
 ///
 /// This type is a class because every call between components reads it, and copying a struct would retain each
@@ -11,6 +11,7 @@ final class NodeComponents: Sendable {
     let queue: OwnedQueue
     let replicas: Replicas
     let ledgerWriter: LedgerWriter
+    let scrubber: DataScrubber
     let fence: PermitManager
     let slots: SlotPool
     let registry: RegistryActor
@@ -27,7 +28,7 @@ final class NodeComponents: Sendable {
 
     init(
         membership: GossipActor, views: ViewDriver, queue: OwnedQueue, replicas: Replicas, ledgerWriter: LedgerWriter,
-        fence: PermitManager, slots: SlotPool, registry: RegistryActor, results: ResultStore,
+        scrubber: DataScrubber, fence: PermitManager, slots: SlotPool, registry: RegistryActor, results: ResultStore,
         workerRequests: WorkerRequests,
         activity: LiveStatsRecorder, history: HistoryRecorder, node: NodeCore
     ) {
@@ -36,6 +37,7 @@ final class NodeComponents: Sendable {
         self.queue = queue
         self.replicas = replicas
         self.ledgerWriter = ledgerWriter
+        self.scrubber = scrubber
         self.fence = fence
         self.slots = slots
         self.registry = registry

@@ -27,6 +27,7 @@ final class NodeContext: Sendable {
     let unauthenticatedPeers = UnauthenticatedPeerLog()
     let startupReadiness = StartupReadiness()
     let typeSearch = TypeLookupLimiter()
+    let fullDisks = FullDiskCache()
     let startedAt: Instant
 
     private struct Shared {
@@ -134,8 +135,13 @@ final class NodeContext: Sendable {
         shared.withLock { [now] shared in _ = shared.dismissed.set(process, to: (), at: now) }
     }
 
+    /// Returns whether an operator has dismissed this process or a later one of the same node.
     func isMarkedPermanentlyGone(_ process: NodeID) -> Bool {
-        shared.withLock { [now] in $0.dismissed.value(of: process, at: now) != nil }
+        shared.withLock { [now] shared in
+            shared.dismissed.unexpiredEntries(at: now).contains {
+                $0.key.name == process.name && $0.key.generation >= process.generation
+            }
+        }
     }
 
     var tableStats: [TableStats] {

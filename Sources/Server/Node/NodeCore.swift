@@ -52,6 +52,7 @@ package final class NodeCore: Sendable {
             queue: OwnedQueue(context, taskTypes: Set(handlers.map(\.taskType)), seed: random.next()),
             replicas: Replicas(context, recovered: stored.ledgers, closed: stored.closed),
             ledgerWriter: LedgerWriter(context, recovered: stored.journal),
+            scrubber: DataScrubber(context, stored: stored),
             fence: PermitManager(context, storedView: stored.record.view),
             slots: SlotPool(context, handlers: handlers, seed: random.next()),
             registry: RegistryActor(context, candidate: ClusterID(high: random.next(), low: random.next())),

@@ -34,6 +34,7 @@ package struct NodePlatform: Sendable {
     package var volume: any Volume
     /// A second volume on the data directory for large results, so that their I/O does not delay the journal.
     package var results: any Volume
+    package var directories: any LocalDirectories
     package var history: HistoryPlatform
     package var openGossip: OpenGossip
     package var observePauses: ObservePauses
@@ -59,7 +60,7 @@ package struct NodePlatform: Sendable {
     package init(
         scheduler: any Scheduler, transport: any PeerTransport, authenticator: PeerAuthenticator,
         registry: any Registry, volume: any Volume,
-        results: any Volume, history: HistoryPlatform,
+        results: any Volume, directories: any LocalDirectories, history: HistoryPlatform,
         openGossip: @escaping OpenGossip, observePauses: @escaping ObservePauses,
         lastTurn: @escaping @Sendable () -> Instant, turns: @escaping @Sendable () -> LoopTurnStats,
         discard: @escaping @Sendable (DeferredRelease) -> Void, ownHosts: Set<String>?,
@@ -72,6 +73,7 @@ package struct NodePlatform: Sendable {
         self.registry = registry
         self.volume = volume
         self.results = results
+        self.directories = directories
         self.history = history
         self.openGossip = openGossip
         self.observePauses = observePauses

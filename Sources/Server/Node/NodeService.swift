@@ -7,13 +7,12 @@ import ApusService
 /// isolated to an actor: each runs on its caller's executor, and awaits the node's actors for the state that they own.
 struct NodeService: ClusterService {
     let node: NodeContext
-    private let fullDisks = FullDiskCache()
 
     init(_ node: NodeContext) { self.node = node }
 
     var nodeName: NodeName { node.name }
 
-    var submission: any SubmissionService { NodeSubmissionService(node: node, fullDisks: fullDisks) }
+    var submission: any SubmissionService { NodeSubmissionService(node: node) }
     var tasks: any TaskService { NodeTaskService(node: node) }
     var deadLetters: any DeadLetterService { NodeDeadLetterService(node: node) }
     var workflows: any WorkflowService { NodeWorkflowService(node: node) }
@@ -23,7 +22,7 @@ struct NodeService: ClusterService {
     var settings: any SettingsService { NodeSettingsService(node: node) }
     var security: any SecurityService { NodeSecurityService(node: node) }
     var backups: any BackupService { NodeBackupService(node: node) }
-    var monitoring: any MonitoringService { NodeMonitoringService(node: node, fullDisks: fullDisks) }
+    var monitoring: any MonitoringService { NodeMonitoringService(node: node) }
     var history: any HistoryService { NodeHistoryService(node: node) }
     var health: any HealthService { NodeHealthService(node: node) }
     var admin: any AdminService { NodeAdminService(node: node) }

@@ -52,7 +52,7 @@ struct JournalCommandTests {
         #expect(
             try FileManager.default.contentsOfDirectory(atPath: directory.path).isEmpty, "no lock file is left behind")
         try "something else".write(toFile: directory.path + "/node", atomically: true, encoding: .utf8)
-        #expect(errorMessage(opening: directory.path).contains("was not written by Apus"))
+        #expect(errorMessage(opening: directory.path).contains("is not the data directory of a node"))
         #expect(errorMessage(opening: directory.path + "/none").contains("none"))
     }
 
@@ -62,7 +62,8 @@ struct JournalCommandTests {
             let directory = try LockedDataDirectory(path)
             defer { directory.lock.release() }
             let document = JournalDocument(try directory.inspectJournal(), unreadable: [], in: directory)
-            #expect(document.node == "node-2" && !document.intact && document.problems.count == 1)
+            #expect(document.node == "node-2" && !document.intact)
+            #expect(document.problems.count == 2 && document.problems[0] == "the file `view` is missing")
         }
     }
 
@@ -76,7 +77,7 @@ struct JournalCommandTests {
 
             try JournalCommand.RepairJournalCommand.parse([path, "--yes"]).run()
             let left = try FileManager.default.contentsOfDirectory(atPath: path).sorted()
-            #expect(left.count == 3 && left[0].hasPrefix("damaged-") && left[1...] == ["lock", "node"], "\(left)")
+            #expect(left[0].hasPrefix("damaged-") && left[1...] == ["lock", "node", "node.copy", "view", "view.copy"])
             let moved = try FileManager.default.contentsOfDirectory(atPath: path + "/" + left[0])
             #expect(moved == [segment])
             try JournalCommand.InspectJournalCommand.parse([path]).run()

@@ -220,6 +220,7 @@ import Testing
         (.success(.requested(Samples.task)), 202), (.success(.finished(Samples.task)), 409),
         (.failure(.archived([])), 409),
         (.failure(.unknown), 404), (.failure(.unavailable("x")), 503), (.failure(.expired), 409),
+        (.failure(.unconfirmed("x")), 504),
     ])
     func cancelOutcomesMapToHTTPStatuses(outcome: Result<CancelOutcome, TaskLookupError>, status: Int) async throws {
         api.service.update { $0.cancelOutcomes[Samples.id] = outcome }

@@ -51,6 +51,13 @@ extension ProcessTests {
                 returning.shuffle(using: &random)
                 let startTime = ContinuousClock.now
                 try await restartNodes(returning, of: cluster, before: before, using: &random)
+                if scenario == .onlyTwoComeBack {
+                    // The missing node may have the only complete replica, so only an operator can go on without it.
+                    try await cluster.waitUntil("the recovery succeeds", within: .seconds(60)) {
+                        #expect(try await returning[0].cluster().status == "degraded")
+                        return try await returning[0].send(.post, "/api/cluster/recover?give_up=true").status == 200
+                    }
+                }
 
                 let tasks = try await cluster.awaitOutcomes(of: ids, from: returning, within: .seconds(90))
                 reportMeasurement(

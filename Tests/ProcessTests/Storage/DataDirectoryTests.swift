@@ -6,8 +6,8 @@ import Testing
 @testable import ApusClientCommands
 
 extension ProcessTests {
-    /// Startup with a modified or damaged data directory. A node truncates an incomplete write and logs it. For any
-    /// other problem, the node exits with an error that explains the fix.
+    /// Startup with a modified or damaged data directory. A node repairs what its peers or a second copy can restore.
+    /// For any other problem, the node exits with an error that explains the fix.
     @Suite struct DataDirectory {
         /// Returns the paths of the journal segments, oldest first.
         private func segments(of node: TestNode) throws -> [String] {
@@ -46,21 +46,26 @@ extension ProcessTests {
 
                 let identity = node.dataDirectory + "/node"
                 let text = try String(contentsOfFile: identity, encoding: .utf8)
-                try text.replacing("apus 1", with: "apus 99").write(toFile: identity, atomically: true, encoding: .utf8)
+                func writeIdentity(_ text: String) throws {
+                    for path in [identity, identity + ".copy"] {
+                        try text.write(toFile: path, atomically: true, encoding: .utf8)
+                    }
+                }
+                try writeIdentity(text.replacing("apus 1", with: "apus 99"))
                 try await expectStartupFailure(of: node, containing: "format 99", "upgrade Apus")
-                try text.write(toFile: identity, atomically: true, encoding: .utf8)
+                try writeIdentity(text)
 
                 let view = node.dataDirectory + "/view"
                 let record = try contents(view)
-                try FileManager.default.removeItem(atPath: view)
-                try await expectStartupFailure(of: node, containing: "view")
+                for path in [view, view + ".copy"] { try FileManager.default.removeItem(atPath: path) }
+                try await expectStartupFailure(of: node, containing: "`view` is missing", "apus journal repair")
                 try record.write(to: URL(filePath: view))
                 try node.start()
                 try await cluster.awaitHealthy()
             }
         }
 
-        @Test func damagedJournalIsRejectedAndRepairedFromPeers() async throws {
+        @Test func damagedJournalIsReportedAndMovedAsideByAnOperator() async throws {
             try await LocalCluster.run { cluster in
                 let node = cluster.nodes[2]
                 var ids: [TaskID] = []
@@ -77,8 +82,6 @@ extension ProcessTests {
                 bytes[lengthWithoutPadding(bytes) / 3] ^= 1
                 try bytes.write(to: URL(filePath: segment))
                 let name = URL(filePath: segment).lastPathComponent
-                try await expectStartupFailure(
-                    of: node, containing: "\(name) is damaged at offset", "apus journal repair")
 
                 let inspection = try await Binary.run(
                     ["journal", "inspect", node.dataDirectory], home: node.dataDirectory + "-home")

@@ -212,13 +212,12 @@ final class ClusterFixture: @unchecked Sendable {
         #expect(cluster.world.nodes[1].inspect { $0.profile.disk } != before)
     }
 
-    @Test func nodeDoesNotStartOnACorruptDisk() throws {
+    @Test func nodeDoesNotStartWithoutAnIntactCopyOfItsView() throws {
         let cluster = ClusterFixture(WorldSettings(seed: 7, nodes: 2))
         #expect(cluster.waitUntilConverged())
         let node = cluster.world.nodes[0]
         node.crash(.kill)
-        let flip = try #require(node.disk.flipBit(in: .durable, ofFileNamed: "view"))
-        #expect(flip.file == "view")
+        for name in ["view", "view.copy"] { try #require(node.disk.damageFile(named: name, with: .bitFlip) != nil) }
         node.start()
         guard case .down(.refused) = node.state else {
             Issue.record("the node started: \(node.state)")

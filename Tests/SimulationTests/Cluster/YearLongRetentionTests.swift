@@ -142,9 +142,8 @@ import Testing
     /// Upper bounds for the tables that a single day does not fill.
     private static let bounds = [
         // There are ledgers for three nodes, the spares, and one that is being retired. Each has its outcomes and two
-        // replicas. A learner that no view has listed keeps its replica, with the tasks of that moment, until the term
-        // changes. One node may be the primary of all ledgers except the other two nodes' own.
-        "ledgers": 6, "outcomes": 4 * 10, "tasks": 4 * 10, "copied tasks": 50 + 30,
+        // replicas. One node may be the primary of all ledgers except the other two nodes' own.
+        "ledgers": 6, "outcomes": 4 * 10, "tasks": 4 * 10, "copied tasks": 50,
         "journal bytes": 2 * settings.journalSegmentBytes,
         // These entries are retained for a real hour or day, which here exceeds the nine weeks that a node lives.
         "queues_with_metrics": 10, "task_types_of_nodes": 5, "lost_links": 2,

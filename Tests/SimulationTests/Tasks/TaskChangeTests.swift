@@ -133,6 +133,39 @@ import Testing
         }
     }
 
+    /// The owner writes the entry while its permit is still valid, and loses the ledger before the entry commits.
+    @Test(arguments: [true, false]) func uncommittedChangeIsReportedAsUnconfirmed(isCancellation: Bool) throws {
+        let cluster = ClusterFixture(WorldSettings(seed: 12, nodes: 3))
+        #expect(cluster.waitUntilConverged())
+        let script = HandlerScript(milliseconds: 5)
+        let submitted = Self.call(cluster, at: 0) {
+            await $0.submission.submit([
+                TaskSpec(type: SimulatedHandler.taskType, payload: script.payload, delay: 600_000)
+            ])
+        }
+        guard case .accepted(let task)? = submitted?.first else {
+            Issue.record("the task was not accepted")
+            return
+        }
+        cluster.world.run(for: .seconds(3))
+        cluster.world.network.partition([[0], [1, 2]])
+        cluster.world.schedule(after: .milliseconds(3500)) { cluster.world.network.healAll() }
+        let received = Self.call(cluster, at: 0) { service -> Result<Bool, TaskLookupError> in
+            await service.captureResult { service -> Bool in
+                if isCancellation {
+                    _ = try await service.tasks.cancel(task.id)
+                } else {
+                    _ = try await service.tasks.applyChange(.change(priority: .critical, delay: nil), to: task.id)
+                }
+                return true
+            }
+        }
+        guard case .failure(.unconfirmed)? = received else {
+            Issue.record("\(String(describing: received))")
+            return
+        }
+    }
+
     @Test func deadLettersSurviveOwnerFailure() throws {
         let cluster = Self.makeClusterWithDeadLetters(3)
         let id = try #require(cluster.accepted.first).id

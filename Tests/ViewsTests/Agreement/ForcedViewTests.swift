@@ -8,41 +8,10 @@ import Testing
         "abc", voters: "abc",
         ledgers: [ledger(1, "a", "b", term: 4), ledger(2, "b", "c"), ledger(3, "c", "b"), ledger(4, "a", "c")])
 
-    static func goneNode(_ letter: String, proven: Bool = true, hasLocalExitProof: Bool? = nil) -> ObservedNode {
+    static func goneNode(_ letter: String, proven: Bool = true) -> ObservedNode {
         var node = observedNode(member(letter), .gone)
         node.isExitProven = proven
-        node.hasLocalExitProof = hasLocalExitProof ?? proven
         return node
-    }
-
-    @Test func minorityMayForceAViewOnlyWithProofThatAllOtherVotersExited() {
-        let cases: [(Observations, Bool)] = [
-            (observations(alive: "a", Self.goneNode("b"), Self.goneNode("c")), true),
-            (observations(alive: "ab", Self.goneNode("c")), false),
-            (observations(alive: "a", Self.goneNode("b"), Self.goneNode("c", proven: false)), false),
-            // Evidence from another machine is insufficient, because a firewall can fake an exit.
-            (observations(alive: "a", Self.goneNode("b"), Self.goneNode("c", hasLocalExitProof: false)), false),
-            (observations(alive: "a", Self.goneNode("b")), false),
-            (observations(alive: "a", Self.goneNode("b"), observedNode(member("c", generation: 2, disk: 1))), false),
-        ]
-        for (index, (observed, mayForce)) in cases.enumerated() {
-            #expect(ViewPlanner.mayForceView(after: Self.view, given: observed) == mayForce, "case \(index)")
-        }
-        let two = makeView("ab", voters: "ab", ledgers: [ledger(1, "a")])
-        #expect(
-            !ViewPlanner.mayForceView(after: two, given: observations(alive: "a", Self.goneNode("b"))),
-            "two voters follow different rules")
-    }
-
-    @Test func forcedViewKeepsLedgersWhoseReplicasMayReturn() throws {
-        let observed = observations(alive: "a", Self.goneNode("b"), Self.goneNode("c"))
-        let forced = try #require(ViewPlanner.forcedView(after: Self.view, given: observed, randomSalt: 2))
-        let jump: UInt64 = 1_000_002
-        #expect(forced.number == 5 + jump)
-        #expect(forced.ledgerSummary == "L1.\(4 + jump) a L2.\(1 + jump) b+c L3.\(1 + jump) c+b L4.\(1 + jump) a")
-        #expect(forced.nextLedger.rawValue == 5 + 3 * 1024 && forced.losses.isEmpty)
-        #expect(forced.voterSummary == "a" && forced.exits.map(\.name) == [name("b"), name("c")])
-        try forced.validate(after: Self.view)
     }
 
     @Test func operatorRecoveryMarksLedgersWithoutALiveReplicaAsLost() throws {
@@ -54,7 +23,7 @@ import Testing
         #expect(forced.losses.allSatisfy { $0.view == forced.number })
         #expect(forced.memberSummary == "a" && forced.shards.allSatisfy { [LedgerID(1), LedgerID(4)].contains($0) })
         try forced.validate(after: Self.view)
-        #expect(ViewPlanner.nextView(after: forced, given: observed) == nil)
+        #expect(ViewPlanner.surveyedView(after: forced, given: observed) == nil)
     }
 
     /// A new ledger may restart a task that a lost ledger had started, and the new attempt must have the greater
@@ -63,7 +32,7 @@ import Testing
         var view = try #require(
             ViewPlanner.recoveryView(after: Self.view, given: observations(alive: "a"), randomSalt: 0))
         for _ in 0..<3 where !view.ledgers.contains(where: { $0.founder == member("c").replica }) {
-            view = try #require(ViewPlanner.nextView(after: view, given: observations(alive: "ac")))
+            view = try #require(ViewPlanner.surveyedView(after: view, given: observations(alive: "ac")))
         }
         let new = try #require(view.ledgers.first { $0.founder == member("c").replica })
         #expect(new.term == Term(view.number))
@@ -80,8 +49,8 @@ import Testing
         let forced = try #require(ViewPlanner.recoveryView(after: Self.view, given: observed, randomSalt: 0))
         let primaries = forced.ledgers.map { "\($0.id) \($0.primary.name)" }
         #expect(primaries.prefix(2) == ["L1 b", "L2 c"])
-        let wanted = ViewPlanner.replicasToQueryBeforeForcingView(after: Self.view, given: observed)
-        #expect(Set(wanted.map(\.ledger)) == [LedgerID(2), LedgerID(3)])
+        let wanted = ViewPlanner.replicasToQuery(after: Self.view, given: observed, isForced: true)
+        #expect(Set(wanted.map(\.ledger)) == Set(Self.view.ledgers.map(\.id)))
         try forced.validate(after: Self.view)
     }
 
@@ -124,39 +93,39 @@ import Testing
 
     @Test func provenExitsAreRecordedWithoutTriggeringAnotherView() throws {
         let observed = observations(alive: "ab", Self.goneNode("c"))
-        let next = try #require(ViewPlanner.nextView(after: Self.view, given: observed))
+        let next = try #require(ViewPlanner.surveyedView(after: Self.view, given: observed))
         #expect(next.exits == [member("c").id])
         try next.validate(after: Self.view)
-        #expect(ViewPlanner.nextView(after: next, given: observed) == nil)
+        #expect(ViewPlanner.surveyedView(after: next, given: observed) == nil)
         let unproven = observations(alive: "ab", Self.goneNode("c", proven: false))
-        #expect(try #require(ViewPlanner.nextView(after: Self.view, given: unproven)).exits.isEmpty)
-        #expect(ViewPlanner.nextView(after: next, given: unproven) == nil, "the recorded exit is kept")
+        #expect(try #require(ViewPlanner.surveyedView(after: Self.view, given: unproven)).exits.isEmpty)
+        #expect(ViewPlanner.surveyedView(after: next, given: unproven) == nil, "the recorded exit is kept")
         // The exit of another generation proves nothing about the listed member.
         var other = observedNode(member("c", generation: 2), .gone)
         other.isExitProven = true
         let later = Observations(nodes: [observedNode(member("a")), observedNode(member("b")), other])
-        #expect(try #require(ViewPlanner.nextView(after: Self.view, given: later)).exits.isEmpty)
+        #expect(try #require(ViewPlanner.surveyedView(after: Self.view, given: later)).exits.isEmpty)
     }
 
     @Test func twoVoterViewKeepsItsTieMarkerUntilTheMarkerIsLost() throws {
         let two = makeView("ab", voters: "ab", ledgers: [ledger(1, "a"), ledger(2, "b")])
         var observed = observations(alive: "ab")
-        #expect(ViewPlanner.nextView(after: two, given: observed) == nil)
+        #expect(ViewPlanner.surveyedView(after: two, given: observed) == nil)
         observed.tieMarker = 7
-        let marked = try #require(ViewPlanner.nextView(after: two, given: observed))
+        let marked = try #require(ViewPlanner.surveyedView(after: two, given: observed))
         #expect(marked.tieMarker == 7)
         observed.tieMarker = 8
-        #expect(ViewPlanner.nextView(after: marked, given: observed) == nil, "the existing marker is sufficient")
+        #expect(ViewPlanner.surveyedView(after: marked, given: observed) == nil, "the existing marker is sufficient")
         observed.isTieMarkerLost = true
-        #expect(try #require(ViewPlanner.nextView(after: marked, given: observed)).tieMarker == 8)
+        #expect(try #require(ViewPlanner.surveyedView(after: marked, given: observed)).tieMarker == 8)
         observed.tieMarker = nil
-        let bare = try #require(ViewPlanner.nextView(after: marked, given: observed))
+        let bare = try #require(ViewPlanner.surveyedView(after: marked, given: observed))
         #expect(bare.tieMarker == nil)
-        #expect(ViewPlanner.nextView(after: bare, given: observed) == nil)
+        #expect(ViewPlanner.surveyedView(after: bare, given: observed) == nil)
         observed = observations(alive: "abc")
         observed.tieMarker = 8
         #expect(
-            try #require(ViewPlanner.nextView(after: marked, given: observed)).tieMarker == nil,
+            try #require(ViewPlanner.surveyedView(after: marked, given: observed)).tieMarker == nil,
             "three voters need no tiebreaker")
         for view in [marked, bare] { try view.validate() }
     }

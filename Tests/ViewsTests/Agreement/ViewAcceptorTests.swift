@@ -82,6 +82,7 @@ extension [ViewAgreement.Effect] {
                 case .wantView: "\(name):want \(message.number)"
                 case .current: "\(name):current \(message.number)"
                 }
+            case .deliverToExitedVoter(let exited, _): "\(exited.voter.name):directory"
             case .install(let view): "install \(view.number)"
             case .confirmed: "confirmed"
             case .coldStartEnded: "warm"

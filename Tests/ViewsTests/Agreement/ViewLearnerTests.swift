@@ -21,7 +21,7 @@ import Testing
         var harness = AgreementHarness(VoterRecord(generation: Generation(9)))
         harness.handleAndPersist(.found(ClusterID(high: 7, low: 7), ClusterSettings()))
         let view = try #require(harness.machine.installed)
-        let next = ViewPlanner.nextView(
+        let next = ViewPlanner.surveyedView(
             after: view,
             given: Observations(nodes: [observedNode(member("a", generation: 9)), observedNode(member("b"))]))
         #expect(harness.handleAndPersist(.desired(next)).summary == "b:decided 2 install 2")

@@ -218,85 +218,77 @@ import Testing
 
     // MARK: Three or more voters
 
-    @Test func lastOfThreeVotersForcesAViewWithExitProof() throws {
-        let view = Self.viewOfVoters("abc")
-        var harness = makeHarness(view)
-        harness.handle(.peers([Self.makePeer("b", proven: true), Self.makePeer("c", proven: true)]))
-        #expect(
-            !harness.handleAndPersist(.desired(Self.viewRemoving("bc", view))).summary.contains("install"),
-            "the next number")
-        let observed = Observations(nodes: [
-            observedNode(member("a", generation: 9)), exitedNode("b"), exitedNode("c"),
-        ])
-        let forced = try #require(ViewPlanner.forcedView(after: view, given: observed, randomSalt: 5))
-        #expect(
-            harness.handleAndPersist(.desired(forced)).summary.contains("b:decided 1000010 c:decided 1000010 install"))
-        #expect(harness.machine.installed == forced)
-    }
-
-    private func exitedNode(_ letter: String) -> ObservedNode {
-        var node = observedNode(member(letter), .gone)
-        node.isExitProven = true
-        return node
-    }
-
-    @Test func forcingRequiresConfirmationAndProofForEveryMissingVoter() throws {
-        let view = Self.viewOfVoters("abc")
-        let observed = Observations(nodes: [observedNode(member("a", generation: 9)), exitedNode("b"), exitedNode("c")])
-        let forced = try #require(ViewPlanner.forcedView(after: view, given: observed, randomSalt: 5))
-        for (survives, isConfirmed, isProven) in [(true, true, false), (false, true, true), (true, false, true)] {
-            var harness = makeHarness(view, isConfirmed: isConfirmed, survives: survives)
-            harness.handle(.peers([Self.makePeer("b", proven: true), Self.makePeer("c", proven: isProven)]))
-            #expect(!harness.handleAndPersist(.desired(forced)).summary.contains("install"))
+    /// Applies the messages for exited voters to `records`, and passes on their replies, until none is left.
+    private func castVotes(
+        _ effects: [ViewAgreement.Effect], in records: inout [NodeName: VoterRecord],
+        for harness: inout AgreementHarness
+    ) {
+        for case .deliverToExitedVoter(let exited, let message) in effects {
+            guard var record = records[exited.voter.name] else { continue }
+            let reply = exited.handle(message, updating: &record)
+            records[exited.voter.name] = record
+            if let reply { castVotes(harness.handleAndPersist(.received(reply)), in: &records, for: &harness) }
         }
     }
 
-    @Test func forcedViewRequiresAllSurvivingVoters() throws {
-        let view = Self.viewOfVoters("abcde")
-        let observed = Observations(
-            nodes: [
-                observedNode(member("a", generation: 9)), observedNode(member("b")), exitedNode("c"), exitedNode("d"),
-                exitedNode("e"),
-            ])
-        let forced = try #require(ViewPlanner.forcedView(after: view, given: observed, randomSalt: 5))
-        var harness = makeHarness(view)
-        harness.handle(
-            .peers([Self.makePeer("b", alive: true)] + ["c", "d", "e"].map { Self.makePeer($0, proven: true) }))
-        #expect(harness.handleAndPersist(.desired(forced)).summary.contains("b:prepare 1.a"))
-        // The ordinary view that b accepted may differ from the view that the exited voters decided.
-        let next = AcceptedView(ballot: ballot(0, "c"), view: Self.viewRemoving("e", view))
-        #expect(harness.receive("b", 6, .promise(ballot(1, "a"), accepted: next)).summary.contains("b:propose 1.a"))
-        #expect(harness.receive("b", 6, .accepted(ballot(1, "a"))).summary.hasSuffix("install \(forced.number)"))
-        #expect(harness.machine.installed == forced)
-    }
-
-    @Test func previouslyAcceptedForcedViewTakesPrecedence() throws {
-        let view = Self.viewOfVoters("abcde")
-        let observed = Observations(
-            nodes: [
-                observedNode(member("a", generation: 9)), observedNode(member("b")), exitedNode("c"), exitedNode("d"),
-                exitedNode("e"),
-            ])
-        let mine = try #require(ViewPlanner.forcedView(after: view, given: observed, randomSalt: 5))
-        let other = try #require(ViewPlanner.forcedView(after: view, given: observed, randomSalt: 6))
-        var harness = makeHarness(view)
-        harness.handle(
-            .peers([Self.makePeer("b", alive: true)] + ["c", "d", "e"].map { Self.makePeer($0, proven: true) }))
-        harness.handleAndPersist(.desired(mine))
-        let accepted = AcceptedView(ballot: ballot(0, "b"), view: other)
-        _ = harness.receive("b", 6, .promise(ballot(1, "a"), accepted: accepted))
-        _ = harness.receive("b", 6, .accepted(ballot(1, "a")))
-        #expect(harness.machine.installed == other)
-    }
-
-    @Test func viewIsNotForcedIfAMajorityResponds() throws {
+    /// Lets a, the survivor of three voters, propose a view without b and c, whose directories hold `records`.
+    private func installedView(ofSurvivorGiven records: inout [NodeName: VoterRecord]) -> View? {
         let view = Self.viewOfVoters("abc")
-        let observed = Observations(nodes: [observedNode(member("a", generation: 9)), exitedNode("b"), exitedNode("c")])
-        let forced = try #require(ViewPlanner.forcedView(after: view, given: observed, randomSalt: 5))
         var harness = makeHarness(view)
-        harness.handle(.peers([Self.makePeer("b", proven: true), Self.makePeer("c")]))
-        harness.handleAndPersist(.desired(forced))
-        #expect(!harness.receive("b", 6, .promise(ballot(1, "a"), accepted: nil)).summary.contains("propose"))
+        harness.handle(.peers([Self.makePeer("b", proven: true), Self.makePeer("c", proven: true)]))
+        castVotes(harness.handleAndPersist(.desired(Self.viewRemoving("bc", view))), in: &records, for: &harness)
+        return harness.machine.installed
+    }
+
+    private static let storedRecord = VoterRecord(generation: Generation(1), view: viewOfVoters("abc"))
+
+    @Test func survivorOfThreeLeavesItsViewInTheDirectoriesOfTheExitedVoters() {
+        var records = [name("b"): Self.storedRecord, name("c"): Self.storedRecord]
+        let next = Self.viewRemoving("bc", Self.viewOfVoters("abc"))
+        #expect(installedView(ofSurvivorGiven: &records) == next)
+        #expect(records.values.allSatisfy { $0.view == next })
+    }
+
+    @Test func survivorLearnsWhatTheExitedVotersHadAcceptedOrDecided() {
+        let theirs = Self.viewRemoving("a", Self.viewOfVoters("abc"))
+        var accepting = Self.storedRecord
+        (accepting.promised, accepting.accepted) = (ballot(0, "b"), AcceptedView(ballot: ballot(0, "b"), view: theirs))
+        for record in [accepting, VoterRecord(generation: Generation(1), view: theirs)] {
+            var records = [name("b"): record, name("c"): record]
+            #expect(installedView(ofSurvivorGiven: &records) == theirs)
+        }
+    }
+
+    @Test func survivorDecidesNothingIfTheDirectoriesAreLockedOrOutdated() {
+        let outdated = VoterRecord(generation: Generation(0), view: Self.viewOfVoters("abc"))
+        for var records in [[:], [name("b"): outdated, name("c"): outdated]] {
+            #expect(installedView(ofSurvivorGiven: &records) == Self.viewOfVoters("abc"))
+        }
+    }
+
+    @Test func votesAreCastOnlyByAConfirmedSurvivorThatNeedsThemForAMajority() {
+        let view = Self.viewOfVoters("abc")
+        let (exited, silent) = (Self.makePeer("c", proven: true), Self.makePeer("b"))
+        let cases: [(peers: [ViewAgreement.Peer], isConfirmed: Bool, survives: Bool, casts: Bool)] = [
+            ([silent, exited], true, true, true), ([silent, exited], false, true, false),
+            ([silent, exited], true, false, false), ([silent, Self.makePeer("c")], true, true, false),
+            ([Self.makePeer("b", alive: true), exited], true, true, false),
+        ]
+        for (index, example) in cases.enumerated() {
+            var harness = makeHarness(view, isConfirmed: example.isConfirmed, survives: example.survives)
+            harness.handle(.peers(example.peers))
+            let effects = harness.handleAndPersist(.desired(Self.viewRemoving("c", view)))
+            #expect(effects.summary.contains("c:directory") == example.casts, "case \(index)")
+        }
+    }
+
+    @Test func promiseWithAnIllegalAcceptedViewIsNotCounted() {
+        let view = Self.viewOfVoters("abc")
+        var harness = makeHarness(view)
+        harness.handleAndPersist(.desired(Self.viewRemoving("c", view)))
+        let illegal = Example.viewFollowing(view) { $0.ledgers[0].primary = member("b").replica }
+        let accepted = AcceptedView(ballot: ballot(0, "b"), view: illegal)
+        #expect(harness.receive("b", 6, .promise(ballot(1, "a"), accepted: accepted)).summary == "b invalid")
     }
 
     // MARK: Operator recovery

@@ -300,7 +300,7 @@ struct FenceCluster {
                 guard let to = nodes.firstIndex(where: { $0.name == name }) else { continue }
                 send(.deliver(message, to: to), from: index, to: to)
             case .install(let view): try install(view, at: index)
-            case .confirmed, .coldStartEnded, .claim: break
+            case .confirmed, .coldStartEnded, .claim, .deliverToExitedVoter: break
             case .rejected(let rejection, let name):
                 throw Violation(seed: seed, message: "\(nodes[index].name) rejects \(rejection) from \(name)")
             }

@@ -61,20 +61,8 @@ extension SimulatedCluster {
         }
     }
 
-    /// Returns whether a surviving minority has proof of this node's exit, and may be forcing a view.
-    private func mustStayDownForForcedView(_ index: Int) -> Bool {
-        nodes.contains { survivor in
-            guard survivor.isUp, let view = survivor.machine?.record.view, view.voters.count > 2,
-                view.voters.contains(nodes[index].voter), survivor.proofs.contains(nodes[index].id)
-            else { return false }
-            return view.voters.count { voter in nodes.contains { $0.isUp && $0.voter == voter } } < view.majority
-        }
-    }
-
     private mutating func restartNode(_ index: Int, wiped: Bool) throws(Violation) {
         crashNode(index)
-        // The node may restart later instead.
-        guard !mustStayDownForForcedView(index) else { return }
         if wiped {
             log("\(nodes[index].name) loses its disk")
             nodes[index].durable = VoterRecord(generation: nodes[index].durable.generation)
@@ -136,7 +124,7 @@ extension SimulatedCluster {
                     observed.positions.append(
                         ReplicaPosition(
                             ledger: ledger.id, replica: replica, term: ledger.term,
-                            sequence: UInt64.random(in: 0...3, using: &random)))
+                            sequence: UInt64.random(in: 0...3, using: &random), isVerified: chance(50)))
                 }
             }
         }
@@ -151,7 +139,10 @@ extension SimulatedCluster {
             try handle(.desired(planned.view), by: index)
             return
         }
-        var next = desiredView(of: index, after: view, observed)
+        var next =
+            isHealed || chance(70)
+            ? ViewPlanner.surveyedView(after: view, given: observed)
+            : ViewPlanner.nextView(after: view, given: observed)
         if let planned = next {
             do throws(ViewError) {
                 try planned.validate(after: view)
@@ -172,24 +163,6 @@ extension SimulatedCluster {
             unreachableBackups: Array(unreachableBackups.suffix(5)), drainedLedgers: Array(drained.suffix(5)),
             tieMarker: nodes[index].tieBreaker.availableMarker(at: now),
             isTieMarkerLost: nodes[index].tieBreaker.isMarkerLost)
-    }
-
-    /// Returns the view that the node should propose next, which is a forced view only if no majority is left. Returns
-    /// nil if nothing needs to change.
-    private func desiredView(of index: Int, after view: View, _ observed: Observations) -> View? {
-        guard nodes[index].machine?.isConfirmed == true, view.member(nodes[index].id) != nil, timing.allowsLocalProof
-        else {
-            return ViewPlanner.nextView(after: view, given: observed)
-        }
-        let living = view.voters.count { voter in
-            observed.nodes.contains { $0.id.name == voter.name && $0.condition == .alive }
-        }
-        let forcesWithoutProof =
-            flaw == .mutation(.forceWithoutProof) && view.voters.count > 2 && living < view.majority
-        guard forcesWithoutProof || ViewPlanner.mayForceView(after: view, given: observed) else {
-            return ViewPlanner.nextView(after: view, given: observed)
-        }
-        return ViewPlanner.forcedView(after: view, given: observed, randomSalt: nodes[index].salt)
     }
 
     private mutating func refreshObservedNodes(_ index: Int) {
@@ -270,11 +243,7 @@ extension SimulatedCluster {
             nodes[index].group = 0
             if nodes[index].isDraining { crashNode(index) }
             guard !nodes[index].isUp, !allowsPermanentLoss || chance(70) else { continue }
-            if mustStayDownForForcedView(index) {
-                queue.add(.start(index), at: now + .seconds(3))
-            } else {
-                try startNode(index)
-            }
+            try startNode(index)
         }
         healRegistry()
         if chance(20), let index = nodes.indices.randomElement(using: &random) { nodes[index].isDraining = true }
@@ -296,7 +265,7 @@ extension SimulatedCluster {
         }
         let hasPendingChange = living.contains { index in
             newest.voters.contains(nodes[index].voter)
-                && ViewPlanner.nextView(after: newest, given: accurateObservations(for: index)) != nil
+                && ViewPlanner.surveyedView(after: newest, given: accurateObservations(for: index)) != nil
         }
         if unsettled == nil, !hasPendingChange { return true }
         if now - healedAt > .seconds(20), !oracle.isRecovered { try runOperatorRecovery(newest) }

@@ -42,8 +42,8 @@ enum AgreementBug: String, CaseIterable {
     case staleProof = "views-stale-proof"
     /// A voter that decides alone ignores the view that it accepted earlier.
     case aloneIgnoresAccepted = "views-alone-ignores-accepted"
-    /// A surviving minority forces a view without exit proofs for the other voters.
-    case forceWithoutProof = "views-force-without-proof"
+    /// The vote of an exited voter is counted, but not recorded in its directory.
+    case exitedVoteNotStored = "exited-vote-not-stored"
     /// A starting process does not wait for confirmation from a majority.
     case coldStartWithoutMajority = "views-cold-start-without-majority"
 
@@ -84,10 +84,6 @@ enum EnvironmentFlaw: String, CaseIterable {
 ///
 /// Then the faults end, although a few nodes may stay down, and the cluster must settle. It must do so by itself if no
 /// node was lost, and otherwise with an operator's help.
-///
-/// One case is excluded: voters that are proven dead do not restart while a minority, in a cluster of three or more
-/// voters, is about to force a view (see `ForcedViews.swift` for that case). They may restart afterwards, even without
-/// learning of the forced view.
 struct SimulatedCluster {
     struct Node {
         let name: NodeName
@@ -129,7 +125,7 @@ struct SimulatedCluster {
         case observe(Int)
         case registry(RegistryStep, of: Int, process: Int)
         case link(Int)
-        case start(Int)
+        case directory(ExitedVoter, ViewMessage, from: Int, process: Int)
         case fault
         case check
     }
@@ -260,7 +256,9 @@ struct SimulatedCluster {
             guard nodes[index].process == process || step.isInFlightRequest else { return }
             try performRegistryStep(step, of: index, process: process)
         case .link(let index): try updateRegistryConnection(index)
-        case .start(let index): if !nodes[index].isUp { try startNode(index) }
+        case .directory(let exited, let message, let index, let process):
+            guard nodes[index].process == process, nodes[index].isUp else { return }
+            try deliver(message, to: exited, from: index)
         case .fault:
             guard !isHealed else { return }
             try injectRandomFault()
@@ -292,6 +290,9 @@ struct SimulatedCluster {
                 if flaw == .environment(.earlyPersisted) { try handle(.persisted(ticket: ticket), by: index) }
             case .send(let message, let name, let address):
                 send(message, to: name, address)
+            case .deliverToExitedVoter(let exited, let message):
+                let delivery = Event.directory(exited, message, from: index, process: nodes[index].process)
+                queue.add(delivery, at: now + randomMilliseconds(1...20))
             case .install(let view):
                 log("\(nodes[index].name) installs \(view.summary)")
                 try oracle.checkInstalledView(view, promotions: promotions)
@@ -328,6 +329,15 @@ struct SimulatedCluster {
                 ? randomMilliseconds(1...5) : chance(10) ? randomMilliseconds(1...2000) : randomMilliseconds(1...40)
             queue.add(.deliver(message, to: index, address: address), at: now + delay)
         }
+    }
+
+    /// Applies a message to the record of a voter, unless that voter is running again or has another disk.
+    private mutating func deliver(_ message: ViewMessage, to exited: ExitedVoter, from sender: Int) throws(Violation) {
+        guard let index = nodes.firstIndex(where: { $0.voter == exited.voter }), !nodes[index].isUp else { return }
+        log("\(nodes[sender].name) -> directory of \(nodes[index].name): \(message.body.summary)")
+        let reply = exited.handle(message, updating: &nodes[index].durable)
+        oracle.recordVoteInDirectory(of: nodes[index])
+        if let reply { send(reply, to: nodes[sender].name, nodes[sender].address) }
     }
 
     /// Returns the percentage of messages of this kind to drop. Contentious runs drop more late-phase messages, to

@@ -24,8 +24,6 @@ struct ViewOracle {
     struct VoteContext {
         /// Voters whose process was running and confirmed.
         var living: Set<StoreHolder>
-        /// Nodes for which the voter had proof, at that time or earlier, that a process had exited.
-        var proven: Set<NodeName>
     }
     private var primaries: [LedgerID: [Term: StoreHolder]] = [:]
     /// The number of the view on each node's disk when its process started.
@@ -36,11 +34,13 @@ struct ViewOracle {
     var hasNoCluster = false
     /// Whether an operator has forced a view.
     var isRecovered = false
-    /// Counts of views decided without a majority: by one of two voters with a claim, by one of two voters with exit
-    /// proof, and forced with exit proof.
+    /// Counts of views decided by one of two voters, with a claim and with exit proof.
     private(set) var claimed = 0
     private(set) var alone = 0
-    private(set) var forced = 0
+    /// The number of times that a survivor wrote a vote into the directory of an exited voter.
+    private(set) var votesInDirectories = 0
+    /// The number of the view that the voters of each view have decided.
+    private var successors: [UInt64: UInt64] = [:]
 
     init(seed: UInt64) { self.seed = seed }
 
@@ -60,8 +60,14 @@ struct ViewOracle {
         pending[node.name, default: []].append(
             (
                 ticket, Vote(number: accept.view.number, ballot: accept.ballot), accept.view,
-                VoteContext(living: living, proven: Set(node.proofs.map(\.name)))
+                VoteContext(living: living)
             ))
+    }
+
+    mutating func recordVoteInDirectory(of node: SimulatedCluster.Node) {
+        if node.durable.accepted != nil { votesInDirectories += 1 }
+        recordPendingWrite(node.durable, ticket: 0, by: node, living: [])
+        recordWrite(upTo: 0, by: node)
     }
 
     mutating func recordClaim(_ number: UInt64, to name: NodeName) throws(Violation) {
@@ -108,8 +114,13 @@ struct ViewOracle {
         guard let parent = parents[view.number], let previous = views[parent] else {
             throw makeViolation("view \(view.number) was decided by voters that did not know the previous view")
         }
-        guard operatorForcedViews.contains(view.number) || isDecided(view, after: previous) else {
-            throw makeViolation("view \(view.number) was not accepted by a quorum")
+        if !operatorForcedViews.contains(view.number) {
+            guard isDecided(view, after: previous) else {
+                throw makeViolation("view \(view.number) was not accepted by a quorum")
+            }
+            if let other = successors.updateValue(view.number, forKey: parent) {
+                throw makeViolation("views \(other) and \(view.number) both follow view \(parent)")
+            }
         }
         try checkPrimaries(of: view)
         try checkChange(from: previous, to: view, promotions)
@@ -120,24 +131,16 @@ struct ViewOracle {
             ballot.votes.filter { previous.voters.contains($0.key) }
         }
         if ballots.contains(where: { $0.count >= previous.majority }) { return true }
-        // Without a majority, the voters that did not vote must have been absent.
-        for ballot in ballots {
+        // Only one of two voters may decide without a majority, and only if the other was absent.
+        for ballot in ballots where previous.voters.count == 2 {
             let missing = previous.voters.filter { ballot[$0] == nil }
-            if previous.voters.count == 2, previous.tieMarker != nil {
+            if previous.tieMarker != nil {
                 guard let voter = ballot.keys.first, claims[view.number] == voter.name else { continue }
                 claimed += 1
                 return true
             }
-            let isLiving = ballot.values.contains { context in
-                missing.contains { voter in
-                    context.living.contains(voter)
-                        && (previous.voters.count == 2 || !context.proven.contains(voter.name))
-                }
-            }
-            guard !ballot.isEmpty, !isLiving else { continue }
-            let isForced = view.number != previous.number + 1
-            guard isForced == (previous.voters.count > 2) else { continue }
-            if isForced { forced += 1 } else { alone += 1 }
+            guard let vote = ballot.values.first, vote.living.isDisjoint(with: missing) else { continue }
+            alone += 1
             return true
         }
         return false

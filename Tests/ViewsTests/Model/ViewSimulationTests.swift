@@ -16,7 +16,7 @@ import Testing
         var recovered = 0
         var claimed = 0
         var alone = 0
-        var forced = 0
+        var votesInDirectories = 0
     }
 
     /// Runs one seed, adds its counts to `tally`, and returns its violation, if any.
@@ -35,7 +35,7 @@ import Testing
             tally.recovered += cluster.oracle.isRecovered ? 1 : 0
             tally.claimed += cluster.oracle.claimed
             tally.alone += cluster.oracle.alone
-            tally.forced += cluster.oracle.forced
+            tally.votesInDirectories += cluster.oracle.votesInDirectories
             return nil
         } catch {
             return error
@@ -58,7 +58,7 @@ import Testing
         }
         print("\(count) seeds: \(tally)")
         #expect(tally.excused <= count / 5, "too many runs lost too much data to test convergence")
-        #expect(tally.claimed > 0 && tally.alone > 0 && tally.forced > 0 && tally.recovered > 0)
+        #expect(tally.claimed > 0 && tally.alone > 0 && tally.votesInDirectories > 0 && tally.recovered > 0)
     }
 
     /// Detecting a rare flaw takes thousands of runs, so `scripts/simulate --mutants` runs these tests with optimization.

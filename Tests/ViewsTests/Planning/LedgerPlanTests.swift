@@ -177,18 +177,18 @@ import Testing
         throws
     {
         let view = makeView("abcd", voters: "bcd", ledgers: example.before)
-        let next = ViewPlanner.nextView(after: view, given: example.observed)
+        let next = ViewPlanner.surveyedView(after: view, given: example.observed)
         #expect(next?.ledgerSummary == example.expected)
         try next?.validate(after: view)
         // Planning again from the same observations must produce no further view.
-        if let next { #expect(ViewPlanner.nextView(after: next, given: example.observed) == nil) }
+        if let next { #expect(ViewPlanner.surveyedView(after: next, given: example.observed) == nil) }
     }
 
     @Test func lostLedgerIsRecordedAndItsShardsAreReassigned() throws {
         var view = makeView("abc", voters: "abc", ledgers: [ledger(1, "a"), ledger(2, "b"), ledger(3, "c")])
         view.losses = (0..<16).map { LedgerLoss(ledger: LedgerID($0), primary: name("z"), view: 2) }
         let observed = observations(alive: "bc", observedNode(member("a", generation: 2, store: 9)))
-        let next = try #require(ViewPlanner.nextView(after: view, given: observed))
+        let next = try #require(ViewPlanner.surveyedView(after: view, given: observed))
         #expect(next.ledgerSummary == "L2.1 b L3.1 c L4.1 a")
         #expect(next.losses.count == Limits.lostLedgers)
         #expect(next.losses.last == LedgerLoss(ledger: LedgerID(1), primary: name("a"), view: 6))
@@ -205,7 +205,7 @@ import Testing
         ]
         for (id, number, term, isDeleted) in reports {
             observed.drainedLedgers = [DrainedLedger(ledger: LedgerID(id), view: number, term: Term(term))]
-            let next = ViewPlanner.nextView(after: view, given: observed)
+            let next = ViewPlanner.surveyedView(after: view, given: observed)
             #expect((next != nil) == isDeleted, "L\(id).\(term) in view \(number)")
             #expect(next?.shards.count { $0 == LedgerID(2) } == (isDeleted ? 128 : nil))
             try next?.validate(after: view)
@@ -215,14 +215,14 @@ import Testing
     /// Node a was falsely suspected and lost its ledger in a failover. It has now returned with the same store.
     @Test func returningMemberGetsANewLedgerWhileItsOldLedgerDrains() throws {
         let view = makeView("ab", voters: "ab", ledgers: [ledger(1, "b", term: 2, founder: "a"), ledger(2, "b")])
-        let next = try #require(ViewPlanner.nextView(after: view, given: observations(alive: "ab")))
+        let next = try #require(ViewPlanner.surveyedView(after: view, given: observations(alive: "ab")))
         #expect(next.ledgerSummary == "L1.2 b L2.1 b L3.1 a")
         try next.validate(after: view)
-        #expect(ViewPlanner.nextView(after: next, given: observations(alive: "ab")) == nil, "one is enough")
+        #expect(ViewPlanner.surveyedView(after: next, given: observations(alive: "ab")) == nil, "one is enough")
 
         var observed = observations(alive: "ab")
         observed.drainedLedgers = [DrainedLedger(ledger: LedgerID(1), view: next.number, term: Term(2))]
-        let last = try #require(ViewPlanner.nextView(after: next, given: observed))
+        let last = try #require(ViewPlanner.surveyedView(after: next, given: observed))
         #expect(last.ledgerSummary == "L2.1 b L3.1 a")
     }
 
@@ -231,24 +231,15 @@ import Testing
         let draining = Observations(
             nodes: [observedNode(Self.a, draining: true)],
             drainedLedgers: [DrainedLedger(ledger: LedgerID(1), view: 5, term: .first)])
-        let next = ViewPlanner.nextView(after: view, given: draining)
+        let next = ViewPlanner.surveyedView(after: view, given: draining)
         #expect(next?.ledgers == view.ledgers && next?.members.first?.isDraining == true)
     }
 
     @Test func drainingMemberGetsNoLedger() throws {
         let view = makeView("a", voters: "a", ledgers: [ledger(1, "a")])
         let next = try #require(
-            ViewPlanner.nextView(after: view, given: observations(alive: "a", observedNode(Self.b, draining: true))))
+            ViewPlanner.surveyedView(after: view, given: observations(alive: "a", observedNode(Self.b, draining: true)))
+        )
         #expect(next.ledgerSummary == "L1.1 a" && next.memberSummary == "ab")
-    }
-
-    @Test func logPositionsAreQueriedOnlyIfFailoverHasSeveralCandidates() {
-        let view = makeView(
-            "abcd", voters: "bcd", ledgers: [ledger(1, "a", "bc"), ledger(2, "a", "d"), ledger(3, "d", "b")])
-        let wanted = ViewPlanner.replicasToQueryBeforeFailover(
-            in: view, given: observations(alive: "bcd", observedNode(Self.a, .gone)))
-        #expect(wanted.map(\.ledger) == [LedgerID(1), LedgerID(1)])
-        #expect(wanted.map(\.replica) == [Self.b.replica, Self.c.replica])
-        #expect(ViewPlanner.replicasToQueryBeforeFailover(in: view, given: observations(alive: "abcd")).isEmpty)
     }
 }

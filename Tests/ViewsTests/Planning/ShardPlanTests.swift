@@ -24,7 +24,7 @@ import Testing
 
     @Test func crashPlansShardMovesWithoutApplyingThem() throws {
         let next = try #require(
-            ViewPlanner.nextView(
+            ViewPlanner.surveyedView(
                 after: Self.threeNodeView, given: observations(alive: "bc", observedNode(member("a"), .gone)))
         )
         #expect(next.shards == Self.threeNodeView.shards)
@@ -32,12 +32,12 @@ import Testing
         #expect(next.moves.count == Self.threeNodeView.shards.count { $0 == LedgerID(1) })
         #expect(abs((movesByTarget(next)[LedgerID(2)] ?? 0) - (movesByTarget(next)[LedgerID(3)] ?? 0)) <= 2)
         try next.validate(after: Self.threeNodeView)
-        #expect(ViewPlanner.nextView(after: next, given: observations(alive: "bc")) == nil, "the plan is unchanged")
+        #expect(ViewPlanner.surveyedView(after: next, given: observations(alive: "bc")) == nil, "the plan is unchanged")
     }
 
     @Test func shardsMoveOnlyAfterTheirPrimaryReportsThemShipped() throws {
         let first = try #require(
-            ViewPlanner.nextView(
+            ViewPlanner.surveyedView(
                 after: Self.threeNodeView, given: observations(alive: "bc", observedNode(member("a"), .gone)))
         )
         var observed = observations(alive: "bc")
@@ -49,24 +49,25 @@ import Testing
                 moves: [ShardMove(shard: first.moves[0].shard, to: LedgerID(1))]),
         ] {
             observed.shippedShards = [stale]
-            #expect(ViewPlanner.nextView(after: first, given: observed) == nil)
+            #expect(ViewPlanner.surveyedView(after: first, given: observed) == nil)
         }
         observed.shippedShards = [shippedReport(first, from: 1)]
-        let second = try #require(ViewPlanner.nextView(after: first, given: observed))
+        let second = try #require(ViewPlanner.surveyedView(after: first, given: observed))
         try second.validate(after: first)
         #expect(second.moves.isEmpty && !second.shards.contains(LedgerID(1)))
         #expect(shardCounts(second).max() == 128)
     }
 
     @Test func joiningNodeGetsAnEqualShareOfShards() throws {
-        let joined = try #require(ViewPlanner.nextView(after: Self.threeNodeView, given: observations(alive: "abcd")))
+        let joined = try #require(
+            ViewPlanner.surveyedView(after: Self.threeNodeView, given: observations(alive: "abcd")))
         #expect(joined.shards == Self.threeNodeView.shards)
         #expect(movesByTarget(joined) == [LedgerID(4): 256 - 3 * 64])
         var observed = observations(alive: "abcd")
         observed.shippedShards = [
             shippedReport(joined, from: 1), shippedReport(joined, from: 2), shippedReport(joined, from: 3),
         ]
-        let balanced = try #require(ViewPlanner.nextView(after: joined, given: observed))
+        let balanced = try #require(ViewPlanner.surveyedView(after: joined, given: observed))
         #expect(shardCounts(balanced) == [64, 64, 64, 64] && balanced.moves.isEmpty)
     }
 
@@ -78,7 +79,7 @@ import Testing
         for (view, isDeleted) in [(view, true), (owning, false)] {
             var observed = observations(alive: "bc")
             observed.drainedLedgers = [DrainedLedger(ledger: LedgerID(1), view: view.number, term: Term(2))]
-            let next = try #require(ViewPlanner.nextView(after: view, given: observed))
+            let next = try #require(ViewPlanner.surveyedView(after: view, given: observed))
             #expect((next.ledger(LedgerID(1)) == nil) == isDeleted)
         }
     }

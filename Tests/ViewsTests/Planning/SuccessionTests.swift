@@ -21,7 +21,7 @@ import Testing
     }
 
     private static func planNextView(_ view: View, _ observed: Observations) throws -> View {
-        let next = try #require(ViewPlanner.nextView(after: view, given: observed))
+        let next = try #require(ViewPlanner.surveyedView(after: view, given: observed))
         try next.validate(after: view)
         return next
     }
@@ -33,7 +33,7 @@ import Testing
         #expect(joined.successions.map(\.ledger) == [LedgerID(1)])
         #expect(joined.successions.map(\.successor) == [member("c").replica])
         #expect(
-            ViewPlanner.nextView(after: joined, given: Self.makeObservations("abc")) == nil,
+            ViewPlanner.surveyedView(after: joined, given: Self.makeObservations("abc")) == nil,
             "the node waits for the replica")
 
         var withPromotion = Self.makeObservations("abc")
@@ -46,7 +46,7 @@ import Testing
         #expect(passedOn.ledgerSummary == "L1.2 c+a L2.4 b+a L3.1 a+b L4.1 b+a")
         #expect(passedOn.ledgers[0].founder == member("c").replica && passedOn.nextLedger == view.nextLedger)
         #expect(passedOn.successions.isEmpty)
-        let settled = ViewPlanner.nextView(after: passedOn, given: Self.makeObservations("abc"))
+        let settled = ViewPlanner.surveyedView(after: passedOn, given: Self.makeObservations("abc"))
         #expect(settled == nil || settled?.ledgers == passedOn.ledgers)
     }
 

@@ -80,7 +80,7 @@ import Testing
     @Test(arguments: cases) func plannerChoosesMembersAndVotersAccordingToObservations(example: Case) throws {
         let ledgers = example.members.enumerated().map { ledger(UInt32($0.offset + 1), String($0.element)) }
         let view = makeView(example.members, voters: example.voters, ledgers: ledgers, copies: 1)
-        let next = ViewPlanner.nextView(after: view, given: example.observed)
+        let next = ViewPlanner.surveyedView(after: view, given: example.observed)
         #expect(next?.memberSummary == example.expected?.0)
         #expect(next?.voterSummary == example.expected?.1)
         try next?.validate(after: view)
@@ -89,7 +89,7 @@ import Testing
     @Test func voterRestartedWithTheSameDiskRemainsAVoter() throws {
         let view = makeView("abc", voters: "abc", ledgers: [ledger(1, "a"), ledger(2, "b"), ledger(3, "c")])
         let next = try #require(
-            ViewPlanner.nextView(
+            ViewPlanner.surveyedView(
                 after: view, given: observations(alive: "ab", observedNode(member("c", generation: 2)))))
         #expect(next.member(name("c"))?.id.generation == Generation(2))
         #expect(next.voters == view.voters)
@@ -100,7 +100,7 @@ import Testing
         let view = makeView("abc", voters: "abc", ledgers: [ledger(1, "a", "c"), ledger(2, "b"), ledger(3, "c", "a")])
         let wiped = member("c", generation: 2, disk: 77, store: 78)
         let next = try #require(
-            ViewPlanner.nextView(after: view, given: observations(alive: "ab", observedNode(wiped))))
+            ViewPlanner.surveyedView(after: view, given: observations(alive: "ab", observedNode(wiped))))
         #expect(next.voters == [member("a").voter, member("b").voter, wiped.voter])
         #expect(next.ledgerSummary == "L1.1 a L2.1 b L3.2 a L4.1 c")
         #expect(next.ledgers[3].founder == wiped.replica)
@@ -111,11 +111,11 @@ import Testing
     @Test func nodeWithoutALinkIsNotAddedAsAMember() throws {
         let view = makeView("ab", voters: "ab", ledgers: [ledger(1, "a"), ledger(2, "b")], copies: 1)
         #expect(
-            ViewPlanner.nextView(
+            ViewPlanner.surveyedView(
                 after: view, given: observations(alive: "ab", observedNode(member("c"), linked: false)))
                 == nil)
         let next = try #require(
-            ViewPlanner.nextView(after: view, given: observations(alive: "ab", observedNode(member("c")))))
+            ViewPlanner.surveyedView(after: view, given: observations(alive: "ab", observedNode(member("c")))))
         #expect(next.member(name("c")) != nil)
     }
 
@@ -128,12 +128,13 @@ import Testing
             return ObservedNode(id: id, profile: profile, condition: .alive)
         }
         let next = try #require(
-            ViewPlanner.nextView(after: view, given: Observations(nodes: [observedNode(member("a"))] + crowd)))
+            ViewPlanner.surveyedView(after: view, given: Observations(nodes: [observedNode(member("a"))] + crowd)))
         #expect(next.members.count == Limits.members)
         #expect(next.member(name("n1254")) != nil && next.member(name("n1255")) == nil)
         try next.validate(after: view)
         #expect(
-            ViewPlanner.nextView(after: next, given: Observations(nodes: [observedNode(member("a"))] + crowd)) == nil)
+            ViewPlanner.surveyedView(after: next, given: Observations(nodes: [observedNode(member("a"))] + crowd))
+                == nil)
     }
 
     @Test func orderOfObservationsDoesNotMatter() {
@@ -143,12 +144,12 @@ import Testing
         observed.promotions = ["d", "e"].map {
             LearnerPromotion(ledger: LedgerID(2), view: 5, term: Term(1), learner: member($0).replica)
         }
-        let expected = ViewPlanner.nextView(after: view, given: observed)
+        let expected = ViewPlanner.surveyedView(after: view, given: observed)
         var random = SeededGenerator(seed: 3)
         for _ in 0..<20 {
             observed.nodes.shuffle(using: &random)
             observed.promotions.shuffle(using: &random)
-            #expect(ViewPlanner.nextView(after: view, given: observed) == expected)
+            #expect(ViewPlanner.surveyedView(after: view, given: observed) == expected)
         }
     }
 }

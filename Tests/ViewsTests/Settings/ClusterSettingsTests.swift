@@ -113,10 +113,8 @@ import Testing
 
     @Test func forcedViewKeepsTheSettings() throws {
         let paused = try #require(nextView(after: view, [queueChange(1, "mail", .isPaused(true))]))
-        var observed = observations(alive: "a", observedNode(member("b"), .gone), observedNode(member("c"), .gone))
-        for index in observed.nodes.indices { observed.nodes[index].hasLocalExitProof = index > 0 }
-        #expect(ViewPlanner.mayForceView(after: paused, given: observed))
-        let forced = try #require(ViewPlanner.forcedView(after: paused, given: observed, randomSalt: 3))
+        let forced = try #require(
+            ViewPlanner.recoveryView(after: paused, given: observations(alive: "a"), randomSalt: 3))
         #expect(forced.settings == paused.settings)
     }
 

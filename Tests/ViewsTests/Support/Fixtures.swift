@@ -56,6 +56,19 @@ func observations(alive: String, _ others: ObservedNode...) -> Observations {
     Observations(nodes: alive.map { observedNode(member(String($0))) } + others)
 }
 
+extension ViewPlanner {
+    /// Plans the next view after every queried replica that has no position in `observed` has reported an empty,
+    /// verified log.
+    static func surveyedView(after view: View, given observed: Observations) -> View? {
+        var observed = observed
+        for (ledger, replica) in replicasToQuery(after: view, given: observed)
+        where !observed.positions.contains(where: { $0.ledger == ledger && $0.replica == replica }) {
+            observed.positions.append(ReplicaPosition(ledger: ledger, replica: replica, term: Term(0), sequence: 0))
+        }
+        return nextView(after: view, given: observed)
+    }
+}
+
 extension View {
     /// A compact description of the ledgers for comparison in tests, such as `L1.3 a+bc L2.1 b`.
     var ledgerSummary: String {

@@ -10,13 +10,14 @@ import Foundation
 struct JournalCommand: ParsableCommand {
     static let configuration = CommandConfiguration(
         commandName: "journal",
-        abstract: "Inspect or repair the journal of a stopped node.",
+        abstract: "Inspect or repair the data directory of a stopped node.",
         subcommands: [InspectJournalCommand.self, RepairJournalCommand.self])
 
     struct InspectJournalCommand: ParsableCommand {
         static let configuration = CommandConfiguration(
-            commandName: "inspect", abstract: "Verify a journal without changing it.",
-            discussion: "Exits with 0 if the node can start and read every record, and with 1 otherwise.")
+            commandName: "inspect",
+            abstract: "Verify a journal, and the files `node` and `view`, without changing them.",
+            discussion: "Exits with 0 if nothing is damaged and the node can read every record, and with 1 otherwise.")
 
         @OptionGroup var target: JournalTarget
 
@@ -32,7 +33,8 @@ struct JournalCommand: ParsableCommand {
             if json {
                 try printJSON(encoding: document)
             } else {
-                printParagraph(inspection.reportText(unreadableFiles: unreadable.map(\.text)).trimmed)
+                printParagraph(
+                    inspection.reportText(unreadableFiles: dataDirectory.problems + unreadable.map(\.text)).trimmed)
             }
             if !document.intact { throw ExitCode(1) }
         }
@@ -40,7 +42,8 @@ struct JournalCommand: ParsableCommand {
 
     struct RepairJournalCommand: ParsableCommand {
         static let configuration = CommandConfiguration(
-            commandName: "repair", abstract: "Skip unreadable records, or move a damaged journal aside.",
+            commandName: "repair",
+            abstract: "Restore damaged files, skip unreadable records, or move a damaged journal aside.",
             discussion: """
                 No files are deleted. Without --yes, this command only explains what it would do, and exits with 1.
                 """)
@@ -54,23 +57,28 @@ struct JournalCommand: ParsableCommand {
         var json = false
 
         func run() throws {
-            let dataDirectory = try target.lockDataDirectory()
+            var dataDirectory = try target.lockDataDirectory()
             defer { dataDirectory.lock.release() }
             let inspection = try dataDirectory.inspectJournal()
             let unreadable = dataDirectory.unreadableRecords(given: inspection)
             let journal = JournalDocument(inspection, unreadable: unreadable, in: dataDirectory)
             var result = RepairDocument(journal: journal)
-            printMessage(inspection.reportText(unreadableFiles: unreadable.map(\.text)))
-            let rolledBackFiles = try StoredNode.outdatedFileNames(in: dataDirectory.volume)
-            if unreadable.contains(where: { $0.segment > 0 }), rolledBackFiles.isEmpty {
+            printMessage(inspection.reportText(unreadableFiles: dataDirectory.problems + unreadable.map(\.text)))
+            let hasDamagedFiles = !dataDirectory.repair.damagedFiles.isEmpty
+            if hasDamagedFiles {
+                result.action = .restoreFiles
+                try restoreFiles(in: &dataDirectory)
+            }
+            let isJournalUsable = inspection.rejection == nil && unreadable.isEmpty && dataDirectory.journalLoss == nil
+            if unreadable.contains(where: { $0.segment > 0 }), dataDirectory.journalLoss == nil {
                 result.action = .skipRecords
-                try skipUnreadableRecords(unreadable, in: dataDirectory)
-            } else if inspection.segments.isEmpty, rolledBackFiles.isEmpty {
-                printMessage("There is no journal to repair.")
+                try skipUnreadableRecords(unreadable, in: &dataDirectory)
+            } else if isJournalUsable, hasDamagedFiles || inspection.segments.isEmpty {
+                printMessage(inspection.segments.isEmpty ? "There is no journal to repair." : "The journal is kept.")
             } else {
                 result.action = .moveJournal
                 if yes {
-                    result.movedTo = try quarantineJournal(in: dataDirectory, alongWith: rolledBackFiles)
+                    result.movedTo = try setJournalAside(in: &dataDirectory)
                 } else {
                     printMessage(repairExplanation(for: dataDirectory, isJournalIntact: journal.intact))
                 }
@@ -82,15 +90,25 @@ struct JournalCommand: ParsableCommand {
 
         private func printMessage(_ text: String) { if !json { printParagraph(text) } }
 
-        /// Moves the journal and `otherFiles` into a subdirectory, and returns the path of that subdirectory.
-        private func quarantineJournal(in dataDirectory: LockedDataDirectory, alongWith otherFiles: [String]) throws
-            -> String
-        {
+        private func restoreFiles(in dataDirectory: inout LockedDataDirectory) throws {
+            let name = dataDirectory.owner.name
+            if dataDirectory.repair.hasLostView {
+                printMessage(
+                    """
+                    No copy of `view` is intact, so \(name) loses its quorum vote and rejoins its cluster with its tasks. If it
+                    was the only node, it starts a new cluster with these tasks, but without the queue settings, schedules and
+                    API tokens.
+                    """)
+            }
+            guard yes else { return printMessage("Run this command again with --yes to rewrite `node` and `view`.") }
+            try dataDirectory.repair.restoreFiles()
+            printMessage("Rewrote the files `node` and `view` of \(name).")
+        }
+
+        /// Moves the journal into a subdirectory, and returns the path of that subdirectory.
+        private func setJournalAside(in dataDirectory: inout LockedDataDirectory) throws -> String {
             let now = Timestamp(milliseconds: Int64(Date.now.timeIntervalSince1970 * 1000))
-            // The file named `node`, which holds the node's identity, stays in place unless it is in `otherFiles`.
-            // Keeping it is safe: a former cluster member that starts without a journal generates a new store ID, so
-            // peers do not mistake its empty storage for the old one.
-            let moved = try dataDirectory.volume.quarantineJournal(additionalFiles: otherFiles, at: now)
+            let moved = try dataDirectory.repair.setJournalAside(at: now)
             let path = "\(dataDirectory.path)/\(moved.directory)"
             printMessage("Moved \(pluralize(moved.files.count, "file")) to \(path).")
             printMessage(
@@ -99,7 +117,9 @@ struct JournalCommand: ParsableCommand {
             return path
         }
 
-        private func skipUnreadableRecords(_ records: [StoredLedgers.Unreadable], in dataDirectory: LockedDataDirectory)
+        private func skipUnreadableRecords(
+            _ records: [StoredLedgers.Unreadable], in dataDirectory: inout LockedDataDirectory
+        )
             throws
         {
             let (name, skipped) = (dataDirectory.owner.name, pluralize(records.count, "unreadable record"))
@@ -115,8 +135,7 @@ struct JournalCommand: ParsableCommand {
             // record of the same ledger.
             var rest = records
             while !rest.isEmpty {
-                try StoredNode.markRecordsSkipped(
-                    rest, in: dataDirectory.volume, storeIDSeed: .random(in: .min ... .max))
+                try dataDirectory.repair.skipRecords(rest)
                 rest = try StoredNode.unreadableRecords(in: dataDirectory.volume, owner: dataDirectory.owner)
             }
             printMessage(
@@ -163,7 +182,13 @@ struct LockedDataDirectory {
     let path: String
     let lock: DirectoryLock
     let volume: DiskVolume
-    let owner: StoreHolder
+    var repair: DataDirectoryRepair
+    /// Why the journal must be moved aside whatever it contains, or nil if there is no such reason.
+    let journalLoss: String?
+
+    var owner: StoreHolder { repair.journalOwner }
+    /// The problems that a check of the journal's segments does not find.
+    var problems: [String] { repair.damagedFiles + [journalLoss].compactMap(\.self) }
 
     init(_ path: String) throws {
         self.path = path
@@ -171,11 +196,13 @@ struct LockedDataDirectory {
         do {
             // Check that this is a data directory before locking it. Locking creates a file, which must not happen in
             // an unrelated directory whose path was typed by mistake.
-            guard let owner = try StoredNode.journalOwner(of: volume) else {
-                throw CommandFailure("\(path) is not the data directory of a node: it has no file named `node`")
-            }
-            self.owner = owner
+            let notData = CommandFailure(
+                "\(path) is not the data directory of a node: it has neither a valid file `node` nor a journal")
+            guard try DataDirectoryRepair(volume, seed: 0) != nil else { throw notData }
             lock = try DirectoryLock(path)
+            guard let repair = try DataDirectoryRepair(volume, seed: .random(in: .min ... .max)) else { throw notData }
+            self.repair = repair
+            journalLoss = try repair.journalLoss()
         } catch let conflict as DirectoryLock.Conflict {
             let process = conflict.holderPID.map { "process \($0)" } ?? "another process"
             throw CommandFailure("\(path) is in use by \(process); stop that node first")
@@ -226,7 +253,7 @@ struct JournalDocument: Encodable {
 
     var node: String
     var directory: String
-    /// Whether the node can start and read every record.
+    /// Whether nothing is damaged and the node can read every record.
     var intact: Bool
     var problems: [String]
     var segments: [Segment]
@@ -235,7 +262,7 @@ struct JournalDocument: Encodable {
     {
         node = "\(dataDirectory.owner.name)"
         directory = dataDirectory.path
-        problems = (inspection.rejection.map { ["\($0)"] } ?? []) + unreadable.map(\.text)
+        problems = dataDirectory.problems + (inspection.rejection.map { ["\($0)"] } ?? []) + unreadable.map(\.text)
         intact = problems.isEmpty
         segments = inspection.segments.map {
             Segment(file: $0.file, bytes: $0.bytes, intactBytes: $0.intactBytes, records: $0.records, damage: $0.flaw)
@@ -247,6 +274,7 @@ struct JournalDocument: Encodable {
 struct RepairDocument: Encodable {
     enum Action: String, Encodable {
         case nothing = "none"
+        case restoreFiles = "restore_files"
         case skipRecords = "skip_records"
         case moveJournal = "move_journal"
     }

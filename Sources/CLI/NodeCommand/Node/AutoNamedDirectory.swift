@@ -30,7 +30,7 @@ struct AutoNamedDirectory {
     {
         try FileManager.default.createDirectory(atPath: root, withIntermediateDirectories: true)
         // The root is itself the data directory of a node that previously had an explicit name.
-        if let lastUse = try StoredNode.lastNodeAndView(of: DiskVolume(root)) {
+        if let lastUse = try DataDirectoryRepair.lastNodeAndView(of: DiskVolume(root)) {
             return AutoNamedDirectory(name: lastUse.node, path: root, lock: try DirectoryLock(root))
         }
         var candidates: [(name: NodeName, path: String, view: UInt64)] = []
@@ -38,7 +38,8 @@ struct AutoNamedDirectory {
             let path = "\(root)/\(entry)"
             guard containsNodeData(path) else { continue }
             do {
-                guard let lastUse = try StoredNode.lastNodeAndView(of: DiskVolume(path)), lastUse.cluster == cluster
+                guard let lastUse = try DataDirectoryRepair.lastNodeAndView(of: DiskVolume(path)),
+                    lastUse.cluster ?? cluster == cluster
                 else {
                     continue
                 }
@@ -61,7 +62,8 @@ struct AutoNamedDirectory {
     }
 
     static func containsNodeData(_ directory: String) -> Bool {
-        access("\(directory)/\(StoredNode.identityFile)", F_OK) == 0
+        // Dropped: the error, because no node can use a path that is not a readable directory.
+        DataDirectoryRepair.isDataDirectory(containing: (try? DiskVolume(directory).listFileNames()) ?? [])
     }
 
     /// Generates a name that consists of `node-` and 8 random letters and digits. In a cluster of 256 nodes, the chance

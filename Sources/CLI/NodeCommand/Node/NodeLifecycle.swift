@@ -50,6 +50,7 @@ struct NodeLifecycle {
             }
             await endpointTask.value
         }
+        if node.needsRestart { restartProcess() }
         if let reason = node.fatalFailure {
             // Exit without a graceful shutdown, which could block on a hung disk or a waiting client. The other nodes
             // expect this process to be gone.
@@ -60,6 +61,19 @@ struct NodeLifecycle {
             _exit(1)
         }
         await node.stop()
+    }
+
+    /// Replaces this process with a new one that has the same arguments. Returns only if that fails.
+    private func restartProcess() {
+        logger.warning("restarting to repair the data directory")
+        StandardError.shared.flush()
+        // Ignored and blocked signals would stay so in the new process, which could then miss a request to stop.
+        var none = sigset_t()
+        sigemptyset(&none)
+        pthread_sigmask(SIG_SETMASK, &none, nil)
+        for number in [SIGTERM, SIGINT] { signal(number, SIG_DFL) }
+        var path = [CChar](repeating: 0, count: Int(PATH_MAX) + 1)
+        if readlink("/proc/self/exe", &path, Int(PATH_MAX)) > 0 { execv(path, CommandLine.unsafeArgv) }
     }
 
     private var servedRequests: UInt64 { (servers.first?.servedRequests ?? 0) + (sqsServer?.servedRequests ?? 0) }

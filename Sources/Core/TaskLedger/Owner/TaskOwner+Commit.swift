@@ -132,6 +132,11 @@ extension TaskOwner {
         ledgers[index].primary.handleRequestFailure(to: name, epoch: epoch, at: now)
     }
 
+    /// Returns whether this node, as the ledger's primary, replicates it to `node` as a backup replica or a learner.
+    public func isReplicating(_ ledger: LedgerID, to node: NodeName) -> Bool {
+        ledgerIndex(of: ledger).map { ledgers[$0].primary.hasFollower(on: node) } ?? false
+    }
+
     public mutating func handleLinkDown(toReplica name: NodeName, at now: Instant) {
         for index in ledgers.indices { ledgers[index].primary.handleLinkDown(name, at: now) }
     }

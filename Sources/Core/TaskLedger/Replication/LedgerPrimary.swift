@@ -267,6 +267,8 @@ public struct LedgerPrimary<Action: Sendable>: Sendable {
         followers.append(Follower(holder: learner, isBackup: false))
     }
 
+    func hasFollower(on node: NodeName) -> Bool { followers.contains { $0.holder.name == node } }
+
     public var learner: StoreHolder? { followers.first { !$0.isBackup }?.holder }
 
     /// The nodes that failed while catching up as new replicas (learners), most recent last. Their disks may be full,
@@ -363,9 +365,11 @@ public struct LedgerPrimary<Action: Sendable>: Sendable {
     private func makeAppendRequest(after position: LogPosition, entries: [LedgerEntry], tailAfterSequence: UInt64 = 0)
         -> AppendRequest
     {
-        AppendRequest(
+        var request = AppendRequest(
             ledger: id, term: term, previous: position, entries: entries, committed: committed,
             offerAfter: tailAfterSequence)
+        if entries.isEmpty { request.gaps = copy.gaps }
+        return request
     }
 
     // MARK: Replies

@@ -2,13 +2,14 @@ public import ApusPrimitives
 
 /// Converts the tasks of a replica whose ledger was lost into entries that other ledgers can take over (*adopt*).
 ///
-/// A replica is *orphaned* in two cases. Either its ledger was abandoned because all listed replicas were lost, or a
-/// view decided without a majority omitted the replica and the ledger's history has since diverged. The node that holds
-/// the replica offers all of it to the remaining ledgers.
+/// A replica is *orphaned* if its ledger was abandoned because all listed replicas were lost, or if the ledger has
+/// continued without some of the replica's committed entries (`LedgerGap`). The node that holds the replica offers all
+/// of it to the remaining ledgers.
 ///
-/// - A ledger skips a task that it already has.
+/// - A ledger that already has a task takes only its outcome, if the task is unfinished there.
+/// - A task whose cancellation was requested is offered as cancelled.
 /// - A finished task is offered with its outcome. Finished workflows are not offered, because the adopting ledger would
-///   decide their outcome again, and might repeat their compensations.
+///   decide their outcome again, and might repeat their compensations. Only their cancellation is.
 /// - An at-most-once task that is unfinished in this replica may have started since, so it is failed. So is an
 ///   unfinished task whose idempotency key now belongs to another task.
 /// - An outcome moves together with the task that delivers its webhook, because the new owner would otherwise create a
@@ -64,10 +65,9 @@ public struct OrphanedCopy: Sendable {
         KeyName(key: "\(markerPrefix)\(id)", orderingKey: lanes[Int(shard.rawValue)])
     }
 
-    /// Returns the reserved key that records which tasks may be missing from a ledger after a forced failover
-    /// (`OwnedLedger.recordPossiblyLostTaskRange`).
-    static func possiblyLostTasksMarkerKey(of ledger: LedgerID) -> KeyName {
-        KeyName(key: "\(markerPrefix)missed/\(ledger)")
+    /// Returns the reserved keys that store a ledger's gaps (`LedgerGap`). Apus 1.3 uses only the first.
+    static func gapMarkerKeys(of ledger: LedgerID) -> [KeyName] {
+        (0..<Limits.ledgerGaps).map { KeyName(key: "\(markerPrefix)missed/\(ledger)" + ($0 == 0 ? "" : "/\($0)")) }
     }
 
     /// Returns the reserved key that records that a ledger is still waiting for more tasks from a backup file that is
@@ -200,7 +200,11 @@ public struct OrphanedCopy: Sendable {
     /// The steps of groups follow in further items. A placeholder step stays unfinished until the last item, so that
     /// the workflow cannot finish without those steps.
     private func adoptionItems(ofWorkflow root: TaskRecord, in copy: LedgerCopy, at now: Timestamp) -> [Item] {
-        guard root.spec.isWorkflow, !root.status.isFinal else { return [] }
+        guard root.spec.isWorkflow else { return [] }
+        let cancellation =
+            root.status == .cancelled || root.isCancelRequested && !root.status.isFinal
+            ? [Item(id: root.id, spec: root.spec, events: [.cancelled(root.id, at: root.finishedAt ?? now)])] : []
+        guard !root.status.isFinal else { return cancellation }
         let steps = (steps[root.id] ?? []).compactMap { copy.state[$0] }
         let gate = Self.placeholderStep(ofWorkflow: root)
         let (named, grouped) = (
@@ -218,7 +222,7 @@ public struct OrphanedCopy: Sendable {
                 .completed(gate.id, .inLostLedger, result: .inline(Array("null".utf8)), by: placeholderNode, at: now)
             ])
         }
-        return parts.map { Item(id: root.id, spec: root.spec, events: $0) }
+        return parts.map { Item(id: root.id, spec: root.spec, events: $0) } + cancellation
     }
 
     /// Returns a placeholder step for a workflow that moves to another ledger in parts. The step keeps the workflow
@@ -273,6 +277,7 @@ public struct OrphanedCopy: Sendable {
         case .cancelled: return .cancelled(record.id, at: end)
         case .expired: return .expired(record.id, at: end)
         case .scheduled, .blocked, .pending, .processing:
+            if record.isCancelRequested { return .cancelled(record.id, at: now) }
             guard record.spec.delivery == .atMostOnce else { return nil }
             return interruptionFailureEvent(
                 for: record,
@@ -282,13 +287,14 @@ public struct OrphanedCopy: Sendable {
         }
     }
 
+    /// The event names an executor only if the task has started, and is otherwise a mere precaution.
     private static func interruptionFailureEvent(for record: TaskRecord, message: String, at now: Timestamp)
         -> LedgerEvent
     {
         let failure = TaskFailure(type: "interrupted", message: message, isRetryable: false)
         let token = FencingToken(
             run: 1, term: record.finalToken?.term ?? Term(0), attempt: record.finalToken?.attempt ?? 0)
-        return .failed(record.id, token, failure, by: nil, at: now)
+        return .failed(record.id, token, failure, by: record.lease?.holder.name ?? record.worker, at: now)
     }
 }
 

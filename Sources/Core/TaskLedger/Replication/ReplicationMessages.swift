@@ -12,6 +12,8 @@ public struct AppendRequest: Hashable, Sendable {
     /// If the logs have diverged, the replica returns its uncommitted entries after this sequence number. The primary
     /// increases the value to fetch many such entries over several requests.
     public var offerAfter: UInt64
+    /// The gaps in the primary's log. Only a probe carries them, because a probe precedes every full copy.
+    public var gaps: [LedgerGap] = []
 
     public init(
         ledger: LedgerID, term: Term, previous: LogPosition, entries: [LedgerEntry], committed: UInt64,

@@ -1,11 +1,7 @@
 public import ApusPrimitives
 
-// A forced view is a view that no majority of the voters has decided.
-//
-// A forced view can follow view n in two cases:
-// - By proof: there are three or more voters, the surviving minority agrees on the view, and every other voter's
-//   process has provably exited.
-// - By an operator, who declares that the missing voters will not return.
+// A forced view is a view that an operator installs without a vote, declaring that the missing nodes will not return.
+// Apus 1.3 also forces a view when a minority has proof that the other voters have exited.
 //
 // The missing voters may have decided views before they stopped, or may decide more if they return without learning of
 // the forced view. To avoid conflicts with those views, a forced view raises the view number and every ledger's term by
@@ -14,14 +10,8 @@ public import ApusPrimitives
 // force different numbers. When the nodes reconnect, all of them install the higher view. Its higher terms stop the
 // other side's primaries, and the new primaries then merge the other side's entries into their ledgers.
 //
-// The forced view prevails only over nodes without a majority. If a majority has kept running, nodes outside its view
-// cannot force a view on it. The majority *outbids* the forced view with a view that has an even higher number (see
-// `ViewDriver`).
-//
-// One risk remains: two partitions may run at the same time. Exit proofs exclude this while the missing voters stay
-// down. But those voters could restart where they cannot reach the survivors, form a majority of view n, and continue
-// from that view. To make this unlikely, a starting voter waits up to `Limits.coldStartTimeout` for *all* voters of its
-// last view, unless it finds a running voter. Two-voter clusters do not have this risk; see `ViewAgreement`.
+// The forced view prevails only over nodes without a majority. A majority that has kept running *outbids* it: its
+// voters decide, by Paxos, a view with an even higher number (see `ViewDriver+Override.swift`).
 
 extension Limits {
     /// The minimum amount by which a forced view (one decided without a majority) raises the view number and every
@@ -38,7 +28,7 @@ extension Limits {
 extension View {
     /// Returns whether this view's number is far enough above `previousView`'s number to mark it as a forced view, one
     /// decided without a majority.
-    func isForced(after previousView: View) -> Bool {
+    public func isForced(after previousView: View) -> Bool {
         let jump = number.subtractingReportingOverflow(previousView.number)
         return !jump.overflow && (Limits.forcedJump..<2 * Limits.forcedJump).contains(jump.partialValue)
     }
@@ -66,36 +56,17 @@ struct ForcedJump {
         isFinal = false
     }
 
-    init(salt: UInt64, isFinal: Bool) {
+    /// Creates the jump of an operator's recovery.
+    init(salt: UInt64) {
         // Keep the random part of the jump small, so that a majority can still override this forced view with a higher
         // view number.
         jump = Limits.forcedJump + salt % Limits.minimumForcedLead
         ledgerJump = Limits.forcedLedgerJump * UInt32(1 + salt % 1024)
-        self.isFinal = isFinal
+        isFinal = true
     }
 }
 
 extension ViewPlanner {
-    /// Returns whether the surviving voters may force a view without a majority. This requires three or more voters,
-    /// fewer than a majority alive, and proof from the local machine that every missing voter has exited.
-    public static func mayForceView(after view: View, given observed: Observations) -> Bool {
-        guard view.voters.count > 2, !hasLivingVoterMajority(view, in: observed) else { return false }
-        return view.voters.allSatisfy { voter in
-            isVoterAlive(voter, in: observed)
-                || observed.nodes.contains {
-                    $0.id.name == voter.name && $0.profile.disk == voter.store && $0.hasLocalExitProof
-                }
-        }
-    }
-
-    /// Plans the view that the surviving voters force when `mayForceView` is true. A ledger whose replicas are all down
-    /// stays in the view, because a node may restart with its data. Returns nil if no voter remains.
-    ///
-    /// - Parameter randomSalt: A random value, chosen separately by each process.
-    public static func forcedView(after view: View, given observed: Observations, randomSalt: UInt64) -> View? {
-        planView(after: view, given: observed, forcedJump: ForcedJump(salt: randomSalt, isFinal: false))
-    }
-
     /// Plans a view that overrides a forced view, one that a minority of the nodes decided on its own. `number` is the
     /// forced view's number. Returns nil if no voter remains.
     public static func viewOverridingForcedView(number: UInt64, after view: View, given observed: Observations) -> View?
@@ -110,14 +81,7 @@ extension ViewPlanner {
     public static func recoveryView(after view: View, given observed: Observations, randomSalt: UInt64) -> View? {
         planView(
             after: view, given: observationsMarkingMissingMembersGone(of: view, in: observed),
-            forcedJump: ForcedJump(salt: randomSalt, isFinal: true))
-    }
-
-    /// Returns the replicas whose log positions should be queried before a view is forced.
-    public static func replicasToQueryBeforeForcingView(
-        after view: View, given observed: Observations
-    ) -> [(ledger: LedgerID, replica: StoreHolder)] {
-        replicasToQueryBeforeFailover(in: view, given: observed, forcedJump: ForcedJump(salt: 0, isFinal: true))
+            forcedJump: ForcedJump(salt: randomSalt))
     }
 
     static func observationsMarkingMissingMembersGone(of view: View, in observed: Observations) -> Observations {
@@ -135,9 +99,5 @@ extension ViewPlanner {
         observed.nodes.contains {
             $0.id.name == voter.name && $0.profile.disk == voter.store && $0.condition == .alive
         }
-    }
-
-    static func hasLivingVoterMajority(_ view: View, in observed: Observations) -> Bool {
-        view.voters.count { isVoterAlive($0, in: observed) } >= view.majority
     }
 }

@@ -29,6 +29,9 @@ public struct RecoveryReport: Hashable, Sendable {
     public var lostLedgers: [Ledger]
     /// The ledgers that have a living replica and survive the recovery.
     public var keptLedgers: [Ledger]
+    /// The subset of `keptLedgers` that waits for an absent replica, because the living replicas have restarted and may
+    /// have lost entries. A forced recovery continues from the living replicas.
+    public var waitingLedgers: [Ledger]
 
     /// Describes the recovery that the planner would force after `view`.
     public init(_ view: View, _ observed: Observations) {
@@ -48,6 +51,9 @@ public struct RecoveryReport: Hashable, Sendable {
         }
         lostLedgers = ledgers.filter(\.living.isEmpty)
         keptLedgers = ledgers.filter { !$0.living.isEmpty }
+        waitingLedgers = zip(view.ledgers, ledgers).filter { assignment, ledger in
+            !ledger.living.isEmpty && !view.isAvailable(assignment)
+        }.map(\.1)
     }
 
     /// The number of available voters.

@@ -1,17 +1,22 @@
 import ApusPrimitives
 
 extension ViewAgreement {
-    mutating func bootstrapCluster(_ cluster: ClusterID, settings: ClusterSettings) {
+    mutating func bootstrapCluster(
+        _ cluster: ClusterID, settings: ClusterSettings, with storedLedgers: [(id: LedgerID, term: Term)]
+    ) {
         guard record.view == nil else { return }
-        let ledger = LedgerID(1)
+        let home = storedLedgers.first ?? (id: LedgerID(1), term: Term(0))
+        // The other ledgers get a founder that no longer exists, so that they only finish their tasks.
+        let ledgers = ([home] + storedLedgers.dropFirst()).sorted { $0.id < $1.id }.map { id, term in
+            LedgerAssignment(
+                id: id, term: term.next, primary: myself.replica, backups: [],
+                founder: id == home.id ? myself.replica : StoreHolder(name: myself.id.name, store: StoreID(0)))
+        }
         adoptDecidedView(
             View(
-                number: 1, cluster: cluster, members: [myself], voters: [myself.voter],
-                ledgers: [
-                    LedgerAssignment(
-                        id: ledger, term: .first, primary: myself.replica, backups: [], founder: myself.replica)
-                ],
-                nextLedger: LedgerID(2), shards: Array(repeating: ledger, count: Limits.keyShards), settings: settings),
+                number: 1, cluster: cluster, members: [myself], voters: [myself.voter], ledgers: ledgers,
+                nextLedger: LedgerID((ledgers.last?.id ?? home.id).rawValue + 1),
+                shards: Array(repeating: home.id, count: Limits.keyShards), settings: settings),
             at: .zero)
     }
 

@@ -9,8 +9,6 @@ extension ViewAgreement {
         }
 
         var ballot: Ballot
-        /// Whether the ballot decides a forced view, which does not need a majority of the voters.
-        let isForced: Bool
         var phase: Phase
         /// The distinct voters that have voted in the current phase.
         var votes: [StoreHolder] = []
@@ -37,18 +35,10 @@ extension ViewAgreement {
             if record.accepted == nil { proposeAt = nil }
             return
         }
-        let isForced = view.isForced(after: current)
-        let isNew = isForced != (desired?.isForced(after: current) ?? false)
         desired = view
-        guard isVoter, mayPropose else { return }
-        if isNew, isForced { return restartBallot(at: now) }
-        guard attempt == nil else { return }
+        guard isVoter, mayPropose, attempt == nil else { return }
         if proposeAt == nil { proposeAt = now + rankDelay * rank }
     }
-
-    /// Whether this node's majority must override a view that a minority of the nodes forced on its own. The majority
-    /// does so by deciding a view with a higher number.
-    private var isOutbidding: Bool { record.view.map { $0.number < numberToOutbid } ?? false }
 
     /// Abandons the current ballot and schedules a new one without backoff. Called when the required quorum has
     /// changed.
@@ -78,15 +68,13 @@ extension ViewAgreement {
 
     mutating func beginBallot(at now: Instant, into effects: inout [Effect]) {
         proposeAt = nil
-        guard let view = record.view, isVoter, attempt == nil, mayPropose else { return }
+        guard isVoter, attempt == nil, mayPropose else { return }
         highestRound = max(highestRound, record.promised?.round ?? 0)
         guard highestRound < .max else { return }
         highestRound += 1
         let ballot = Ballot(round: highestRound, generation: myself.id.generation, name: myself.id.name)
         invariant(record.promised.map { $0 < ballot } ?? true, "the new ballot \(ballot) does not exceed the promise")
-        attempt = Attempt(
-            ballot: ballot, isForced: desired?.isForced(after: view) ?? false, phase: .preparing(best: nil),
-            deadline: now + phaseTimeout)
+        attempt = Attempt(ballot: ballot, phase: .preparing(best: nil), deadline: now + phaseTimeout)
         pace.recordVoteRequest(ballot, isProposal: false, at: now)
         requestMissingVotes(at: now, into: &effects)
         let sender = makeMessage(.prepare(ballot), viewNumber: 0).sender
@@ -100,23 +88,20 @@ extension ViewAgreement {
         guard var attempt, attempt.ballot == ballot, case .preparing(var best) = attempt.phase,
             !attempt.votes.contains(voter), let current = record.view
         else { return }
-        if let accepted, best.map({ $0.ballot < accepted.ballot }) ?? true {
-            // Track the accepted view with the highest ballot, as Paxos requires. The exception is a ballot without a
-            // majority (a forced ballot), which ignores normal views: a minority cannot know whether such a view was
-            // chosen, and a forced view has a different number anyway. An accepted forced view may have been chosen, so
-            // it is never ignored.
-            if !attempt.isForced || accepted.view.isForced(after: current) { best = accepted }
+        do throws(ViewError) {
+            // This node may have to propose the view, and no voter would accept an illegal one.
+            try accepted?.view.validate(after: current)
+        } catch {
+            return effects.append(.rejected(.invalidView(error), from: voter.name))
         }
+        if let accepted, best.map({ $0.ballot < accepted.ballot }) ?? true { best = accepted }
         attempt.votes.append(voter)
         attempt.phase = .preparing(best: best)
         self.attempt = attempt
-        guard isQuorum(attempt.votes, for: attempt) else { return }
+        guard isQuorum(attempt.votes) else { return }
 
-        // Abandon a ballot that was meant to proceed without a majority if a majority has voted after all. The missing
-        // voters are back, so a normal view can be decided.
-        if attempt.isForced, !isOutbidding, isMajority(attempt.votes) { return abandonBallot(at: now) }
         // Paxos requires proposing any view that a lower ballot may have chosen.
-        guard let view = best?.view ?? desired, attempt.isForced == view.isForced(after: current) || best != nil else {
+        guard let view = best?.view ?? desired else {
             // There is nothing to propose, because the caller withdrew its view during phase 1. If this node accepted
             // another view after sending its own phase 1 response, a later ballot proposes that view.
             abandonBallot(at: now)
@@ -140,7 +125,7 @@ extension ViewAgreement {
         else { return }
         attempt.votes.append(voter)
         self.attempt = attempt
-        guard isQuorum(attempt.votes, for: attempt) else { return }
+        guard isQuorum(attempt.votes) else { return }
         announceDecidedView(view, into: &effects)
         adoptDecidedView(view, at: now)
     }
@@ -175,6 +160,7 @@ extension ViewAgreement {
             guard let address = address(of: voter.name) else { continue }
             effects.append(.send(message, to: voter.name, address: address))
         }
+        sendToExitedVoters(message, except: attempt.votes, into: &effects)
     }
 
     /// Sends a decided view to all members of the old and the new view. Other nodes learn its number by gossip.
@@ -187,5 +173,6 @@ extension ViewAgreement {
             }
             effects.append(.send(makeMessage(.decided(view), viewNumber: view.number), to: name, address: address))
         }
+        sendToExitedVoters(makeMessage(.decided(view), viewNumber: view.number), into: &effects)
     }
 }

@@ -1,6 +1,6 @@
 import ApusPrimitives
 
-/// Decides views without a majority of the voters.
+/// Decides views while no majority of the voters is running.
 ///
 /// **Two voters.** A majority needs both voters. A voter that has lost the other may decide alone by one of two
 /// mechanisms. The view itself determines which mechanism applies, so the two are never used against each other:
@@ -9,7 +9,7 @@ import ApusPrimitives
 ///   claimant, which can decide with its own vote, while the other voter cannot decide without it. A claim does not
 ///   allow an arbitrary proposal: phase 1 still runs, on the claimant's own vote.
 /// - **An exit proof**, if the view has no marker and `Settings.allowsLocalProof` is set. The proof must come from the
-///   machine on which both voters ran (`ObservedNode.hasLocalExitProof`), because a firewall between machines can fake
+///   machine on which both voters ran (`Peer.hasLocalExitProof`), because a firewall between machines can fake
 ///   an exit. Every quorum then contains the survivor. The exited process decides nothing, and its successor on the
 ///   same disk cannot decide alone until a view lists it, which needs the survivor's vote. (Confirmation of the
 ///   successor is not enough. It may have been confirmed in an earlier view, by a majority that included its own
@@ -21,8 +21,8 @@ import ApusPrimitives
 /// view and then exited. A node that loses the registry therefore requests a view without a marker while both voters
 /// are available.
 ///
-/// **Three or more voters.** A surviving minority may force a view (`ForcedViews.swift`) if every other voter's process
-/// has provably exited. All survivors must vote for the view.
+/// **Three or more voters.** Every view needs a majority. If too few voters are alive, a survivor casts the votes of
+/// those that exited on its own machine, in their data directories (`ExitedVoter`).
 ///
 /// These mechanisms are available only to a confirmed process that the view lists. A restarted process does not know
 /// what was decided while it was down, so it waits for its peer or for an operator.
@@ -32,10 +32,10 @@ extension ViewAgreement {
     // MARK: Voter liveness
 
     mutating func updatePeers(_ knownPeers: [Peer], at now: Instant, into effects: inout [Effect]) {
-        let couldBefore = mayDecideAlone
+        let couldBefore = mayDecideWithoutLivingMajority
         peers.updatePeers(knownPeers, voters: record.view?.voters ?? [])
         endColdStartIfAllVotersPresent(at: now, into: &effects)
-        if !couldBefore, mayDecideAlone { restartBallot(at: now) }
+        if !couldBefore, mayDecideWithoutLivingMajority { restartBallot(at: now) }
     }
 
     mutating func recordGeneration(of sender: ViewMessage.Sender) {
@@ -62,18 +62,28 @@ extension ViewAgreement {
         return peers.hasProvablyExited(other, in: view)
     }
 
-    /// Returns whether `votes` are enough to decide the view of `attempt`. A majority of the voters is always enough.
-    /// Fewer votes are enough in two cases: one of two voters has won the tiebreak, or the view is forced and all
-    /// missing voters have provably exited.
-    func isQuorum(_ votes: [StoreHolder], for attempt: Attempt) -> Bool {
-        guard let view = record.view else { return false }
-        if isMajority(votes) { return true }
-        guard attempt.isForced else { return votes == [myself.voter] && mayDecideAlone }
-        guard isEstablished, settings.allowsLocalProof, view.voters.count > 2, votes.contains(myself.voter) else {
-            return false
-        }
-        return view.voters.allSatisfy { votes.contains($0) || peers.hasProvablyExited($0, in: view) }
+    /// Whether this node may be able to decide a view although no majority of the voters is alive.
+    public var mayDecideWithoutLivingMajority: Bool { mayDecideAlone || !exitedVotersNeededForMajority.isEmpty }
+
+    /// The exited voters whose votes this node may cast. Empty if a majority is alive, or if even these voters would not
+    /// complete one.
+    private var exitedVotersNeededForMajority: [StoreHolder] {
+        guard let view = record.view, view.voters.count > 2, isEstablished, settings.allowsLocalProof else { return [] }
+        let exited = view.voters.filter { peers.hasProvablyExited($0, in: view) }
+        let living = view.voters.count { $0 == myself.voter || peers.isPresumedAlive($0) && !exited.contains($0) }
+        return living < view.majority && living + exited.count >= view.majority ? exited : []
     }
+
+    func sendToExitedVoters(_ message: ViewMessage, except voted: [StoreHolder] = [], into effects: inout [Effect]) {
+        guard let view = record.view else { return }
+        for voter in exitedVotersNeededForMajority where !voted.contains(voter) {
+            effects.append(.deliverToExitedVoter(ExitedVoter(voter, of: view), message))
+        }
+    }
+
+    /// Returns whether `votes` decide a view: they are a majority, or the vote of one of two voters that may decide
+    /// alone.
+    func isQuorum(_ votes: [StoreHolder]) -> Bool { isMajority(votes) || votes == [myself.voter] && mayDecideAlone }
 
     /// Whether this node may start a ballot. The node may always propose a view that it has already accepted. To
     /// propose a new view, the node must have confirmed that its view is current, and must not be waiting for voters

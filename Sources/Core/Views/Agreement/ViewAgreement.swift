@@ -27,13 +27,16 @@ public import ApusPrimitives
 ///   such a *cold start*, the node's own proposals wait until all voters of the view are present or
 ///   `Settings.coldStartTimeout` has passed. The wait lets the longest replicas become primaries, and prevents the
 ///   removal of nodes that are only slow to start.
-/// - **Tiebreaks and forced views.** See `ViewAgreement+WithoutMajority.swift`.
+/// - **Tiebreaks, exited voters and forced views.** See `ViewAgreement+WithoutMajority.swift`.
 /// - **Deviations from Paxos.** A proposer that gets no majority in time starts a higher ballot instead of resending
 ///   its messages. A voter accepts only a legal successor of its own view (`View.validate(after:)`).
 public struct ViewAgreement: Sendable {
     public enum Event: Sendable {
         /// Bootstraps a cluster that contains only this node. Ignored if the node already has a view.
-        case found(ClusterID, ClusterSettings)
+        ///
+        /// `storedLedgers` are the ledgers that the node's journal already holds, each with the highest term that it
+        /// has seen. The first of them gets the key shards.
+        case found(ClusterID, ClusterSettings, storedLedgers: [(id: LedgerID, term: Term)] = [])
         case received(ViewMessage)
         /// The disk write that `.persist` requested with this ticket number, or a later write, has completed.
         case persisted(ticket: UInt64)
@@ -42,7 +45,7 @@ public struct ViewAgreement: Sendable {
         /// The current list of all nodes that gossip knows.
         case peers([Peer])
         /// The view that `ViewPlanner` has computed to follow the installed view, or nil if no change is needed. The
-        /// view may be normal or forced (decided without a majority). The caller must send this event again after every
+        /// view has the next number, or outbids a forced view (`ForcedViews.swift`). The caller must send this event again after every
         /// `.install`, because a view with an outdated number is dropped.
         case desired(View?)
         /// The response to `.claim`: this node has reserved the next view number in the registry, and may decide that
@@ -59,6 +62,9 @@ public struct ViewAgreement: Sendable {
         /// Requests that the record be written and synced. The caller then sends `.persisted(ticket:)`.
         case persist(VoterRecord, ticket: UInt64)
         case send(ViewMessage, to: NodeName, address: Address)
+        /// Requests that the message be applied to the record in the voter's data directory (`ExitedVoter.handle`). The
+        /// caller passes the reply to `.received`, or drops the message if it cannot lock that directory.
+        case deliverToExitedVoter(ExitedVoter, ViewMessage)
         /// The view is decided and stored on this node's disk. View numbers increase, but may skip values.
         case install(View)
         /// This process has confirmed that its view is current, so `isConfirmed` is now true.
@@ -80,7 +86,8 @@ public struct ViewAgreement: Sendable {
         public var address: Address
         /// Whether gossip considers the node alive. Suspects count as alive.
         public var isAlive: Bool
-        /// Whether this node's own machine confirmed the peer's exit. See `ObservedNode.hasLocalExitProof`.
+        /// Whether this node's own machine confirmed the peer's exit, or the peer announced that it left. Evidence from
+        /// another machine does not count, because a firewall can make a process there appear to have exited.
         public var hasLocalExitProof: Bool
 
         public init(id: NodeID, disk: StoreID, address: Address, isAlive: Bool, hasLocalExitProof: Bool = false) {
@@ -229,7 +236,7 @@ public struct ViewAgreement: Sendable {
 
     public mutating func handle(_ event: Event, at now: Instant, into effects: inout [Effect]) {
         switch event {
-        case .found(let cluster, let settings): bootstrapCluster(cluster, settings: settings)
+        case .found(let cluster, let settings, let stored): bootstrapCluster(cluster, settings: settings, with: stored)
         case .received(let message): receive(message, at: now, into: &effects)
         case .persisted(let ticket): writes.markDurable(upTo: ticket)
         case .viewNumberSeen(let number, let name, let address):

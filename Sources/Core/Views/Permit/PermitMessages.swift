@@ -41,6 +41,8 @@ public struct PermitReply: Hashable, Sendable {
     public var supportsSuccession: Bool
     /// The voter's wall-clock time. Nil if the voter does not report it.
     public var time: Timestamp?
+    /// The absolute path of the voter's data directory (see `ExitedVoter`). Nil if the voter does not report it.
+    public var directory: String?
 
     public init(number: UInt64, disk: StoreID, verdict: PermitVerdict, supportsSuccession: Bool = false) {
         self.number = number

@@ -3,8 +3,11 @@ import ApusPrimitives
 /// Plans the ledgers of the next view: their creation, replicas, failover and deletion. Every listed replica must hold
 /// all committed entries (rule R2).
 ///
-/// Safety depends on two rules. A failover lists only replicas that the previous view listed, and a learner is listed
-/// only on a request that names the current view and term. Everything else affects only availability.
+/// Safety depends on three rules, and everything else affects only availability:
+/// - A failover lists only replicas that the previous view listed.
+/// - A learner is listed only on a request that names the current view and term.
+/// - A new primary must be complete (`ReplicaComparison`), and an absent replica stays listed until the primary is
+///   known to be complete. Only an operator's recovery skips this rule.
 ///
 /// Every member gets its own ledger (see `View+Succession.swift` for the reuse of old ledgers). A ledger that has
 /// failed over to another member accepts only submissions with keys, and is deleted when it has no tasks or key shards
@@ -26,6 +29,8 @@ struct LedgerPlan {
     /// Whether a new view is needed even if nothing changes. True if a primary's commits are waiting for a new replica
     /// (learner) that cannot be promoted, because only a new view ends that wait.
     private(set) var requiresNewView = false
+    /// Whether no view can be planned until more replicas have reported their log positions.
+    private(set) var awaitsPositions = false
     /// The number of ledgers for which each node is the primary in the next view.
     private var owned: [NodeName: Int] = [:]  // Bound: one entry per member of the view.
 
@@ -58,17 +63,29 @@ struct LedgerPlan {
         deleteDrainedLedgers()
     }
 
+    /// Returns whether the plan for the ledger depends on which of its replicas are complete.
+    func needsComparison(_ ledger: LedgerAssignment) -> Bool {
+        ledger.replicas.count > 1
+            && (!hasSamePrimaryProcess(ledger) || forcing != nil || situation.isDraining(ledger.primary.name)
+                || isReportedUnreachable(ledger.primary, in: ledger)
+                || ledger.backups.contains(where: situation.isAbsentFromNextView)
+                || !possibleSuccessors(of: ledger).isEmpty)
+    }
+
+    private func comparison(of ledger: LedgerAssignment) -> ReplicaComparison {
+        ReplicaComparison(ledger, situation, observed.positions)
+    }
+
     // MARK: Failover
 
     /// Returns the replicas that may become the primary, sorted by name. Returns nil if the current primary stays, and
-    /// an empty array if no replica is available.
-    func failoverCandidates(of ledger: LedgerAssignment) -> [StoreHolder]? {
+    /// an empty array if no complete replica is available.
+    private func failoverCandidates(of ledger: LedgerAssignment) -> [StoreHolder]? {
         let isServed = hasSamePrimaryProcess(ledger)
         if isServed, forcing == nil, isReportedUnreachable(ledger.primary, in: ledger) {
             // The primary reported that its own replica is unreadable. The ledger fails over, unless no other replica
             // is usable.
-            let others = ledger.backups.filter { situation.isAlive($0) && !isReportedUnreachable($0, in: ledger) }
-                .sorted()
+            let others = comparison(of: ledger).completeReplicas.filter { !isReportedUnreachable($0, in: ledger) }
             return others.isEmpty ? nil : others
         }
         if isServed, forcing == nil {
@@ -76,7 +93,9 @@ struct LedgerPlan {
             // replica that is not draining.
             guard situation.isDraining(ledger.primary.name), situation.isAlive(ledger.primary) else { return nil }
         }
-        let living = ledger.replicas.filter(situation.isAlive).sorted()
+        let living =
+            forcing?.isFinal == true
+            ? ledger.replicas.filter(situation.isAlive).sorted() : comparison(of: ledger).completeReplicas
         if forcing != nil {
             // In a forced view, keep the primary if its process is still alive and has not restarted, because its log
             // is the most complete.
@@ -102,10 +121,10 @@ struct LedgerPlan {
     }
 
     private mutating func planFailover(of ledger: LedgerAssignment, candidates: [StoreHolder]) {
+        let comparison = comparison(of: ledger)
         func failoverRank(of replica: StoreHolder) -> (Term, UInt64, Int) {
-            let position = observed.positions.filter { $0.ledger == ledger.id && $0.replica == replica }
-                .max { ($0.term, $0.sequence) < ($1.term, $1.sequence) }
-            return (position?.term ?? Term(0), position?.sequence ?? 0, -(owned[replica.name] ?? 0))
+            let end = comparison.logEnd(of: replica)
+            return (end.term, end.sequence, -(owned[replica.name] ?? 0))
         }
         // The candidates are sorted by name, so a tie goes to the first name.
         guard var primary = candidates.first else { return keepUnavailableOrMarkLost(ledger) }
@@ -130,10 +149,14 @@ struct LedgerPlan {
     /// member must hold a replica of the ledger, and have no ledger of its own. The member may already be the ledger's
     /// primary.
     private func newMemberEligibleToTakeOver(_ ledger: LedgerAssignment) -> StoreHolder? {
+        possibleSuccessors(of: ledger).first { comparison(of: ledger).completeReplicas.contains($0) }
+    }
+
+    private func possibleSuccessors(of ledger: LedgerAssignment) -> [StoreHolder] {
         guard observed.successions == .supported, forcing == nil, view.canBeHandedToNewMember(ledger),
             hasSamePrimaryProcess(ledger), !isDrained(ledger)
-        else { return nil }
-        return ([ledger.primary] + ledger.backups).first { backup in
+        else { return [] }
+        return ledger.replicas.filter { backup in
             guard let member = situation.member(named: backup.name), member.replica == backup, !member.isDraining,
                 situation.isAlive(backup), !isReportedUnreachable(backup, in: ledger)
             else { return false }
@@ -180,25 +203,40 @@ struct LedgerPlan {
         return Term(overflow ? .max : value)
     }
 
-    /// Handles a ledger whose replicas are all down. The ledger stays in the view, unavailable, until a replica
-    /// returns. The ledger is removed if the data of all its replicas is known to be lost, or if an operator forces a
-    /// recovery.
+    /// Handles a ledger without a complete replica. The ledger stays in the view, unavailable, until the replicas
+    /// return. The ledger is removed if the data of all its replicas is gone, or if an operator forces a recovery.
     private mutating func keepUnavailableOrMarkLost(_ ledger: LedgerAssignment) {
-        if forcing?.isFinal == true || ledger.replicas.allSatisfy(situation.isPermanentlyLost) {
+        let isGone = ledger.replicas.allSatisfy { situation.isPermanentlyLost($0) && !situation.wasSetAside($0) }
+        if forcing?.isFinal == true || isGone {
             let number = view.number &+ (forcing?.jump ?? 1)
-            losses.append(LedgerLoss(ledger: ledger.id, primary: ledger.primary.name, view: number))
-        } else {
-            var next = ledger
-            if forcing != nil { next.term = nextTerm(after: ledger.term) }
-            ledgers.append(next)
+            return losses.append(LedgerLoss(ledger: ledger.id, primary: ledger.primary.name, view: number))
         }
+        var next = ledger
+        if forcing != nil { next.term = nextTerm(after: ledger.term) }
+        if !hasSamePrimaryProcess(ledger), !situation.isAbsentFromNextView(ledger.primary) {
+            // The primary has restarted, and would serve the ledger as soon as a view admits it. Naming the awaited
+            // replica as the primary keeps the ledger unavailable, in a form that every release understands.
+            let awaited = ledger.backups.first {
+                situation.isAbsentFromNextView($0) && !situation.isPermanentlyLost($0)
+            }
+            guard let awaited else { return awaitsPositions = true }
+            next.term = nextTerm(after: ledger.term)
+            next.primary = awaited
+            next.backups = ledger.replicas.filter { $0 != awaited }.sorted()
+        }
+        ledgers.append(next)
     }
 
     // MARK: Backup replicas
 
     private mutating func assignmentWithRevisedBackups(_ ledger: LedgerAssignment) -> LedgerAssignment {
         var next = ledger
-        next.backups.removeAll { situation.isAbsentFromNextView($0) || isReportedUnreachable($0, in: ledger) }
+        // The primary may have crashed together with an absent replica, and may return with less data than that replica.
+        next.backups.removeAll { backup in
+            isReportedUnreachable(backup, in: ledger)
+                || situation.isAbsentFromNextView(backup)
+                    && comparison(of: ledger).completeReplicas.contains(ledger.primary)
+        }
         let failed = observed.failedPromotions.filter {
             isReportCurrent(ledgerID: $0.ledger, viewNumber: $0.view, term: $0.term, for: ledger)
         }

@@ -73,8 +73,12 @@ public struct ReplicaPosition: Hashable, Sendable {
     public var replica: StoreHolder
     public var term: Term
     public var sequence: UInt64
+    /// False if the replica was read from disk at startup and has not caught up with a primary since. See
+    /// `ReplicaComparison`.
+    public var isVerified: Bool
 
-    public init(ledger: LedgerID, replica: StoreHolder, term: Term, sequence: UInt64) {
+    public init(ledger: LedgerID, replica: StoreHolder, term: Term, sequence: UInt64, isVerified: Bool = true) {
+        self.isVerified = isVerified
         self.ledger = ledger
         self.replica = replica
         self.term = term
@@ -102,24 +106,19 @@ public struct ObservedNode: Hashable, Sendable {
     /// Whether this process of the node has certainly stopped. True if the node announced that it left, or if two
     /// members observed its exit. One observer is enough if no other member remained.
     public var isExitProven: Bool
-    /// Whether the observer's own machine confirmed the node's exit, or the node announced that it left. Only such
-    /// evidence lets a minority continue, because a firewall can make a process on another machine appear to have
-    /// exited.
-    public var hasLocalExitProof: Bool
     /// Whether the node currently responds to direct messages from the observing node. Gossip alone may be stale,
     /// because a process that was paused reads old datagrams when it resumes.
     public var isLinked: Bool
 
     public init(
         id: NodeID, profile: MemberProfile, condition: Condition, isDraining: Bool = false, isExitProven: Bool = false,
-        hasLocalExitProof: Bool? = nil, isLinked: Bool = true
+        isLinked: Bool = true
     ) {
         self.id = id
         self.profile = profile
         self.condition = condition
         self.isDraining = isDraining
         self.isExitProven = isExitProven
-        self.hasLocalExitProof = hasLocalExitProof ?? isExitProven
         self.isLinked = isLinked
     }
 }
@@ -142,7 +141,8 @@ public struct Observations: Hashable, Sendable {
     /// The requested settings changes.
     public var changes: [SettingsChange]
     public var shippedShards: [ShippedShards]
-    /// The log positions of the replicas that `ViewPlanner.replicasToQueryBeforeFailover` returned.
+    /// The log positions of the replicas that `ViewPlanner.replicasToQuery` returned, as reported by the processes in
+    /// `nodes`.
     public var positions: [ReplicaPosition]
     /// The random registry key that a new two-voter view can use to detect data loss in the registry when it breaks
     /// ties (see `TieBreaker`). Nil if no such key is available.
@@ -150,6 +150,10 @@ public struct Observations: Hashable, Sendable {
     public var isTieMarkerLost: Bool
     public var successions = SuccessionSupport.unsupported
     public var spareLedgers = Limits.spareLedgers
+    /// The entries of `View.missing` that an operator has dismissed.
+    public var dismissed: [NodeID] = []
+    /// The wall-clock time, which dates the new entries of `View.missing` and never causes a view.
+    public var time = Timestamp(milliseconds: 0)
 
     public init(
         nodes: [ObservedNode] = [], promotions: [LearnerPromotion] = [], failedPromotions: [LearnerPromotion] = [],

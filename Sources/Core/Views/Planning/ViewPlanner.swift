@@ -11,6 +11,7 @@ public import ApusPrimitives
 /// - **Tiebreak marker.** The marker is kept while there are two voters and it is not lost. Otherwise, a two-voter view
 ///   gets the available marker, if any.
 /// - **Exits.** Removed members with a proven exit are recorded, but never cause a view by themselves.
+/// - **Missing members.** A member that died is recorded until it returns, is dismissed or has expired.
 /// - **Ledgers** (`LedgerPlan`). A ledger fails over if its primary is gone, is draining, has restarted or has another
 ///   store. Otherwise, only its backup replicas change, and a learner is added only on a valid promotion request. Lost
 ///   and drained ledgers are removed, and members without a ledger get one.
@@ -21,7 +22,7 @@ public import ApusPrimitives
 /// promotion requests, returns nil. Only a drain may need one more view. If too few voters remain to decide a view, see
 /// `ForcedViews.swift`.
 public enum ViewPlanner {
-    /// Returns the next view, or nil if no change is needed.
+    /// Returns the next view, or nil if no change is needed or replicas have yet to report their log positions.
     public static func nextView(after view: View, given observed: Observations) -> View? {
         planView(after: view, given: observed, forcedJump: nil)
     }
@@ -40,6 +41,7 @@ public enum ViewPlanner {
 
         var plan = LedgerPlan(view, situation, observed, forcedJump)
         plan.planLedgers()
+        guard !plan.awaitsPositions else { return nil }
         next.ledgers = plan.ledgers
         next.nextLedger = plan.nextLedger
         next.retired.counts.add(plan.retired)
@@ -49,7 +51,9 @@ public enum ViewPlanner {
         next.moves = shards.moves
         let changes = observed.changes.filter { $0.view == view.number }
         next.settings = next.settings.applying(changes, forViewNumber: next.number)
-        guard forcedJump == nil, !plan.requiresNewView else { return next }
+        next.missing = view.missing.updated(from: view, to: next, given: observed)
+        let hasDismissal = view.missing.members.contains { observed.dismissed.contains($0.id) }
+        guard forcedJump == nil, !plan.requiresNewView, !hasDismissal else { return next }
 
         var unchanged = next
         unchanged.number = view.number
@@ -62,22 +66,17 @@ public enum ViewPlanner {
         return observed.tieMarker
     }
 
-    /// Returns the replicas whose log positions should be queried before a failover: all candidates for primary, for
-    /// each ledger that has more than one candidate. The caller stores the results in `Observations.positions`, but a
-    /// failover need not wait for them.
-    public static func replicasToQueryBeforeFailover(
-        in view: View, given observed: Observations
+    /// Returns the replicas whose log positions the next view depends on. The caller stores their reports in
+    /// `Observations.positions`. A replica that has not reported is neither promoted nor assumed to be empty.
+    ///
+    /// - Parameter isForced: Whether the next view is an operator's recovery, or outbids one.
+    public static func replicasToQuery(
+        after view: View, given observed: Observations, isForced: Bool = false
     ) -> [(ledger: LedgerID, replica: StoreHolder)] {
-        replicasToQueryBeforeFailover(in: view, given: observed, forcedJump: nil)
-    }
-
-    static func replicasToQueryBeforeFailover(
-        in view: View, given observed: Observations, forcedJump forcing: ForcedJump?
-    ) -> [(ledger: LedgerID, replica: StoreHolder)] {
-        let plan = LedgerPlan(view, PlannedMembers(view, observed), observed, forcing)
-        return view.ledgers.flatMap { ledger -> [(ledger: LedgerID, replica: StoreHolder)] in
-            guard let candidates = plan.failoverCandidates(of: ledger), candidates.count > 1 else { return [] }
-            return candidates.map { (ledger.id, $0) }
+        let situation = PlannedMembers(view, observed)
+        let plan = LedgerPlan(view, situation, observed, isForced ? ForcedJump(salt: 0) : nil)
+        return view.ledgers.filter(plan.needsComparison).flatMap { ledger in
+            ledger.replicas.filter(situation.isAlive).sorted().map { (ledger.id, $0) }
         }
     }
 }
@@ -154,6 +153,12 @@ struct PlannedMembers {
     /// store.
     func isPermanentlyLost(_ replica: StoreHolder) -> Bool {
         isAlive(replica.name) && memberOf[replica.name]?.replica != replica
+    }
+
+    /// Returns whether the replica's node found its journal damaged and moved it aside by itself. The files still exist,
+    /// so only an operator may declare their tasks lost.
+    func wasSetAside(_ replica: StoreHolder) -> Bool {
+        memberOf[replica.name]?.profile.store.isReplacementAfterDamage(of: replica.store) ?? false
     }
 
     /// Returns whether the replica is missing from the next view, because its node is not a member or has a different

@@ -12,6 +12,7 @@ extension ByteWriter {
         writeArray(value.entries) { $0.writeLedgerEntry($1) }
         writeVarint(value.committed)
         writeVarint(value.offerAfter)
+        if !value.gaps.isEmpty { writeField(1) { $0.writeLedgerGaps(value.gaps) } }
     }
 
     public mutating func writeCopyRequest(_ value: CopyRequest) {
@@ -101,11 +102,17 @@ extension ByteWriter {
 }
 
 extension ByteReader {
+    /// Reads a primary's request to append entries. The request must be the last value of its message.
     public mutating func readAppendRequest() throws(WireError) -> AppendRequest {
-        AppendRequest(
+        var request = AppendRequest(
             ledger: try readLedgerID(), term: try readTerm(), previous: try readLogPosition(),
             entries: try readLedgerEntries(),
             committed: try readVarint(), offerAfter: try readVarint())
+        try readFields(untilEndOfInput: true) { reader, number throws(WireError) in
+            if number == 1 { request.gaps = try reader.readLedgerGaps() }
+            return number == 1
+        }
+        return request
     }
 
     public mutating func readCopyRequest() throws(WireError) -> CopyRequest {

@@ -24,6 +24,7 @@ extension ByteWriter {
         // Dropped: no error. `_` is the unused writer, because the field has no content.
         if value.supportsSuccession { writeField(1) { _ in } }
         writeField(2, value.time) { $0.writeTimestamp($1) }
+        writeField(3, value.directory) { $0.writeString($1) }
     }
 }
 
@@ -41,6 +42,7 @@ extension ByteReader {
             switch number {
             case 1: reply.supportsSuccession = true
             case 2: reply.time = try reader.readTimestamp()
+            case 3: reply.directory = try reader.readString(upTo: Limits.absolutePathBytes, "data directory")
             default: return false
             }
             return true
@@ -56,4 +58,9 @@ extension ByteReader {
         default: throw .invalid("verdict about a permit")
         }
     }
+}
+
+extension Limits {
+    /// `PATH_MAX`, so that the path of every directory that a node can open fits.
+    static let absolutePathBytes = 4096
 }

@@ -43,6 +43,13 @@ extension ByteWriter {
         writeArray(value.exits) { $0.writeNodeID($1) }
         writeOptional(value.tieMarker) { $0.writeUInt64($1) }
         writeField(1, value.retired.counts, unlessEqualTo: TaskCounts()) { $0.writeTaskCounts($1) }
+        writeField(2, value.missing.members, unlessEqualTo: []) { writer, members in
+            writer.writeArray(members) { writer, member in
+                writer.writeNodeID(member.id)
+                writer.writeMemberProfile(member.profile)
+                writer.writeTimestamp(member.since)
+            }
+        }
         writeEndOfFields()
     }
 
@@ -126,8 +133,12 @@ extension ByteReader {
             },
             tieMarker: try readOptional { (reader) throws(WireError) in try reader.readUInt64() })
         try readFields { reader, number throws(WireError) in
-            if number == 1 { view.retired.counts = try reader.readTaskCounts() }
-            return number == 1
+            switch number {
+            case 1: view.retired.counts = try reader.readTaskCounts()
+            case 2: view.missing.members = try reader.readMissingMembers()
+            default: return false
+            }
+            return true
         }
         do throws(ViewError) {
             try view.validate()
@@ -135,6 +146,14 @@ extension ByteReader {
             throw .invalid("view (\(error.description))")
         }
         return view
+    }
+
+    private mutating func readMissingMembers() throws(WireError) -> [MissingMembers.Entry] {
+        try readArray(upTo: Limits.members, "missing members") { (reader) throws(WireError) in
+            MissingMembers.Entry(
+                id: try reader.readMemberID(), profile: try reader.readMemberProfile(),
+                since: try reader.readTimestamp())
+        }
     }
 
     private mutating func readMember() throws(WireError) -> Member {

@@ -2,7 +2,7 @@ import ApusPrimitives
 public import ApusViews
 
 /// The reason why the `view` file of a data directory cannot be read. The file holds the node's votes, and continuing
-/// with an empty record could break consensus, so the node must not start.
+/// with an empty record could break consensus, so the node needs an intact copy.
 public enum VoterRecordError: Error, Hashable, Sendable, CustomStringConvertible {
     /// The file is empty, or does not start with the magic number.
     case notARecord
@@ -15,15 +15,14 @@ public enum VoterRecordError: Error, Hashable, Sendable, CustomStringConvertible
     case invalid(String)
 
     public var description: String {
-        let advice =
-            "restore it, or start as a new node with an empty data directory (this node's replicas and vote are then lost)"
-        return switch self {
-        case .notARecord: "the file `view` was not written by Apus; \(advice)"
+        switch self {
+        case .notARecord: "the file `view` was not written by Apus"
         case .unknownVersion(let version):
             "the file `view` has format \(version), but this version of Apus supports formats up to \(Format.current); upgrade Apus"
-        case .torn(let expected, let found): "the file `view` has \(found) bytes instead of \(expected); \(advice)"
-        case .wrongChecksum: "the file `view` is corrupt; \(advice)"
-        case .invalid(let what): "the file `view` is invalid (\(what)); \(advice)"
+        case .torn(let expected, let found): "the file `view` has \(found) bytes instead of \(expected)"
+        case .wrongChecksum: "the file `view` is corrupt"
+        case .invalid(let what):
+            "the file `view` is invalid (\(what)); run the version of Apus that wrote it, or a newer one"
         }
     }
 }

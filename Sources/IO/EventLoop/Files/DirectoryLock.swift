@@ -1,6 +1,9 @@
 import Glibc
 
 /// An exclusive lock on a directory, held until `release` is called or the process exits.
+///
+/// Another process may `borrow` an unlocked directory for a few milliseconds. The borrower also locks the directory
+/// itself, which tells a starting process to wait instead of reporting a conflict.
 public final class DirectoryLock: Sendable {
     /// The name of the lock file in the directory. The file is never deleted.
     public static let fileName = "lock"
@@ -12,6 +15,8 @@ public final class DirectoryLock: Sendable {
     /// cannot be opened, locked or written.
     public init(_ directory: String) throws {
         let path = directory + "/" + Self.fileName
+        let gate = Self.waitForBorrower(of: directory)
+        defer { if let gate { Self.unlockAndClose(gate) } }
         descriptor = try DurableFile.openDescriptor(at: path, flags: O_RDWR | O_CREAT | O_CLOEXEC)
         do {
             guard flock(descriptor, LOCK_EX | LOCK_NB) == 0 else {
@@ -28,6 +33,46 @@ public final class DirectoryLock: Sendable {
     }
 
     deinit { release() }
+
+    /// Runs `body` while holding the lock of a directory that is not in use, and blocks until it returns. Throws if the
+    /// directory is locked, has never been locked, or belongs to another user, who could not read the files that `body`
+    /// creates.
+    public static func borrow<Value>(_ directory: String, _ body: () -> Value) throws(SystemError) -> Value {
+        let gate = try DurableFile.openDescriptor(at: directory, flags: O_RDONLY | O_DIRECTORY | O_CLOEXEC)
+        defer { unlockAndClose(gate) }
+        try DurableFile.runSystemCallOrThrow("lock \(directory)") { flock(gate, LOCK_EX | LOCK_NB) }
+        let path = directory + "/" + fileName
+        let lock = try DurableFile.openDescriptor(at: path, flags: O_RDWR | O_CLOEXEC)
+        defer { unlockAndClose(lock) }
+        var status = stat()
+        try DurableFile.runSystemCallOrThrow("stat \(path)") { fstat(lock, &status) }
+        guard status.st_uid == geteuid() else {
+            throw SystemError(operation: "lock \(path)", code: EPERM, advice: "the directory belongs to another user")
+        }
+        try DurableFile.runSystemCallOrThrow("lock \(path)") { flock(lock, LOCK_EX | LOCK_NB) }
+        return body()
+    }
+
+    /// Waits up to 5 s until the directory is not borrowed. Returns a descriptor that keeps borrowers out, or nil if the
+    /// directory cannot be opened.
+    private static func waitForBorrower(of directory: String) -> Int32? {
+        // Dropped: the error, which opening the lock file reports too.
+        guard let gate = try? DurableFile.openDescriptor(at: directory, flags: O_RDONLY | O_DIRECTORY | O_CLOEXEC)
+        else {
+            return nil
+        }
+        for _ in 0..<1000 {
+            guard flock(gate, LOCK_EX | LOCK_NB) != 0, errno == EWOULDBLOCK else { break }
+            usleep(5000)
+        }
+        return gate
+    }
+
+    /// Unlocks explicitly, because a child process shares the descriptor between its fork and its exec.
+    private static func unlockAndClose(_ descriptor: Int32) {
+        flock(descriptor, LOCK_UN)
+        close(descriptor)
+    }
 
     /// Releases the lock. Idempotent.
     public func release() { if releaseOnce.tryClaim() { close(descriptor) } }

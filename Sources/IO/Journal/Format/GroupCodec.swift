@@ -60,12 +60,14 @@ enum GroupCodec {
     struct Location {
         var store: StoreID
         var segment: UInt64
+        /// The file offset at which the buffer starts, if only a part of the file was read.
+        var bufferOffset = 0
 
         fileprivate func initialChecksum(forOffset offset: Int) -> CRC32C {
             var checksum = CRC32C()
             checksum.update(store.rawValue)
             checksum.update(segment)
-            checksum.update(UInt64(offset))
+            checksum.update(UInt64(bufferOffset + offset))
             return checksum
         }
     }
@@ -154,7 +156,7 @@ enum GroupCodec {
                 segment: file.integer(at: offset + 24), offset: Int(clamping: durable)),
             writtenAt: file.integer(at: offset + 40), snapshot: file.integer(at: offset + 48), bodyLength: length)
         guard length <= bodyBytes, header.count <= length / recordHeaderBytes,
-            header.durable <= JournalPosition(segment: location.segment, offset: offset)
+            header.durable <= JournalPosition(segment: location.segment, offset: location.bufferOffset + offset)
         else {
             throw Flaw(reason: "inconsistent record group header", mayBeTornWrite: false)
         }

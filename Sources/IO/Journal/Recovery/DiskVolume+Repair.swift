@@ -2,18 +2,22 @@ public import ApusEventLoop
 public import ApusPrimitives
 import Glibc
 
-extension DiskVolume {
+extension Volume {
+    /// Returns whether any journal segment exists.
+    public func hasJournal() throws(SystemError) -> Bool { try !segmentFileNames().isEmpty }
+
+    private func segmentFileNames() throws(SystemError) -> [String] {
+        try listFileNames().filter { SegmentName.segmentNumber(fromFileName: $0) != nil }
+    }
+
     /// Durably moves all journal segments and `additionalFiles` into a new subdirectory `damaged-<time>`. Deletes
-    /// nothing. Implements `apus journal repair`.
+    /// nothing.
     ///
-    /// The node then starts with an empty journal. Because the node has lost data that it acknowledged, the cluster
-    /// must no longer count it as a replica. The node therefore needs a **new store ID** (the identity of its data
-    /// directory): include the file that holds the ID in `additionalFiles`. Like a node with a new disk, the node
-    /// counts as a replica again only once the cluster view lists its new store ID, and its peers restore its data.
-    /// Data that no peer holds is lost, unless an operator recovers it from the subdirectory.
+    /// The node then starts with an empty journal. Because the node has lost data that it acknowledged, the cluster must
+    /// no longer count it as a replica, so the caller must give it a **new store ID**.
     ///
-    /// A journal must not stay partly moved. If this method throws, call it again. The second call uses a new
-    /// subdirectory, and the two subdirectories together hold the journal.
+    /// If this method is interrupted, recovery rejects the remaining segments, because the oldest ones move first. A
+    /// second call uses a new subdirectory, and the two subdirectories together hold the journal.
     ///
     /// - Parameters:
     ///   - additionalFiles: The names of other files to move. Missing files are skipped.
@@ -22,27 +26,23 @@ extension DiskVolume {
     public func quarantineJournal(
         additionalFiles: [String] = [], at time: Timestamp
     ) throws(SystemError) -> (directory: String, files: [String]) {
-        let existing = try listFileNames()
-        let segments = existing.filter { SegmentName.segmentNumber(fromFileName: $0) != nil }
-        let quarantine = try createUniqueSubdirectory(
-            named: "damaged-" + WallTime(UInt64(max(0, time.milliseconds)) * 1000).compact)
-        // Move the store ID file first, then the segments from oldest to newest. If the move is interrupted, recovery
-        // rejects the remaining segments, because their store ID does not match or the first segments are missing. A
-        // partial journal is thus never mistaken for a complete one.
-        let moved = additionalFiles.filter(existing.contains)
-        try moveFiles(named: moved, toSubdirectory: quarantine)
-        try moveFiles(named: segments, toSubdirectory: quarantine)
-        return (quarantine, moved + segments)
+        let files = try segmentFileNames() + additionalFiles.filter(listFileNames().contains)
+        let name = "damaged-" + WallTime(UInt64(max(0, time.milliseconds)) * 1000).compact
+        return (try moveFiles(files, toNewSubdirectory: name), files)
     }
+}
 
-    private func moveFiles(named fileNames: [String], toSubdirectory quarantine: String) throws(SystemError) {
+extension DiskVolume {
+    public func moveFiles(_ fileNames: [String], toNewSubdirectory name: String) throws(SystemError) -> String {
+        let subdirectory = try createUniqueSubdirectory(named: name)
         for name in fileNames {
-            try DurableFile.runSystemCallOrThrow("move \(directory)/\(name) to \(quarantine)") {
-                rename(directory + "/" + name, directory + "/" + quarantine + "/" + name)
+            try DurableFile.runSystemCallOrThrow("move \(directory)/\(name) to \(subdirectory)") {
+                rename(directory + "/" + name, directory + "/" + subdirectory + "/" + name)
             }
         }
-        try DurableFile.sync(directory: directory + "/" + quarantine)
+        try DurableFile.sync(directory: directory + "/" + subdirectory)
         try DurableFile.sync(directory: directory)
+        return subdirectory
     }
 
     private func createUniqueSubdirectory(named name: String) throws(SystemError) -> String {

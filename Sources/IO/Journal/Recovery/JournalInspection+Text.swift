@@ -7,7 +7,7 @@ extension JournalInspection {
     ///
     /// - Parameter unreadableFiles: One line of text for each stored item that a starting node could not decode.
     public func reportText(unreadableFiles: [String] = []) -> String {
-        guard !segments.isEmpty else { return "No journal found. The node will create an empty one when it starts.\n" }
+        guard !segments.isEmpty else { return (["No journal found."] + unreadableFiles).joined(separator: "\n") + "\n" }
         var lines: [String] = []
         if let owner { lines += ["Journal of \(owner.name), store \(owner.store)", ""] }
         lines += table
@@ -24,7 +24,7 @@ extension JournalInspection {
         }
         if let highestWatermark { lines.append("Synced to disk at least up to \(highestWatermark)") }
         if let rejection {
-            lines.append("The node will refuse to start: \(rejection)")
+            lines.append("The node cannot use this journal: \(rejection)")
         } else if let tornTail {
             lines.append("The node will discard an incomplete write when it starts: \(tornTail)")
         } else {

@@ -1,7 +1,7 @@
 public import ApusPrimitives
 
-/// The reason why a journal cannot be opened. The journal has not been modified. The description names the file, the
-/// offset and the remedy.
+/// The reason why a journal cannot be opened. The journal has not been modified. The description names the file and
+/// the offset.
 public enum JournalRejection: Error, Hashable, Sendable, CustomStringConvertible {
     /// Data that was durable has been corrupted.
     case damaged(file: String, offset: Int, reason: String)
@@ -12,19 +12,22 @@ public enum JournalRejection: Error, Hashable, Sendable, CustomStringConvertible
     /// The journal was written in a newer format than this version supports.
     case unsupportedVersion(file: String, version: Int, known: Int)
 
+    /// Whether the journal is this node's own, but has lost data.
+    public var isDamage: Bool {
+        switch self {
+        case .damaged, .missing: true
+        case .foreign, .unsupportedVersion: false
+        }
+    }
+
     public var description: String {
         switch self {
         case .damaged(let file, let offset, let reason):
-            "\(file) is damaged at offset \(offset): \(reason). The node cannot start, because the data "
-                + "after that point cannot be trusted. Run `apus journal inspect` to see the extent of the damage, "
-                + "or `apus journal repair` to move the journal aside so that the node starts empty and restores "
-                + "its data from its peers"
+            "\(file) is damaged at offset \(offset): \(reason)"
         case .missing(let from, let to):
-            (from == to
+            from == to
                 ? "journal segment \(SegmentName.fileName(for: from)) is missing"
-                : "journal segments \(SegmentName.fileName(for: from)) to \(SegmentName.fileName(for: to)) are missing")
-                + "; restore the missing files, or run `apus journal repair` to move the journal aside so "
-                + "that the node starts empty and restores its data from its peers"
+                : "journal segments \(SegmentName.fileName(for: from)) to \(SegmentName.fileName(for: to)) are missing"
         case .foreign(let file, let owner, let expected):
             "\(file) belongs to node \(owner.name) (store \(owner.store)), not to \(expected.name) (store "
                 + "\(expected.store)); check the data directory, because nodes cannot share a directory or use a "

@@ -86,9 +86,17 @@ final class DirectoryFiles: @unchecked Sendable {
     }
 
     /// Reads up to `count` bytes at `offset`, or returns nil if the file does not exist. Thread-safe.
-    static func read(_ path: String, from offset: Int, count: Int) throws(SystemError) -> [UInt8]? {
+    ///
+    /// - Parameter bypassesCache: Whether to read from the disk itself, and to leave nothing in the page cache.
+    static func read(_ path: String, from offset: Int, count: Int, bypassesCache: Bool = false) throws(SystemError)
+        -> [UInt8]?
+    {
         try withFileOpenForReading(at: path) { descriptor, length throws(SystemError) in
-            try read(path, descriptor: descriptor, from: offset, count: min(count, max(0, length - offset)))
+            func dropCachedPages() { if bypassesCache { posix_fadvise(descriptor, offset, 0, POSIX_FADV_DONTNEED) } }
+            if bypassesCache { posix_fadvise(descriptor, 0, 0, POSIX_FADV_RANDOM) }
+            dropCachedPages()
+            defer { dropCachedPages() }
+            return try read(path, descriptor: descriptor, from: offset, count: min(count, max(0, length - offset)))
         }
     }
 

@@ -79,8 +79,12 @@ public final class DiskVolume: Volume, @unchecked Sendable {
     ) {
         guard let loop else { preconditionFailure("This volume was created without an event loop.") }
         let path = files.path(of: fileName)
+        // A running node reads a segment only to verify what is on the disk.
+        let isSegment = SegmentName.segmentNumber(fromFileName: fileName) != nil
         loop.offload {
-            Result { () throws(SystemError) in try DirectoryFiles.read(path, from: offset, count: count) }
+            Result { () throws(SystemError) in
+                try DirectoryFiles.read(path, from: offset, count: count, bypassesCache: isSegment)
+            }
         } completion: {
             completion($0)
         }

@@ -20,6 +20,9 @@ public protocol Volume: AnyObject, Sendable {
     /// remains.
     func replaceBlocking(_ fileName: String, with bytes: [UInt8]) throws(SystemError)
 
+    /// Durably moves files, in order, into a new subdirectory whose name starts with `name`. Returns that subdirectory.
+    func moveFiles(_ fileNames: [String], toNewSubdirectory name: String) throws(SystemError) -> String
+
     // MARK: Asynchronous operations, whose completion runs once on the loop after the call returns
 
     /// Durably replaces or creates a small file. If several calls arrive while the file is being written, only the
@@ -28,7 +31,7 @@ public protocol Volume: AnyObject, Sendable {
         _ fileName: String, with bytes: [UInt8], completion: @escaping @Sendable (Result<Void, SystemError>) -> Void)
 
     /// Reads up to `count` bytes at `offset`. The result is shorter at the end of the file, and nil if the file does
-    /// not exist. The read is not ordered with pending writes, so use it only for files that no longer change.
+    /// not exist. The read is not ordered with pending writes, so use it only for data that no longer changes.
     func readRange(
         of fileName: String, from offset: Int, count: Int,
         completion: @escaping @Sendable (Result<[UInt8]?, SystemError>) -> Void)

@@ -11,10 +11,11 @@ extension Journal {
     /// far too low.
     ///
     /// When the disk is full, a snapshot is needed only if it fits twice into the reserved space and would free at
-    /// least one segment.
+    /// least one segment. A snapshot is always needed to replace a damaged segment.
     ///
     /// - Parameter liveBytes: The approximate size of a snapshot.
     public func needsSnapshot(liveBytes: Int) -> Bool {
+        if canBeginSnapshot, hasDamagedSegment, !isFull { return true }
         guard canBeginSnapshot, snapshots.bytesSinceLast > snapshots.lastBytes / 2 else { return false }
         let (twice, overflow) = max(0, liveBytes).multipliedReportingOverflow(by: 2)
         guard !overflow else { return false }

@@ -230,12 +230,13 @@ async function renderRecovery(container) {
   const r = await get("/api/cluster/recovery"),
     names = r.missing_voters.map((v) => v.name),
     missing = names.join(" and "),
-    lost = r.lost_ledgers.length > 0;
+    waiting = r.waiting_ledgers ?? [],
+    lost = r.lost_ledgers.length + waiting.length > 0;
   const recover = () =>
     confirmDialog(
       "Recover without the missing nodes?",
       `Continue only if ${missing || "the missing nodes"} will never return. ${
-        lost ? "Tasks that have no reachable replica will be lost." : "Every task has a reachable replica."
+        lost ? "Tasks and changes that exist only on those nodes will be lost." : "Every task has a reachable replica."
       }`,
       "Recover cluster",
       async () => {
@@ -265,6 +266,7 @@ async function renderRecovery(container) {
         "Restart the missing nodes with their original data directories. The cluster then resumes without data loss.",
       ),
     ledgerTable("Tasks that recovery would lose", r.lost_ledgers),
+    ledgerTable("Tasks that wait for an absent replica", waiting),
     ledgerTable("Tasks that recovery would keep", r.kept_ledgers),
     (r.needed || lost) && h("p", button("Recover without the missing nodes…", recover, "danger needs-admin")),
   );

@@ -65,7 +65,7 @@ enum TaskQueryRoutes {
                     status: 202, description: "The task is running, and its worker was asked to stop it.",
                     schema: "Task"),
             ],
-            problems: [.notFound, .alreadyFinished, .unavailable]),
+            problems: [.notFound, .alreadyFinished, .unavailable, .unconfirmed]),
         handler: { try await $0.handleCancelTask($1) })
 
     private static func taskFilterParameters(allowedStatuses: [TaskStatus]) -> [Operation.Parameter] {

@@ -84,7 +84,7 @@ enum WorkflowRoutes {
                     "Cancel a workflow. Waiting steps are cancelled, running steps continue, and completed steps are compensated.",
                 parameters: [.workflow],
                 responses: [.init(status: 202, description: "Cancellation was requested.", schema: "WorkflowState")],
-                problems: [.notFound, .alreadyFinished, .invalidInput, .unavailable]),
+                problems: [.notFound, .alreadyFinished, .invalidInput, .unavailable, .unconfirmed]),
             handler: { try await $0.handleCancelWorkflow($1) }),
     ]
 }
@@ -288,8 +288,9 @@ extension API {
         }
         // Dropped: the lookup error. Cancellation was requested, and the response below reports that to the client.
         guard let workflow = try? await service.workflows.workflow(id) else {
-            throw Problem.unavailable(
-                "cancellation of workflow \(id) was requested, but its current state is unavailable")
+            throw Problem(
+                .unconfirmed, "cancellation of workflow \(id) was requested, but its current state is unavailable",
+                id: id)
         }
         return jsonResponse(
             WorkflowDocument(workflow), status: .accepted, reservingBytes: 512 + 512 * workflow.tasks.count)

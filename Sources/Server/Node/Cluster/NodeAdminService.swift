@@ -22,13 +22,15 @@ struct NodeAdminService: AdminService {
     /// removed from the view cannot be drained. For such a member, `thenLeave` instead notifies all nodes that the
     /// member will not return.
     func drainNode(_ name: NodeName, thenLeave: Bool) async -> NodeAdminOutcome {
-        let dead = await components.membership.members.first { $0.id.name == name && $0.state == .dead }
+        let record = await components.membership.members.first { $0.id.name == name }
+        let missing = node.view?.missing.members.first { $0.id.name == name }?.id
+        let dead = record == nil || record?.state == .dead ? record?.id ?? missing : nil
         guard thenLeave, let dead, node.view?.member(name) == nil else {
             return await sendAdminRequest(to: name, thenLeave ? .leave : .drain)
         }
-        let (responses, missing) = await fanOut.callAllNodes(.adminRequest, .dismiss(dead.id), within: .seconds(2))
-        return responses.values.allSatisfy(\.self) && missing.isEmpty
-            ? .accepted : .unavailable("the command did not reach \(missing.map(\.rawValue).joined(separator: ", "))")
+        let (responses, silent) = await fanOut.callAllNodes(.adminRequest, .dismiss(dead), within: .seconds(2))
+        return responses.values.allSatisfy(\.self) && silent.isEmpty
+            ? .accepted : .unavailable("the command did not reach \(silent.map(\.rawValue).joined(separator: ", "))")
     }
 
     func setLogLevel(_ level: Logger.Level, for duration: Duration?, on name: NodeName) async -> NodeAdminOutcome {
@@ -60,7 +62,7 @@ struct NodeAdminService: AdminService {
                 ApusService.RecoveryReport.MissingVoter(name: $0.name, hasDifferentDisk: $0.hasOtherDisk)
             }, lostLedgers: report.lostLedgers.map(ledgerReport),
             survivingLedgers: report.keptLedgers.map(ledgerReport),
-            isNeeded: report.isNeeded)
+            waitingLedgers: report.waitingLedgers.map(ledgerReport), isNeeded: report.isNeeded)
     }
 
     func forceRecovery(abandoningLedgers: Bool) async -> RecoveryOutcome {

@@ -17,7 +17,9 @@ extension NodeCore {
             }
             shared.set(level, for: time)
             context.logger.notice("log level changed", metadata: ["level": "\(level)"])
-        case .dismiss(let process): context.markPermanentlyGone(process)
+        case .dismiss(let process):
+            context.markPermanentlyGone(process)
+            context.views.planNextViewIfNeeded()
         }
         return true
     }

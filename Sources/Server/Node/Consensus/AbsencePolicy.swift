@@ -24,6 +24,8 @@ struct AbsencePolicy {
         now - installedAt > Limits.absentMemberTimeout && (!wasColdStart || now - startedAt > Limits.coldStartTimeout)
     }
 
+    func isShortlyAfterColdStart(at now: Instant) -> Bool { wasColdStart && now - startedAt < Limits.coldStartTimeout }
+
     /// Returns whether this process started, or last installed a view, only recently.
     func isInGracePeriod(at now: Instant) -> Bool { now - max(startedAt, installedAt) < Limits.coldStartTimeout }
 }

@@ -82,6 +82,9 @@ final class PermitManager: @unchecked Sendable {
                         peerTime: time, from: process.name, localTime: node.timestamp, roundTrip: node.now - sentAt,
                         voters: voters)
                 }
+                if reply.disk == voter.store, let path = reply.directory {
+                    node.views.voterDirectories.paths[voter] = path
+                }
                 handlePermitReply(reply, from: voter.name)
             }
         }
@@ -106,6 +109,7 @@ final class PermitManager: @unchecked Sendable {
         if request.requester != peer { reply.verdict = .withheld }
         reply.supportsSuccession = true
         reply.time = node.timestamp
+        if node.views.isNameListedInView(peer) { reply.directory = node.platform.directories.ownPath }
         return reply
     }
 
@@ -190,10 +194,12 @@ final class PermitManager: @unchecked Sendable {
     /// Makes this node's future permit requests name `view` as its current view. Call this only after `OwnedQueue` and
     /// `SlotPool` have given up the work that the view reassigns to other nodes.
     func updatePermit(forInstalledView view: View) {
+        // Ask new voters at once, to learn their data directories before they can exit.
+        let hasNewVoters = self.view?.voters != view.voters
         self.view = view
         permit.install(view, as: node.identity)
         updatePermitValidity()
-        if !isValid { requestPermit() }
+        if !isValid || hasNewVoters { requestPermit() }
     }
 
     /// Returns the time until which the ledger must stay unused because its previous primary may still be starting

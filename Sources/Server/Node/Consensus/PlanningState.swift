@@ -72,14 +72,15 @@ struct PlanInputs: Equatable {
         var evidence: Int
         var positions: Int
         var overriding: UInt64
+        var dismissed: Int
         var tieMark: UInt64?
         var isTieMarkLost: Bool
         var treatsAbsentAsGone: Bool
         var successions: SuccessionSupport
 
         func hasSameViewAndNodeState(as other: Basis) -> Bool {
-            (epoch, view, isConfirmed, isDraining)
-                == (other.epoch, other.view, other.isConfirmed, other.isDraining)
+            (epoch, view, isConfirmed, isDraining, overriding)
+                == (other.epoch, other.view, other.isConfirmed, other.isDraining, other.overriding)
         }
     }
 

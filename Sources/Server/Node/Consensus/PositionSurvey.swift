@@ -1,54 +1,66 @@
 import ApusPrimitives
 import ApusViews
 
-/// Collects the log positions of replicas before a failover: the requests, their deadline and the responses.
+/// Collects the log positions of replicas for the next view: the queries, their deadline and the reports.
+///
+/// A report describes one process, and is void once that node restarts. A replica is queried again until it reports that
+/// it is verified, because the next view may have to wait for that.
 struct PositionSurvey {
-    struct Item: Hashable {
+    struct Query: Hashable {
         var ledger: LedgerID
-        var replica: StoreHolder
+        var process: NodeID
     }
 
-    private var requested: Set<Item> = []  // Bound: at most one entry per replica of each ledger in the view.
-    /// The deadline for the responses, or nil if none is awaited.
+    /// The round in which each query was last sent.
+    private var sent: [Query: Int] = [:]  // Bound: at most one entry per replica of each ledger in the view.
+    private var reports: [Query: ReplicaPosition] = [:]  // Bound: at most one entry per key of `sent`.
+    private var round = 0
+    /// The deadline for the first responses, or nil if none is awaited.
     private(set) var due: Instant?
-    /// The latest log position of each replica that has responded since the current view was installed.
-    private(set) var positions: [ReplicaPosition] = []
-    /// The number of updates to `positions`.
+    /// A counter that increases whenever planning may have a new result or queries to send.
     private(set) var updateCount = 0
 
-    func hasPosition(of ledgerReplica: Item) -> Bool {
-        positions.contains { $0.ledger == ledgerReplica.ledger && $0.replica == ledgerReplica.replica }
-    }
-
-    mutating func recordPositions(_ additions: [ReplicaPosition]) {
-        updateCount += 1
-        for position in additions {
-            positions.removeAll { $0.ledger == position.ledger && $0.replica == position.replica }
-            positions.append(position)
+    /// Returns the positions that the given processes have reported, in a deterministic order.
+    func positions(reportedBy nodes: [ObservedNode]) -> [ReplicaPosition] {
+        guard !reports.isEmpty else { return [] }
+        let processes = Set(nodes.map(\.id))
+        return reports.filter { processes.contains($0.key.process) }.values.sorted {
+            ($0.ledger, $0.replica) < ($1.ledger, $1.replica)
         }
     }
 
-    /// Clears the record of sent requests, so that every replica can be queried again. Keeps the known positions.
-    mutating func resetRequests() {
-        requested = []
-        due = nil
+    mutating func record(_ position: ReplicaPosition, from process: NodeID) {
+        let query = Query(ledger: position.ledger, process: process)
+        guard sent[query] != nil, reports.updateValue(position, forKey: query) != position else { return }
+        updateCount += 1
     }
 
-    /// Discards the requests and the positions, which are valid for only one view.
-    mutating func resetForNewView() {
-        resetRequests()
-        positions.removeAll()
+    /// Lets the queries without a verified report be sent again.
+    mutating func startNextRound() {
+        round += 1
+        if sent.keys.contains(where: { reports[$0]?.isVerified != true }) { updateCount += 1 }
     }
 
-    /// Returns the replicas that have not yet been queried for their log position, and marks them as queried. If there
-    /// are any, also sets the deadline for their responses. Each replica is queried once per view, and a response after
-    /// the deadline is still used.
-    mutating func markNewReplicasQueried(_ replicas: [Item], deadline due: Instant) -> [Item] {
-        let additions = replicas.filter { !requested.contains($0) }
-        guard !additions.isEmpty else { return [] }
-        requested.formUnion(additions)
-        self.due = due
-        return additions
+    /// Discards all other queries and their reports, which would be outdated when they are needed again.
+    mutating func retain(only queries: [Query]) {
+        guard !sent.isEmpty else { return }
+        let wanted = Set(queries)
+        sent = sent.filter { wanted.contains($0.key) }
+        reports = reports.filter { wanted.contains($0.key) }
+    }
+
+    /// Returns the queries that must be sent now. Only a query's first transmission sets the deadline.
+    mutating func takeQueriesToSend(_ queries: [Query], deadline: Instant) -> [Query] {
+        let unsent = queries.filter { sent[$0] != round && reports[$0]?.isVerified != true }
+        if unsent.contains(where: { sent[$0] == nil }) { due = deadline }
+        for query in unsent { sent[query] = round }
+        return unsent
+    }
+
+    /// Returns whether planning may proceed, because all queries have a report or the deadline has passed.
+    mutating func finishIfAnsweredOrTimedOut(_ queries: [Query], at now: Instant) -> Bool {
+        if hasTimedOut(at: now) || queries.allSatisfy({ reports[$0] != nil }) { due = nil }
+        return due == nil
     }
 
     func hasTimedOut(at now: Instant) -> Bool { due.map { now >= $0 } ?? false }

@@ -12,7 +12,12 @@ extension ViewDriver {
         absence.recordViewInstalled(at: node.now)
         node.settings = view.settings
         node.authenticator.install(view)
-        positionSurvey.resetForNewView()
+        positionSurvey = PositionSurvey()
+        unusedLedgers.install(view, after: previous)
+        voterDirectories.paths = voterDirectories.paths.filter { view.voters.contains($0.key) }
+        overridingSince = nil
+        if view.member(node.identity) != nil { hasBeenMember = true }
+        if let known = previous ?? node.replicas.view { logDiscardedSettings(of: known, replacedBy: view) }
         planning = PlanningState(salt: random.next())
         node.logger.info(
             "applied a new cluster configuration",
@@ -67,14 +72,13 @@ extension ViewDriver {
     }
 
     private func stopNodeBecauseDataIsOutdated() {
-        let identity = DiskIdentity(
-            name: node.name, cluster: node.configuration.cluster, disk: node.profile.disk, store: node.profile.store,
-            isOutdated: true)
         node.logger.critical("\(StoredNode.outdatedCopyMessage)")
-        // Mark the data directory as outdated on disk before stopping, so that a restart with this directory fails with
-        // the same error.
-        node.platform.volume.replace(StoredNode.identityFile, with: identity.fileBytes()) { [node] _ in
-            node.components.node.requestStop(reason: StoredNode.outdatedCopyMessage)
+        // Stop voting at once. The next start finds the mark on disk, and repairs the directory.
+        stop()
+        node.components.scrubber.onLoop { scrubber in
+            scrubber.markDirectoryOutdated { [node] in
+                node.components.node.requestStop(reason: StoredNode.outdatedCopyMessage)
+            }
         }
     }
 
@@ -97,8 +101,7 @@ extension ViewDriver {
         // to the higher generation.
         record.generation = max(record.generation, previousGeneration)
         record.generation = record.nextGeneration(millisecondsSince1970: 0)
-        node.platform.volume.replace(StoredNode.viewFile, with: record.encodedFileContents()) {
-            [self, generation = record.generation] result in
+        recordWriter.replaceFile(with: record) { [self, generation = record.generation] result in
             finishRejoin(as: generation, writeResult: result)
         }
     }

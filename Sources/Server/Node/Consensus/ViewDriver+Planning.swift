@@ -39,6 +39,12 @@ extension ViewDriver {
         node.components.slots.onLoop { $0.refreshStealVictims() }
     }
 
+    /// Repeats the unanswered queries for log positions, and plans again, because the peer may now be admitted.
+    func handleLinkOpened() {
+        positionSurvey.startNextRound()
+        planNextViewIfNeeded()
+    }
+
     /// Records a request for a view change, and plans the next view if the request is new. Recorded requests are
     /// discarded when the view changes.
     func recordViewChangeRequest(_ request: ViewChangeRequest) {
@@ -60,8 +66,10 @@ extension ViewDriver {
                 }
             return ObservedNode(
                 id: record.id, profile: record.profile, condition: condition, isDraining: record.load.isDraining,
-                isExitProven: record.hasEnded, hasLocalExitProof: record.hasLocalExitProof || record.state == .left,
-                isLinked: record.id == node.identity || node.links.isLinked(record.id))
+                isExitProven: record.hasEnded,
+                // A node with a forced view is not admitted, because its vote would help that view to prevail.
+                isLinked: record.id == node.identity
+                    || node.links.isLinked(record.id) && !view.isFarBehind(viewNumber: record.viewNumber))
         }
         if mayTreatAbsentAsGone {
             for member in view.members where !members.contains(where: { $0.id.name == member.id.name }) {
@@ -69,12 +77,17 @@ extension ViewDriver {
             }
         }
         planning.copyViewChangeRequests(into: &observed)
-        observed.positions = positionSurvey.positions
+        observed.drainedLedgers += unusedLedgers.ledgersOfDepartedNodes(in: view, members: members)
+        observed.dismissed = dismissedMembers(of: view)
         observed.tieMarker = tieBreaker.marker.available
         observed.isTieMarkerLost = tieBreaker.marker.isLost
         observed.successions = node.fence.successionSupport(in: view)
         observed.spareLedgers = node.configuration.spareLedgers
         return observed
+    }
+
+    private func dismissedMembers(of view: View) -> [NodeID] {
+        view.missing.members.map(\.id).filter(node.isMarkedPermanentlyGone)
     }
 
     /// Whether members that the view lists but gossip has never reported now count as dead.
@@ -96,38 +109,24 @@ extension ViewDriver {
         guard !isStopped, let view = agreement.installed, agreement.isVoter else { return }
         let basis = planInputVersions(for: view)
         guard planning.lastPlan?.basis != basis else { return }
-        let observed = plannerObservations(for: view)
-        let inputs = PlanInputs(basis: basis, observed: observed)
-        if planning.tryReusePlan(for: inputs) { return }
-        // A draining node never forces a view (chooses one without a majority), because it is about to leave. If the
-        // other nodes return later, they should continue from the last view that they shared with this node.
-        let isForced =
-            isConfirmed && !basis.isDraining && node.configuration.onPartition == .survive
-            && ViewPlanner.mayForceView(after: view, given: observed)
-        let wanted =
-            isForced
-            ? ViewPlanner.replicasToQueryBeforeForcingView(after: view, given: observed)
-            : ViewPlanner.replicasToQueryBeforeFailover(in: view, given: observed)
-        guard
-            isLogPositionSurveyDone(
-                afterQuerying: wanted,
-                timeout: isConfirmed ? Limits.positionSurveyTimeout : Limits.coldPositionSurveyTimeout)
-        else {
+        var observed = plannerObservations(for: view)
+        let isOverriding = agreement.numberToOutbid > view.number
+        guard surveyReplicas(after: view, into: &observed, isForced: isOverriding) else {
             // Some replicas have not reported their log positions yet, so withdraw any earlier plan for the next view.
             // That plan considered fewer nodes, and might promote a replica that does not have the longest log.
             if planning.discardPlanIfPresent() { handle(.desired(nil)) }
             return
         }
+        let inputs = PlanInputs(basis: basis, observed: observed)
+        if planning.tryReusePlan(for: inputs) { return }
         planning.recordPlan(for: inputs)
-        let isOverriding = agreement.numberToOutbid > view.number
+        observed.time = node.timestamp
         handle(
             .desired(
-                isForced
-                    ? ViewPlanner.forcedView(after: view, given: observed, randomSalt: planning.salt)
-                    : isOverriding
-                        ? ViewPlanner.viewOverridingForcedView(
-                            number: agreement.numberToOutbid, after: view, given: observed)
-                        : ViewPlanner.nextView(after: view, given: observed)))
+                isOverriding
+                    ? ViewPlanner.viewOverridingForcedView(
+                        number: agreement.numberToOutbid, after: view, given: observed)
+                    : ViewPlanner.nextView(after: view, given: observed)))
     }
 
     private func planInputVersions(for view: View) -> PlanInputs.Basis {
@@ -136,64 +135,14 @@ extension ViewDriver {
             isDraining: node.components.queue.onLoop { $0.isDraining },
             members: node.components.membership.onLoop { $0.version }, links: node.links.changeCount,
             evidence: planning.evidenceCount, positions: positionSurvey.updateCount,
-            overriding: agreement.numberToOutbid,
+            overriding: agreement.numberToOutbid, dismissed: dismissedMembers(of: view).count,
             tieMark: tieBreaker.marker.available,
             isTieMarkLost: tieBreaker.marker.isLost, treatsAbsentAsGone: mayTreatAbsentAsGone,
             successions: node.fence.successionSupport(in: view))
     }
-
-    /// Requests any missing log positions. Returns true once all are known or the requests have timed out.
-    func isLogPositionSurveyDone(afterQuerying wanted: [(ledger: LedgerID, replica: StoreHolder)], timeout: Duration)
-        -> Bool
-    {
-        let missing = wanted.map { PositionSurvey.Item(ledger: $0.ledger, replica: $0.replica) }.filter {
-            !positionSurvey.hasPosition(of: $0)
-        }
-        requestLogPositions(
-            positionSurvey.markNewReplicasQueried(
-                missing, deadline: node.now + timeout + node.links.roundTripTimes.longest),
-            within: timeout)
-        let isKnown = missing.allSatisfy { positionSurvey.hasPosition(of: $0) }
-        if isKnown || positionSurvey.hasTimedOut(at: node.now) { positionSurvey.stopAwaitingResponses() }
-        setAlarmForNextDeadline()
-        return positionSurvey.due == nil
-    }
-
-    private func requestLogPositions(_ ledgerReplicas: [PositionSurvey.Item], within timeout: Duration) {
-        for name in Set(ledgerReplicas.map(\.replica.name)).sorted() {
-            let ledgers = ledgerReplicas.filter { $0.replica.name == name }.map(\.ledger)
-            if name == node.name {
-                positionSurvey.recordPositions(node.replicas.logPositions(of: ledgers))
-            } else if let id = node.links.peers[name] {
-                node.rpc.call(.replicaPositions, ledgers, at: id, within: timeout) { [self] result in
-                    guard
-                        let positions = node.valueOrLogError(
-                            result, at: .request,
-                            effect:
-                                "planning the next cluster configuration without knowing how up to date one node's replicas are"
-                        )
-                    else {
-                        return
-                    }
-                    positionSurvey.recordPositions(positions)
-                    planNextViewIfNeeded()
-                    continueForcedRecovery()
-                }
-            }
-        }
-    }
-
 }
 
 extension MemberRecord {
     /// Whether the member can no longer start tasks, because its exit is proven or it announced its departure.
     var hasEnded: Bool { isExitProven || state == .left }
-}
-
-extension Limits {
-    /// How long a failover waits for the log positions of the replicas.
-    static let positionSurveyTimeout = Duration.milliseconds(100)
-    /// How long a failover waits for the log positions of the replicas while nodes are starting and their disks are
-    /// busy.
-    static let coldPositionSurveyTimeout = Duration.seconds(2)
 }

@@ -101,7 +101,6 @@ extension ViewDriver {
         let deadline = node.now + Limits.forcedRecoveryTimeout
         forcedRecovery = ForcedRecovery(
             view: view.number, isGivingUp: abandoningLedgers, deadline: deadline, completion: completion)
-        positionSurvey.resetRequests()
         _ = node.scheduler.schedule(after: Limits.forcedRecoveryTimeout) { [self] in
             guard forcedRecovery?.deadline == deadline else { return }
             finishForcedRecovery(.failure(.failed("the recovery timed out; try again")))
@@ -117,7 +116,7 @@ extension ViewDriver {
         let report = ApusViews.RecoveryReport(view, plannerObservations(for: view))
         if report.isNeeded { return nil }
         guard isGivingUp else { return .notNeeded(living: report.livingVoters, needed: report.majority) }
-        return report.lostLedgers.isEmpty ? .nothingLost : nil
+        return report.lostLedgers.isEmpty && report.waitingLedgers.isEmpty ? .nothingLost : nil
     }
 
     /// Forces the view once the replicas' log positions are known or their requests have timed out.
@@ -129,15 +128,13 @@ extension ViewDriver {
         if let rejection = reasonToRejectForcedRecovery(after: view, abandoningLedgers: forcedRecovery.isGivingUp) {
             return finishForcedRecovery(.failure(rejection))
         }
-        let observed = plannerObservations(for: view)
-        let wanted = ViewPlanner.replicasToQueryBeforeForcingView(after: view, given: observed)
-        guard isLogPositionSurveyDone(afterQuerying: wanted, timeout: Limits.coldPositionSurveyTimeout) else { return }
-        guard
-            let forced = ViewPlanner.recoveryView(
-                after: view, given: plannerObservations(for: view), randomSalt: planning.salt)
-        else {
+        var observed = plannerObservations(for: view)
+        guard surveyReplicas(after: view, into: &observed, isForced: true) else { return }
+        guard var forced = ViewPlanner.recoveryView(after: view, given: observed, randomSalt: planning.salt) else {
             return finishForcedRecovery(.failure(.failed("no live node is available to recover the cluster")))
         }
+        // The operator has declared that the missing nodes will not return.
+        forced.missing = MissingMembers()
         self.forcedRecovery?.number = forced.number
         handle(.force(forced))
     }

@@ -1,6 +1,7 @@
 import ApusEventLoop
 import ApusMembership
 import ApusPrimitives
+import ApusTaskLedger
 import ApusViews
 import ApusWire
 
@@ -29,11 +30,17 @@ final class ViewDriver: @unchecked Sendable {
 
     var planning: PlanningState
     var positionSurvey = PositionSurvey()
+    var unusedLedgers = UnusedLedgers()
+    var voterDirectories = VoterDirectories()
     var absence: AbsencePolicy
     let propagation: ViewPropagation
 
     /// The view that this process last installed in the other components, or nil if it has installed none.
     var lastInstalled: View?
+    /// Whether any view has listed this process, under any of its generations.
+    var hasBeenMember = false
+    /// Since when this node has rejected a forced view without having a quorum itself. Nil if it rejects none.
+    var overridingSince: Instant?
     var isRejoining = false
     /// Whether this node is waiting for a probe response from another node that has taken its name.
     var isProbingReplacement = false
@@ -85,7 +92,7 @@ final class ViewDriver: @unchecked Sendable {
                 $0.id.name == voter.name && $0.profile.disk == voter.store && $0.state.isLiving
             }
         }
-        return living >= view.majority || agreement.mayDecideAlone
+        return living >= view.majority || agreement.mayDecideWithoutLivingMajority
     }
 
     /// Whether another member of the view is alive.
@@ -153,6 +160,7 @@ final class ViewDriver: @unchecked Sendable {
         if isCheckDue {
             nextCheck = node.now + Limits.viewTick
             tieBreaker.pollRegistryConnectionState()
+            positionSurvey.startNextRound()
             fetchMissedView()
             node.retireOldKeysAndRenewLinks()
         }
@@ -202,6 +210,8 @@ final class ViewDriver: @unchecked Sendable {
             recordWriter.write(record, ticket: ticket) { [self] in handle(.persisted(ticket: ticket)) }
         case .send(let message, let name, let address):
             send(message, to: name, at: address)
+        case .deliverToExitedVoter(let voter, let message):
+            deliver(message, to: voter)
         case .install(let view):
             install(view)
         case .confirmed:
@@ -266,7 +276,9 @@ final class ViewDriver: @unchecked Sendable {
         var settings = ClusterSettings(copies: node.configuration.copies)
         settings.requiresClusterKey = node.configuration.keys != nil
         settings.requiresTokens = settings.requiresClusterKey
-        handle(.found(cluster, settings))
+        // The journal holds ledgers only if an operator has reset the file `view`.
+        let stored = node.replicas.copies.sorted { ($1.state.keys.cost, $0.id) < ($0.state.keys.cost, $1.id) }
+        handle(.found(cluster, settings, storedLedgers: stored.map { ($0.id, $0.highestTerm) }))
     }
 }
 

@@ -16,6 +16,10 @@ final class VoterRecordWriter: @unchecked Sendable {
     /// Whether the latest voter record could not be written because the disk is full.
     private var isDiskFull = false
     private var isStopped = false
+    private var lastWritten: VoterRecord?
+    private var writesInProgress = 0
+    /// The number of writes that have started.
+    private(set) var writeCount = 0
 
     init(_ node: NodeContext) { self.node = node }
 
@@ -28,10 +32,25 @@ final class VoterRecordWriter: @unchecked Sendable {
     /// Writes the voter record to disk, and calls `onDurable` once it is durable.
     func write(_ record: VoterRecord, ticket: UInt64, onDurable: @escaping @Sendable () -> Void) {
         newestTicket = ticket
-        node.platform.volume.replace(StoredNode.viewFile, with: record.encodedFileContents()) { [self, epoch] result in
+        replaceFile(with: record) { [self, epoch] result in
             if self.epoch == epoch {
                 finishOrRetryWrite(of: record, ticket: ticket, result: result, onDurable: onDurable)
             }
+        }
+    }
+
+    /// The record that both copies of the file hold. Nil while a write is in progress or after it has failed.
+    var recordOnDisk: VoterRecord? { writesInProgress == 0 ? lastWritten : nil }
+
+    /// Writes both copies of the file once, without retries.
+    func replaceFile(with record: VoterRecord, completion: @escaping @Sendable (Result<Void, SystemError>) -> Void) {
+        writesInProgress += 1
+        writeCount += 1
+        node.platform.volume.replaceBothCopies(of: StoredNode.viewFile, with: record.encodedFileContents()) {
+            [self] result in
+            writesInProgress -= 1
+            lastWritten = if case .success = result { record } else { nil }
+            completion(result)
         }
     }
 

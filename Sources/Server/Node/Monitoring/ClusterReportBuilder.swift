@@ -103,16 +103,13 @@ struct ClusterReportBuilder: Sendable {
         }
     }
 
-    /// Returns the members of the view that gossip has not reported. A new process learns of live nodes one by one, and
-    /// never learns of nodes that were already down.
     private func absentMembers(from statuses: NodeStatuses) -> [ClusterReport.MemberReport] {
-        (statuses.view?.members ?? []).filter { member in !statuses.members.contains { $0.id.name == member.id.name } }
-            .map {
-                ClusterReport.MemberReport(
-                    name: $0.id.name, state: .absent, since: node.timestamp, generation: $0.id.generation,
-                    incarnation: Incarnation(0), profile: $0.profile, load: LoadDigest(),
-                    isVoter: statuses.view?.voters.contains($0.voter) ?? false)
-            }
+        node.membersUnknownToGossip(statuses.members, in: statuses.view).map { member in
+            ClusterReport.MemberReport(
+                name: member.id.name, state: member.state, since: member.since, generation: member.id.generation,
+                incarnation: Incarnation(0), profile: member.profile, load: LoadDigest(),
+                isVoter: statuses.view?.voters.contains { $0.name == member.id.name } ?? false)
+        }
     }
 
     private func memberReport(for record: MemberRecord, from statuses: NodeStatuses) -> ClusterReport.MemberReport {

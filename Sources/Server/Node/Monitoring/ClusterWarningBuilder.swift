@@ -24,7 +24,8 @@ struct ClusterWarningBuilder: Sendable {
         let nodeWarnings = Set(statuses.responses.values.flatMap(\.warnings)).filter { !Self.isApplicationProblem($0) }
             .sorted()
         return nodeWarnings + quorumWarnings(for: members, in: view)
-            + unavailableLedgerWarnings(ledgers) + underReplicationWarnings(for: ledgers, members: members, in: view)
+            + view.ledgers.compactMap { $0.unavailabilityWarning(in: view) }
+            + underReplicationWarnings(for: ledgers, members: members, in: view)
             + fullDiskWarnings(members)
             + idempotencyKeyCapacityWarnings(from: statuses)
             + redisWarnings(from: statuses, configurationWarning: registryWarning) + foreignNodes
@@ -52,15 +53,6 @@ struct ClusterWarningBuilder: Sendable {
         }
         return members.filter { $0.state == .alive && !$0.load.isDraining }.compactMap(
             \.status?.readiness.notReadyReason)
-    }
-
-    private func unavailableLedgerWarnings(_ ledgers: [ClusterReport.LedgerReport]) -> [String] {
-        ledgers.filter { !$0.isAvailable }.map { ledger in
-            let holders = ([ledger.primary] + ledger.backups).map(\.rawValue).joined(separator: ", ")
-            return
-                "tasks accepted by \(ledger.founder) are unavailable, because all their replicas are down (ledger \(ledger.id)); "
-                + "restart \(ledger.backups.isEmpty ? holders : "one of \(holders)") with its data directory"
-        }
     }
 
     private func underReplicationWarnings(

@@ -34,6 +34,7 @@ final class HealthMonitor: @unchecked Sendable {
         let workers = node.workerPresence.snapshots(at: node.now)
         return [
             (.notReady, [queue.isDraining ? nil : queue.notReadyReason]), (.closedLedger, node.replicas.warnings),
+            (.damagedData, [actors.scrubber.onLoop { $0.warning }]),
             (.rejectedReplica, queue.replication.rejectionWarnings),
             (.fullTable, TableReport(of: queue).warnings(for: node.name)),
             (.missedSchedule, node.schedules.warnings),

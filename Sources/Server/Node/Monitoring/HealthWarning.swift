@@ -9,6 +9,7 @@ struct HealthWarning: Equatable, Sendable {
     enum Kind: String, CaseIterable, Sendable {
         case notReady = "not_ready"
         case closedLedger = "closed_ledger"
+        case damagedData = "damaged_data"
         case rejectedReplica = "refused_copy"
         case fullTable = "full_table"
         case missedSchedule = "missed_schedule"

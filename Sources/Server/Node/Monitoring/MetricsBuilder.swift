@@ -7,14 +7,13 @@ import ApusViews
 /// Builds this node's Prometheus metrics. A test checks that they match the table in the manual's `Monitoring.md`.
 struct MetricsBuilder: Sendable {
     let node: NodeContext
-    let fullDisks: FullDiskCache
 
     func metrics(from stats: NodeStats) -> [Metric] {
         queueMetrics(stats) + taskMetrics(stats) + clusterMetrics(stats) + nodeMetrics(stats) + tableMetrics(stats)
     }
 
     private func tableMetrics(_ stats: NodeStats) -> [Metric] {
-        let tables = (stats.tables + [fullDisks.tableStats(at: node.now)])
+        let tables = (stats.tables + [node.fullDisks.tableStats(at: node.now)])
             .sorted { $0.name < $1.name }
         func perTableMetric(name: String, kind: Metric.Kind, help: String, value: (TableStats) -> Double)
             -> Metric
@@ -211,6 +210,9 @@ struct MetricsBuilder: Sendable {
                 "apus_ledgers_lost",
                 "Ledgers (task partitions) lost with their unfinished tasks since this process started.",
                 Double(stats.counted.lostLedgers)),
+            .counter(
+                "apus_data_repairs_total", "Times that this process found and repaired damage in its data directory.",
+                stats.counted.dataRepairs),
             .histogram(
                 "apus_replication_seconds", "Time from sending entries to a replica until it acknowledges them.",
                 stats.counted.replication),

@@ -18,6 +18,7 @@ final class NodeMeters: Sendable {
         var failovers: UInt64 = 0
         var recovered: UInt64 = 0
         var lostLedgers: UInt64 = 0
+        var dataRepairs: UInt64 = 0
         var suspicions: UInt64 = 0
         /// The time from sending entries to a backup replica until they are durable there.
         var replication = Histogram(bounds: Limits.diskLatencyBuckets)

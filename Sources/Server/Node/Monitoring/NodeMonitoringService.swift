@@ -8,13 +8,12 @@ import ApusViews
 /// request collects the current state from all nodes.
 struct NodeMonitoringService: MonitoringService {
     let node: NodeContext
-    let fullDisks: FullDiskCache
 
     private var blockerFinder: BlockerFinder { BlockerFinder(node: node) }
     private var components: NodeComponents { node.components }
     private var deadLetterService: NodeDeadLetterService { NodeDeadLetterService(node: node) }
     private var fanOut: ClusterFanOut { ClusterFanOut(node: node) }
-    private var metricsBuilder: MetricsBuilder { MetricsBuilder(node: node, fullDisks: fullDisks) }
+    private var metricsBuilder: MetricsBuilder { MetricsBuilder(node: node) }
     private var reportBuilder: ClusterReportBuilder { ClusterReportBuilder(node: node) }
     private var typeService: NodeTaskTypeService { NodeTaskTypeService(node: node) }
     private var waitReasons: WaitReasonResolver { WaitReasonResolver(node: node) }
@@ -113,9 +112,9 @@ struct NodeMonitoringService: MonitoringService {
                 name: $0.id.name, state: node.memberState(of: $0, in: view), generation: $0.id.generation,
                 http: $0.profile.http)
         }
-        let absent = (view?.members ?? []).filter { member in !known.contains { $0.name == member.id.name } }.map {
+        let absent = node.membersUnknownToGossip(records, in: view).map {
             ClusterLiveStats.Member(
-                name: $0.id.name, state: .absent, generation: $0.id.generation, http: $0.profile.http)
+                name: $0.id.name, state: $0.state, generation: $0.id.generation, http: $0.profile.http)
         }
         return (known + absent).sorted { $0.name < $1.name }
     }
@@ -128,6 +127,7 @@ extension NodeContext {
         switch record.state {
         case .alive: view?.member(record.id) != nil ? .alive : .joining
         case .suspect: .suspect
+        case .dead where missingMembers(of: view).contains { $0.id.name == record.id.name }: .dead
         case .dead:
             // Report a dead node as `left` if it is out of the view and not expected to return: it has been dead for a
             // long time, it died before this process started, or an operator declared it gone.
@@ -137,6 +137,24 @@ extension NodeContext {
                 ? .left : .dead
         case .left: .left
         }
+    }
+
+    /// Returns the nodes that the view lists as members or as missing, but that gossip has not reported. A new process
+    /// learns of live nodes one by one, and may never learn of nodes that were already down.
+    func membersUnknownToGossip(_ records: [MemberRecord], in view: View?) -> [(
+        id: NodeID, profile: MemberProfile, state: ClusterReport.MemberState, since: Timestamp
+    )] {
+        let known = Set(records.map(\.id.name))
+        return (view?.members ?? []).filter { !known.contains($0.id.name) }.map {
+            ($0.id, $0.profile, .absent, timestamp)
+        }
+            + missingMembers(of: view).filter { !known.contains($0.id.name) }.map {
+                ($0.id, $0.profile, .dead, $0.since)
+            }
+    }
+
+    private func missingMembers(of view: View?) -> [MissingMembers.Entry] {
+        view?.missing.unexpiredMembers(at: timestamp).filter { !isMarkedPermanentlyGone($0.id) } ?? []
     }
 }
 
@@ -149,7 +167,4 @@ extension Limits {
     /// How long a live statistics request waits for each node. The timeout is short because the next request follows
     /// soon.
     static let liveStatsTimeout = Duration.milliseconds(200)
-    /// How long after its death a node is still expected to return. A restart or a machine replacement normally takes
-    /// less time.
-    static let deadNodeGracePeriod = Duration.seconds(600)
 }

@@ -113,7 +113,11 @@ actor OwnedQueue {
                     ledger: $0.id, term: $0.term, backups: $0.backups, isHome: $0.founder == me,
                     retainsOutcomes: remembered.contains($0.id),
                     fencedUntil: node.fence.fencingDeadline(ofLedger: $0.id),
-                    shards: view.shards(of: $0.id), moves: view.shardMoves(from: $0.id))
+                    shards: view.shards(of: $0.id), moves: view.shardMoves(from: $0.id),
+                    // Other nodes keep unlisted replicas only while a ledger has too few. A cluster that has only ever
+                    // had one ledger has only ever had one node.
+                    mayLackEntries: !node.replicas.verification.isVerified($0.id) && $0.term > .first
+                        && $0.replicas.count < Int(view.settings.copies) && view.nextLedger > LedgerID(2))
             }
         let newFailovers = owner.install(
             viewNumber: view.number, roles: roles, members: Set(view.members.map(\.id)),

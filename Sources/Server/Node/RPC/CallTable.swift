@@ -31,7 +31,7 @@ enum CallTable {
 
     static let rows: [Row] = [
         // Ledger replication.
-        Row(.appendEntries), Row(.copyLedger), Row(.offerEntries), Row(.replicaPositions), Row(.transferKeys),
+        Row(.appendEntries), Row(.copyLedger), Row(.offerEntries), Row(.replicaReport), Row(.transferKeys),
         // Requests to task owners.
         Row(.lookup), Row(.list), Row(.deadLetterGroups), Row(.inspect), Row(.cancel), Row(.cancelAll),
         Row(.changeTask), Row(.changeDeadLetters),

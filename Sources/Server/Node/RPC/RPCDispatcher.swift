@@ -102,7 +102,7 @@ final class RPCDispatcher: PeerDelegate {
             to: peer)
         components.workerRequests.onLoop { $0.sendTypes(to: peer) }
         node.fence.requestPermitIfInvalid()
-        node.views.planNextViewIfNeeded()
+        node.views.handleLinkOpened()
         components.slots.onLoop { $0.refreshStealVictims() }
         components.queue.onLoop { $0.scheduleTurn() }
     }

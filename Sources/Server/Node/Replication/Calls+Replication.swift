@@ -30,12 +30,13 @@ extension Call {
         }
     }
 
-    /// Returns the log positions of the receiving node's replicas, which the voters compare before a failover.
-    static var replicaPositions: Call<[LedgerID], [ReplicaPosition]> {
+    /// Returns the receiving node's state of some ledgers. The voters compare the log positions before a failover, and
+    /// an unlisted replica asks the primary before it is deleted.
+    static var replicaReport: Call<[LedgerID], ReplicaReport> {
         .init(
             .positions, from: .members, .array(of: .ledgerID, upTo: Limits.ledgers, fieldName: "ledgers"),
-            .array(of: .replicaPosition, upTo: Limits.ledgers, fieldName: "positions"), in: \.replicas
-        ) { replicas, ledgers, _ in replicas.logPositions(of: ledgers) }
+            .replicaReport, in: \.replicas
+        ) { replicas, ledgers, caller in replicas.report(on: ledgers, for: caller.name) }
     }
 
     /// Transfers idempotency keys to the ledger that has become responsible for them. The reply is true once that
@@ -56,19 +57,7 @@ extension Codec {
     static var offerRequest: Codec<OfferRequest> { .init({ $0.writeOfferRequest($1) }, { try $0.readOfferRequest() }) }
     static var ledgerID: Codec<LedgerID> { .init({ $0.writeLedgerID($1) }, { try $0.readLedgerID() }) }
     static var keyShipment: Codec<KeyShipment> { .init({ $0.writeKeyShipment($1) }, { try $0.readKeyShipment() }) }
-
-    static var replicaPosition: Codec<ReplicaPosition> {
-        .init(
-            { writer, position in
-                writer.writeLedgerID(position.ledger)
-                writer.writeStoreHolder(position.replica)
-                writer.writeUInt64(position.term.rawValue)
-                writer.writeUInt64(position.sequence)
-            },
-            {
-                ReplicaPosition(
-                    ledger: try $0.readLedgerID(), replica: try $0.readStoreHolder(), term: Term(try $0.readUInt64()),
-                    sequence: try $0.readUInt64())
-            })
+    static var replicaReport: Codec<ReplicaReport> {
+        .init({ $0.writeReplicaReport($1) }, { try $0.readReplicaReport() })
     }
 }

@@ -7,24 +7,38 @@ import ApusViews
 /// but that may hold the only copy of some tasks. This node sends all tasks of such a replica to the existing ledgers,
 /// and drops the replica only after those ledgers have committed the tasks.
 ///
-/// A replica becomes orphaned in two cases:
+/// A replica becomes orphaned in three cases:
 /// - The cluster abandoned the ledger, because all replicas that the view listed were lost. This node's replica had
 ///   been removed from the view earlier, and is now the only copy left.
-/// - Some nodes forced a new view without a quorum, and may have missed the cluster's latest decisions. Those nodes
-///   either continued the ledger from their own replica, or did not know that the ledger existed.
+/// - An operator forced a new view on nodes that may have missed the cluster's latest decisions. Those nodes either
+///   continued the ledger from their own replica, or did not know that the ledger existed.
+/// - The only listed replica lost data while its node was down, including entries that this replica has (`LedgerGap`).
 ///
 /// Two nodes may send the same tasks. This is harmless, because a ledger skips the tasks that it has or once had.
 extension Replicas {
     func startRecoveringOrphanedReplicas(in view: View) {
         for id in replicas.keys.sorted() where orphans[id] == nil && isReplicaOrphaned(id, in: view) {
-            guard let tasks = replicas[id]?.copy.state.tasks, !tasks.isEmpty else { continue }
-            node.logger.warning(
-                "recovering tasks from a local replica that the cluster no longer tracks",
-                metadata: ["ledger": "\(id)", "tasks": "\(tasks.count)"])
-            orphans[id] = OrphanedCopy()
-            // Start each recovery in its own event loop step, because there may be many replicas to recover.
-            node.scheduler.execute { [self] in sendNextPart(ofOrphanedReplica: id) }
+            if replicas[id]?.copy.state.tasks.isEmpty == false { startRecovery(ofOrphanedReplica: id) }
         }
+    }
+
+    /// Starts to recover the replica's tasks if it has committed entries that the primary of `term` lacks, according to
+    /// the gaps in that primary's log. Returns whether it did.
+    func startRecoveryIfEntriesAreMissing(of id: LedgerID, at gaps: [LedgerGap], inTerm term: Term) -> Bool {
+        guard !gaps.isEmpty, let copy = replicas[id]?.copy, lastReconciledTerm(of: copy) < term,
+            copy.hasCommittedEntries(missingAt: gaps)
+        else { return false }
+        startRecovery(ofOrphanedReplica: id)
+        return true
+    }
+
+    private func startRecovery(ofOrphanedReplica id: LedgerID) {
+        node.logger.warning(
+            "recovering tasks from a local replica that the cluster no longer tracks",
+            metadata: ["ledger": "\(id)", "tasks": "\(replicas[id]?.copy.state.tasks.count ?? 0)"])
+        orphans[id] = OrphanedCopy()
+        // Start each recovery in its own event loop step, because there may be many replicas to recover.
+        node.scheduler.execute { [self] in sendNextPart(ofOrphanedReplica: id) }
     }
 
     /// Returns whether the task is in a local replica that no view lists, and whose tasks are being moved to other
@@ -143,13 +157,11 @@ extension Replicas {
     }
 
     /// Ends the recovery of an orphaned replica (one that the view does not list) after other ledgers have stored all
-    /// of its tasks. Drops the replica, unless the ledger's primary may still count it as a copy.
+    /// of its tasks. Drops the replica if its ledger no longer exists.
     private func finishRecovery(ofOrphanedReplica id: LedgerID) {
         orphans[id] = nil
         pendingOffers.remove(id)
-        guard let view, let ledger = view.ledger(id), mayPrimaryNeedReplica(of: ledger, in: view) else {
-            return dropReplica(id)
-        }
+        guard let ledger = view?.ledger(id) else { return dropReplica(id) }
         reconciled[id] = ledger.term
     }
 

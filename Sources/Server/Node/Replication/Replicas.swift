@@ -2,6 +2,7 @@ import ApusPeers
 import ApusPrimitives
 import ApusTaskLedger
 import ApusViews
+import ApusWire
 
 /// Manages the backup replicas of ledgers that this node stores. These include the local copies of ledgers for which
 /// this node used to be the primary.
@@ -28,6 +29,9 @@ final class Replicas: @unchecked Sendable {
     /// sends a full copy. See `StoredJournal`.
     private var closed: [LedgerID: StoredLedgers.Unreadable]  // Bound: at most one entry per ledger in the journal.
     private(set) var view: View?
+    private(set) var verification = ReplicaVerification()
+    /// The number of requests that each replica has handled.
+    private(set) var requestCounts: [LedgerID: UInt64] = [:]  // Bound: at most one entry per key of `replicas`.
     /// For each ledger whose full copy is being received, the arrival time of the latest part.
     private var receivedAt: [LedgerID: Instant] = [:]  // Bound: at most one entry per key of `replicas`.
 
@@ -80,10 +84,13 @@ final class Replicas: @unchecked Sendable {
 
     /// Appends entries to a replica, and calls `reply` once the acknowledged state is durable.
     func handle(_ request: AppendRequest, _ reply: @escaping @Sendable (ReplicaReply) -> Void) {
-        guard mayAcceptPrimaryRequest(request.ledger, in: request.term) else { return }
+        guard mayAcceptPrimaryRequest(request.ledger, in: request.term),
+            !startRecoveryIfEntriesAreMissing(of: request.ledger, at: request.gaps, inTerm: request.term)
+        else { return }
         let response = applyPrimaryRequest(toReplica: request.ledger, term: request.term) {
             $0.handle(request, into: &$1)
         }
+        verification.recordReply(response, to: request)
         if case .held = response { markReplicaInSync(request.ledger, in: request.term) }
         replyWhenDurable(response, reply)
     }
@@ -94,7 +101,10 @@ final class Replicas: @unchecked Sendable {
         let response = applyPrimaryRequest(toReplica: request.ledger, term: request.term) {
             $0.handle(request, into: &$1)
         }
-        if case .held = response { markReplicaInSync(request.ledger, in: request.term) }
+        if case .held = response {
+            verification.markVerified(request.ledger)
+            markReplicaInSync(request.ledger, in: request.term)
+        }
         replyWhenDurable(response, reply)
     }
 
@@ -152,6 +162,7 @@ final class Replicas: @unchecked Sendable {
             replicas[id] = Replica(id: id)
             if let ledger = view?.ledger(id) { replicas[id]?.sealTerms(below: ledger.term, into: &records) }
         }
+        requestCounts[id, default: 0] += 1
         let response = applyRequest(&replicas[id, default: Replica(id: id)], &records)
         for record in records { node.history.bufferUntilCommitted(record) { replicas[id]?.copy.state[$0] } }
         node.history.applyCommittedEntries(of: id, upTo: replicas[id]?.copy.committed ?? 0)
@@ -165,6 +176,7 @@ final class Replicas: @unchecked Sendable {
         closed[id] = nil
         pendingOffers.remove(id)
         orphans[id] = nil
+        requestCounts[id] = nil
         guard replicas[id] != nil else { return }
         writeToJournal([.dropped(id)])
         node.history.bufferUntilCommitted(.dropped(id)) { _ in nil }
@@ -198,6 +210,7 @@ final class Replicas: @unchecked Sendable {
     func install(_ view: View) {
         markUnlistedReplicasOrphaned(by: view, after: self.view)
         self.view = view
+        if let member = view.member(node.identity) { verification.install(view, as: member) }
         reconciled = reconciled.filter { view.ledger($0.key) != nil }
         for ledger in view.ledgers where ledger.hasReplica(on: node.name) { reconciled[ledger.id] = ledger.term }
         sealReplicas(withTermsOf: view)
@@ -207,38 +220,12 @@ final class Replicas: @unchecked Sendable {
         }
         // Stop tracking an unreadable replica once the ledger has enough replicas on other nodes.
         closed = closed.filter { id, _ in
-            view.ledger(id).map { mayPrimaryNeedReplica(of: $0, in: view) } ?? (id >= view.nextLedger)
+            view.ledger(id).map { isListedOrSpare($0, in: view) } ?? (id >= view.nextLedger)
         }
         // Send uncommitted entries from the start again, because a new primary may lack the entries that the old
         // primary received.
         offeredUpTo.removeAll()
         for id in pendingOffers.sorted() { sendLogTailToPrimary(of: id) }
-        dropReplicas(notListedIn: view)
-    }
-
-    /// Drops each local replica that `view` does not list, unless it still has entries to send to the primary or the
-    /// primary may need it.
-    private func dropReplicas(notListedIn view: View) {
-        for id in replicas.keys.sorted() where !pendingOffers.contains(id) && orphans[id] == nil {
-            guard let ledger = view.ledger(id), !mayPrimaryNeedReplica(of: ledger, in: view) else { continue }
-            dropReplica(id)
-        }
-    }
-
-    /// Returns whether the ledger's primary counts the local replica as a copy, or may soon do so.
-    func mayPrimaryNeedReplica(of ledger: LedgerAssignment, in view: View) -> Bool {
-        if ledger.hasReplica(on: node.name) || shouldKeepSpareReplica(of: ledger, in: view) { return true }
-        // The local replica may be a learner, which is still catching up and is therefore not listed in the view. Keep
-        // the replica if it follows a primary of the view's term or a later term, because that primary may rely on the
-        // replica's acknowledgements.
-        return replicas[ledger.id].map { $0.followedTerm >= ledger.term } ?? false
-    }
-
-    /// Returns whether to keep a local replica that the view does not list. The replica is kept while its ledger has
-    /// too few replicas. It may soon be the ledger's last copy, and it could catch up quickly if the view lists it
-    /// again.
-    private func shouldKeepSpareReplica(of ledger: LedgerAssignment, in view: View) -> Bool {
-        ledger.replicas.count < Int(view.settings.copies)
     }
 
     /// Removes and returns the local replica of a ledger, because this node is becoming that ledger's primary. Returns
@@ -246,6 +233,8 @@ final class Replicas: @unchecked Sendable {
     func takeReplicaForPromotion(of id: LedgerID) -> LedgerCopy {
         pendingOffers.remove(id)
         orphans[id] = nil
+        requestCounts[id] = nil
+        verification.markVerified(id)
         return replicas.removeValue(forKey: id)?.copy ?? LedgerCopy(id: id)
     }
 
@@ -271,7 +260,10 @@ final class Replicas: @unchecked Sendable {
             return
         }
         let tail = replica.uncommittedEntries(after: offeredUpTo[id] ?? 0)
-        guard let lastSentSequence = tail.entries.last?.position.sequence else { return finishSendingLogTail(of: id) }
+        guard let lastSentSequence = tail.entries.last?.position.sequence else {
+            pendingOffers.remove(id)
+            return
+        }
         guard let primary = node.links.peers[ledger.primary.name] else { return retrySendingLogTail(of: id) }
         let request = OfferRequest(ledger: id, tail: tail.entries)
         node.rpc.call(.offerEntries, request, at: primary, within: .seconds(2)) { [self] result in
@@ -287,17 +279,10 @@ final class Replicas: @unchecked Sendable {
         guard pendingOffers.contains(id) else { return }
         guard case .success(true) = result else { return retrySendingLogTail(of: id) }
         if isLastPart {
-            finishSendingLogTail(of: id)
+            pendingOffers.remove(id)
         } else {
             offeredUpTo[id] = lastSentSequence
             sendLogTailToPrimary(of: id)
-        }
-    }
-
-    private func finishSendingLogTail(of id: LedgerID) {
-        pendingOffers.remove(id)
-        guard let view, let ledger = view.ledger(id), shouldKeepSpareReplica(of: ledger, in: view) else {
-            return dropReplica(id)
         }
     }
 
@@ -307,12 +292,24 @@ final class Replicas: @unchecked Sendable {
         }
     }
 
-    /// Returns the log positions of the local replicas, which a failover uses to choose the new primary.
-    func logPositions(of ledgers: [LedgerID]) -> [ReplicaPosition] {
-        let me = StoreHolder(name: node.name, store: node.profile.store)
-        return ledgers.compactMap { id in
-            guard let copy = replicas[id]?.copy else { return nil }
-            return ReplicaPosition(ledger: id, replica: me, term: copy.last.term, sequence: copy.last.sequence)
+    /// Returns this node's state of the ledgers, whether it is their primary or holds a replica.
+    func report(on ledgers: [LedgerID], for caller: NodeName) -> ReplicaReport {
+        node.components.queue.onLoop { queue in
+            var report = ReplicaReport(positions: [], primaries: [])
+            for id in ledgers {
+                let owned = queue.owner.ledgerCopy(of: id)
+                let last = (owned ?? replicas[id]?.copy)?.last ?? .start
+                report.positions.append(
+                    ReplicaPosition(
+                        ledger: id, replica: StoreHolder(name: node.name, store: node.profile.store), term: last.term,
+                        sequence: last.sequence, isVerified: verification.isVerified(id) && closed[id] == nil))
+                guard let owned, let term = queue.owner.term(of: id) else { continue }
+                report.primaries?.append(
+                    ReplicaReport.Primary(
+                        ledger: id, term: term, isCallerFollower: queue.owner.isReplicating(id, to: caller),
+                        gaps: owned.gaps))
+            }
+            return report
         }
     }
 }

@@ -40,7 +40,7 @@ final class LedgerWriter: @unchecked Sendable {
             write([.opened])
             await withCheckedContinuation { continuation in journal.whenDurable { _ in continuation.resume() } }
         }
-        runMaintenance()
+        scheduleMaintenance()
     }
 
     /// Closes the journal. On return, all records are durable unless the journal has failed.
@@ -77,6 +77,8 @@ final class LedgerWriter: @unchecked Sendable {
             node.ignore(
                 "cannot record a system clock change in the journal (\(error))", at: .journalDates,
                 effect: "task ages may be wrong after a restart")
+        case .damaged(let damage):
+            node.components.scrubber.onLoop { $0.recordRepair(of: damage, by: "is rewriting its journal from memory") }
         case .snapshotEnded(let superseded):
             node.logger.debug("snapshot written", metadata: ["superseded": "\(superseded)"])
         }
@@ -159,7 +161,13 @@ final class LedgerWriter: @unchecked Sendable {
     private func runMaintenance() {
         guard !isClosed else { return }
         journal.recordWallClockAdjustmentIfNeeded()
+        node.replicas.releaseUnlistedReplicas()
+        node.components.scrubber.onLoop { $0.continueScrubbing() }
         if snapshot == nil, isSnapshotDue() { beginSnapshot() }
+        scheduleMaintenance()
+    }
+
+    private func scheduleMaintenance() {
         let due = node.now + Limits.snapshotInterval
         maintenanceTimer = node.scheduler.schedule(after: Limits.snapshotInterval) { [self] in
             node.meters.onLoop.delays.add(max(.zero, node.now - due))

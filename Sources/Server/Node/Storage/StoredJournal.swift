@@ -89,27 +89,6 @@ extension StoredNode {
         try Journal.replayReadOnly(volume, identity: owner) { try stored.replay($0) }
         return stored.ledgers.unreadableLedgers
     }
-
-    /// Marks journal records to be skipped at the next start.
-    ///
-    /// Skipping records leaves this node's replicas incomplete, and other nodes may hold the missing data. The node's
-    /// data store therefore gets a new ID, so that the cluster stops counting these replicas. Tasks that exist only in
-    /// these replicas are later sent to the cluster's existing ledgers.
-    package static func markRecordsSkipped(
-        _ records: [StoredLedgers.Unreadable], in volume: any Volume, storeIDSeed: UInt64
-    )
-        throws
-    {
-        guard let bytes = try volume.read(identityFile, upTo: Limits.identityBytes) else { return }
-        var identity = try DiskIdentity(fileBytes: bytes)
-        identity.journal = identity.journal ?? identity.store
-        var random = SeededGenerator(seed: storeIDSeed)
-        identity.store = StoreID(random.next())
-        // Write the new store ID before the list of skipped records. Otherwise, a crash between the two writes could
-        // leave an incomplete replica that the cluster still counts under the old store ID.
-        try volume.replaceBlocking(identityFile, with: identity.fileBytes())
-        try StoredJournal.markRecordsSkipped(records, in: volume)
-    }
 }
 
 extension Limits {

@@ -11,11 +11,10 @@ import ApusViews
 /// (`SubmissionForwarder`).
 struct NodeSubmissionService: SubmissionService {
     let node: NodeContext
-    let fullDisks: FullDiskCache
 
     private var components: NodeComponents { node.components }
     private var dependencyResolver: DependencyResolver { DependencyResolver(node: node) }
-    private var forwarder: SubmissionForwarder { SubmissionForwarder(node: node, fullDisks: fullDisks) }
+    private var forwarder: SubmissionForwarder { SubmissionForwarder(node: node) }
     private var keyRouter: KeyedSubmissionRouter { KeyedSubmissionRouter(node: node) }
     private var settingsService: NodeSettingsService { NodeSettingsService(node: node) }
     private var typeService: NodeTaskTypeService { NodeTaskTypeService(node: node) }

@@ -10,7 +10,6 @@ import ApusViews
 /// may have accepted the task, no other member is tried, and the client gets 504 with the task's ID.
 struct SubmissionForwarder: Sendable {
     let node: NodeContext
-    let fullDisks: FullDiskCache
 
     private var components: NodeComponents { node.components }
 
@@ -60,7 +59,7 @@ struct SubmissionForwarder: Sendable {
         var outcomes: [SubmissionOutcome] = []
         var tries = 0
         for target in await forwardingTargets() where tries < Limits.forwardAttempts {
-            if let directory = fullDisks.fullDataDirectory(of: target.id.name, at: node.now) {
+            if let directory = node.fullDisks.fullDataDirectory(of: target.id.name, at: node.now) {
                 rejection = rejection.combined(with: .diskFull([FullDisk(node: target.id.name, directory: directory)]))
                 continue
             }
@@ -85,7 +84,7 @@ struct SubmissionForwarder: Sendable {
                     isFirst = false
                     portion = portion.prefix(fitting)
                 case .diskFull(let directory):
-                    fullDisks.recordFullDisk(directory: directory, of: target.id.name, at: node.now)
+                    node.fullDisks.recordFullDisk(directory: directory, of: target.id.name, at: node.now)
                     rejection = rejection.combined(
                         with: .diskFull([FullDisk(node: target.id.name, directory: directory)]))
                     break forwarding

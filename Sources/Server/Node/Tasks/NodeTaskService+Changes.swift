@@ -13,10 +13,21 @@ extension NodeTaskService {
         let task = try await finder.findTask(id, wait: .zero).requireSnapshot()
         guard !task.status.isFinal else { return .finished(task) }
         let owner = task.owner ?? node.name
-        guard case .success(let reply) = await node.rpc.call(.cancel, id, at: owner, within: .seconds(5)) else {
-            throw .unavailable("the task's owner, \(owner), did not respond; the task may have been cancelled")
+        let reply: CancelReply
+        switch await node.rpc.call(.cancel, id, at: owner, within: .seconds(5)) {
+        case .success(let received): reply = received
+        case .failure(let error) where error.mayHaveArrived:
+            throw .unconfirmed("the task's owner, \(owner), did not respond in time; the task may have been cancelled")
+        case .failure(let error):
+            throw .unavailable("cannot reach the task's owner, \(owner) (\(error.explanation)); nothing was changed")
         }
-        guard let record = reply.record else { throw .unavailable("the task is moving to another node; try again") }
+        guard let record = reply.record else {
+            // The owner has written the cancellation, so the next primary may commit it even if this owner could not.
+            if reply.decision == .cancelled || reply.decision == .requested {
+                throw .unconfirmed("\(owner) has not confirmed the cancellation; the task may have been cancelled")
+            }
+            throw .unavailable("the task is moving to another node; try again")
+        }
         let snapshot = TaskSnapshot(
             record, owner: owner, in: node.view, at: node.now, timestamp: node.timestamp)
         switch reply.decision {
@@ -60,8 +71,11 @@ extension NodeTaskService {
             // The retry succeeded, but removed this task. Another step had added this task to the workflow, and the
             // retry undid that step.
             case .done where task.spec.addedBy != nil && change.newPayloads != nil: return .applied(task)
+            // An owner that could not commit the change sends no record, so a record proves that it changed nothing.
+            case .unsettled where snapshot != nil:
+                throw .unavailable("\(owner) cannot change the task yet, so nothing was changed; try again")
             case .done, .unsettled:
-                throw .unavailable(
+                throw .unconfirmed(
                     "\(owner) has not confirmed the change; check the task, and try again if it is unchanged")
             // The lookup above found the task on this owner, but the owner no longer has it. The task must be moving to
             // another node.

@@ -47,14 +47,17 @@ public struct RecoveryReport: Sendable, Hashable {
     public var lostLedgers: [Ledger]
     /// The ledgers that survive a forced recovery.
     public var survivingLedgers: [Ledger]
+    /// The surviving ledgers that are unavailable until an absent replica returns or an operator forces a recovery.
+    public var waitingLedgers: [Ledger]
     /// Whether the cluster has lost its quorum and needs a forced recovery. If false, `forceRecovery` is rejected
     /// unless `abandoningLedgers` is set.
     public var isNeeded: Bool
 
     public init(
         respondingNode: NodeName, viewNumber: UInt64, voters: Int, majority: Int, missingVoters: [MissingVoter],
-        lostLedgers: [Ledger], survivingLedgers: [Ledger], isNeeded: Bool
+        lostLedgers: [Ledger], survivingLedgers: [Ledger], waitingLedgers: [Ledger] = [], isNeeded: Bool
     ) {
+        self.waitingLedgers = waitingLedgers
         self.respondingNode = respondingNode
         self.viewNumber = viewNumber
         self.voters = voters

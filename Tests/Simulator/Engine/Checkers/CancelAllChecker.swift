@@ -14,9 +14,7 @@ struct CancelAllChecker {
     let submissions: Submissions
 
     func violation(after outcome: CancelAllOutcome, isExempt: (TaskID) -> Bool) -> Violation? {
-        guard outcome.missing.isEmpty, submissions.lastBulkRetry == nil,
-            groundTruth.viewSince + .seconds(5) < requestedAt,
-            groundTruth.damagedLedgers.isEmpty
+        guard outcome.missing.isEmpty, submissions.lastBulkRetry == nil
         else { return nil }
         for node in world.nodes where node.isUp && !groundTruth.wasAffectedByFault(node.index, since: requestedAt) {
             let open = StepMeter.withoutCounting {

@@ -46,16 +46,18 @@ final class ClusterInspector: @unchecked Sendable {
     /// Inspects every running node, and returns the first violation.
     func inspectAllNodes() -> Violation? {
         groundTruth.trackNewNodes()
+        if let violation = groundTruth.recordStoredViews() { return violation }
         for node in world.nodes {
             guard let (identity, profile) = node.inspect({ ($0.identity, $0.profile) }) else { continue }
-            groundTruth.machines[node.index].identity = identity
-            groundTruth.machines[node.index].profile = profile
+            if let violation = groundTruth.recordProcess(identity, profile: profile, onNode: node.index) {
+                return violation
+            }
         }
         // Inspect the views first, because the newest view determines which replicas must be complete.
         for node in world.nodes {
             guard let view = node.inspect({ $0.view }) ?? nil else { continue }
             groundTruth.machines[node.index].installedView = view
-            featureLevel = max(featureLevel, view.settings.featureLevel)
+            featureLevel = max(featureLevel, view.settings.featureLevel, groundTruth.view?.settings.featureLevel ?? 0)
             if viewNumbers[node.index] != view.number {
                 viewNumbers[node.index] = view.number
                 groundTruth.machines[node.index].installedAt = world.now
@@ -121,7 +123,7 @@ final class ClusterInspector: @unchecked Sendable {
             }
             if let violation = checkNewTasksMatchSubmissions(in: served.copy) { return violation }
             if let assignment = groundTruth.view?.ledger(id), assignment.term == served.term,
-                let violation = checkReplicaIsComplete(served.copy, onNode: node, core: core)
+                let violation = checkReplicaIsComplete(served.copy, onNode: node, core: core, isPrimary: true)
             {
                 return violation
             }
@@ -181,7 +183,9 @@ final class ClusterInspector: @unchecked Sendable {
 
     private func inspectBackupReplicas(of core: NodeCore, onNode node: Int) -> Violation? {
         for copy in core.copies {
-            if let violation = checkReplicaIsComplete(copy, onNode: node, core: core) { return violation }
+            if let violation = checkReplicaIsComplete(copy, onNode: node, core: core, isPrimary: false) {
+                return violation
+            }
             // Skip ledgers that have lost data, because their replicas may have different entries at the same log
             // position.
             if groundTruth.exemptLedgers[copy.id] == nil, let problem = countChecker.countMismatch(in: copy) {
@@ -212,18 +216,17 @@ final class ClusterInspector: @unchecked Sendable {
         }
         if let problem = history.appendCommittedEntries(of: served, onNode: node) { return problem }
         // Check that no entry in a newer format was committed before a view raised the cluster's feature level to allow
-        // that format. Skip the check after a disk fault, because the only node with that view may have exited before
-        // it was inspected.
-        guard let place = history.firstExtendedEntry, featureLevel < Limits.waitsFeatureLevel,
-            !world.nodes.indices.contains(where: { groundTruth.mayExitOnDiskFault($0, since: .zero) })
-        else { return nil }
+        // that format.
+        guard let place = history.firstExtendedEntry, featureLevel < Limits.waitsFeatureLevel else { return nil }
         return (.unreadable, "\(id) committed \(place) before any view raised the feature level")
     }
 
     private var appliedExemptions: [LedgerID: Instant] = [:]
 
     /// Checks that a replica listed in the newest view holds every committed entry (rule R2).
-    private func checkReplicaIsComplete(_ copy: LedgerCopy, onNode node: Int, core: NodeCore) -> Violation? {
+    private func checkReplicaIsComplete(_ copy: LedgerCopy, onNode node: Int, core: NodeCore, isPrimary: Bool)
+        -> Violation?
+    {
         guard let ledger = groundTruth.view?.ledger(copy.id), let history = histories[copy.id],
             ledger.replicas.contains(StoreHolder(name: world.nodes[node].name, store: core.profile.store))
         else { return nil }
@@ -242,7 +245,8 @@ final class ClusterInspector: @unchecked Sendable {
             return nil
         case nil: return nil
         case false?:
-            guard !groundTruth.machines[node].damagedLedgers.contains(copy.id),
+            // A damaged replica may be incomplete, but must not be the primary.
+            guard isPrimary || groundTruth.machines[node].damagedLedgers[copy.id] == nil,
                 groundTruth.exemptLedgers[copy.id] == nil
             else { return nil }
             return Violation(
@@ -319,7 +323,7 @@ final class ClusterInspector: @unchecked Sendable {
     /// ledger counts, because the shard that stores the key may have moved between ledgers.
     func isIdempotencyKeyExempt(of id: TaskID, sentAt: Instant?) -> Bool {
         isExemptFromChecks(id, sentAt: sentAt)
-            || (Array(groundTruth.exemptLedgers.values) + Array(groundTruth.damagedLedgers.values)).contains { at in
+            || groundTruth.exemptLedgers.values.contains { at in
                 sentAt.map { $0 <= at + .seconds(1) } ?? true
             }
     }

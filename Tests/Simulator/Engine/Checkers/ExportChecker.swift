@@ -65,8 +65,7 @@ final class ExportChecker: @unchecked Sendable {
     func firstViolation() -> Violation? {
         let world = groundTruth.world
         let views = world.nodes.compactMap { $0.inspect { $0.view } ?? nil } + [groundTruth.view].compactMap(\.self)
-        guard groundTruth.damagedLedgers.isEmpty, groundTruth.exemptLedgers.isEmpty,
-            groundTruth.machines.allSatisfy(\.damagedLedgers.isEmpty),
+        guard groundTruth.exemptLedgers.isEmpty,
             let newest = views.max(by: { $0.number < $1.number }), newest.number < Limits.minimumForcedLead,
             views.allSatisfy({ $0.cluster == newest.cluster })
         else { return nil }

@@ -277,11 +277,6 @@ final class HandlerRunChecker: @unchecked Sendable {
         {
             return .suspicion
         }
-        if let ledger = inspector.ledger(containing: run.task) {
-            if let damagedAt = groundTruth.damagedLedgers[ledger], damagedAt > since - .seconds(10) {
-                return .destroyed
-            }
-        }
         // A cancelled handler does not count as completed, whatever work it did.
         if run.end == .cancelled { return .interrupted }
         return plan.options["loss"] > 0 || run.worker != nil && !groundTruth.isNetworkReliable

@@ -18,11 +18,7 @@ struct ListChecker {
         if listed.count < page.tasks.count {
             return Violation(.falseList, "node \(node) listed a task twice", at: world.now)
         }
-        guard page.missing.isEmpty, page.next == nil, submissions.lastBulkRetry == nil,
-            groundTruth.damagedLedgers.isEmpty
-        else {
-            return nil
-        }
+        guard page.missing.isEmpty, page.next == nil, submissions.lastBulkRetry == nil else { return nil }
         for node in world.nodes where node.isUp && !groundTruth.wasAffectedByFault(node.index, since: requestedAt) {
             let open = StepMeter.withoutCounting {
                 node.inspect { core in

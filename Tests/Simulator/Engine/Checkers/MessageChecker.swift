@@ -55,7 +55,7 @@ final class MessageChecker: @unchecked Sendable {
     var deadLetterCount: Int { deadLetters.count }
 
     var firstViolation: Violation? {
-        allowsDataLoss || !groundTruth.exemptLedgers.isEmpty || !groundTruth.damagedLedgers.isEmpty ? nil : violation
+        allowsDataLoss || !groundTruth.exemptLedgers.isEmpty ? nil : violation
     }
 
     private var now: Instant { groundTruth.world.now }

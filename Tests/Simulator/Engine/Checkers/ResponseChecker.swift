@@ -329,7 +329,7 @@ final class ResponseChecker: @unchecked Sendable {
             }
             // Tolerate a missing task after a recent view change or data loss. A new view may have removed this replica
             // between the commit and the response, or the node may have lost its disk.
-            guard hasTask == false, !isLate, !isExemptFromChecks(task.id), groundTruth.damagedLedgers.isEmpty,
+            guard hasTask == false, !isLate, !isExemptFromChecks(task.id),
                 world.now - groundTruth.viewSince > .seconds(1), !groundTruth.hasRecentDataLoss(onNodeNamed: name)
             else { continue }
             // A view that removes this replica may have been installed since the last inspection.
@@ -349,7 +349,7 @@ final class ResponseChecker: @unchecked Sendable {
     /// Only the last step is checked, because the steps are replicated in order.
     private func checkAddedStepsAreReplicated(_ addition: Observations.Addition) -> Violation? {
         guard let id = addition.ids.last, let ledger = inspector.ledger(containing: addition.workflow),
-            let assignment = groundTruth.view?.ledger(ledger), groundTruth.damagedLedgers.isEmpty,
+            let assignment = groundTruth.view?.ledger(ledger),
             groundTruth.exemptLedgers[ledger] == nil
         else { return nil }
         for replica in assignment.replicas {

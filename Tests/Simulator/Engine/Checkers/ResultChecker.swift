@@ -23,7 +23,7 @@ struct ResultChecker {
                 let disk = world.nodes[index].disk
                 if world.nodes[index].hasIntactResult(result, detached) {
                     intact.append(holder)
-                } else if disk.counters.wipes + disk.counters.flips > 0 || world.settings.sync != .always
+                } else if disk.counters.wipes + disk.counters.damagedFiles > 0 || world.settings.sync != .always
                     || world.nodes.contains(where: { $0.name == holder.name && $0.index != index })
                 {
                     damaged.append(holder)

@@ -125,8 +125,6 @@ extension ScenarioChecker {
     /// failed the task. Returns `.none` for any other event.
     private static func externalResultByteCount(in event: LedgerEvent) -> Int?? {
         switch event {
-        // The cluster itself completes the placeholder step of a workflow that it recovers from a lost ledger.
-        case .completed(_, .inLostLedger, _, let node, _) where node.rawValue == "rescue": .none
         case .completed(_, _, let result, _, _): result.byteCount
         case .failed(_, _, let failure, _, _) where failure.type == SubmittedScenarios.declined: .some(nil)
         default: .none

@@ -55,7 +55,7 @@ struct ScenarioChecker {
     /// Creates the checker. Returns nil if the run cannot be checked, because committed entries may be missing.
     init?(_ clients: ScenarioClients, _ inspector: ClusterInspector, _ responseChecker: ResponseChecker) {
         groundTruth = clients.clients.groundTruth
-        guard !clients.plan.allowsDataLoss, groundTruth.exemptLedgers.isEmpty, groundTruth.damagedLedgers.isEmpty,
+        guard !clients.plan.allowsDataLoss, groundTruth.exemptLedgers.isEmpty,
             inspector.histories.values.allSatisfy(\.isComplete)
         else { return nil }
         world = clients.world
@@ -142,7 +142,7 @@ struct ScenarioChecker {
             parentOutcomes.append((id, parent, outcome))
         case .released: state.isReleased = true
         case .evicted where state.spec.storesValue && state.end?.kind == "completed":
-            guard plan.faults.contains(where: { $0.kind == .clockJump }) else {
+            guard groundTruth.clockError > .seconds(600) else {
                 throw makeViolation(.lost, "the signal or file \(id) was evicted before its lifetime ended")
             }
         case .rescheduled: state.retries += 1

@@ -4,6 +4,8 @@ package enum FaultKind: String, CaseIterable, Sendable {
     case crash
     case powerLoss = "power-loss"
     case killAll = "kill-all"
+    case killMajority = "kill-majority"
+    case longOutage = "long-outage"
     case blackout
     case rollingRestart = "rolling-restart"
     case pause
@@ -15,7 +17,12 @@ package enum FaultKind: String, CaseIterable, Sendable {
     case diskLoss = "disk-loss"
     case tornTail = "torn-tail"
     case bitFlip = "bit-flip"
+    case truncation
+    case zeroedBlock = "zeroed-block"
+    case fileLoss = "file-loss"
+    case oldCopy = "old-copy"
     case bitRot = "bit-rot"
+    case journalRot = "journal-rot"
     case slowDisk = "slow-disk"
     case fullDisk = "full-disk"
     case diskError = "disk-error"
@@ -53,6 +60,9 @@ package enum FaultKind: String, CaseIterable, Sendable {
         case .crash: "a process is killed (kill -9) and restarted"
         case .powerLoss: "a machine loses power; unsynced writes are lost or torn"
         case .killAll: "all processes are killed at once and restarted in random order"
+        case .killMajority:
+            "all processes but one are killed at once; that one may then be killed or paused as they return"
+        case .longOutage: "a process is killed, and restarted minutes later"
         case .blackout: "all machines lose power at once"
         case .rollingRestart: "each process is killed and restarted in turn"
         case .pause: "a process is stopped (SIGSTOP) and later resumed"
@@ -64,7 +74,12 @@ package enum FaultKind: String, CaseIterable, Sendable {
         case .diskLoss: "a machine restarts with an empty disk"
         case .tornTail: "a machine loses power, and a bit of unsynced data is flipped"
         case .bitFlip: "a bit of durable data is flipped while the machine is off"
+        case .truncation: "a file loses its end while the machine is off"
+        case .zeroedBlock: "a part of a file becomes zeros while the machine is off"
+        case .fileLoss: "a file is removed while the machine is off"
+        case .oldCopy: "a data directory is replaced with an older copy of itself"
         case .bitRot: "a bit of a large result is silently flipped"
+        case .journalRot: "a bit of a running node's journal is silently flipped"
         case .slowDisk: "a disk is slow"
         case .fullDisk: "a disk is full"
         case .diskError: "a disk operation fails"
@@ -105,14 +120,15 @@ package enum FaultKind: String, CaseIterable, Sendable {
         case .pause, .isolate: 12
         case .isolateThenRestartOthers: 10
         case .split, .cutLink, .oneWay: 8
-        case .refusing: 6
+        case .refusing, .killMajority, .truncation: 6
         case .killAll, .blackout, .rollingRestart, .leave, .join, .diskLoss, .tornTail, .dropping, .reset, .foreignNode:
             5
         // These kinds have weight 0, because `drawRareFaults` draws them with a separate random generator. That way,
         // they do not change which other faults a seed produces.
         case .machineReplacement, .redisFlushWithNewNode, .intruder: 0
         case .sleep, .bitFlip, .bitRot, .slowDisk, .fullDisk, .diskError, .flapping, .delaying: 4
-        case .duplicating, .reordering, .clockJump, .clockDrift: 3
+        case .zeroedBlock, .fileLoss, .oldCopy, .journalRot: 4
+        case .longOutage, .duplicating, .reordering, .clockJump, .clockDrift: 3
         case .redisDown, .redisEmpty, .redisSlow, .redisFlush, .redisCut: 4
         case .redisReplica, .redisFull, .redisEvicting: 3
         }
@@ -122,7 +138,9 @@ package enum FaultKind: String, CaseIterable, Sendable {
     var durationRange: ClosedRange<Int> {
         switch self {
         case .crash, .powerLoss, .killAll, .blackout, .tornTail: 50...25_000
-        case .diskLoss, .bitFlip: 50...15_000
+        case .killMajority, .oldCopy: 500...30_000
+        case .longOutage: 60_000...200_000
+        case .diskLoss, .bitFlip, .truncation, .zeroedBlock, .fileLoss: 50...15_000
         case .rollingRestart: 2000...40_000
         case .pause, .sleep: 500...15_000
         case .leave: 1000...30_000
@@ -134,7 +152,8 @@ package enum FaultKind: String, CaseIterable, Sendable {
         case .foreignNode: 1000...25_000
         case .flapping: 4000...25_000
         case .dropping, .delaying, .duplicating, .reordering: 1000...25_000
-        case .bitRot, .reset, .intruder, .redisFlush, .redisEvicting, .redisFlushWithNewNode, .clockJump: 1...2
+        case .bitRot, .journalRot, .reset, .intruder, .redisFlush, .redisEvicting, .redisFlushWithNewNode, .clockJump:
+            1...2
         case .clockDrift: 1000...40_000
         case .redisDown, .redisEmpty, .redisSlow, .redisCut, .redisReplica, .redisFull: 300...25_000
         }
@@ -150,8 +169,19 @@ package enum FaultKind: String, CaseIterable, Sendable {
 
     var damagesDisks: Bool {
         switch self {
-        case .powerLoss, .blackout, .tornTail, .diskLoss, .bitFlip: true
-        default: false
+        case .powerLoss, .blackout, .tornTail, .diskLoss, .journalRot: true
+        default: fileDamage != nil
+        }
+    }
+
+    /// The damage that the fault does to a file of a stopped node, or nil if it is another kind of fault.
+    var fileDamage: VirtualDisk.Damage? {
+        switch self {
+        case .bitFlip: .bitFlip
+        case .truncation: .truncation
+        case .zeroedBlock: .zeroedBlock
+        case .fileLoss: .removal
+        default: nil
         }
     }
 
@@ -231,8 +261,9 @@ package struct Fault: Hashable, Sendable {
         case .diskError: text += " of node \(node), after \(amount) operations"
         case .crash, .powerLoss, .pause, .sleep, .diskLoss, .tornTail, .isolate:
             if trigger == .none || targetsFixedNode { text += " node \(node)" }
+        case .killMajority: text += " except node \(node)"
         case .rollingRestart, .leave, .bitFlip, .bitRot, .fullDisk, .redisCut, .foreignNode, .machineReplacement,
-            .intruder:
+            .intruder, .longOutage, .truncation, .zeroedBlock, .fileLoss, .oldCopy, .journalRot:
             text += " node \(node)"
         }
         return text

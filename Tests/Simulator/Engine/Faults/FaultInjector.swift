@@ -1,3 +1,4 @@
+import ApusNodeCore
 import ApusPrimitives
 
 /// Injects the faults of a plan, and heals them afterwards.
@@ -108,7 +109,7 @@ final class FaultInjector: @unchecked Sendable {
         injectedCounts[fault.kind, default: 0] += 1
         eventLog.record(world.now, "fault \(fault.description)" + (fault.trigger == .none ? "" : " (node \(victim))"))
         switch fault.kind {
-        case .crash: takeNodeDown(victim, for: length, fault: fault) { node.crash(.kill) }
+        case .crash, .longOutage: takeNodeDown(victim, for: length, fault: fault) { node.crash(.kill) }
         case .powerLoss: takeNodeDown(victim, for: length, fault: fault) { self.cutPower(toNode: victim, fault: fault) }
         case .tornTail:
             takeNodeDown(victim, for: length, fault: fault) { self.cutPower(toNode: victim, fault: fault) }
@@ -123,6 +124,7 @@ final class FaultInjector: @unchecked Sendable {
                     }
                 }
             }
+        case .killMajority: killAllNodes(except: victim, for: length, fault: fault)
         case .rollingRestart:
             let count = world.nodes.count
             for step in 0..<count {
@@ -139,7 +141,9 @@ final class FaultInjector: @unchecked Sendable {
         case .machineReplacement: replaceMachine(ofNode: victim, for: length, fault: fault)
         case .redisFlushWithNewNode: flushRedisAndAddNode()
         case .diskLoss: wipeDisk(ofNode: victim, downtime: length, fault: fault)
-        case .bitFlip: flipJournalBit(onNode: victim, downtime: length, fault: fault)
+        case .bitFlip, .truncation, .zeroedBlock, .fileLoss: damageFiles(ofNode: victim, downtime: length, fault: fault)
+        case .oldCopy: restoreOldCopy(ofNode: victim, after: length, fault: fault)
+        case .journalRot: corruptJournal(ofRunningNode: victim)
         case .bitRot: corruptResultFile(onNode: victim)
         case .slowDisk, .fullDisk, .diskError: injectDiskFault(onNode: victim, for: length, fault: fault)
         case .split, .isolate, .oneWay, .cutLink, .flapping, .dropping, .delaying, .duplicating, .reordering, .reset,
@@ -177,6 +181,20 @@ final class FaultInjector: @unchecked Sendable {
             groundTruth.recordFaultEnd(onNodes: [node])
             downCounts[node] -= 1
             startNodeIfAllowed(node)
+        }
+    }
+
+    /// Kills all nodes but one. In two cases of three, the survivor is killed or paused just before the others return,
+    /// so that they cannot ask it what it has decided.
+    private func killAllNodes(except survivor: Int, for length: Duration, fault: Fault) {
+        for other in world.nodes.indices where other != survivor {
+            takeNodeDown(other, for: length, fault: fault) { world.nodes[other].crash(.kill) }
+        }
+        guard !fault.amount.isMultiple(of: 3) else { return }
+        scheduleUnlessHealed(after: length * 9 / 10) { [self] in
+            let absence = length / 10 + .milliseconds(Int64(random.drawLogUniform(in: 1000...20_000)))
+            guard fault.amount % 3 == 1 else { return pauseNode(survivor, .stopped, for: absence) }
+            takeNodeDown(survivor, for: absence, fault: fault) { world.nodes[survivor].crash(.kill) }
         }
     }
 
@@ -392,16 +410,17 @@ final class FaultInjector: @unchecked Sendable {
                 break
             case .ended(let reason):
                 if reason.contains("was replaced"), groundTruth.tryTransferNodeName(fromNode: node.index) { continue }
-                if reason != SimulatedNode.requestedLeaveReason, !groundTruth.mayExitOnDiskFault(node.index) {
+                let isOutdated = reason == StoredNode.outdatedCopyMessage && groundTruth.machines[node.index].wasSetBack
+                guard reason == SimulatedNode.requestedLeaveReason || isOutdated || hasSeenDiskError(node) else {
                     return Violation(.stoppedItself, "node \(node.index): \(reason)", at: world.now)
                 }
             case .refused(let reason):
                 eventLog.record(world.now, "node \(node.index) fails to start: \(reason)")
-                if groundTruth.machines[node.index].hasCorruptJournal {
-                    repairJournal(of: node)
-                } else if !groundTruth.mayExitOnDiskFault(node.index) {
+                if hasSeenDiskError(node) { break }
+                guard mayNeedOperator(node) else {
                     return Violation(.refusedToStart, "node \(node.index): \(reason)", at: world.now)
                 }
+                repairDataDirectory(of: node)
             }
             startNodeIfAllowed(node.index)
         }

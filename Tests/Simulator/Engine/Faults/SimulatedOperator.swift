@@ -41,7 +41,7 @@ final class SimulatedOperator: @unchecked Sendable {
         }.max { $0.view.number < $1.view.number }
         guard let (view, node) = newest else { return }
         recoveryCount += 1
-        groundTruth.recordRollback(to: view)
+        groundTruth.recordForcedRecovery(from: view)
         node.callService {
             "\(await $0.admin.forceRecovery(abandoningLedgers: false))"
         } _: { [eventLog, world] outcome in
@@ -63,6 +63,21 @@ final class SimulatedOperator: @unchecked Sendable {
         // Assume that the node abandons every ledger of which it has no replica, because the node may not know yet
         // which of its peers are running.
         groundTruth.recordAbandonedLedgers(view.ledgers.filter { !$0.hasReplica(on: node.name) }.map(\.id))
+        giveUp(at: node)
+    }
+
+    /// Simulates `apus recover --give-up` for the ledgers that wait forever, because all their replicas were damaged.
+    func giveUpDestroyedLedgers() {
+        guard let view = groundTruth.view, !groundTruth.hasLostQuorum,
+            view.ledgers.contains(where: { groundTruth.exemptLedgers[$0.id] != nil && !view.isAvailable($0) }),
+            let node = world.nodes.first(where: { $0.state == .up && $0.inspect { $0.view } == view }),
+            world.now - groundTruth.viewSince > .seconds(20)
+        else { return }
+        groundTruth.recordAbandonedLedgers([])
+        giveUp(at: node)
+    }
+
+    private func giveUp(at node: SimulatedNode) {
         node.callService {
             await $0.admin.forceRecovery(abandoningLedgers: true)
         } _: { [self] outcome in

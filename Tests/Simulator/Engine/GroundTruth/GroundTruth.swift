@@ -2,15 +2,16 @@ import ApusNodeCore
 import ApusPrimitives
 import ApusTaskLedger
 import ApusViews
+import ApusWire
 
 /// The true state of the cluster as an omniscient observer sees it: the newest view, the intact disks, and the nodes
 /// affected by faults. The fault injector uses this state to limit damage, and the checkers use it to decide what is
 /// exempt from checks.
 ///
 /// A listed replica is *intact* if the node's disk still has the store that the view names, and has lost nothing that
-/// may have been committed. A power loss without syncs damages a replica until the replica is seen to hold every
-/// committed entry. If a damaged replica becomes the primary before then, the lost entries are unknown, and the ledger
-/// becomes *exempt*.
+/// may have been committed. Damage to the journal, or a power loss without syncs, ends that state until the replica
+/// is seen to hold every committed entry. A ledger becomes *exempt* only if a fault hits its last intact replica, or an
+/// operator forces a view. What the cluster decides after a fault never makes a ledger exempt.
 ///
 /// `@unchecked`: used only on the simulation thread.
 final class GroundTruth: @unchecked Sendable {
@@ -24,8 +25,9 @@ final class GroundTruth: @unchecked Sendable {
         var installedView: View?
         /// The time at which `installedView` was first seen on the node.
         var installedAt = Instant.zero
-        /// The ledgers whose replicas on this machine may lack committed entries after a power loss.
-        var damagedLedgers: Set<LedgerID> = []
+        /// The ledgers whose replicas on this machine may lack committed entries, each with the generation of the last
+        /// process that ran before the damage.
+        var damagedLedgers: [LedgerID: Generation] = [:]
         /// The time at which the disk last lost data. Nil if it never has.
         var lastLoss: Instant?
         /// Whether the node has left or was replaced, and must not be restarted for now.
@@ -39,8 +41,10 @@ final class GroundTruth: @unchecked Sendable {
         /// The number of active disk faults, which may make the node exit.
         var activeDiskFaults = 0
         var lastDiskFaultEnd: Instant?
-        /// Whether a bit was flipped in the durable part of the journal, which may prevent the node from starting.
-        var hasCorruptJournal = false
+        /// The files that were damaged since the node was last seen running.
+        var damagedFiles: Set<String> = []
+        /// Whether the data directory was ever replaced with an older copy.
+        var wasSetBack = false
     }
 
     let world: World
@@ -57,8 +61,10 @@ final class GroundTruth: @unchecked Sendable {
     /// The ledgers that have lost all listed replicas, with the time of the loss. Tasks acknowledged before that time
     /// may be lost.
     private(set) var exemptLedgers: [LedgerID: Instant] = [:]
-    /// The ledgers with a replica that was damaged by a power loss, with the time of the latest damage.
-    private(set) var damagedLedgers: [LedgerID: Instant] = [:]
+    /// The views that nodes have written to their disks since the last inspection, which would miss a short-lived view.
+    private var storedViews: [(view: View, node: Int)] = []
+    /// Whether an operator has asked for a forced view.
+    private var hasOperatorForcedView = false
     private var names: [NodeName: Int] = [:]
 
     /// Whether the plan allows faults that cause unrecoverable data loss.
@@ -75,6 +81,11 @@ final class GroundTruth: @unchecked Sendable {
         for node in world.nodes.dropFirst(machines.count) {
             names[node.name] = node.index
             machines.append(Machine())
+            node.disk.renameObserver = { [weak self, index = node.index] name, bytes in
+                // Dropped: a decoding error, which only a damaged write causes.
+                guard name == StoredNode.viewFile, let view = try? VoterRecord(fileBytes: bytes).view else { return }
+                self?.storedViews.append((view, index))
+            }
         }
     }
 
@@ -134,8 +145,18 @@ final class GroundTruth: @unchecked Sendable {
 
     // MARK: Views
 
+    /// Records the views that nodes have stored since the last call, and returns the first violation.
+    func recordStoredViews() -> Violation? {
+        defer { storedViews = [] }
+        for (view, node) in storedViews {
+            if let violation = recordView(view, installedOnNode: node) { return violation }
+        }
+        return nil
+    }
+
     /// Records a view that a node has installed.
-    /// - Returns: A violation if another view had the same number, or the view has applied a settings change twice.
+    /// - Returns: A violation if another view had the same number, the view was forced without an operator, or it has
+    ///   applied a settings change twice.
     func recordView(_ view: View, installedOnNode node: Int) -> Violation? {
         guard !abandonedClusters.contains(view.cluster) else { return nil }
         if let old = self.view, old.cluster != view.cluster, allowsDataLoss {
@@ -152,6 +173,9 @@ final class GroundTruth: @unchecked Sendable {
                 at: world.now)
         }
         digests[view.number] = view.digest
+        guard view.number < Limits.forcedJump || hasOperatorForcedView else {
+            return Violation(.conflictingViews, "node \(node) forced view \(view.number) by itself", at: world.now)
+        }
         if let newest = self.view, newest.number >= view.number + Limits.forcedJump {
             // The cluster has split in two. An operator forced a view that excluded some nodes, and those nodes have
             // returned and chosen their own view. Exempt all ledgers from checks, because the two sides commit
@@ -164,32 +188,23 @@ final class GroundTruth: @unchecked Sendable {
         recordNodeNameTransfers(in: view)
         if let old = self.view {
             for member in old.members where view.member(member.id) == nil { removedMembers.insert(member.id) }
-            // Exempt a deleted ledger from checks if one of its replicas was damaged. Between two inspections, that
-            // replica may have become the primary and drained the ledger.
-            for ledger in old.ledgers where view.ledger(ledger.id) == nil {
-                if ledger.replicas.contains(where: { !isIntact($0, of: ledger.id) }) { exemptFromChecks(ledger.id) }
-            }
             for ledger in view.ledgers {
                 guard let before = old.ledger(ledger.id), before.term != ledger.term else { continue }
                 failoverCount += 1
-                if !isIntact(ledger.primary, of: ledger.id) { exemptFromChecks(ledger.id) }
-                // If the ledger's term rose by more than one, another replica was the primary between two inspections.
-                // Exempt the ledger from checks if that replica may have been damaged.
-                if ledger.term.rawValue > before.term.rawValue + 1,
-                    !before.replicas.allSatisfy({ isIntact($0, of: ledger.id) })
-                {
-                    exemptFromChecks(ledger.id)
-                }
                 // Exempt the ledger from checks if a view forced by an operator gave it new replicas. A forced view may
                 // be based on an outdated view, so those replicas may lack committed entries, which the cluster
                 // recovers only later.
                 let isForced = view.number - old.number >= Limits.forcedJump
                 if isForced, !ledger.replicas.allSatisfy(before.replicas.contains) { exemptFromChecks(ledger.id) }
+                // A forced view does not wait for an absent replica.
+                if isForced, !isIntact(ledger.primary, of: ledger.id) { exemptFromChecks(ledger.id) }
             }
+        }
+        for ledger in view.ledgers where self.view?.ledger(ledger.id)?.replicas != ledger.replicas {
+            if wasDestroyedWhileBeingDecided(ledger, in: view) { exemptFromChecks(ledger.id) }
         }
         self.view = view
         viewSince = world.now
-        exemptLostLedgersFromChecks()
         let applied = view.settings.applied.map(\.id)
         guard Set(applied).count == applied.count else {
             return Violation(
@@ -217,7 +232,17 @@ final class GroundTruth: @unchecked Sendable {
         // The replica is lost if the machine now has a different data store. A machine that was never inspected has no
         // `profile`, and is assumed to still have its store.
         if let profile = machines[index].profile, profile.store != replica.store { return false }
-        return !machines[index].damagedLedgers.contains(ledger)
+        return machines[index].damagedLedgers[ledger] == nil
+    }
+
+    /// Returns whether the view was planned before a fault hit the last intact one of the replicas that it lists. Such
+    /// a view still has the process that the fault has ended as a member.
+    private func wasDestroyedWhileBeingDecided(_ ledger: LedgerAssignment, in view: View) -> Bool {
+        guard !ledger.replicas.contains(where: { isIntact($0, of: ledger.id) }) else { return false }
+        return view.members.contains { member in
+            guard ledger.replicas.contains(member.replica), let index = names[member.id.name] else { return false }
+            return machines[index].damagedLedgers[ledger.id].map { member.id.generation <= $0 } ?? true
+        }
     }
 
     /// Returns the ledgers whose only intact replica is on this node.
@@ -288,27 +313,52 @@ final class GroundTruth: @unchecked Sendable {
     /// state with which it votes on views.
     func recordStoreLoss(onNode node: Int, includingVoterState: Bool) {
         machines[node].profile?.store = StoreID(0)
-        if includingVoterState {
-            machines[node].profile?.disk = StoreID(0)
-            machines[node].installedView = nil
-        }
-        machines[node].damagedLedgers = []
+        if includingVoterState { recordPossibleVoteLoss(onNode: node) }
+        machines[node].damagedLedgers = [:]
         machines[node].lastLoss = world.now
-        exemptLostLedgersFromChecks()
+        exemptLedgersWithoutIntactReplica(listing: node)
     }
 
-    /// Records that the node has lost its unsynced writes, which it may already have reported as durable.
-    func recordUnsyncedDataLoss(onNode node: Int) {
-        guard let view else { return }
-        let name = world.nodes[node].name
+    /// Stops counting the node as a voter until it is next seen running.
+    func recordPossibleVoteLoss(onNode node: Int) {
+        machines[node].profile?.disk = StoreID(0)
+        machines[node].installedView = nil
         machines[node].lastLoss = world.now
-        for ledger in view.ledgers {
-            // Mark every ledger, even if the view does not list this node as a replica, because the node may have been
-            // copying the ledger to become a replica.
-            machines[node].damagedLedgers.insert(ledger.id)
-            if ledger.replicas.contains(where: { $0.name == name }) { damagedLedgers[ledger.id] = world.now }
+    }
+
+    /// Records that the node's journal may have lost entries that the node has reported as durable.
+    func recordJournalDamage(onNode node: Int) {
+        machines[node].lastLoss = world.now
+        let generation = machines[node].identity?.generation ?? Generation(0)
+        // Mark every ledger, even if the view does not list this node as a replica, because the node may have been
+        // copying the ledger to become a replica.
+        for ledger in view?.ledgers ?? [] where machines[node].damagedLedgers[ledger.id] == nil {
+            machines[node].damagedLedgers[ledger.id] = generation
         }
-        exemptLostLedgersFromChecks()
+        exemptLedgersWithoutIntactReplica(listing: node)
+    }
+
+    /// Records that the node's data directory was replaced with a copy from when the machine was in the state `earlier`.
+    func recordRestoredCopy(onNode node: Int, takenOf earlier: Machine) {
+        machines[node].wasSetBack = true
+        machines[node].damagedFiles.formUnion(earlier.damagedFiles)
+        recordJournalDamage(onNode: node)
+        recordPossibleVoteLoss(onNode: node)
+    }
+
+    /// Records the identity of a running process.
+    /// - Returns: A violation if the node has given up its store although no fault has damaged it.
+    func recordProcess(_ identity: NodeID, profile: MemberProfile, onNode node: Int) -> Violation? {
+        if let known = machines[node].profile?.store, known != profile.store, known != StoreID(0) {
+            guard machines[node].lastLoss != nil else {
+                return Violation(.replicaIncomplete, "node \(node) gave up its undamaged journal", at: world.now)
+            }
+            // The damage may have gone unnoticed until this start.
+            recordStoreLoss(onNode: node, includingVoterState: false)
+        }
+        if machines[node].identity != identity { machines[node].damagedFiles = [] }
+        (machines[node].identity, machines[node].profile) = (identity, profile)
+        return nil
     }
 
     /// Returns whether a machine with this node name has lost data, or was replaced, in the last 30 s.
@@ -318,25 +368,28 @@ final class GroundTruth: @unchecked Sendable {
         }
     }
 
-    func markReplicaIntact(of ledger: LedgerID, onNode node: Int) { machines[node].damagedLedgers.remove(ledger) }
+    func markReplicaIntact(of ledger: LedgerID, onNode node: Int) { machines[node].damagedLedgers[ledger] = nil }
 
-    private func exemptLostLedgersFromChecks() {
-        guard let view else { return }
-        for ledger in view.ledgers where !ledger.replicas.contains(where: { isIntact($0, of: ledger.id) }) {
-            exemptFromChecks(ledger.id)
+    private func exemptLedgersWithoutIntactReplica(listing node: Int) {
+        for ledger in view?.ledgers ?? [] where ledger.hasReplica(on: world.nodes[node].name) {
+            if !ledger.replicas.contains(where: { isIntact($0, of: ledger.id) }) { exemptFromChecks(ledger.id) }
         }
     }
 
-    /// Records that an operator recovers from an older view, because the nodes that chose the later views have lost
-    /// their disks. Entries committed in the later views are abandoned.
-    func recordRollback(to olderView: View) {
+    /// Records that an operator forces the successor of a view. If there are later views, the nodes that chose them have
+    /// lost their disks, and the entries that were committed in them are abandoned.
+    func recordForcedRecovery(from olderView: View) {
+        hasOperatorForcedView = true
         guard let view, olderView.number < view.number else { return }
         for ledger in Set((view.ledgers + olderView.ledgers).map(\.id)).sorted() { exemptFromChecks(ledger) }
     }
 
     /// Records that an operator has abandoned these ledgers with `apus recover --give-up`. Their tasks are missing
     /// until one of their replicas returns.
-    func recordAbandonedLedgers(_ ledgers: [LedgerID]) { for ledger in ledgers { exemptFromChecks(ledger) } }
+    func recordAbandonedLedgers(_ ledgers: [LedgerID]) {
+        hasOperatorForcedView = true
+        for ledger in ledgers { exemptFromChecks(ledger) }
+    }
 
     /// The time up to which committed decisions may have been lost. Nil if no ledger is exempt.
     var exemptUntil: Instant? { exemptLedgers.values.max().map { $0 + .seconds(1) } }
@@ -345,7 +398,7 @@ final class GroundTruth: @unchecked Sendable {
         exemptLedgers[ledger] = world.now
         // Stop counting the ledger's replicas as damaged. From now on, the contents of the ledger's next primary count
         // as correct.
-        for index in machines.indices { machines[index].damagedLedgers.remove(ledger) }
+        for index in machines.indices { machines[index].damagedLedgers[ledger] = nil }
     }
 
     // MARK: Clocks

@@ -285,7 +285,10 @@ package final class SimulationRun: @unchecked Sendable {
         repeatEvery(.milliseconds(500)) { [self] in
             if healthyAt == nil, violation == nil, finalChecker.viewDisagreement == nil { healthyAt = world.now }
         }
-        repeatEvery(.seconds(10)) { [self] in clusterOperator.recoverLostQuorum(healedAt: healedAt) }
+        repeatEvery(.seconds(10)) { [self] in
+            clusterOperator.recoverLostQuorum(healedAt: healedAt)
+            clusterOperator.giveUpDestroyedLedgers()
+        }
         if plan.options["scenarios"] > 0 {
             world.schedule(after: .milliseconds(Int64(plan.healedMilliseconds) / 3)) { [self] in
                 repeatEvery(.seconds(3)) { [self] in scenarioClients?.finishWaitingTasks() }
@@ -325,7 +328,6 @@ package final class SimulationRun: @unchecked Sendable {
     /// Checks the metrics history and the task archive. Skipped unless every committed entry is known.
     private func checkTaskArchive() {
         guard violation == nil, !plan.allowsDataLoss, groundTruth.exemptLedgers.isEmpty,
-            groundTruth.damagedLedgers.isEmpty,
             let node = world.nodes.first(where: \.isUp), let time = submissions.ids.first?.createdAt
         else { return }
         node.callService {

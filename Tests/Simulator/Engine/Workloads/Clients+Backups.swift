@@ -31,9 +31,7 @@ extension Clients {
 
     private func restoreBackup(_ backupBytes: [UInt8], at node: Int) {
         // Skip the restore after data loss, because it would correctly recreate the lost tasks.
-        guard !plan.allowsDataLoss, groundTruth.damagedLedgers.isEmpty, groundTruth.exemptLedgers.isEmpty,
-            groundTruth.machines.allSatisfy(\.damagedLedgers.isEmpty)
-        else { return }
+        guard !plan.allowsDataLoss, groundTruth.exemptLedgers.isEmpty else { return }
         callService("a restore", at: node) { service -> Bool in
             var options = RestoreOptions()
             options.keepsSettings = true

@@ -101,6 +101,8 @@ package final class SimulatedNode: @unchecked Sendable {
     package private(set) var state = State.down(.neverStarted)
     /// The number of times that the node's process was started.
     package private(set) var startCount = 0
+    /// The disk's counters when the node's process was last started.
+    private(set) var diskCountersAtStart = DiskCounters()
     /// The components of the running process. Nil while the node is down.
     private var running: RunningNode?
     private var pendingCalls = PendingCalls()
@@ -132,6 +134,7 @@ package final class SimulatedNode: @unchecked Sendable {
         if !isForeign { world.network.addHost() }
     }
 
+    var dataPath: String { isForeign ? "/data/foreign" : "/data/\(index)" }
     package var gossip: Address { VirtualNetwork.gossipAddress(index) }
     package var peer: Address { VirtualNetwork.peerAddress(index) }
     package var http: Address { VirtualNetwork.httpAddress(index) }
@@ -161,6 +164,7 @@ package final class SimulatedNode: @unchecked Sendable {
             world.network.powerOn(index)
         }
         startCount += 1
+        diskCountersAtStart = disk.counters
         world.timeline.trace.recordEvent(.start, node: index, at: world.now, detail: UInt64(startCount))
         let process = VirtualProcess(
             timeline: world.timeline, clock: clock, index: index, stepCost: world.settings.stepCost, seed: random.next()
@@ -238,7 +242,8 @@ package final class SimulatedNode: @unchecked Sendable {
         let platform = NodePlatform(
             scheduler: process, transport: links, authenticator: authenticator,
             registry: registry ?? StaticRegistry(scheduler: process),
-            volume: volume, results: results, history: HistoryPlatform(directory: historyDirectory) { _, job in job() },
+            volume: volume, results: results, directories: VirtualDirectories(node: self, process: process),
+            history: HistoryPlatform(directory: historyDirectory) { _, job in job() },
             openGossip: { received, unreachable in
                 VirtualDatagramChannel(
                     process, on: index, network: network, receive: received, unreachable: unreachable)
@@ -362,6 +367,27 @@ package final class SimulatedNode: @unchecked Sendable {
         if core != nil { crash(.kill) }
         disk.wipe()
         historyDirectory.modifyFiles { $0 = [:] }
+    }
+
+    /// Repairs the data directory of a stopped node, as `apus journal repair --yes` does.
+    /// - Returns: Whether the directory was recognizable as that of a node.
+    @discardableResult
+    package func repairDataDirectory() throws -> Bool {
+        precondition(!isUp, "the node must be stopped")
+        let process = VirtualProcess(
+            timeline: world.timeline, clock: clock, index: index, stepCost: .zero, seed: random.next())
+        defer {
+            process.markDying()
+            process.markDead()
+        }
+        let volume = VirtualVolume(disk, process: process)
+        guard var repair = try DataDirectoryRepair(volume, seed: random.next()) else { return false }
+        let isJournalLost =
+            try repair.journalLoss() != nil
+            || JournalInspection(volume, expectedOwner: repair.journalOwner).rejection != nil
+        if !repair.damagedFiles.isEmpty { try repair.restoreFiles() }
+        if isJournalLost { _ = try repair.setJournalAside(at: Timestamp(milliseconds: 0)) }
+        return true
     }
 
     private func assertOutsideProcess() {

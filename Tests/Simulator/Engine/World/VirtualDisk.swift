@@ -69,6 +69,8 @@ package final class VirtualDisk: @unchecked Sendable {
     private var nameChanges: [NameChange] = []
     private var lastFile = 0
     private var failure: (countdown: Int, code: Int32)?
+    /// Called with the new name and the contents of each renamed file.
+    var renameObserver: (String, [UInt8]) -> Void = { _, _ in }
 
     init(settings: DiskSettings, seed: UInt64) {
         self.settings = settings
@@ -116,12 +118,44 @@ package final class VirtualDisk: @unchecked Sendable {
         for (key, range) in ranges {
             if position < range.count, let number = names[key] {
                 contents[number]?.bytes[range.lowerBound + position] ^= 1 << UInt8(bit)
-                counters.flips += 1
+                counters.damagedFiles += 1
                 return Flip(file: key, offset: range.lowerBound + position, bit: bit)
             }
             position -= range.count
         }
         return nil
+    }
+
+    package enum Damage: Sendable, CaseIterable {
+        case bitFlip
+        /// The file loses its end, or all its contents.
+        case truncation
+        /// Up to 4,096 consecutive bytes become zeros.
+        case zeroedBlock
+        case removal
+    }
+
+    /// Damages the durable part of a file. Returns a description, or nil if the file has no durable bytes.
+    @discardableResult
+    package func damageFile(named name: String, with damage: Damage) -> String? {
+        guard let number = names[name], let length = contents[number]?.durableBytes, length > 0 else { return nil }
+        let offset = random.next() & 7 == 0 ? 0 : Int(random.next() % UInt64(length))
+        counters.damagedFiles += 1
+        switch damage {
+        case .bitFlip:
+            contents[number]?.bytes[offset] ^= 1 << UInt8(random.next() & 7)
+            return "a bit of byte \(offset) of \(name) flips"
+        case .truncation:
+            contents[number] = File(bytes: Array(contents[number]?.bytes.prefix(offset) ?? []))
+            return "\(name) is truncated from \(length) to \(offset) bytes"
+        case .zeroedBlock:
+            let range = offset..<min(length, offset + random.drawLogUniform(in: 1...4096))
+            contents[number]?.bytes.replaceSubrange(range, with: repeatElement(0, count: range.count))
+            return "bytes \(range) of \(name) become zeros"
+        case .removal:
+            (names[name], durableNames[name]) = (nil, nil)
+            return "\(name) is removed"
+        }
     }
 
     /// Erases all files.
@@ -149,6 +183,7 @@ package final class VirtualDisk: @unchecked Sendable {
         durableNames = names
         nameChanges = []
         lastFile = max(lastFile, snapshot.lastFile)
+        counters.wipes += 1
     }
 
     /// Simulates a power loss, which discards some or all unsynced changes.
@@ -296,6 +331,7 @@ package final class VirtualDisk: @unchecked Sendable {
             names[old] = nil
             names[new] = number
             nameChanges.append(.rename(old, new))
+            renameObserver(new, contents[number]?.bytes ?? [])
         case .remove(let name):
             _ = try fileNumber(ofFileNamed: name, forOperation: "remove")
             names[name] = nil
@@ -428,7 +464,7 @@ package struct DiskCounters: Hashable, Sendable {
     package internal(set) var bytes = 0
     package internal(set) var diskFullErrors = 0
     package internal(set) var errors = 0
-    package internal(set) var flips = 0
+    package internal(set) var damagedFiles = 0
     package internal(set) var wipes = 0
     /// The number of unsynced writes that power losses discarded. `tornWrites`, `unsyncedNames` and `lostNames` count
     /// the other effects of power losses.

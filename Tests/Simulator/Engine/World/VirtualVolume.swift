@@ -74,6 +74,12 @@ final class VirtualVolume: Volume, @unchecked Sendable {
         }
     }
 
+    /// Removes the files, because a virtual disk has no subdirectories and no node reads one.
+    func moveFiles(_ fileNames: [String], toNewSubdirectory name: String) throws(SystemError) -> String {
+        try performBlocking(fileNames.map { .remove($0) } + [.syncDirectory])
+        return name
+    }
+
     // MARK: Asynchronous operations
 
     func perform(

@@ -11,8 +11,8 @@ struct RecoverCommand: AsyncParsableCommand {
             continue without them. Use --yes only if the missing nodes will not come back.
 
             A cluster that has a quorum needs no recovery, but tasks can still be unavailable if every node with a \
-            replica of them is down. Use --give-up to abandon those replicas and continue from any older data that other \
-            nodes still hold.
+            replica of them is down or has just restarted. Use --give-up to abandon the missing replicas and continue \
+            from the data that the other nodes hold.
 
             Exits with 0 if recovery succeeded or was not needed, and with 1 otherwise.
             """)
@@ -20,7 +20,7 @@ struct RecoverCommand: AsyncParsableCommand {
     @Flag(help: "Continue without the missing nodes.")
     var yes = false
 
-    @Flag(help: "Abandon tasks that have no reachable replica, even if the cluster has a quorum.")
+    @Flag(help: "Abandon the unreachable replicas of unavailable tasks, even if the cluster has a quorum.")
     var giveUp = false
 
     @Flag(help: "Print the API response as JSON.")
@@ -31,7 +31,7 @@ struct RecoverCommand: AsyncParsableCommand {
     func run() async throws {
         let nodes = try client.makeClient()
         let (report, body, url) = try await fetchRecoveryReportWithLeastLoss(from: nodes)
-        guard report.isNeeded || giveUp && !report.lostLedgers.isEmpty else {
+        guard report.isNeeded || giveUp && !(report.lostLedgers + (report.waitingLedgers ?? [])).isEmpty else {
             if json { printJSON(body) } else { printOutput(RecoveryText(report: report).notNeededLines) }
             return
         }
@@ -79,8 +79,9 @@ struct RecoveryText {
 
     var notNeededLines: [String] {
         let summary = "No recovery is needed: \(quorumSummary)."
-        guard !report.lostLedgers.isEmpty else { return [summary] }
-        return [summary] + report.lostLedgers.map { "  Unavailable: " + describeUnreachableLedger($0) } + [
+        let unavailable = report.lostLedgers.map(describeUnreachableLedger) + waitingLedgerDescriptions
+        guard !unavailable.isEmpty else { return [summary] }
+        return [summary] + unavailable.map { "  Unavailable: " + $0 } + [
             "If those nodes will not come back, run `\(programName) recover --give-up --yes` to continue without them."
         ]
     }
@@ -119,7 +120,15 @@ struct RecoveryText {
             "  \(keeps): \(describeTasks(of: ledger)), \(ledger.living.count) of \(pluralize(ledger.replicas.count, "replica")) "
                 + "reachable (\(ledger.living.joined(separator: ", ")))"
         }
-        return kept + report.lostLedgers.map { "  \(abandons): " + describeUnreachableLedger($0) }
+        return kept + waitingLedgerDescriptions.map { "  Unchecked: " + $0 }
+            + report.lostLedgers.map { "  \(abandons): " + describeUnreachableLedger($0) }
+    }
+
+    private var waitingLedgerDescriptions: [String] {
+        (report.waitingLedgers ?? []).map { ledger in
+            let absent = ledger.replicas.filter { !ledger.living.contains($0) }.joined(separator: ", ")
+            return "\(describeTasks(of: ledger)), whose latest changes may exist only on \(absent)"
+        }
     }
 
     private func describeUnreachableLedger(_ ledger: RecoveryDocument.Ledger) -> String {

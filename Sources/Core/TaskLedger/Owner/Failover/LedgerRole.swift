@@ -16,12 +16,15 @@ public struct LedgerRole: Hashable, Sendable {
     /// The key shards that belong to the ledger. `moves` lists the shards that will move to another ledger.
     public var shards: Set<KeyShard>  // Bound: one entry per key shard.
     public var moves: [ShardMove]
+    /// Whether this node's replica may have lost committed entries that an unlisted replica still has (`LedgerGap`).
+    public var mayLackEntries: Bool
 
     public init(
         ledger: LedgerID, term: Term, backups: [StoreHolder], isHome: Bool, retainsOutcomes: Bool = false,
         fencedUntil: Instant? = nil,
-        shards: Set<KeyShard> = [], moves: [ShardMove] = []
+        shards: Set<KeyShard> = [], moves: [ShardMove] = [], mayLackEntries: Bool = false
     ) {
+        self.mayLackEntries = mayLackEntries
         self.ledger = ledger
         self.term = term
         self.backups = backups

@@ -11,7 +11,7 @@ public import ApusPrimitives
 /// A replica is *orphaned* if its ledger was lost or now has a different history. See `OrphanedCopy`.
 ///
 /// A ledger does not adopt a task that is older than a task it has purged, because it may have purged the older task
-/// too. `OwnedLedger+ForcedFailover.swift` describes the exception.
+/// too. `LedgerGap` describes the exception.
 ///
 /// An idempotency key must identify one task. However, a task of a lost ledger may return after its key was given to
 /// another task, and both tasks were confirmed to clients. The returning task is then handled as follows:
@@ -79,8 +79,13 @@ extension TaskOwner {
         }
         for entry in divergedEntries {
             let known = entry.event.task.flatMap { ledgers[index].primary.state[$0] }
-            if isFromOrphan, let id = known?.id, adopted.contains(id), entry.event.isUnsuccessfulOutcome {
-                appendEvent(entry.event, inLedgerAt: index, afterCommit: .ended(id))
+            if let origin, let known, entry.event.isUnsuccessfulOutcome {
+                if adopted.contains(known.id), !known.spec.isWorkflow {
+                    appendEvent(entry.event, inLedgerAt: index, afterCommit: .ended(known.id))
+                } else {
+                    adoptUnsuccessfulOutcome(
+                        entry.event, of: known.id, inLedgerAt: index, timestamp: origin.timestamp, into: &effects)
+                }
                 continue
             }
             if isFromOrphan, let id = known?.id, adopted.contains(id), case .interrupted = entry.event {
@@ -151,6 +156,24 @@ extension TaskOwner {
                 .suspended, .released, .leaseDeadlineChanged:
                 break
             }
+        }
+    }
+
+    /// Applies an orphaned replica's cancellation or failure to a task that this ledger already has, unless the task has
+    /// finished or was retried here. An expiry needs no adoption, because this ledger has the same deadline.
+    private mutating func adoptUnsuccessfulOutcome(
+        _ event: LedgerEvent, of id: TaskID, inLedgerAt index: Int, timestamp: Timestamp,
+        into effects: inout [OwnerEffect]
+    ) {
+        recoverTaskIfNotYetScanned(id, inLedgerAt: index)
+        guard let record = ledgers[index].primary.state[id], !record.status.isFinal, record.run == 1 else { return }
+        if case .cancelled = event {
+            _ = cancelOrRequestStop(record, inLedgerAt: index, timestamp: timestamp, into: &effects)
+        } else if case .failed(_, let token, let failure, let executor?, _) = event, record.lease == nil {
+            // A failure without an executor is either derived from other tasks, which this ledger does itself, or
+            // assumes that the task's history is lost.
+            let end = ledgers[index].orderedEndTime(of: record, timestamp: timestamp)
+            appendEvent(.failed(id, token, failure, by: executor, at: end), inLedgerAt: index, afterCommit: .ended(id))
         }
     }
 

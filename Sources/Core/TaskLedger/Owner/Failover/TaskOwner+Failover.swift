@@ -3,8 +3,8 @@ public import ApusPrimitives
 /// Failover: makes this node the primary of a ledger (rules R1, R2 and R6).
 ///
 /// A view names this node as the primary, in a term above all earlier terms. Then:
-/// 1. This node's replica becomes the ledger, without copying or querying anything. The previous view listed the
-///    replica, so it holds every committed entry. Any further entries commit once the current backup replicas have
+/// 1. This node's replica becomes the ledger, without copying or querying anything. The voters have checked that
+///    the replica holds every committed entry. Any further entries commit once the current backup replicas have
 ///    them.
 /// 2. Tasks without a lease become ready with their original priority and submission time, once no earlier primary can
 ///    start them (see `TaskOwner+FencingDelay.swift`).
@@ -83,8 +83,8 @@ extension TaskOwner {
             countRunningTasksTowardTypeLimits(inLedgerAt: position)
             countRunningTasksTowardKeyLimits(inLedgerAt: position)
             let recovered = ledgers[position].primary.state.usage.unfinishedCount
-            if role.term.rawValue >= copy.last.term.rawValue &+ Limits.forcedFailoverTermGap {
-                ledgers[position].recordPossiblyLostTaskRange(at: now, timestamp: timestamp)
+            if role.mayLackEntries || role.term.rawValue >= copy.last.term.rawValue &+ Limits.forcedFailoverTermGap {
+                ledgers[position].recordGap(at: now, timestamp: timestamp)
             }
             if role.term > .first {
                 failovers.append(FailoverRecord(ledger: role.ledger, term: role.term, recovered: recovered))

@@ -26,6 +26,8 @@ extension TaskOwner {
                     let record = ledgers[index].primary.state[deadLetter.id], isVisible(record),
                     !record.hasPendingCallback
                 else { break }
+                let workflow = record.spec.workflow?.workflow
+                guard evictWorkflow(workflow, beforeTask: record.id, inLedgerAt: index) else { break }
                 remaining -= 1
                 evict(record, inLedgerAt: index)
                 meters.counters.deadLettersEvicted += 1

@@ -139,13 +139,19 @@ extension TaskOwner {
             return true
         }
         if found.isHeld { return false }
-        // A workflow lists its steps from the ledger, so it goes first. Lookups then use its complete registry document.
-        if let workflow = found.workflow, workflow != id, ledgers[index].isEvictable(workflow: workflow) {
-            guard evictIfPossible(workflow, inLedgerAt: index) else { return false }
-        }
+        guard evictWorkflow(found.workflow, beforeTask: id, inLedgerAt: index) else { return false }
         if !settings.hasRegistry { meters.counters.outcomesEvictedEarly += 1 }
         self.appendEvent(.evicted(id), inLedgerAt: index)
         return true
+    }
+
+    /// Evicts the workflow of a task that is about to be evicted. A workflow lists its steps from the ledger, so it
+    /// must not outlast them. Lookups then use its complete registry document.
+    ///
+    /// - Returns: False if the task has to stay, because a webhook still needs the workflow.
+    mutating func evictWorkflow(_ workflow: TaskID?, beforeTask id: TaskID, inLedgerAt index: Int) -> Bool {
+        guard let workflow, workflow != id, ledgers[index].isEvictable(workflow: workflow) else { return true }
+        return evictIfPossible(workflow, inLedgerAt: index)
     }
 
     /// Queues all retained outcomes to be written to the Redis registry again, after the registry has lost its data.

@@ -1,0 +1,228 @@
+import ApusNodeCore
+import ApusPrimitives
+import ApusTaskLedger
+import ApusViews
+import Testing
+
+@testable import ApusSimulator
+
+/// Tests that acknowledged changes survive crashes, damaged files and forced recoveries. Node 0 accepts the tasks, and
+/// no worker runs them.
+@Suite struct DurabilityTests {
+    private let cluster: APICluster
+    private var nodes: [SimulatedNode] { cluster.world.nodes }
+    private static let schedule = #"{"cron": "0 3 * * *", "task": {"task_type": "work"}}"#
+
+    init() throws { cluster = try APICluster(nodes: 3) { $0.hasRedis = false } }
+
+    private func submit(_ count: Int, at node: Int = 0) throws -> [String] {
+        try (0..<count).map { _ in try cluster.submit(at: node) }
+    }
+
+    private func cancel(_ ids: [String], at node: Int) throws {
+        for id in ids { try #require(try cluster.request("DELETE", "/api/tasks/\(id)", at: node).status == 200) }
+    }
+
+    /// Returns the statuses of the tasks, with the HTTP status for those that cannot be read.
+    private func statuses(of ids: [String], at node: Int) throws -> Set<String> {
+        try Set(
+            ids.map { id in
+                let response = try cluster.request("GET", "/api/tasks/\(id)", at: node)
+                return response.status == 200 ? response["status"] ?? "" : "\(response.status)"
+            })
+    }
+
+    private func health(at node: Int) throws -> APICluster.Response {
+        try cluster.request("GET", "/api/cluster", at: node)
+    }
+
+    private func waitUntilHealthy() throws {
+        try cluster.wait(for: "a healthy cluster", upTo: .seconds(30)) {
+            try cluster.world.runningNodes.allSatisfy { try health(at: $0.index)["status"] == "healthy" }
+        }
+    }
+
+    /// Returns the node with the backup replica of node 0's ledger, and the node without a replica.
+    private func backupAndBystander() throws -> (backup: SimulatedNode, bystander: SimulatedNode) {
+        let ledger = (nodes[0].inspect(\.view) ?? nil)?.ledgers.first { $0.founder.name == nodes[0].name }
+        let backup = try #require(nodes.first { $0.name == ledger?.backups.first?.name })
+        return (backup, nodes[3 - backup.index])
+    }
+
+    private func firstSegment(of node: SimulatedNode) throws -> String {
+        try #require(node.disk.files.first { $0.name.hasPrefix("journal-") }).name
+    }
+
+    private func recover(at node: Int) throws {
+        try cluster.wait(for: "the recovery", upTo: .seconds(60)) {
+            try cluster.request("POST", "/api/cluster/recover?give_up=true", at: node).status == 200
+        }
+    }
+
+    // MARK: Damaged replicas
+
+    @Test(arguments: [true, false]) func replicaThatLostItsEndWaitsForTheIntactOne(isPrimaryDamaged: Bool) throws {
+        let (backup, bystander) = try backupAndBystander()
+        let (damaged, intact) = isPrimaryDamaged ? (nodes[0], backup) : (backup, nodes[0])
+        let segment = try firstSegment(of: damaged)
+        let length = damaged.disk.durableByteCount(ofFileNamed: segment)
+        let ids = try submit(10)
+        for node in nodes { node.crash(.powerLoss) }
+        try damaged.disk.apply(.truncate(segment, to: length))
+        damaged.start()
+        bystander.start()
+        cluster.world.run(for: .seconds(90))
+        #expect(try statuses(of: ids, at: bystander.index) == ["503"])
+        #expect(try health(at: bystander.index)["warnings"]?.contains("restart \(intact.name) with") == true)
+        intact.start()
+        try waitUntilHealthy()
+        #expect(try statuses(of: ids, at: bystander.index) == ["pending"])
+    }
+
+    @Test func changesThatAnOperatorGaveUpReturnWithTheirReplica() throws {
+        let (backup, bystander) = try backupAndBystander()
+        let cancelled = try submit(5)
+        let copy = backup.disk.snapshot()
+        try cancel(cancelled, at: 0)
+        let accepted = try submit(5)
+        for node in nodes { node.crash(.kill) }
+        backup.disk.restore(copy)
+        backup.start()
+        bystander.start()
+        cluster.world.run(for: .seconds(40))
+        try recover(at: bystander.index)
+        try cluster.wait(for: "the older state") { try statuses(of: cancelled, at: bystander.index) == ["pending"] }
+        nodes[0].start()
+        try cluster.wait(for: "the merge") {
+            try statuses(of: cancelled, at: 0) == ["cancelled"] && statuses(of: accepted, at: 0) == ["pending"]
+        }
+    }
+
+    @Test(arguments: VirtualDisk.Damage.allCases) func nodeRepairsEachDamagedFileWhenItStarts(
+        damage: VirtualDisk.Damage
+    )
+        throws
+    {
+        let ids = try submit(10)
+        for name in ["node", "node.copy", "view", "view.copy", try firstSegment(of: nodes[0])] {
+            nodes[0].crash(.kill)
+            try #require(nodes[0].disk.damageFile(named: name, with: damage) != nil)
+            nodes[0].start()
+            try #require(nodes[0].isUp, "\(name): \(nodes[0].state)")
+            try waitUntilHealthy()
+            #expect(try statuses(of: ids, at: 0) == ["pending"], "\(name)")
+        }
+    }
+
+    @Test(arguments: VirtualDisk.Damage.allCases) func runningNodeRewritesDamagedFiles(damage: VirtualDisk.Damage)
+        throws
+    {
+        let ids = try submit(10)
+        let segment = try firstSegment(of: nodes[0])
+        let intact = ["node", "view.copy"].map(nodes[0].disk.contents)
+        // The virtual disk cannot write to a removed or shortened file, as a process with an open descriptor can.
+        let journalDamage: VirtualDisk.Damage = damage == .zeroedBlock ? damage : .bitFlip
+        nodes[0].disk.damageFile(named: segment, with: journalDamage)
+        for name in ["node", "view.copy"] { nodes[0].disk.damageFile(named: name, with: damage) }
+        try cluster.wait(for: "a warning") { try health(at: 1)["warnings"]?.contains("n1 found damaged data") == true }
+        try waitUntilHealthy()
+        #expect(["node", "view.copy"].map(nodes[0].disk.contents) == intact)
+        #expect(nodes[0].disk.contents(ofFileNamed: segment) == nil)
+
+        // The repaired replica is now the only one.
+        let (backup, _) = try backupAndBystander()
+        nodes[0].crash(.powerLoss)
+        backup.loseDisk()
+        for node in nodes { node.start() }
+        try cluster.wait(for: "the tasks", upTo: .seconds(60)) { try statuses(of: ids, at: 0) == ["pending"] }
+    }
+
+    @Test func nodeWithTheOnlyCopyChangesNothing() throws {
+        let single = try APICluster()
+        let node = single.world.nodes[0]
+        try single.submit()
+        node.crash(.kill)
+        node.disk.damageFile(named: try firstSegment(of: node), with: .removal)
+        let before = node.disk.files.map { node.disk.contents(ofFileNamed: $0.name) }
+        node.start()
+        #expect("\(node.state)".contains("may hold the only copy"))
+        #expect(node.disk.files.map { node.disk.contents(ofFileNamed: $0.name) } == before)
+    }
+
+    @Test func unlistedReplicaIsDeleted() throws {
+        let (backup, _) = try backupAndBystander()
+        let id = try #require(TaskID(try cluster.submit(at: 0)))
+        backup.pause()
+        try cluster.wait(for: "a new backup replica") { try backupAndBystander().backup !== backup }
+        backup.resume()
+        try cluster.wait(for: "the deletion") {
+            backup.inspect { $0.copies.allSatisfy { $0.state[id] == nil } } == true
+        }
+    }
+
+    // MARK: Loss of a majority
+
+    @Test(arguments: [true, false]) func returningMajorityWaitsForTheSurvivor(isSurvivorPaused: Bool) throws {
+        let cancelled = try submit(5)
+        for node in nodes.dropFirst() { node.crash(.kill) }
+        try cluster.wait(for: "the survivor's view") {
+            nodes[0].inspect { $0.mayStart && $0.view?.voters.count == 1 } == true
+        }
+        try cancel(cancelled, at: 0)
+        let accepted = try submit(5)
+        isSurvivorPaused ? nodes[0].pause() : nodes[0].crash(.kill)
+        for node in nodes.dropFirst() { node.start() }
+        cluster.world.run(for: .seconds(90))
+        #expect(try statuses(of: cancelled + accepted, at: 1) == ["503"])
+        #expect(try health(at: 1)["status"] == "degraded")
+        isSurvivorPaused ? nodes[0].resume() : nodes[0].start()
+        try waitUntilHealthy()
+        #expect(try statuses(of: cancelled, at: 1) == ["cancelled"])
+        #expect(try statuses(of: accepted, at: 1) == ["pending"])
+    }
+
+    @Test func survivorThatWasPausedDoesNotRevertTheMajority() throws {
+        let cancelled = try submit(5)
+        nodes[0].pause()
+        try cluster.wait(for: "the failover") {
+            nodes[1].inspect { $0.mayStart && $0.view?.members.count == 2 } == true
+        }
+        try cancel(cancelled, at: 1)
+        try #require(try cluster.request("PUT", "/api/schedules/nightly", Self.schedule, at: 1).status < 300)
+        for node in nodes.dropFirst() { node.crash(.kill) }
+        nodes[0].resume()
+        cluster.world.run(for: .seconds(40))
+        #expect(try statuses(of: cancelled, at: 0).isSubset(of: ["503", "cancelled"]))
+        for node in nodes.dropFirst() { node.start() }
+        try waitUntilHealthy()
+        #expect(try statuses(of: cancelled, at: 0) == ["cancelled"])
+        #expect(try cluster.request("GET", "/api/schedules/nightly", at: 0).status == 200)
+    }
+
+    @Test(arguments: [0, 3]) func runningMajorityOverridesAForcedRecovery(pauseSeconds: Int) throws {
+        let cancelled = try submit(5)
+        cluster.world.network.partition([[0], [1, 2]])
+        cluster.world.run(for: .seconds(15))
+        try recover(at: 0)
+        try cancel(cancelled, at: 1)
+        try #require(try cluster.request("PUT", "/api/schedules/nightly", Self.schedule, at: 1).status < 300)
+        for node in nodes.dropFirst() where pauseSeconds > 0 { node.pause() }
+        cluster.world.network.healAll()
+        cluster.world.run(for: .seconds(pauseSeconds))
+        for node in nodes { node.resume() }
+        try cluster.wait(for: "one cluster", upTo: .seconds(60)) { nodes[0].inspect { $0.view?.members.count } == 3 }
+        try waitUntilHealthy()
+        #expect(try statuses(of: cancelled, at: 0) == ["cancelled"])
+        #expect(try cluster.request("GET", "/api/schedules/nightly", at: 0).status == 200)
+    }
+
+    @Test func restartedNodesRememberADeadNode() throws {
+        nodes[2].crash(.kill)
+        try cluster.waitUntilReplicated()
+        for index in 0...1 { try cluster.restartNode(index) }
+        for index in 0...1 {
+            #expect(try health(at: index)["status"] == "degraded")
+            #expect(try health(at: index)["nodes"]?.contains("n3") == true)
+        }
+    }
+}

@@ -1,0 +1,129 @@
+import ApusNodeCore
+import ApusPrimitives
+import ApusViews
+import ApusWire
+
+/// Faults that damage the files of a data directory, and the operator's repair.
+extension FaultInjector {
+    private static let duplicatedFiles = [StoredNode.identityFile, StoredNode.viewFile].map { [$0, $0 + ".copy"] }
+
+    /// Cuts the node's power, and damages a journal segment, any one file, or both copies of `node` or `view`.
+    func damageFiles(ofNode victim: Int, downtime: Duration, fault: Fault) {
+        let node = world.nodes[victim]
+        crashForDamage(node, downtime: downtime, fault: fault) {
+            let files = node.disk.files.filter { $0.bytes > 0 }.map(\.name)
+            let choices: [(value: [[String]], weight: Int)] = [
+                (files.filter(Self.isSegment).map { [$0] }, 6), (files.map { [$0] }, 3), (Self.duplicatedFiles, 1),
+            ]
+            for name in random.pickWeighted(choices).randomElement(using: &random) ?? [] {
+                damageFile(named: name, of: node, with: fault.kind.fileDamage ?? .bitFlip)
+            }
+        }
+    }
+
+    /// Copies the node's data directory now, and puts the copy back after `delay`.
+    func restoreOldCopy(ofNode victim: Int, after delay: Duration, fault: Fault) {
+        let node = world.nodes[victim]
+        let (copy, then) = (node.disk.snapshot(), groundTruth.machines[victim])
+        scheduleUnlessHealed(after: delay) { [self] in
+            // A copy from before a loss would bring back a store or a vote that the cluster has given up.
+            guard then.installedView != nil, then.lastLoss == groundTruth.machines[victim].lastLoss else {
+                return weakenedCounts[fault.kind, default: 0] += 1
+            }
+            beforeCrash()
+            crashForDamage(node, downtime: delay / 4, fault: fault) {
+                eventLog.record(world.now, "the data directory of node \(victim) is set back by \(delay)")
+                node.disk.restore(copy)
+                groundTruth.recordRestoredCopy(onNode: victim, takenOf: then)
+            }
+        }
+    }
+
+    func corruptJournal(ofRunningNode victim: Int) {
+        let node = world.nodes[victim]
+        guard node.isUp, isSafeToDestroyDisk(ofNode: victim),
+            let segment = node.disk.files.map(\.name).filter(Self.isSegment).randomElement(using: &random)
+        else { return weakenedCounts[.journalRot, default: 0] += 1 }
+        damageFile(named: segment, of: node, with: .bitFlip)
+    }
+
+    /// Flips a bit in a random result file on the node's disk. Only files with an identical copy on another node are
+    /// chosen.
+    func corruptResultFile(onNode victim: Int) {
+        let disk = world.nodes[victim].disk
+        let others = world.nodes.filter { $0.index != victim }
+        let results = disk.files.map(\.name).filter { name in
+            ResultFile.parse(fileName: name) != nil
+                && others.contains { $0.disk.contents(ofFileNamed: name) == disk.contents(ofFileNamed: name) }
+        }
+        guard !results.isEmpty else {
+            weakenedCounts[.bitRot, default: 0] += 1
+            return
+        }
+        let name = results[Int.random(in: 0..<results.count, using: &random)]
+        guard let flip = disk.flipBit(in: .durable, ofFileNamed: name) else { return }
+        eventLog.record(world.now, "bit \(flip.bit) of byte \(flip.offset) of \(name) at node \(victim) flips")
+    }
+
+    /// Cuts the node's power and runs `damage`, unless that could destroy a last replica. In half of the faults, the
+    /// nodes that share a ledger with it crash too and return later, so that the damaged replica is the first one back.
+    private func crashForDamage(_ node: SimulatedNode, downtime: Duration, fault: Fault, _ damage: () -> Void) {
+        guard isSafeToDestroyDisk(ofNode: node.index) else {
+            weakenedCounts[fault.kind, default: 0] += 1
+            return takeNodeDown(node.index, for: downtime, fault: fault) { node.crash(.kill) }
+        }
+        takeNodeDown(node.index, for: downtime, fault: fault) {
+            cutPower(toNode: node.index, fault: fault)
+            damage()
+        }
+        guard fault.amount.isMultiple(of: 2),
+            let ledger = groundTruth.view?.ledgers.filter({ $0.hasReplica(on: node.name) }).randomElement(
+                using: &random)
+        else { return }
+        for other in ledger.replicas.compactMap({ groundTruth.nodeIndex(named: $0.name) }) where other != node.index {
+            let delay = Duration.milliseconds(Int64(random.drawLogUniform(in: 500...30_000)))
+            takeNodeDown(other, for: downtime + delay, fault: fault) { world.nodes[other].crash(.kill) }
+        }
+    }
+
+    private func damageFile(named name: String, of node: SimulatedNode, with damage: VirtualDisk.Damage) {
+        guard let description = node.disk.damageFile(named: name, with: damage) else { return }
+        eventLog.record(world.now, "node \(node.index): \(description)")
+        groundTruth.machines[node.index].damagedFiles.insert(name)
+        if Self.isSegment(name) { groundTruth.recordJournalDamage(onNode: node.index) }
+        if hasLostBothCopies(node) { groundTruth.recordPossibleVoteLoss(onNode: node.index) }
+    }
+
+    private static func isSegment(_ name: String) -> Bool { name.hasPrefix("journal-") }
+
+    private func hasLostBothCopies(_ node: SimulatedNode) -> Bool {
+        Self.duplicatedFiles.contains { groundTruth.machines[node.index].damagedFiles.isSuperset(of: $0) }
+    }
+
+    /// Returns whether the node may refuse to start: it has lost both copies of `node` or `view`, or it has lost data
+    /// and its own view names no other replica for one of its ledgers.
+    func mayNeedOperator(_ node: SimulatedNode) -> Bool {
+        guard !hasLostBothCopies(node) else { return true }
+        guard groundTruth.machines[node.index].lastLoss != nil else { return false }
+        return Self.duplicatedFiles[1].contains { name in
+            // Dropped: why the copy is unreadable, because the node then uses the other one.
+            guard let record = try? VoterRecord(fileBytes: node.disk.contents(ofFileNamed: name) ?? []) else {
+                return false
+            }
+            return record.view?.ledgers.contains { $0.replicas.map(\.name) == [node.name] } ?? true
+        }
+    }
+
+    func repairDataDirectory(of node: SimulatedNode) {
+        eventLog.record(world.now, "an operator repairs the data directory of node \(node.index)")
+        do {
+            if try !node.repairDataDirectory() {
+                node.loseDisk()
+                groundTruth.recordStoreLoss(onNode: node.index, includingVoterState: true)
+            }
+        } catch {
+            // A disk fault interrupted the repair. The next call of `restartStoppedNodes` repeats it.
+            eventLog.record(world.now, "node \(node.index): \(error)")
+        }
+    }
+}
