@@ -42,7 +42,9 @@ struct MutationRun {
         "purge-ignores-queue": ["changes=20", "queues=4", "failing=200", "permanent-failure=100"],
         "generation-from-clock": ["clock-jump=1000", "crash=1000", "intensity=160"],
         "write-error-ignored": ["full-disk=1000", "power-loss=500", "intensity=160"],
-        "new-journal-old-store": ["bit-flip=1000", "intensity=160"],
+        "restarted-replica-trusted": ["truncation=1000", "old-copy=500"],
+        "exited-vote-not-stored": ["kill-majority=1000", "separate-machines=0", "nodes=3"],
+        "outdated-survivor-decides": ["kill-majority=1000", "separate-machines=0", "nodes=3"],
         "checkpoint-acked-early": [
             "workers=4", "isolate=1000", "crash=300", "latency=20000", "intensity=160", "long=60", "slots=8",
             "load=400",

@@ -61,7 +61,7 @@ package enum FaultKind: String, CaseIterable, Sendable {
         case .powerLoss: "a machine loses power; unsynced writes are lost or torn"
         case .killAll: "all processes are killed at once and restarted in random order"
         case .killMajority:
-            "all processes but one are killed at once; that one may then be killed or paused as they return"
+            "all processes but one are killed at once; that one may be paused or killed at another time"
         case .longOutage: "a process is killed, and restarted minutes later"
         case .blackout: "all machines lose power at once"
         case .rollingRestart: "each process is killed and restarted in turn"

@@ -184,16 +184,20 @@ final class FaultInjector: @unchecked Sendable {
         }
     }
 
-    /// Kills all nodes but one. In two cases of three, the survivor is killed or paused just before the others return,
-    /// so that they cannot ask it what it has decided.
+    /// Kills all nodes but one. In one case of four, the survivor was paused before, so that its view is outdated. In
+    /// two cases, it is killed or paused just before the others return, so that they cannot ask it what it has decided.
     private func killAllNodes(except survivor: Int, for length: Duration, fault: Fault) {
-        for other in world.nodes.indices where other != survivor {
-            takeNodeDown(other, for: length, fault: fault) { world.nodes[other].crash(.kill) }
+        let head = fault.amount % 4 == 3 ? Duration.seconds(8) : .zero
+        if head > .zero { pauseNode(survivor, .stopped, for: head + .milliseconds(100)) }
+        scheduleUnlessHealed(after: head) { [self] in
+            for other in world.nodes.indices where other != survivor {
+                takeNodeDown(other, for: length, fault: fault) { world.nodes[other].crash(.kill) }
+            }
         }
-        guard !fault.amount.isMultiple(of: 3) else { return }
+        guard (1...2).contains(fault.amount % 4) else { return }
         scheduleUnlessHealed(after: length * 9 / 10) { [self] in
             let absence = length / 10 + .milliseconds(Int64(random.drawLogUniform(in: 1000...20_000)))
-            guard fault.amount % 3 == 1 else { return pauseNode(survivor, .stopped, for: absence) }
+            guard fault.amount % 4 == 1 else { return pauseNode(survivor, .stopped, for: absence) }
             takeNodeDown(survivor, for: absence, fault: fault) { world.nodes[survivor].crash(.kill) }
         }
     }
