@@ -1,0 +1,52 @@
+"""Runs seeds of the `fault_history` package, whose doc comment states the fault model."""
+
+import pathlib
+import subprocess
+import sys
+
+import pytest
+from fault_history.episodes import Episodes
+from fault_history.network import can_separate_machines
+from fault_history.plan import CHOICES, make_plan
+from fault_history.run import run_plan
+
+#: Each seed has three nodes with default options, and this episode. The longest comes first, so that the others run beside it.
+SHORT_RUN = {
+    11: Episodes.majority_returns_long_before_the_others,
+    40: Episodes.incomplete_replica_returns_first,
+    45: Episodes.outdated_minority_survives,
+}
+THOROUGH_SEEDS = [seed for seed in range(1, 22) if seed not in SHORT_RUN]
+
+
+def test_the_chosen_seeds_cover_every_episode():
+    """Fails if a change to the plans requires new seeds."""
+    for seed, episode in SHORT_RUN.items():
+        plan = make_plan(seed)
+        assert (plan.node_count, plan.has_separate_machines, plan.options) == (3, False, ()) and episode in plan.episodes, plan
+    plans = [make_plan(seed) for seed in (*SHORT_RUN, *THOROUGH_SEEDS)]
+    assert {episode for plan in plans for episode in plan.episodes} == {choice.episode for choice in CHOICES}
+    assert {plan.node_count for plan in plans} == {1, 2, 3, 4, 5}
+
+
+@pytest.mark.second_tier
+def test_acknowledged_changes_hold_when_an_outdated_node_could_take_over(tmp_path):
+    command = [sys.executable, pathlib.Path(__file__).with_name("fault_history"), *map(str, SHORT_RUN), "--jobs", "2", "--directory", tmp_path]
+    with subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True) as process:
+        try:
+            output = process.communicate()[0]
+        finally:
+            # After SIGKILL, the command would leave its nodes behind.
+            process.terminate()
+    assert process.returncode == 0 and "3 of 3 seeds passed" in output, output
+
+
+@pytest.mark.thorough
+@pytest.mark.parametrize("seed", THOROUGH_SEEDS)
+def test_acknowledged_changes_hold(seed, tmp_path):
+    plan = make_plan(seed)
+    _, failure = run_plan(plan, tmp_path)
+    assert failure is None, failure
+    if plan.has_separate_machines and not can_separate_machines():
+        # The seed has passed with its other faults, but the run must not count as a test of partitions.
+        pytest.skip("needs root to create a network namespace")
