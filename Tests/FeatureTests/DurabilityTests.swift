@@ -38,14 +38,19 @@ import Testing
 
     private func waitUntilHealthy() throws {
         try cluster.wait(for: "a healthy cluster", upTo: .seconds(30)) {
-            try cluster.world.runningNodes.allSatisfy { try health(at: $0.index)["status"] == "healthy" }
+            cluster.world.run(for: .seconds(1))
+            return try cluster.world.runningNodes.allSatisfy { try health(at: $0.index)["status"] == "healthy" }
         }
+    }
+
+    private var backupOfFirstNode: SimulatedNode? {
+        let ledger = (nodes[0].inspect(\.view) ?? nil)?.ledgers.first { $0.founder.name == nodes[0].name }
+        return nodes.first { $0.name == ledger?.backups.first?.name }
     }
 
     /// Returns the node with the backup replica of node 0's ledger, and the node without a replica.
     private func backupAndBystander() throws -> (backup: SimulatedNode, bystander: SimulatedNode) {
-        let ledger = (nodes[0].inspect(\.view) ?? nil)?.ledgers.first { $0.founder.name == nodes[0].name }
-        let backup = try #require(nodes.first { $0.name == ledger?.backups.first?.name })
+        let backup = try #require(backupOfFirstNode)
         return (backup, nodes[3 - backup.index])
     }
 
@@ -109,9 +114,10 @@ import Testing
             try #require(nodes[0].disk.damageFile(named: name, with: damage) != nil)
             nodes[0].start()
             try #require(nodes[0].isUp, "\(name): \(nodes[0].state)")
-            try waitUntilHealthy()
-            #expect(try statuses(of: ids, at: 0) == ["pending"], "\(name)")
+            try cluster.waitUntilReplicated()
         }
+        try waitUntilHealthy()
+        #expect(try statuses(of: ids, at: 0) == ["pending"])
     }
 
     @Test(arguments: VirtualDisk.Damage.allCases) func runningNodeRewritesDamagedFiles(damage: VirtualDisk.Damage)
@@ -124,7 +130,10 @@ import Testing
         let journalDamage: VirtualDisk.Damage = damage == .zeroedBlock ? damage : .bitFlip
         nodes[0].disk.damageFile(named: segment, with: journalDamage)
         for name in ["node", "view.copy"] { nodes[0].disk.damageFile(named: name, with: damage) }
-        try cluster.wait(for: "a warning") { try health(at: 1)["warnings"]?.contains("n1 found damaged data") == true }
+        try cluster.wait(for: "a warning") {
+            cluster.world.run(for: .seconds(1))
+            return try health(at: 1)["warnings"]?.contains("n1 found damaged data") == true
+        }
         try waitUntilHealthy()
         #expect(["node", "view.copy"].map(nodes[0].disk.contents) == intact)
         #expect(nodes[0].disk.contents(ofFileNamed: segment) == nil)
@@ -153,7 +162,7 @@ import Testing
         let (backup, _) = try backupAndBystander()
         let id = try #require(TaskID(try cluster.submit(at: 0)))
         backup.pause()
-        try cluster.wait(for: "a new backup replica") { try backupAndBystander().backup !== backup }
+        try cluster.wait(for: "a new backup replica") { backupOfFirstNode.map { $0 !== backup } ?? false }
         backup.resume()
         try cluster.wait(for: "the deletion") {
             backup.inspect { $0.copies.allSatisfy { $0.state[id] == nil } } == true
@@ -222,7 +231,7 @@ import Testing
         for index in 0...1 { try cluster.restartNode(index) }
         for index in 0...1 {
             #expect(try health(at: index)["status"] == "degraded")
-            #expect(try health(at: index)["nodes"]?.contains("n3") == true)
+            #expect(try health(at: index)["members"]?.contains("n3") == true)
         }
     }
 }

@@ -8,7 +8,7 @@ import Testing
 struct JournalInspectionTests {
     @Test func emptyDirectoryReportsNoJournal() throws {
         let inspection = try JournalInspection(MemoryVolume(VirtualScheduler()))
-        #expect(inspection.reportText() == "No journal found. The node will create an empty one when it starts.\n")
+        #expect(inspection.reportText() == "No journal found.\n")
         #expect(inspection.owner == nil && inspection.rejection == nil)
     }
 
@@ -74,7 +74,7 @@ struct JournalInspectionTests {
                 "\(file) offset \(offset): checksum mismatch in a record group; the next intact record group is at offset "
                     + "\(128 + 2 * size)\n"))
         #expect(
-            inspection.reportText().contains("The node will refuse to start: \(file) is damaged at offset \(offset): "))
+            inspection.reportText().contains("The node cannot use this journal: \(file) is damaged at offset \(offset): "))
         #expect(fixture.volume.log.count == operations, "an inspection changes nothing")
     }
 
@@ -118,7 +118,7 @@ struct JournalInspectionTests {
             let moved = try volume.quarantineJournal(additionalFiles: ["disk", "missing"], at: time)
             #expect(moved.directory == "damaged-20231114T221320.123Z")
             #expect(moved.files.sorted() == before.filter { $0 != "other" }.sorted())
-            #expect(moved.files.first == "disk")
+            #expect(moved.files.last == "disk")
             #expect(try volume.listFileNames() == ["other"])
             let quarantine = DiskVolume(directory + "/" + moved.directory)
             #expect(try quarantine.listFileNames() == before.filter { $0 != "other" })

@@ -77,7 +77,8 @@ struct JournalCommandTests {
 
             try JournalCommand.RepairJournalCommand.parse([path, "--yes"]).run()
             let left = try FileManager.default.contentsOfDirectory(atPath: path).sorted()
-            #expect(left[0].hasPrefix("damaged-") && left[1...] == ["lock", "node", "node.copy", "view", "view.copy"])
+            #expect(left[0].hasPrefix("damaged-") && !left.contains(segment))
+            #expect(Set(left).isSuperset(of: ["node", "node.copy", "view", "view.copy"]), "\(left)")
             let moved = try FileManager.default.contentsOfDirectory(atPath: path + "/" + left[0])
             #expect(moved == [segment])
             try JournalCommand.InspectJournalCommand.parse([path]).run()

@@ -134,9 +134,9 @@ import Testing
         #expect(runs.allSatisfy { $0 == 1 }, "two nodes offered each task")
     }
 
-    @Test func rolledBackDiskIsRejected() throws {
+    @Test func rolledBackDiskGetsNewIDsWhenTheNodeRestarts() throws {
         #expect(cluster.waitUntilConverged())
-        let old = nodes[1].disk.snapshot()
+        let (old, before) = (nodes[1].disk.snapshot(), nodes[1].inspect(\.profile))
         nodes[1].crash(.kill)
         cluster.world.run(for: .seconds(2))
         nodes[1].start()
@@ -149,10 +149,9 @@ import Testing
                 nodes[1].state == .down(.ended(StoredNode.outdatedCopyMessage))
             }, "\(nodes[1].state)")
         nodes[1].start()
-        #expect(nodes[1].state == .down(.refused(StoredNode.outdatedCopyMessage)))
-        nodes[1].disk.wipe()
-        nodes[1].start()
         #expect(cluster.waitUntilConverged())
+        let after = nodes[1].inspect(\.profile)
+        #expect(after?.disk != before?.disk && after?.store != before?.store)
         #expect(cluster.world.runningNodes.count == 3)
     }
 }

@@ -18,6 +18,7 @@ extension Replicas {
             node.rpc.call(.replicaReport, [id], at: primary, within: Limits.positionQueryTimeout) { [self] result in
                 // Dropped: the RPC error, because the question is repeated. A request from the primary in the meantime
                 // makes its reply outdated.
+                // Dropped: the error, because the question is repeated every second.
                 guard case .success(let report) = result, requestCounts[id] == requestCount else { return }
                 releaseReplica(id, accordingTo: report)
             }

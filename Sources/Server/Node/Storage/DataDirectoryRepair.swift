@@ -37,16 +37,16 @@ package struct DataDirectoryRepair {
     /// Returns the name, the cluster and the last view number (0 if none) of the directory's node, or nil if the
     /// directory has never been used. The cluster is nil if a repair has rebuilt the file `node`.
     ///
-    /// - Throws: An error if no node could start with this directory.
+    /// - Throws: An error if the directory does not say which node it belongs to.
     package static func lastNodeAndView(of volume: any Volume) throws -> (
         node: NodeName, cluster: String?, view: UInt64
     )? {
         let files = try NodeFiles(reading: volume)
         guard !files.isNew else { return nil }
-        guard let identity = files.identity, let record = files.record else {
+        guard let identity = files.identity else {
             throw StoredNodeError(files.damage.joined(separator: ", and ") + "; run `apus journal repair` on it")
         }
-        return (identity.name, identity.cluster, record.view?.number ?? 0)
+        return (identity.name, identity.cluster, files.record?.view?.number ?? 0)
     }
 
     /// Returns whether a directory with these files belongs to a node.

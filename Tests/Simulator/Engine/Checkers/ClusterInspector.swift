@@ -46,7 +46,6 @@ final class ClusterInspector: @unchecked Sendable {
     /// Inspects every running node, and returns the first violation.
     func inspectAllNodes() -> Violation? {
         groundTruth.trackNewNodes()
-        if let violation = groundTruth.recordStoredViews() { return violation }
         for node in world.nodes {
             guard let (identity, profile) = node.inspect({ ($0.identity, $0.profile) }) else { continue }
             if let violation = groundTruth.recordProcess(identity, profile: profile, onNode: node.index) {
@@ -54,6 +53,7 @@ final class ClusterInspector: @unchecked Sendable {
             }
         }
         // Inspect the views first, because the newest view determines which replicas must be complete.
+        if let violation = groundTruth.recordStoredViews() { return violation }
         for node in world.nodes {
             guard let view = node.inspect({ $0.view }) ?? nil else { continue }
             groundTruth.machines[node.index].installedView = view
