@@ -158,6 +158,22 @@ import Testing
         #expect(node.disk.files.map { node.disk.contents(ofFileNamed: $0.name) } == before)
     }
 
+    /// Leaves the directory of a stopped node as Apus 1.3 writes it, which does not know the second copies.
+    private func writeIdentityOfEarlierRelease(on node: SimulatedNode) throws {
+        let lines = String(decoding: try #require(node.disk.contents(ofFileNamed: "node")), as: UTF8.self)
+            .split(separator: "\n").filter { !$0.hasPrefix("checksum") && !$0.hasPrefix("revision") }
+        try node.disk.apply(.truncate("node", to: 0))
+        try node.disk.apply(.append("node", Array((lines.joined(separator: "\n") + "\n").utf8)))
+    }
+
+    @Test func secondCopyFromBeforeARollbackIsNotRestored() throws {
+        nodes[0].crash(.kill)
+        try writeIdentityOfEarlierRelease(on: nodes[0])
+        nodes[0].disk.damageFile(named: "view", with: .bitFlip)
+        nodes[0].start()
+        #expect("\(nodes[0].state)".contains("the file `view` is damaged"))
+    }
+
     @Test func unlistedReplicaIsDeleted() throws {
         let (backup, _) = try backupAndBystander()
         let id = try #require(TaskID(try cluster.submit(at: 0)))
@@ -184,6 +200,10 @@ import Testing
         cluster.world.run(for: .seconds(90))
         #expect(try statuses(of: cancelled + accepted, at: 1) == ["503"])
         #expect(try health(at: 1)["status"] == "degraded")
+        for path in ["schedules", "schedules/nightly", "subscriptions", "apps", "tokens", "queues/other"] {
+            #expect(try cluster.request("GET", "/api/" + path, at: 1).status == 503, "\(path)")
+        }
+        #expect(try cluster.sqs("GetQueueAttributes", "other", at: 1).status == 503)
         isSurvivorPaused ? nodes[0].resume() : nodes[0].start()
         try waitUntilHealthy()
         #expect(try statuses(of: cancelled, at: 1) == ["cancelled"])

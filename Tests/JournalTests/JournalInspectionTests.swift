@@ -74,7 +74,8 @@ struct JournalInspectionTests {
                 "\(file) offset \(offset): checksum mismatch in a record group; the next intact record group is at offset "
                     + "\(128 + 2 * size)\n"))
         #expect(
-            inspection.reportText().contains("The node cannot use this journal: \(file) is damaged at offset \(offset): "))
+            inspection.reportText().contains(
+                "The node cannot use this journal: \(file) is damaged at offset \(offset): "))
         #expect(fixture.volume.log.count == operations, "an inspection changes nothing")
     }
 

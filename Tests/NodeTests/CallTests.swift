@@ -76,14 +76,16 @@ import Testing
         let position = ReplicaPosition(ledger: LedgerID(3), replica: holder, term: Term(5), sequence: 6)
         let positionBytes = [1, 3] + holderBytes + [0, 0, 0, 0, 0, 0, 0, 5, 0, 0, 0, 0, 0, 0, 0, 6]
         var report = ReplicaReport(positions: [position], primaries: nil)
-        #expect(Codec.replicaReport.encode(.positions, report, at: .zero).body == positionBytes)
-        #expect(try Codec.replicaReport.decode(Frame(1, positionBytes), at: .zero) == report, "as Apus 1.3 sends it")
+        #expect(Codec<ReplicaReport>.replicaReport.encode(.positions, report, at: .zero).body == positionBytes)
+        #expect(
+            try Codec<ReplicaReport>.replicaReport.decode(Frame(1, positionBytes), at: .zero) == report,
+            "as Apus 1.3 sends it")
         report.positions[0].isVerified = false
         let gap = LedgerGap(lastSequence: 8, milliseconds: 9)
         report.primaries = [.init(ledger: LedgerID(4), term: Term(7), isCallerFollower: true, gaps: [gap])]
-        let frame = Codec.replicaReport.encode(.positions, report, at: .zero)
+        let frame = Codec<ReplicaReport>.replicaReport.encode(.positions, report, at: .zero)
         #expect(frame.body == positionBytes + [2, 2, 1, 3] + [4, 7, 1, 4, 7, 1, 1, 8, 9])
-        #expect(try Codec.replicaReport.decode(frame, at: .zero) == report)
+        #expect(try Codec<ReplicaReport>.replicaReport.decode(frame, at: .zero) == report)
         try expectEncoding(
             .resultNeedsRequest, ResultNeedsRequest(holder: holder, ids: [ResultID(task: task, token: attempt.token)]),
             holderBytes + [1] + taskBytes + [4, 5, 6])

@@ -149,7 +149,7 @@ public final class Node: Sendable {
     public var fatalFailure: String? { core.fatalFailure }
 
     /// Whether `fatalFailure` is one that the node repairs when it starts again.
-    public var needsRestart: Bool { fatalFailure == StoredNode.outdatedCopyMessage }
+    public var needsRestart: Bool { fatalFailure == StoredNode.outdatedCopyExitReason }
 
     /// Makes `waitForStopReason` return. Call this when the node is about to be shut down anyway.
     public func cancelWaitForStopReason() { core.cancelWaitForStopReason() }

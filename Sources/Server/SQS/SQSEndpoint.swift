@@ -87,7 +87,13 @@ package final class SQSEndpoint: Sendable {
         let action = try Action(named: call.actionName)
         call.isAudited = action.isAudited
         try call.requireScope(action.scopes)
-        return try await action.perform(call)
+        do {
+            return try await action.perform(call)
+        } catch {
+            // The queue may have been created by a change that this node has missed.
+            guard error == .queueDoesNotExist, await service.settings.currentSettings() == nil else { throw error }
+            throw .unavailable("\(service.nodeName) cannot reach a quorum")
+        }
     }
 
     private func authenticate(_ request: Request, signedWith signature: RequestSignature) throws(SQSError)

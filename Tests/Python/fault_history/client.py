@@ -106,12 +106,14 @@ class Client:
         return self._record(operation, kind="read setting", outcome=Outcome.ACKNOWLEDGED) if operation.code == 404 else self._record(operation)
 
     def read_setting(self, path, secret):
-        """A node without a quorum serves outdated schedules and queue settings, but refuses tokens. So a token is tried first."""
-        probe, _ = self._send_with_token(path, secret)
-        if not probe.is_acknowledged:
-            return self._record(probe)
+        start = self.history.now()
+        if path.startswith("/api/queues/"):
+            # This is a monitoring route, which a node without a quorum serves too. Such a node refuses tokens.
+            probe, _ = self._send_with_token(path, secret)
+            if not probe.is_acknowledged:
+                return self._record(probe)
         operation, body = self._send("read setting", path, "GET", path)
-        operation = dataclasses.replace(operation, start=probe.start)
+        operation = dataclasses.replace(operation, start=start)
         if not operation.is_acknowledged:
             return self._record(operation, outcome=Outcome.ACKNOWLEDGED if operation.code == 404 else operation.outcome)
         return self._record(operation, value=body["task"]["payload"] if "task" in body else body["settings"]["max_length"])

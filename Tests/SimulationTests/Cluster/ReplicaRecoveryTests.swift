@@ -146,7 +146,7 @@ import Testing
         nodes[1].start()
         #expect(
             cluster.waitUntil(timeout: .seconds(20)) {
-                nodes[1].state == .down(.ended(StoredNode.outdatedCopyMessage))
+                nodes[1].state == .down(.ended(StoredNode.outdatedCopyExitReason))
             }, "\(nodes[1].state)")
         nodes[1].start()
         #expect(cluster.waitUntilConverged())

@@ -44,6 +44,22 @@ import Testing
         #expect(try Self.plan([observedNode(Self.a), observedNode(Self.b)], ["a": 11]) == nil)
     }
 
+    @Test func replicaThatNeverReportsIsRemovedAndAwaited() throws {
+        var observed = observations(alive: "cde", observedNode(Self.a), observedNode(Self.b))
+        observed.positions = [
+            ReplicaPosition(ledger: LedgerID(1), replica: Self.a.replica, term: Term(1), sequence: 9, isVerified: false)
+        ]
+        observed.silent = [Self.b.id]
+        let next = try #require(ViewPlanner.nextView(after: Self.view, given: observed))
+        #expect(next.memberSummary == "acde" && !next.isAvailable(next.ledgers[0]))
+        #expect(ViewPlanner.nextView(after: next, given: observed) == nil)
+    }
+
+    @Test func longerLogWinsOverAReplicaThatClaimsToBeVerified() throws {
+        let next = try Self.plan([observedNode(Self.a), observedNode(Self.b)], ["a": 100, "b": 60], verified: "b")
+        #expect(next?.ledgerSummary.hasPrefix("L1.2 a+b ") == true)
+    }
+
     @Test func verifiedReplicaTakesOverWithoutWaiting() throws {
         let next = try Self.plan([observedNode(member("a"), .gone), observedNode(Self.b)], ["b": 3], verified: "b")
         #expect(next?.ledgerSummary.hasPrefix("L1.2 b L2") == true)

@@ -1,4 +1,5 @@
 import ApusClientCommands
+import ApusEventLoop
 import ApusHTTPAPI
 import ApusNodeCore
 import ApusSQS
@@ -36,6 +37,8 @@ struct NodeLifecycle {
         defer { listener.cancel() }
         let endpointTask = Task { await endpoints.run() }
         _ = await node.waitForStopReason()
+        // A new process could not read its settings from a pipe again.
+        if node.needsRestart, !SettingFile.hasReadPipe { restartProcess() }
         // Cancelling the endpoint worker does not close the HTTP port. The port stays open while the node hands over
         // its tasks, and reports that the node is draining.
         endpointTask.cancel()
@@ -50,7 +53,6 @@ struct NodeLifecycle {
             }
             await endpointTask.value
         }
-        if node.needsRestart { restartProcess() }
         if let reason = node.fatalFailure {
             // Exit without a graceful shutdown, which could block on a hung disk or a waiting client. The other nodes
             // expect this process to be gone.

@@ -215,7 +215,7 @@ struct LedgerPlan {
         if forcing != nil { next.term = nextTerm(after: ledger.term) }
         if !hasSamePrimaryProcess(ledger), !situation.isAbsentFromNextView(ledger.primary) {
             // The primary has restarted, and would serve the ledger as soon as a view admits it. Naming the awaited
-            // replica as the primary keeps the ledger unavailable, in a form that every release understands.
+            // replica as the primary keeps the ledger unavailable, and needs no new field in the view.
             let awaited = ledger.backups.first {
                 situation.isAbsentFromNextView($0) && !situation.isPermanentlyLost($0)
             }

@@ -150,6 +150,8 @@ public struct Observations: Hashable, Sendable {
     public var isTieMarkerLost: Bool
     public var successions = SuccessionSupport.unsupported
     public var spareLedgers = Limits.spareLedgers
+    /// The processes that have long failed to report their log positions.
+    public var silent: [NodeID] = []
     /// The entries of `View.missing` that an operator has dismissed.
     public var dismissed: [NodeID] = []
     /// The wall-clock time, which dates the new entries of `View.missing` and never causes a view.

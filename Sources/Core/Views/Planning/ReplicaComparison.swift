@@ -5,6 +5,7 @@ import ApusPrimitives
 /// Being listed is not enough. A disk can lose data while its node is down, and no local check detects a missing end or
 /// an older copy of the directory. A replica is therefore *complete* only in these cases:
 /// - It reports that it is verified: its process has kept running, or has caught up with the primary since its start.
+/// - Its log is longer than that of a verified replica. This matters because Apus 1.3 reports every replica as verified.
 /// - No replica is verified, all have reported their positions, and none has a longer log. Silence is never taken for an
 ///   empty log.
 /// - It is the only listed replica whose data still exists.
@@ -22,7 +23,9 @@ struct ReplicaComparison {
         if existing.count == 1 {
             completeReplicas = existing.filter(situation.isAlive)
         } else if reports.contains(where: \.isVerified) || reports.count < existing.count {
-            completeReplicas = reports.filter(\.isVerified).map(\.replica)
+            completeReplicas = reports.filter { report in
+                report.isVerified || reports.contains { $0.isVerified && $0.end < report.end }
+            }.map(\.replica)
         } else {
             completeReplicas = reports.filter { report in reports.allSatisfy { $0.end <= report.end } }.map(\.replica)
         }

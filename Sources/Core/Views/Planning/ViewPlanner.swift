@@ -20,7 +20,7 @@ public import ApusPrimitives
 ///
 /// All changes are batched into one view, which is a fixed point: planning again with the same observations, minus the
 /// promotion requests, returns nil. Only a drain may need one more view. If too few voters remain to decide a view, see
-/// `ForcedViews.swift`.
+/// `ExitedVoter` and `ForcedViews.swift`.
 public enum ViewPlanner {
     /// Returns the next view, or nil if no change is needed or replicas have yet to report their log positions.
     public static func nextView(after view: View, given observed: Observations) -> View? {
@@ -41,7 +41,16 @@ public enum ViewPlanner {
 
         var plan = LedgerPlan(view, situation, observed, forcedJump)
         plan.planLedgers()
-        guard !plan.awaitsPositions else { return nil }
+        guard !plan.awaitsPositions else {
+            // A node that never reports must not block all views. Once it is absent, only its ledgers wait for it.
+            guard !observed.silent.isEmpty else { return nil }
+            var remaining = observed
+            remaining.silent = []
+            for index in observed.nodes.indices where observed.silent.contains(observed.nodes[index].id) {
+                remaining.nodes[index].condition = .gone
+            }
+            return planView(after: view, given: remaining, forcedJump: forcedJump)
+        }
         next.ledgers = plan.ledgers
         next.nextLedger = plan.nextLedger
         next.retired.counts.add(plan.retired)

@@ -79,11 +79,10 @@ public final class DiskVolume: Volume, @unchecked Sendable {
     ) {
         guard let loop else { preconditionFailure("This volume was created without an event loop.") }
         let path = files.path(of: fileName)
-        // A running node reads a segment only to verify what is on the disk.
-        let isSegment = SegmentName.segmentNumber(fromFileName: fileName) != nil
+        // Except for large results, a running node reads a file only to verify what is on the disk.
         loop.offload {
             Result { () throws(SystemError) in
-                try DirectoryFiles.read(path, from: offset, count: count, bypassesCache: isSegment)
+                try DirectoryFiles.read(path, from: offset, count: count, bypassesCache: !fileName.hasPrefix("result-"))
             }
         } completion: {
             completion($0)

@@ -65,17 +65,17 @@ extension API {
     /// Handles `GET /api/apps`.
     func handleListApps(_ request: APIRequest) async throws -> Response {
         _ = try request.parseQuery(allowing: [])
-        return jsonResponse(AppsDocument(try currentSettings().apps))
+        return jsonResponse(AppsDocument(try await currentSettings().apps))
     }
 
     /// Handles `GET /api/apps/{app}`.
     func handleGetApp(_ request: APIRequest) async throws -> Response {
         _ = try request.parseQuery(allowing: [])
-        return jsonResponse(AppDocument(try findApp(for: request)))
+        return jsonResponse(AppDocument(try await findApp(for: request)))
     }
 
-    private func findApp(for request: APIRequest) throws(Problem) -> AppSettings {
-        let settings = try currentSettings()
+    private func findApp(for request: APIRequest) async throws(Problem) -> AppSettings {
+        let settings = try await currentSettings()
         guard let app = settings.app(named: request.pathParameter) else {
             let nearest = nearestName(to: request.pathParameter, among: settings.apps.map(\.name))
             throw Problem(
@@ -100,7 +100,7 @@ extension API {
     func handleDeleteApp(_ request: APIRequest) async throws -> Response {
         let isDryRun = try isDryRun(request)
         return try makeResponse(
-            for: await service.settings.deleteApp(try findApp(for: request).name, isDryRun: isDryRun),
+            for: await service.settings.deleteApp(try await findApp(for: request).name, isDryRun: isDryRun),
             isDryRun: isDryRun)
     }
 

@@ -21,7 +21,8 @@ enum QueueRoutes {
             operation: Operation(
                 id: "getQueue", summary: "Get a queue's cluster-wide statistics and settings.",
                 parameters: [queueParameter],
-                responses: [.init(status: 200, description: "The queue.", schema: "Queue")], problems: [.notFound]),
+                responses: [.init(status: 200, description: "The queue.", schema: "Queue")],
+                problems: [.notFound, .unavailable]),
             handler: { try await $0.handleGetQueue($1) }),
         Route(
             method: .patch, path: "/api/queues/{queue}", aliases: ["/queues/{queue}"], scope: .admin,
@@ -58,6 +59,7 @@ extension API {
     func handleGetQueue(_ request: APIRequest) async throws -> Response {
         guard let queue = await service.monitoring.queueSummaries().first(where: { $0.name == request.pathParameter })
         else {
+            try await currentSettings()
             throw Problem(
                 .notFound,
                 "queue \(quoted(request.pathParameter)) not found; a queue exists once it has tasks or settings")

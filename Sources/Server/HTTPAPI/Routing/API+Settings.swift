@@ -4,9 +4,13 @@ import ApusViews
 
 /// Reads and changes the cluster settings, which include queues, task types, subscriptions, schedules and apps.
 extension API {
-    func currentSettings() throws(Problem) -> ClusterSettings {
-        guard let settings = service.settings.lastSeen else {
-            throw .unavailable("\(service.nodeName) has not joined a cluster yet")
+    /// Throws 503 unless a quorum has confirmed that the settings are current, so that no response contradicts an
+    /// acknowledged change.
+    @discardableResult
+    func currentSettings() async throws(Problem) -> ClusterSettings {
+        guard let settings = await service.settings.currentSettings() else {
+            let cause = service.settings.lastSeen == nil ? "has not joined a cluster yet" : "cannot reach a quorum"
+            throw .unavailable("\(service.nodeName) \(cause)")
         }
         return settings
     }

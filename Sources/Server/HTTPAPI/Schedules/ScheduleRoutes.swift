@@ -14,15 +14,16 @@ enum ScheduleRoutes {
             method: .get, path: "/api/schedules", scope: .read,
             operation: Operation(
                 id: "listSchedules", summary: "List schedules.",
-                responses: [.init(status: 200, description: "The schedules, sorted by name.", schema: "Schedules")]),
+                responses: [.init(status: 200, description: "The schedules, sorted by name.", schema: "Schedules")],
+                problems: [.unavailable]),
             handler: { try await $0.handleListSchedules($1) }),
         Route(
             method: .get, path: "/api/schedules/{schedule}", scope: .read,
             operation: Operation(
                 id: "getSchedule", summary: "Get a schedule, with its upcoming and recent runs.",
                 parameters: [scheduleParameter],
-                responses: [.init(status: 200, description: "The schedule.", schema: "Schedule")], problems: [.notFound]
-            ),
+                responses: [.init(status: 200, description: "The schedule.", schema: "Schedule")],
+                problems: [.notFound, .unavailable]),
             handler: { try await $0.handleGetSchedule($1) }),
         Route(
             method: .put, path: "/api/schedules/{schedule}", scope: .admin,
@@ -57,6 +58,7 @@ extension API {
     /// Handles `GET /api/schedules`.
     func handleListSchedules(_ request: APIRequest) async throws -> Response {
         _ = try request.parseQuery(allowing: [])
+        try await currentSettings()
         let reports = await service.schedules.schedules(named: nil)
         return jsonResponse(SchedulesDocument(reports), reservingBytes: 256 + 1024 * reports.count)
     }
@@ -64,6 +66,7 @@ extension API {
     /// Handles `GET /api/schedules/{schedule}`.
     func handleGetSchedule(_ request: APIRequest) async throws -> Response {
         _ = try request.parseQuery(allowing: [])
+        try await currentSettings()
         guard NodeName.isValid(request.pathParameter),
             let report = await service.schedules.schedules(named: request.pathParameter).first
         else {

@@ -81,7 +81,7 @@ extension API {
     /// Handles `GET /api/tokens`.
     func handleListTokens(_ request: APIRequest) async throws -> Response {
         _ = try request.parseQuery(allowing: [])
-        return jsonResponse(TokensDocument(try currentSettings()))
+        return jsonResponse(TokensDocument(try await currentSettings()))
     }
 
     /// Handles `POST /api/tokens/{name}`.
@@ -107,7 +107,7 @@ extension API {
     func handleRevokeToken(_ request: APIRequest) async throws -> Response {
         _ = try request.parseQuery(allowing: [])
         let name = try tokenName(from: request)
-        let before = try currentSettings()
+        let before = try await currentSettings()
         if before.requiresTokens || authenticator?.isAlwaysRequired == true, authenticator?.hasRootToken != true,
             adminTokenNames(in: before) == [name]
         {
@@ -147,7 +147,7 @@ extension API {
     /// Handles `GET /api/access`.
     func handleListUnauthenticatedClients(_ request: APIRequest) async throws -> Response {
         _ = try request.parseQuery(allowing: [])
-        let isRequired = try currentSettings().requiresTokens
+        let isRequired = try await currentSettings().requiresTokens
         try await requireClusterTokenSupport()
         let report = await service.security.unauthenticatedClients()
         return jsonResponse(
@@ -157,7 +157,7 @@ extension API {
     /// Handles `POST /api/access/require` and `POST /api/access/relax`.
     func setTokensRequired(_ isRequired: Bool, for request: APIRequest) async throws -> Response {
         _ = try request.parseQuery(allowing: [])
-        let hasAdmin = !adminTokenNames(in: try currentSettings()).isEmpty
+        let hasAdmin = !adminTokenNames(in: try await currentSettings()).isEmpty
         guard !isRequired || hasAdmin || authenticator?.hasRootToken == true else {
             throw Problem(
                 .notPossible,

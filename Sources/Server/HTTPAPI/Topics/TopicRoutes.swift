@@ -172,17 +172,17 @@ extension API {
     /// Handles `GET /api/subscriptions`.
     func handleListSubscriptions(_ request: APIRequest) async throws -> Response {
         _ = try request.parseQuery(allowing: [])
-        return jsonResponse(SubscriptionsDocument(try currentSettings().subscriptions))
+        return jsonResponse(SubscriptionsDocument(try await currentSettings().subscriptions))
     }
 
     /// Handles `GET /api/subscriptions/{subscription}`.
     func handleGetSubscription(_ request: APIRequest) async throws -> Response {
         _ = try request.parseQuery(allowing: [])
-        return jsonResponse(SubscriptionDocument(try findSubscription(named: request.pathParameter)))
+        return jsonResponse(SubscriptionDocument(try await findSubscription(named: request.pathParameter)))
     }
 
-    private func findSubscription(named name: String) throws(Problem) -> Subscription {
-        let all = try currentSettings().subscriptions
+    private func findSubscription(named name: String) async throws(Problem) -> Subscription {
+        let all = try await currentSettings().subscriptions
         guard let found = all.first(where: { $0.name == name }) else {
             throw Problem(
                 .notFound,
@@ -214,7 +214,7 @@ extension API {
         }
         guard task.callbackURL == nil || service.submission.signsCallbacks else { throw Problem.callbackUnsigned }
         if task.needsNewFeatureLevel { try await raiseClusterFeatureLevel() }
-        let isNew = try !currentSettings().subscriptions.contains { $0.name == name }
+        let isNew = try await !currentSettings().subscriptions.contains { $0.name == name }
         _ = try await changeSettings(.subscribe(subscription))
         return jsonResponse(
             SubscriptionDocument(subscription), status: isNew ? .created : .ok,
@@ -224,7 +224,7 @@ extension API {
     /// Handles `DELETE /api/subscriptions/{subscription}`.
     func handleUnsubscribe(_ request: APIRequest) async throws -> Response {
         _ = try request.parseQuery(allowing: [])
-        _ = try findSubscription(named: request.pathParameter)
+        _ = try await findSubscription(named: request.pathParameter)
         _ = try await changeSettings(.unsubscribe(request.pathParameter))
         return Response(status: .noContent)
     }

@@ -11,8 +11,8 @@ struct PositionSurvey {
         var process: NodeID
     }
 
-    /// The round in which each query was last sent.
-    private var sent: [Query: Int] = [:]  // Bound: at most one entry per replica of each ledger in the view.
+    /// The round in which each query was last sent, and the deadline of its first transmission.
+    private var sent: [Query: (round: Int, firstDue: Instant)] = [:]  // Bound: at most one entry per replica of each ledger in the view.
     private var reports: [Query: ReplicaPosition] = [:]  // Bound: at most one entry per key of `sent`.
     private var round = 0
     /// The deadline for the first responses, or nil if none is awaited.
@@ -27,6 +27,15 @@ struct PositionSurvey {
         return reports.filter { processes.contains($0.key.process) }.values.sorted {
             ($0.ledger, $0.replica) < ($1.ledger, $1.replica)
         }
+    }
+
+    /// Returns the processes whose report is overdue by `Limits.positionSilence`.
+    func silentProcesses(at now: Instant) -> [NodeID] {
+        Set(
+            sent.filter { reports[$0.key] == nil && now - $0.value.firstDue > Limits.positionSilence }.map(
+                \.key.process)
+        )
+        .sorted()
     }
 
     mutating func record(_ position: ReplicaPosition, from process: NodeID) {
@@ -51,9 +60,9 @@ struct PositionSurvey {
 
     /// Returns the queries that must be sent now. Only a query's first transmission sets the deadline.
     mutating func takeQueriesToSend(_ queries: [Query], deadline: Instant) -> [Query] {
-        let unsent = queries.filter { sent[$0] != round && reports[$0]?.isVerified != true }
+        let unsent = queries.filter { sent[$0]?.round != round && reports[$0]?.isVerified != true }
         if unsent.contains(where: { sent[$0] == nil }) { due = deadline }
-        for query in unsent { sent[query] = round }
+        for query in unsent { sent[query] = (round, sent[query]?.firstDue ?? deadline) }
         return unsent
     }
 

@@ -72,12 +72,12 @@ extension ViewDriver {
     }
 
     private func stopNodeBecauseDataIsOutdated() {
-        node.logger.critical("\(StoredNode.outdatedCopyMessage)")
+        node.logger.critical("\(StoredNode.outdatedCopyExitReason)")
         // Stop voting at once. The next start finds the mark on disk, and repairs the directory.
         stop()
         node.components.scrubber.onLoop { scrubber in
             scrubber.markDirectoryOutdated { [node] in
-                node.components.node.requestStop(reason: StoredNode.outdatedCopyMessage)
+                node.components.node.requestStop(reason: StoredNode.outdatedCopyExitReason)
             }
         }
     }

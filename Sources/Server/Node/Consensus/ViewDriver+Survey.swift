@@ -23,6 +23,7 @@ extension ViewDriver {
             if !ledgers.isEmpty { requestPositions(of: ledgers, from: member) }
         }
         observed.positions = positionSurvey.positions(reportedBy: nodes)
+        observed.silent = positionSurvey.silentProcesses(at: node.now)
         defer { setAlarmForNextDeadline() }
         return positionSurvey.finishIfAnsweredOrTimedOut(queries, at: node.now)
     }
@@ -60,4 +61,6 @@ extension Limits {
     /// The timeout of a query for log positions. Planning waits this long while nodes are starting and their disks are
     /// busy.
     static let positionQueryTimeout = Duration.seconds(2)
+    /// How long a live node may fail to report its log positions before a view that depends on them removes it.
+    static let positionSilence = Duration.seconds(10)
 }

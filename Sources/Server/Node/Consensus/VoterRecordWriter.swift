@@ -62,7 +62,7 @@ final class VoterRecordWriter: @unchecked Sendable {
         case .success:
             isDiskFull = false
             onDurable()
-        case .failure(let error) where error.code == ENOSPC || error.code == EDQUOT:
+        case .failure(let error) where error.isLackOfSpace:
             // The disk is full, and the voter record has outgrown the disk space reserved for it. Log the error once,
             // stay on the current view, and retry the write until space is available.
             if !isDiskFull {

@@ -14,7 +14,7 @@ struct DiskIdentity: Hashable, Sendable {
     var store: StoreID
     /// The store ID under which the journal was written, or nil if it equals `store`.
     var journal: StoreID?
-    /// Whether the directory is an outdated copy. See `StoredNode.outdatedCopyMessage`.
+    /// Whether the directory is an outdated copy. See `StoredNode.outdatedCopyExitReason`.
     var isOutdated = false
     /// A counter that increases with each change, and so identifies the newer of two copies. Nil if an earlier release
     /// wrote the file.

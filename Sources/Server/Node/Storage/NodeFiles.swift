@@ -39,7 +39,9 @@ struct NodeFiles {
         let records = try Self.read(StoredNode.viewFile, upTo: Limits.frameBytes, in: volume, decode: Self.decodeRecord)
         // Apus 1.3 updates only the first copy of `node`, and writes no revision.
         identity = identities.compactMap(\.content).max { $0.revision ?? .max < $1.revision ?? .max }
-        record = records.compactMap(\.content).max { $0.isOlder(than: $1) }
+        // If Apus 1.3 has used the directory last, the second copy of `view` is outdated.
+        let isFromEarlierRelease = identity != nil && identity?.revision == nil
+        record = records.prefix(isFromEarlierRelease ? 1 : 2).compactMap(\.content).max { $0.isOlder(than: $1) }
         let hasJournal = try volume.hasJournal()
         isNew = identities.allSatisfy(\.isMissing) && record?.view == nil && !hasJournal
         guard !isNew else { return }

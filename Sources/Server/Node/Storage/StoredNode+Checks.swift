@@ -8,9 +8,11 @@ import Glibc
 extension StoredNode {
     /// The description of a data directory that was restored from a copy or a machine snapshot. Such a directory is
     /// unsafe, because it lacks the votes and replication acknowledgements that the node sent after the copy was made.
-    package static let outdatedCopyMessage =
+    private static let outdatedCopyMessage =
         "the data directory is an outdated copy: the cluster has seen a later start of this node, so its vote and "
         + "replicas cannot be trusted"
+    /// The reason with which a running node exits when it finds that its directory is an outdated copy.
+    package static let outdatedCopyExitReason = outdatedCopyMessage + "; start the node again to repair the directory"
 
     /// Damage that the journal's own checks cannot see.
     private struct JournalLoss: Error { var description: String }

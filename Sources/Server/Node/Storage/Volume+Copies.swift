@@ -1,13 +1,24 @@
 import ApusEventLoop
 import ApusJournal
+import Glibc
 import Synchronization
 
 /// Writes the files that exist twice, `node` and `view`. No peer can restore them, so each has a second copy from which
 /// the node restores it (`NodeFiles`).
+///
+/// A node must start and vote on a full disk, where the second copy may have no reserved space yet. That copy is then
+/// removed, so that it cannot become outdated, and `DataScrubber` writes it later.
 extension Volume {
-    /// Writes the second copy first, so that it is never missing once the first has been written.
+    /// Writes the second copy first, so that an interrupted first start does not look like damage.
     func replaceBothCopiesBlocking(of fileName: String, with bytes: [UInt8]) throws(SystemError) {
-        for name in NodeFiles.copies(of: fileName).reversed() { try replaceBlocking(name, with: bytes) }
+        let copy = NodeFiles.copies(of: fileName)[1]
+        do {
+            try replaceBlocking(copy, with: bytes)
+        } catch {
+            guard error.isLackOfSpace else { throw error }
+            if try listFileNames().contains(copy) { try performBlocking([.remove(copy), .syncDirectory]) }
+        }
+        try replaceBlocking(fileName, with: bytes)
     }
 
     /// Writes the copies concurrently, so that the second one does not delay a vote. `completion` runs once both writes
@@ -23,6 +34,17 @@ extension Volume {
             }
             if let earlier { completion(earlier.flatMap { result }) }
         }
-        for name in NodeFiles.copies(of: fileName) { replace(name, with: bytes, completion: finishWrite) }
+        let copy = NodeFiles.copies(of: fileName)[1]
+        replace(fileName, with: bytes, completion: finishWrite)
+        replace(copy, with: bytes) { [self] result in
+            guard case .failure(let error) = result, error.isLackOfSpace else { return finishWrite(result) }
+            perform([.remove(copy), .syncDirectory]) { removal in
+                finishWrite(removal.flatMapError { $0.error.code == ENOENT ? .success(()) : .failure($0.error) })
+            }
+        }
     }
+}
+
+extension SystemError {
+    var isLackOfSpace: Bool { code == ENOSPC || code == EDQUOT }
 }

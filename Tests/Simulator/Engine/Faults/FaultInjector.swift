@@ -196,7 +196,7 @@ final class FaultInjector: @unchecked Sendable {
         }
         guard (1...2).contains(fault.amount % 4) else { return }
         scheduleUnlessHealed(after: length * 9 / 10) { [self] in
-            let absence = length / 10 + .milliseconds(Int64(random.drawLogUniform(in: 1000...20_000)))
+            let absence = length / 10 + .milliseconds(Int64(Int.random(in: 1000...80_000, using: &random)))
             guard fault.amount % 4 == 1 else { return pauseNode(survivor, .stopped, for: absence) }
             takeNodeDown(survivor, for: absence, fault: fault) { world.nodes[survivor].crash(.kill) }
         }
@@ -414,7 +414,8 @@ final class FaultInjector: @unchecked Sendable {
                 break
             case .ended(let reason):
                 if reason.contains("was replaced"), groundTruth.tryTransferNodeName(fromNode: node.index) { continue }
-                let isOutdated = reason == StoredNode.outdatedCopyMessage && groundTruth.machines[node.index].wasSetBack
+                let isOutdated =
+                    reason == StoredNode.outdatedCopyExitReason && groundTruth.machines[node.index].wasSetBack
                 guard reason == SimulatedNode.requestedLeaveReason || isOutdated || hasSeenDiskError(node) else {
                     return Violation(.stoppedItself, "node \(node.index): \(reason)", at: world.now)
                 }
