@@ -12,7 +12,7 @@ struct PositionSurvey {
     }
 
     /// The round in which each query was last sent, and the deadline of its first transmission.
-    private var sent: [Query: (round: Int, firstDue: Instant)] = [:]  // Bound: at most one entry per replica of each ledger in the view.
+    private var sent: [Query: (round: Int, firstDue: Instant)] = [:]  // Bound: one entry per listed replica.
     private var reports: [Query: ReplicaPosition] = [:]  // Bound: at most one entry per key of `sent`.
     private var round = 0
     /// The deadline for the first responses, or nil if none is awaited.

@@ -97,8 +97,8 @@ struct NodeFiles {
     /// Durably writes the identity with the next revision, unless both copies already hold it. Returns the identity on
     /// disk.
     static func write(_ identity: DiskIdentity, to volume: any Volume) throws(SystemError) -> DiskIdentity {
-        // Dropped: a read error, because the file is then rewritten.
         let isCurrent = copies(of: StoredNode.identityFile).allSatisfy {
+            // Dropped: a read error, because the file is then rewritten.
             (try? volume.read($0, upTo: Limits.identityBytes)) == identity.fileBytes()
         }
         guard !isCurrent else { return identity }
