@@ -203,6 +203,7 @@ import Testing
         for path in ["schedules", "schedules/nightly", "subscriptions", "apps", "tokens", "queues/other"] {
             #expect(try cluster.request("GET", "/api/" + path, at: 1).status == 503, "\(path)")
         }
+        #expect(try cluster.request("DELETE", "/api/schedules/nightly", at: 1).status == 503)
         #expect(try cluster.sqs("GetQueueAttributes", "other", at: 1).status == 503)
         isSurvivorPaused ? nodes[0].resume() : nodes[0].start()
         try waitUntilHealthy()

@@ -149,7 +149,7 @@ import Testing
                 nodes[1].state == .down(.ended(StoredNode.outdatedCopyExitReason))
             }, "\(nodes[1].state)")
         nodes[1].start()
-        #expect(cluster.waitUntilConverged())
+        #expect(cluster.waitUntilConverged(), "\(nodes[1].state), \(nodes[0].inspect { $0.view?.ledgers } as Any)")
         let after = nodes[1].inspect(\.profile)
         #expect(after?.disk != before?.disk && after?.store != before?.store)
         #expect(cluster.world.runningNodes.count == 3)

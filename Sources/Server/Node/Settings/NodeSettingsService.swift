@@ -34,7 +34,17 @@ struct NodeSettingsService: SettingsService {
         return await components.queue.currentSettings
     }
 
-    func changeSettings(_ requested: SettingsOperation) async -> SettingsOutcome {
+    func changeSettings(_ operation: SettingsOperation) async -> SettingsOutcome {
+        let outcome = await applyChange(operation)
+        switch outcome {
+        case .rejected, .conflict:
+            // The change was checked against this node's settings, which may be outdated.
+            return await currentSettings() == nil ? .unavailable("\(node.name) cannot reach a quorum") : outcome
+        case .applied, .unavailable, .unconfirmed: return outcome
+        }
+    }
+
+    private func applyChange(_ requested: SettingsOperation) async -> SettingsOutcome {
         var operation = requested
         // Below this level, no queue has limits per key. A request to remove them must not raise the level.
         if case .queue(let name, let fields) = operation, let level = node.settings?.featureLevel,

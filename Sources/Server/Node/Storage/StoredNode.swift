@@ -78,8 +78,11 @@ package struct StoredNode: Sendable {
         } catch {
             guard let damage = Self.journalDamage(in: error) else { throw error }
             try Self.requireOtherReplicas(than: identity, in: record.view, despite: damage)
+            // Putting an old copy in place gives up the later data, as emptying the directory does. The cluster may also
+            // have created a ledger for the process that noticed it, and must not wait for that ledger.
+            let newStore = identity.isOutdated ? StoreID(random.next()) : identity.store.replacementAfterDamage
             let moved = try DataDirectoryRepair.setJournalAside(
-                in: volume, identity: &identity, newStore: identity.store.replacementAfterDamage,
+                in: volume, identity: &identity, newStore: newStore,
                 at: scheduler.timestamp, using: &random)
             repairs.append(
                 DataRepair(damage: damage, remedy: "moved its journal to \(moved.directory) and refetches its tasks"))
