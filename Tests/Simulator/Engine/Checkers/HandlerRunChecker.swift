@@ -335,6 +335,12 @@ final class HandlerRunChecker: @unchecked Sendable {
             guard let (ledger, term) = (found ?? nil).map({ ($0.copy.id, $0.term) }), term < run.token.term else {
                 continue
             }
+            // An operator's forced view cannot fence nodes that keep running with their own quorum.
+            if groundTruth.exemptLedgers[ledger] != nil,
+                run.token.term.rawValue - term.rawValue >= Limits.minimumForcedLead
+            {
+                continue
+            }
             return Violation(
                 .startedTooSoon,
                 "node \(run.node) started \(run.task) under \(run.token), but node \(other.index) serves \(ledger) in term "
