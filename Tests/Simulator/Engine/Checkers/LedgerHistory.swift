@@ -240,6 +240,8 @@ struct LedgerHistory {
             history.dependencies = acceptance.spec.dependencies
             history.openParents = acceptance.spec.dependencies.parents
             if let part = acceptance.spec.workflow, part.workflow != id {
+                // The grouped steps of an adopted workflow arrive after its marker.
+                if adopted.contains(part.workflow) { adopted.insert(id) }
                 return addTaskToWorkflow(part: part, history: &history, id: id)
             }
         case .leased(_, let lease):
