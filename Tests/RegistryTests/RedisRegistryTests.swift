@@ -147,19 +147,18 @@ struct RedisRegistryTests {
         }
     }
 
-    @Test func concurrentFounderClaimsAgreeOnOneCluster() async throws {
+    @Test func concurrentBootstrapClaimsAgreeOnOneNode() async throws {
         let server = try RedisServer()
         defer { server.stop() }
         try await server.start()
-        let results = ValueCollector<FounderClaim>()
+        let results = ValueCollector<BootstrapClaim>()
         try await withThrowingTaskGroup(of: Void.self) { group in
             for number in 0..<8 {
                 group.addTask { [port = server.port] in
                     try await withRegistry(url: "redis://127.0.0.1:\(port)") { fixture in
                         try await fixture.waitForConnection()
-                        let candidate = ClusterID(high: 7, low: UInt64(number))
-                        results.append(
-                            try await fixture.call { $0.proposeClusterID(candidate, ttl: .seconds(30), $1) })
+                        let name = try #require(NodeName("n\(number)"))
+                        results.append(try await fixture.call { $0.claimBootstrap(by: name, $1) })
                     }
                 }
             }
@@ -173,15 +172,16 @@ struct RedisRegistryTests {
             let (ours, theirs) = (ours, theirs)
             let none = try await fixture.call { $0.fetchClusterID($1) }
             #expect(none == nil)
-            let founder = try await fixture.call { $0.proposeClusterID(ours, ttl: .seconds(30), $1) }
+            let (a, b) = (try #require(NodeName("a")), try #require(NodeName("b")))
+            let founder = try await fixture.call { $0.claimBootstrap(by: a, $1) }
+            #expect(try server.cli("ttl", "apus:test:founder") == "-1")
             let confirmed = try await fixture.call { $0.confirmClusterID(ours, $1) }
             let known = try await fixture.call { $0.fetchClusterID($1) }
-            #expect(founder == FounderClaim(id: ours, isConfirmed: false) && confirmed == ours && known == ours)
-            // After the founder claim has expired, a late node must not found another cluster.
-            try server.cli("del", "apus:test:founder")
-            let late = try await fixture.call { $0.proposeClusterID(theirs, ttl: .seconds(30), $1) }
+            #expect(founder == .held(by: a) && confirmed == ours && known == ours)
+            #expect(try server.cli("exists", "apus:test:founder") == "0")
+            let late = try await fixture.call { $0.claimBootstrap(by: b, $1) }
             let stray = try await fixture.call { $0.confirmClusterID(theirs, $1) }
-            #expect(late == FounderClaim(id: ours, isConfirmed: true) && stray == ours)
+            #expect(late == .clusterExists(ours) && stray == ours)
             #expect(try server.cli("get", "apus:test:uuid") == ours.description)
             #expect(try server.cli("ttl", "apus:test:uuid") == "-1")
         }
@@ -322,7 +322,7 @@ struct RedisRegistryTests {
                 _ = try await fixture.call { $0.writeResult(result, $1) }
             }
             await #expect(throws: RegistryError.self) {
-                _ = try await fixture.call { $0.proposeClusterID(ours, ttl: .seconds(1), $1) }
+                _ = try await fixture.call { $0.claimBootstrap(by: a, $1) }
             }
             await #expect(throws: RegistryError.self) {
                 _ = try await fixture.call { $0.claimTiebreak(viewNumber: 1, by: a, ttl: .seconds(1), $1) }

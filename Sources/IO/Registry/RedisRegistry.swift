@@ -8,7 +8,7 @@ public import ApusPrimitives
 /// | `apus:{cluster}:member:{name}` | a member's JSON entry, with a TTL |
 /// | `apus:{cluster}:members` | the set of member names, some of which may have expired |
 /// | `apus:{cluster}:uuid` | the cluster ID |
-/// | `apus:{cluster}:founder` | the cluster ID proposed by the node that may bootstrap, with a TTL |
+/// | `apus:{cluster}:founder` | the node that may bootstrap the cluster, until the cluster ID is stored |
 /// | `apus:{cluster}:view:{number}` | the node that won the tiebreak for this view number, with a TTL |
 /// | `apus:{cluster}:result:{task}` | a task's result document, unmodified, with its TTL |
 /// | `apus:{cluster}:token:{task}` | the fencing token of that result, with the same TTL |
@@ -112,24 +112,20 @@ public final class RedisRegistry: Registry, @unchecked Sendable {
 
     // MARK: - Cluster ID
 
-    public func proposeClusterID(
-        _ candidate: ClusterID, ttl: Duration, _ completion: @escaping RegistryCompletion<FounderClaim>
-    ) {
+    public func claimBootstrap(by node: NodeName, _ completion: @escaping RegistryCompletion<BootstrapClaim>) {
         let founder = RedisPart.text(prefix + "founder")
-        let claim: [RedisPart] = [
-            "SET", founder, .text(candidate.description), "NX", "PX", Self.clampedMillisecondsArgument(ttl),
-        ]
-        // Read the permanent cluster ID (the `uuid` key) after proposing a new ID. The proposal may succeed only
-        // because an earlier node's proposal has expired. If that earlier node did create the cluster, the last `GET`
-        // returns its ID.
+        let claim: [RedisPart] = ["SET", founder, .text(node.rawValue), "NX"]
+        // Read the cluster ID last. The claim may succeed only because `confirmClusterID` has just deleted an earlier
+        // claim, which it does after storing the ID.
         client.send([claim, ["GET", founder], ["GET", .text(prefix + "uuid")]]) { result in
             completion(
                 result.flatMap { replies in
-                    let isConfirmed = replies[2] != .null
-                    if !isConfirmed, case .error(let text) = replies[0] { return .failure(.refused(text)) }
-                    return Self.clusterID(fromReply: replies[isConfirmed ? 2 : 1]).map {
-                        FounderClaim(id: $0, isConfirmed: isConfirmed)
+                    guard replies[2] == .null else {
+                        return Self.clusterID(fromReply: replies[2]).map(BootstrapClaim.clusterExists)
                     }
+                    if case .error(let text) = replies[0] { return .failure(.refused(text)) }
+                    return Self.nodeName(fromReply: replies[1], in: "the claim to bootstrap the cluster")
+                        .map(BootstrapClaim.held)
                 })
         }
     }
@@ -137,7 +133,8 @@ public final class RedisRegistry: Registry, @unchecked Sendable {
     public func confirmClusterID(_ id: ClusterID, _ completion: @escaping RegistryCompletion<ClusterID>) {
         cluster = id
         let key = RedisPart.text(prefix + "uuid")
-        client.send([["SET", key, .text(id.description), "NX"], ["GET", key]]) { result in
+        client.send([["SET", key, .text(id.description), "NX"], ["GET", key], ["DEL", .text(prefix + "founder")]]) {
+            result in
             completion(
                 result.flatMap { replies in
                     if case .error(let text) = replies[0] { return .failure(.refused(text)) }
@@ -165,13 +162,8 @@ public final class RedisRegistry: Registry, @unchecked Sendable {
             completion(
                 result.flatMap { replies in
                     if case .error(let text) = replies[0] { return .failure(.refused(text)) }
-                    return Self.bytes(fromReply: replies[1]).flatMap { bytes in
-                        NodeName(String(decoding: bytes, as: UTF8.self)).map { .success($0) }
-                            ?? .failure(
-                                .malformed(
-                                    "the tiebreaker entry for cluster configuration \(number) in Redis has no valid node name"
-                                ))
-                    }
+                    return Self.nodeName(
+                        fromReply: replies[1], in: "the tiebreaker entry for cluster configuration \(number)")
                 })
         }
     }
@@ -253,6 +245,13 @@ public final class RedisRegistry: Registry, @unchecked Sendable {
         case .error(let text): .failure(.refused("Redis rejected a read: \(text)"))
         case .null: .failure(.malformed("a Redis key expired between two commands; retry the operation"))
         case .integer, .array: .failure(.malformed("unexpected Redis reply: expected a string, got \(value.kind)"))
+        }
+    }
+
+    private static func nodeName(fromReply value: RedisValue, in entry: String) -> Result<NodeName, RegistryError> {
+        bytes(fromReply: value).flatMap { bytes in
+            NodeName(String(decoding: bytes, as: UTF8.self)).map { .success($0) }
+                ?? .failure(.malformed("\(entry) in Redis has no valid node name"))
         }
     }
 

@@ -37,15 +37,16 @@ public protocol Registry: AnyObject, Sendable {
     /// counted in `MemberListing.foreign`.
     func listMembers(_ completion: @escaping RegistryCompletion<MemberListing>)
 
-    /// Proposes an ID for a new cluster, and returns the winning ID, which may be another node's proposal. Among all
-    /// proposals made within `ttl`, exactly one wins. If a cluster ID is already confirmed, that ID is returned
-    /// instead.
-    func proposeClusterID(
-        _ candidate: ClusterID, ttl: Duration, _ completion: @escaping RegistryCompletion<FounderClaim>)
+    /// Claims the right to bootstrap the cluster for `node`. The first claim wins, and holds until a cluster ID is
+    /// confirmed.
+    ///
+    /// The claim does not expire, because its holder may have bootstrapped the cluster and crashed before it could
+    /// confirm the ID. Another node would then bootstrap a second cluster.
+    func claimBootstrap(by node: NodeName, _ completion: @escaping RegistryCompletion<BootstrapClaim>)
 
     /// Stores `id` as the permanent cluster ID unless one is already stored, and returns the stored ID. If the returned
-    /// ID differs, the caller is in the wrong cluster. After this call, member listings leave out other clusters. Call
-    /// this method again whenever the store loses its data.
+    /// ID differs, the caller is in the wrong cluster. Ends the claim to bootstrap. After this call, member listings
+    /// leave out other clusters. Call this method again whenever the store loses its data.
     func confirmClusterID(_ id: ClusterID, _ completion: @escaping RegistryCompletion<ClusterID>)
 
     /// Returns the permanent cluster ID, or nil if there is none.
@@ -172,15 +173,9 @@ public enum RegistryError: Error, Hashable, Sendable, CustomStringConvertible {
     }
 }
 
-/// The result of proposing a cluster ID: the ID of the existing cluster, or the winning proposal for a new cluster.
-public struct FounderClaim: Hashable, Sendable {
-    public let id: ClusterID
-    /// Whether the cluster already exists. If false, the ID is only a proposal, which expires if the proposing node
-    /// exits before it creates the cluster.
-    public let isConfirmed: Bool
-
-    public init(id: ClusterID, isConfirmed: Bool) {
-        self.id = id
-        self.isConfirmed = isConfirmed
-    }
+/// The result of a claim to bootstrap the cluster.
+public enum BootstrapClaim: Hashable, Sendable {
+    /// No cluster ID is confirmed, and only this node may bootstrap the cluster.
+    case held(by: NodeName)
+    case clusterExists(ClusterID)
 }

@@ -27,9 +27,7 @@ public final class StaticRegistry: Registry, @unchecked Sendable {
 
     public func listMembers(_ completion: @escaping RegistryCompletion<MemberListing>) { failUnsupported(completion) }
 
-    public func proposeClusterID(
-        _ candidate: ClusterID, ttl: Duration, _ completion: @escaping RegistryCompletion<FounderClaim>
-    ) {
+    public func claimBootstrap(by node: NodeName, _ completion: @escaping RegistryCompletion<BootstrapClaim>) {
         failUnsupported(completion)
     }
 

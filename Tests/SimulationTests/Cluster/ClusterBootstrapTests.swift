@@ -25,16 +25,41 @@ import Testing
         #expect(cluster.world.runningNodes.count == 2)
     }
 
-    /// The node that holds the founder claim may exit before it has founded the cluster.
-    @Test func staleFounderClaimBlocksBootstrapUntilItExpires() throws {
+    /// The others cannot know whether the crashed node has stored its first view, so they must not bootstrap.
+    @Test func founderThatCrashesBeforeItRegistersTheClusterIsAwaited() throws {
+        let cluster = ClusterFixture(WorldSettings(seed: 4, nodes: 3), starts: false)
+        let world = cluster.world
+        let redis = try #require(world.redis)
+        redis.latency = .milliseconds(200)
+        world.nodes[0].start()
+        #expect(cluster.waitUntil(timeout: .seconds(10)) { redis.founder != nil })
+        redis.condition = .full
+        #expect(cluster.waitUntil(timeout: .seconds(1)) { world.nodes[0].inspect { $0.view != nil } == true })
+        world.run(for: .seconds(1))
+        let founded = world.nodes[0].inspect { $0.view?.cluster } ?? nil
+        world.nodes[0].crash(.kill)
+        redis.condition = .healthy
+        try #require(founded != nil && redis.cluster == nil)
+
+        for node in world.nodes.dropFirst() { node.start() }
+        world.run(for: .seconds(60))
+        #expect(world.nodes.dropFirst().allSatisfy { $0.inspect { $0.view } == .some(nil) })
+        world.nodes[0].start()
+        #expect(cluster.waitUntilConverged())
+        #expect(world.nodes.allSatisfy { $0.inspect { $0.view?.cluster } == .some(founded) })
+        #expect(cluster.waitUntil(timeout: .seconds(10)) { redis.cluster == founded && redis.founder == nil })
+    }
+
+    @Test func operatorCanDeleteTheClaimOfAFounderThatNeverReturns() throws {
         let cluster = ClusterFixture(WorldSettings(seed: 4, nodes: 3), starts: false)
         let redis = try #require(cluster.world.redis)
-        _ = redis.claimFounder(ClusterID(high: 9, low: 9), ttl: .seconds(10))
+        redis.founder = NodeName("gone")
         for node in cluster.world.nodes { node.start() }
-        cluster.world.run(for: .seconds(9))
-        #expect(cluster.world.nodes.allSatisfy { $0.inspect { $0.view } == .some(nil) })
+        cluster.world.run(for: .seconds(11))
+        let blocker = cluster.world.nodes[0].inspect { $0.context.components.registry.onLoop { $0.discoveryBlocker } }
+        #expect(blocker??.hasPrefix("gone began to bootstrap") == true && blocker??.hasSuffix(":founder") == true)
+        redis.founder = nil
         #expect(cluster.waitUntilConverged(timeout: .seconds(10)))
-        #expect(redis.cluster != ClusterID(high: 9, low: 9))
     }
 
     /// A new node may learn late which cluster its registry belongs to. By then, another cluster may be listening at a

@@ -94,26 +94,18 @@ private final class RegistryFixture: @unchecked Sendable {
         #expect(fixture.events.all == ["[2]", "0"])
     }
 
-    @Test func founderClaimIsExclusiveAndConfirmedClusterIsPermanent() {
+    @Test func bootstrapClaimIsExclusiveAndConfirmedClusterIsPermanent() throws {
         let fixture = RegistryFixture(2)
         fixture.run(.seconds(1))
         fixture.events.all = []
         let (one, two) = (ClusterID(high: 1, low: 1), ClusterID(high: 2, low: 2))
-        fixture.withRegistry(0) {
-            $0.proposeClusterID(one, ttl: .seconds(10)) { fixture.record($0.map { $0.id == one }) }
-        }
-        fixture.withRegistry(1) {
-            $0.proposeClusterID(two, ttl: .seconds(10)) { fixture.record($0.map { $0.id == one }) }
-        }
-        fixture.run(.seconds(11))
-        fixture.withRegistry(1) {
-            $0.proposeClusterID(two, ttl: .seconds(10)) { fixture.record($0.map { $0.id == two }) }
-        }
+        let (a, b) = (try #require(NodeName("a")), try #require(NodeName("b")))
+        fixture.withRegistry(0) { $0.claimBootstrap(by: a) { fixture.record($0.map { $0 == .held(by: a) }) } }
+        fixture.withRegistry(1) { $0.claimBootstrap(by: b) { fixture.record($0.map { $0 == .held(by: a) }) } }
+        fixture.run(.seconds(60))
+        fixture.withRegistry(1) { $0.claimBootstrap(by: b) { fixture.record($0.map { $0 == .held(by: a) }) } }
         fixture.withRegistry(1) { $0.confirmClusterID(two) { fixture.record($0.map { $0 == two }) } }
-        fixture.run(.seconds(11))
-        fixture.withRegistry(0) {
-            $0.proposeClusterID(one, ttl: .seconds(10)) { fixture.record($0.map { $0.id == two }) }
-        }
+        fixture.withRegistry(0) { $0.claimBootstrap(by: b) { fixture.record($0.map { $0 == .clusterExists(two) }) } }
         fixture.withRegistry(0) { $0.fetchClusterID { fixture.record($0.map { $0 == two }) } }
         // Once a cluster is confirmed, registrations of other clusters are omitted.
         let (ours, foreign) = (fixture.member("a", cluster: two), fixture.member("b", cluster: one))

@@ -3,7 +3,7 @@ import ApusRegistry
 
 /// Decides whether a node without a view bootstraps a new cluster.
 ///
-/// With a registry, the node must win the founder claim, a short-lived lock in Redis. Without a registry, a node that
+/// With a registry, the node must hold the claim of `Registry.claimBootstrap`. Without a registry, a node that
 /// has no seeds bootstraps at once. A node with seeds must be the first seed, reach a majority of the seeds, and have
 /// seen no cluster for a while. The majority prevents a first seed that restarts with an empty disk during a partition
 /// from bootstrapping a second cluster.
@@ -15,15 +15,11 @@ final class ClusterBootstrap: @unchecked Sendable {
     let candidate: ClusterID
     private let startedAt: Instant
     private var hasSeenCluster = false
-    /// The time at which this node first requested the Redis lock that allows it to bootstrap the cluster. This is a
-    /// lower bound for the time at which the lock was granted. Nil if the node neither holds nor is requesting the
-    /// lock.
-    private var claimedAt: Instant?
-    /// The existing cluster that the registry lists and that this node is waiting to join. Nil if there is none or the
-    /// node has joined.
-    private var awaitedCluster: ClusterID?
-    private(set) var hasLoggedAwaitedCluster = false
-    /// The earliest time at which this node may request the Redis lock for bootstrapping a cluster. The delay matters
+    /// The registry's latest reason why this node must wait instead of bootstrapping. Nil if there is none or the node
+    /// has joined.
+    private var awaited: BootstrapClaim?
+    private var hasLoggedWait = false
+    /// The earliest time at which this node may claim the right to bootstrap a cluster. The delay matters
     /// if Redis lost its data while a cluster is running, because that cluster's members need time to register again.
     private var earliestClaim = Instant.distantFuture
 
@@ -39,25 +35,21 @@ final class ClusterBootstrap: @unchecked Sendable {
 
     /// Records that the registry lists a member of an existing cluster. This node then never bootstraps a cluster, even
     /// if the registry is emptied later.
-    func recordExistingCluster(_ cluster: ClusterID?) {
+    func recordExistingCluster(_ cluster: ClusterID) {
         hasSeenCluster = true
-        if !hasJoined { awaitedCluster = cluster }
+        if !hasJoined { awaited = .clusterExists(cluster) }
     }
 
     func markClusterJoined() {
         hasJoined = true
-        awaitedCluster = nil
-        hasLoggedAwaitedCluster = false
+        awaited = nil
     }
 
     func bootstrapIfNeeded() {
         guard !hasJoined, node.view == nil, !knowsCluster else { return }
         if node.registry.storesResults {
             guard node.registry.isConnected, node.now >= earliestClaim else { return }
-            if claimedAt.map({ node.now - $0 > Limits.founderTTL + .seconds(1) }) ?? true { claimedAt = node.now }
-            node.registry.proposeClusterID(candidate, ttl: Limits.founderTTL) { [self] result in
-                bootstrapIfClaimWasWon(result)
-            }
+            node.registry.claimBootstrap(by: node.name) { [self] in bootstrapIfClaimWasWon($0) }
         } else {
             let count = node.seeds.count
             guard count > 1 else {
@@ -83,46 +75,51 @@ final class ClusterBootstrap: @unchecked Sendable {
         return hasSeenCluster
     }
 
-    private func bootstrapIfClaimWasWon(_ result: Result<FounderClaim, RegistryError>) {
+    private func bootstrapIfClaimWasWon(_ result: Result<BootstrapClaim, RegistryError>) {
         switch result {
-        case .success(let claim) where claim.id == candidate:
-            // Bootstrap only if this node acquired the bootstrap lock in Redis recently. If this process was paused in
-            // the meantime, the lock may be about to expire.
-            if !knowsCluster, let claimedAt, node.now - claimedAt < Limits.founderClaimValidity {
-                node.views.bootstrapCluster(candidate)
-            }
-        case .success(let claim):
-            claimedAt = nil
-            // Another node holds the bootstrap lock in Redis. Do not commit to joining its cluster until that cluster
-            // really exists. The other node may exit before it creates the cluster, and its lock then expires.
-            guard claim.isConfirmed else { return }
-            // Remember locally that a cluster exists, so that this node does not bootstrap another one if Redis loses
-            // its data.
-            hasSeenCluster = true
-            awaitedCluster = claim.id
+        case .success(.held(by: node.name)):
+            if !knowsCluster { node.views.bootstrapCluster(candidate) }
+        case .success(.held(let holder)):
+            // Keep claiming, because an operator may delete the claim of a node that will not return.
+            if !hasJoined { awaited = .held(by: holder) }
+        case .success(.clusterExists(let cluster)):
+            recordExistingCluster(cluster)
         case .failure(let error):
             node.components.registry.onLoop { $0.recordWriteResult(of: .cluster, result: .failure(error)) }
         }
     }
 
+    /// Why this node has waited unusually long for the cluster that the registry names, and what an operator can do.
+    var blocker: String? {
+        guard node.now - startedAt > Limits.silentBootstrapWait else { return nil }
+        switch awaited {
+        case nil: return nil
+        case .clusterExists: return "Redis lists an existing cluster, but none of its nodes responds; start those nodes"
+        case .held(let holder):
+            return "\(holder) began to bootstrap the cluster and has not finished; start it, or, if it will never "
+                + "return, delete the Redis key apus:\(node.configuration.cluster):founder"
+        }
+    }
+
     func warnIfRegisteredClusterIsUnreachable() {
-        guard let awaitedCluster, !hasLoggedAwaitedCluster, node.now - startedAt > .seconds(10) else { return }
-        hasLoggedAwaitedCluster = true
-        node.logger.warning(
-            "Redis lists an existing cluster, but none of its nodes responds",
-            metadata: [
-                "cluster": "\(awaitedCluster)",
-                "advice": "start that cluster's nodes, or delete its keys from Redis and restart this node",
-            ])
+        guard !hasLoggedWait, let awaited, let blocker else { return }
+        hasLoggedWait = true
+        switch awaited {
+        case .held: node.logger.warning("cannot bootstrap the cluster", metadata: ["reason": "\(blocker)"])
+        case .clusterExists(let cluster):
+            node.logger.warning(
+                "Redis lists an existing cluster, but none of its nodes responds",
+                metadata: [
+                    "cluster": "\(cluster)",
+                    "advice": "start that cluster's nodes, or delete its keys from Redis and restart this node",
+                ])
+        }
     }
 }
 
 extension Limits {
-    /// How long a node's claim in Redis to bootstrap the cluster lasts. Another node may claim after that.
-    static let founderTTL = Duration.seconds(10)
-    /// How long after requesting the bootstrap lock in Redis a node may still bootstrap the cluster. Shorter than the
-    /// lock's lifetime (`founderTTL`), so that the lock cannot expire during the bootstrap.
-    static let founderClaimValidity = Duration.seconds(5)
+    /// How long a new node waits for the cluster that the registry names before it reports a problem.
+    static let silentBootstrapWait = Duration.seconds(10)
     /// How long a cluster's members may need to reconnect to the registry, or to notice that it was emptied, and
     /// register again. See `RedisRegistry.Settings`.
     static let registryRepopulationDelay = Duration.seconds(2)

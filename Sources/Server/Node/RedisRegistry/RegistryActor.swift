@@ -45,8 +45,7 @@ actor RegistryActor {
     /// known.
     var discoveryBlocker: String? {
         problem.map { "Redis is unavailable (\($0))" }
-            ?? (bootstrap.hasLoggedAwaitedCluster
-                ? "Redis lists an existing cluster, but none of its nodes responds; start those nodes" : nil)
+            ?? bootstrap.blocker
             ?? (node.registry.storesResults ? nil : node.seedBlocker)
     }
 
@@ -164,8 +163,8 @@ actor RegistryActor {
                     "\(error)", at: .registry,
                     effect: "the addresses of removed nodes cannot be deleted from Redis, and will accumulate there")
             }
-            if let other = listing.members.first(where: { $0.name != node.name && $0.cluster != nil }) {
-                bootstrap.recordExistingCluster(other.cluster)
+            if let other = listing.members.filter({ $0.name != node.name }).compactMap(\.cluster).first {
+                bootstrap.recordExistingCluster(other)
             }
             let seeds = listing.members.filter { $0.name != node.name }.map(\.gossip)
             if !seeds.isEmpty { node.components.membership.onLoop { $0.handle(.join(seeds: seeds)) } }

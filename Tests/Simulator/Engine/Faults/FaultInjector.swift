@@ -509,12 +509,12 @@ final class FaultInjector: @unchecked Sendable {
             downCounts[index] = 0
             if node.isPaused { node.resume() }
             // Bring back a node that has left if the cluster still needs it, as an operator would. A node is needed if
-            // it is a replica or a voter, or if a task type cannot run without it.
+            // it is a replica or a voter, if it began to bootstrap the cluster, or if a task type cannot run without it.
             let isCountedOn = groundTruth.view.map { view in
                 (view.ledgers.flatMap(\.replicas) + view.voters).contains { $0.name == node.name }
             }
             if machine.isReplaced { continue }
-            if isCountedOn == true || !canRunAllTaskTypes(withoutNode: index) {
+            if isCountedOn ?? (world.redis?.founder == node.name) || !canRunAllTaskTypes(withoutNode: index) {
                 groundTruth.machines[index].isOutOfService = false
             }
             startNodeIfAllowed(index)

@@ -27,7 +27,8 @@ package final class VirtualRedis: @unchecked Sendable {
     private(set) var runID: UInt64
     private var sentinel: UInt64?
     private var confirmedCluster: ClusterID?
-    private var founder: (id: ClusterID, until: Instant)?
+    /// The node that holds the claim to bootstrap the cluster. An operator deletes the claim by setting this to nil.
+    package var founder: NodeName?
     /// The registered members and the expiry time of each registration. Like `views` and `stored`, this table is
     /// iterated only in sorted order, so that runs are deterministic.
     private var members: [NodeName: (entry: RegisteredMember, until: Instant)] = [:]
@@ -144,14 +145,14 @@ package final class VirtualRedis: @unchecked Sendable {
         return listing
     }
 
-    func claimFounder(_ candidate: ClusterID, ttl: Duration) -> FounderClaim {
-        if let confirmedCluster { return FounderClaim(id: confirmedCluster, isConfirmed: true) }
-        if let founder, founder.until > timeline.now { return FounderClaim(id: founder.id, isConfirmed: false) }
-        founder = (candidate, timeline.now + clampedTTL(ttl))
-        return FounderClaim(id: candidate, isConfirmed: false)
+    func claimBootstrap(by node: NodeName) -> BootstrapClaim {
+        let holder = founder ?? node
+        founder = holder
+        return confirmedCluster.map(BootstrapClaim.clusterExists) ?? .held(by: holder)
     }
 
     func confirmClusterID(_ id: ClusterID) -> ClusterID {
+        founder = nil
         if let confirmedCluster { return confirmedCluster }
         confirmedCluster = id
         return id

@@ -320,10 +320,8 @@ final class VirtualRegistry: Registry, @unchecked Sendable {
         send(writes: false, { $0.memberListing(for: cluster) }, completion)
     }
 
-    func proposeClusterID(
-        _ candidate: ClusterID, ttl: Duration, _ completion: @escaping RegistryCompletion<FounderClaim>
-    ) {
-        send({ $0.claimFounder(candidate, ttl: ttl) }, completion)
+    func claimBootstrap(by node: NodeName, _ completion: @escaping RegistryCompletion<BootstrapClaim>) {
+        send({ $0.claimBootstrap(by: node) }, completion)
     }
 
     func confirmClusterID(_ id: ClusterID, _ completion: @escaping RegistryCompletion<ClusterID>) {
