@@ -21,7 +21,7 @@ extension OwnedQueue {
     func acceptTasks(
         _ specs: [TaskSpec], ids: [TaskID]?, _ completion: @escaping (Result<[AcceptedTask], OwnerRejection>) -> Void
     ) {
-        guard !isDraining, !owner.isPaused, placement.hasMinimumReplicas(owner.home, on: self) else {
+        guard !isStopped, !isDraining, !owner.isPaused, placement.hasMinimumReplicas(owner.home, on: self) else {
             return completion(.failure(.notAnOwner))
         }
         // Reject new tasks when the disk is nearly full, because the remaining space is reserved for the outcomes of

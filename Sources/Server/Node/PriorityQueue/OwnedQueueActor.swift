@@ -215,6 +215,8 @@ actor OwnedQueue {
     /// longer commit on this node, or if `Limits.commitDeadline` passes. Call this method in the event loop turn that
     /// appended the entries, because commits are checked when that turn ends.
     func whenCommitted(requestNumber request: UInt64, _ completion: @escaping (Bool) -> Void) {
+        // A stopped queue runs no more turns, so nothing would complete the request.
+        guard !isStopped else { return completion(false) }
         commitDelayedEntries()
         commits.addWaiter(forRequest: request, deadline: node.now + Limits.commitDeadline, completion: completion)
     }
