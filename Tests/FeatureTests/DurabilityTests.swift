@@ -166,6 +166,26 @@ import Testing
         try node.disk.apply(.append("node", Array((lines.joined(separator: "\n") + "\n").utf8)))
     }
 
+    /// Apus 1.3 has reserved no space for the second copies.
+    @Test func nodeIsUpgradedOnAFullDisk() throws {
+        let ids = try submit(10)
+        let names = ["node.copy", "view.copy"]
+        nodes[0].crash(.kill)
+        try writeIdentityOfEarlierRelease(on: nodes[0])
+        for name in names { nodes[0].disk.damageFile(named: name, with: .removal) }
+        nodes[0].disk.settings.filesThatDoNotFit = Set(names.map { $0 + ".new" })
+        nodes[0].start()
+        try cluster.wait(for: "the node to rejoin") { nodes[0].inspect { $0.isConfirmed } == true }
+        #expect(names.allSatisfy { nodes[0].disk.contents(ofFileNamed: $0) == nil })
+
+        nodes[0].disk.settings.filesThatDoNotFit = []
+        try cluster.wait(for: "the second copies", upTo: .seconds(60)) {
+            names.map(nodes[0].disk.contents) == ["node", "view"].map(nodes[0].disk.contents)
+        }
+        try waitUntilHealthy()
+        #expect(try statuses(of: ids, at: 0) == ["pending"])
+    }
+
     @Test func secondCopyFromBeforeARollbackIsNotRestored() throws {
         nodes[0].crash(.kill)
         try writeIdentityOfEarlierRelease(on: nodes[0])

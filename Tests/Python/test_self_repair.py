@@ -124,6 +124,20 @@ def test_a_node_recovers_from_an_older_copy_of_its_directory(three_nodes):
 
 
 @pytest.mark.second_tier
+def test_an_outdated_node_that_read_its_settings_from_a_pipe_exits_instead_of_restarting(three_nodes):
+    """A restarted process would find the pipe empty, and run without those settings."""
+    cluster = three_nodes.cluster
+    copy = cluster.copy_directory(VICTIM)
+    with three_nodes.victim_stopped():
+        pass
+    with three_nodes.victim_stopped():
+        damage.replace_directory(cluster, VICTIM, copy)
+        command = [*cluster.command(VICTIM), "--config", "/dev/stdin"]
+        node = subprocess.run(command, input="log-level = info\n", capture_output=True, text=True, timeout=RECOVERY_SECONDS, check=False)
+        assert node.returncode == 1 and "outdated copy" in node.stderr and node.stderr.count("node started") == 1, node.stderr
+
+
+@pytest.mark.second_tier
 def test_a_single_node_leaves_its_damaged_journal_to_the_operator(tmp_path):
     with loaded_cluster(tmp_path, [VICTIM], ["--replicas", "1"]) as single:
         with single.workload.running():

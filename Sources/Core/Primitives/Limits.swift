@@ -97,9 +97,9 @@ public enum Limits {
     public static let replicas = 8
     /// The maximum number of ledgers in a view.
     public static let ledgers = 1024
-    /// The minimum gap in view numbers that identifies a forced view, which is a cluster view chosen by an operator or
-    /// by a minority of the voters. A forced view's number exceeds the view number of any other network partition by at
-    /// least this gap. Ordinary view changes do not produce so large a gap between two failures.
+    /// The minimum gap in view numbers that identifies a forced view, which is a cluster view chosen by an operator or,
+    /// up to Apus 1.3, by a minority of the voters. A forced view's number exceeds the view number of any other network
+    /// partition by at least this gap. Ordinary view changes do not produce so large a gap between two failures.
     public static let minimumForcedLead: UInt64 = 500_000
     /// The maximum number of recently lost ledgers that a cluster view lists. A ledger is lost when none of its
     /// replicas survives.

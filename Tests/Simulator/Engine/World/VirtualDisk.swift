@@ -282,7 +282,9 @@ package final class VirtualDisk: @unchecked Sendable {
         switch operation {
         case .create(let name, let reserving):
             guard names[name] == nil else { throw SystemError(operation: "create \(name)", code: EEXIST) }
-            guard usedBytes + reserving <= settings.capacity else { throw diskFullError(operation: "create \(name)") }
+            guard usedBytes + reserving <= settings.capacity, !settings.filesThatDoNotFit.contains(name) else {
+                throw diskFullError(operation: "create \(name)")
+            }
             lastFile += 1
             contents[lastFile] = File(reserved: reserving)
             names[name] = lastFile
@@ -449,6 +451,8 @@ package struct DiskSettings: Hashable, Sendable {
     package var syncLatency = Duration.microseconds(200)
     /// The mean of the exponentially distributed extra delay of each operation. A slow disk has about 100 ms.
     package var jitter = Duration.microseconds(100)
+    /// The files whose creation fails with ENOSPC at any capacity, as if only they had no reserved space.
+    package var filesThatDoNotFit: Set<String> = []
     /// The disk size in bytes, beyond which writes fail with ENOSPC. Set this to `usedBytes` to simulate a full disk.
     package var capacity = Int.max
     /// Whether the kernel treats a file's unsynced pages as written after a failed sync. Later syncs then succeed
