@@ -16,8 +16,7 @@ extension Replicas {
             guard let primary = node.links.peers[ledger.primary.name] else { continue }
             let (id, requestCount) = (ledger.id, requestCounts[ledger.id])
             node.rpc.call(.replicaReport, [id], at: primary, within: Limits.positionQueryTimeout) { [self] result in
-                // Dropped: the RPC error, because the question is repeated. A request from the primary in the meantime
-                // makes its reply outdated.
+                // A request from the primary in the meantime makes its reply outdated.
                 // Dropped: the error, because the question is repeated every second.
                 guard case .success(let report) = result, requestCounts[id] == requestCount else { return }
                 releaseReplica(id, accordingTo: report)
