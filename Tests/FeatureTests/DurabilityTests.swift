@@ -249,16 +249,27 @@ import Testing
         #expect(try cluster.request("GET", "/api/schedules/nightly", at: 0).status == 200)
     }
 
-    @Test(arguments: [0, 3]) func runningMajorityOverridesAForcedRecovery(pauseSeconds: Int) throws {
+    /// What happens to the majority for a few seconds just as the recovered node returns.
+    enum Interruption: CaseIterable { case none, pause, lossOfQuorum }
+
+    @Test(arguments: Interruption.allCases) func runningMajorityOverridesAForcedRecovery(interruption: Interruption)
+        throws
+    {
         let cancelled = try submit(5)
         cluster.world.network.partition([[0], [1, 2]])
         cluster.world.run(for: .seconds(15))
         try recover(at: 0)
         try cancel(cancelled, at: 1)
         try #require(try cluster.request("PUT", "/api/schedules/nightly", Self.schedule, at: 1).status < 300)
-        for node in nodes.dropFirst() where pauseSeconds > 0 { node.pause() }
+        for node in nodes.dropFirst() where interruption == .pause { node.pause() }
+        if interruption == .lossOfQuorum {
+            cluster.world.network.partition([[0], [1], [2]])
+            cluster.world.run(for: .seconds(5))
+        }
         cluster.world.network.healAll()
-        cluster.world.run(for: .seconds(pauseSeconds))
+        if interruption == .lossOfQuorum { cluster.world.network.partition([[0, 1], [2]]) }
+        cluster.world.run(for: .seconds(interruption == .none ? 0 : interruption == .pause ? 3 : 10))
+        cluster.world.network.healAll()
         for node in nodes { node.resume() }
         try cluster.wait(for: "one cluster", upTo: .seconds(60)) { nodes[0].inspect { $0.view?.members.count } == 3 }
         try waitUntilHealthy()
