@@ -124,17 +124,25 @@ def test_a_node_recovers_from_an_older_copy_of_its_directory(three_nodes):
 
 
 @pytest.mark.second_tier
-def test_an_outdated_node_that_read_its_settings_from_a_pipe_exits_instead_of_restarting(three_nodes):
+@pytest.mark.parametrize("is_piped", [False, True])
+def test_a_node_that_learns_that_its_directory_is_outdated_restarts_unless_it_read_a_pipe(three_nodes, is_piped):
     """A restarted process would find the pipe empty, and run without those settings."""
     cluster = three_nodes.cluster
     copy = cluster.copy_directory(VICTIM)
     with three_nodes.victim_stopped():
         pass
-    with three_nodes.victim_stopped():
-        damage.replace_directory(cluster, VICTIM, copy)
+    # After a total crash, the view still lists the start of the victim that the copy does not know.
+    cluster.kill(*cluster.names)
+    damage.replace_directory(cluster, VICTIM, copy)
+    cluster.start(*cluster.others(VICTIM))
+    if is_piped:
         command = [*cluster.command(VICTIM), "--config", "/dev/stdin"]
         node = subprocess.run(command, input="log-level = info\n", capture_output=True, text=True, timeout=RECOVERY_SECONDS, check=False)
         assert node.returncode == 1 and "outdated copy" in node.stderr and node.stderr.count("node started") == 1, node.stderr
+    cluster.start(VICTIM)
+    cluster.wait_until_replicated()
+    assert ("restarting to repair" in (cluster.directory / f"{VICTIM}.log").read_text()) != is_piped
+    three_nodes.check_nothing_is_lost()
 
 
 @pytest.mark.second_tier
