@@ -6,7 +6,8 @@ public import ApusPrimitives
 /// continued without some of the replica's committed entries (`LedgerGap`). The node that holds the replica offers all
 /// of it to the remaining ledgers.
 ///
-/// - A ledger that already has a task takes only its outcome, if the task is unfinished there.
+/// - A ledger that already has a task takes only its outcome, if the task is unfinished there and not in a later run.
+/// - The clients' idempotency keys follow the tasks, and go to the ledgers that now have their shards.
 /// - A task whose cancellation was requested is offered as cancelled.
 /// - A finished task is offered with its outcome. Finished workflows are not offered, because the adopting ledger would
 ///   decide their outcome again, and might repeat their compensations. Only their cancellation is.
@@ -30,6 +31,16 @@ public struct OrphanedCopy: Sendable {
         public var spec: TaskSpec
         public var events: [LedgerEvent]
 
+        /// The events for a ledger that may already have the task, but is not responsible for adding it.
+        public var outcomeEvents: [LedgerEvent] {
+            events.filter { event in
+                switch event {
+                case .retried, .completed, .failed, .cancelled: true
+                default: false
+                }
+            }
+        }
+
         fileprivate var cost: Int { events.reduce(0) { $0 + $1.cost } }
     }
 
@@ -46,7 +57,12 @@ public struct OrphanedCopy: Sendable {
     /// The items that did not fit in the previous batch, stored in reverse order.
     private var pendingItems: [Item] = []
 
+    /// The shard whose keys are offered next, and the last key of that shard that was offered.
+    private var keyCursor: (shard: Int, after: KeyName?) = (0, nil)
+
+    /// Whether all tasks were offered.
     public var isDone: Bool { isScanComplete && pendingItems.isEmpty }
+    public var areKeysDone: Bool { keyCursor.shard == Limits.keyShards }
 
     public init() {}
 
@@ -119,6 +135,23 @@ public struct OrphanedCopy: Sendable {
         return items
     }
 
+    /// Returns the next batch of the clients' idempotency keys, which may be empty. Call this once `isDone` is true.
+    public mutating func nextKeysToOffer(from copy: LedgerCopy) -> [KeyBinding] {
+        var bindings: [KeyBinding] = []
+        var budget = Bound.shipment.budget
+        while !areKeysDone, !budget.isFull {
+            let part = copy.state.keys.nextBindings(
+                of: KeyShard(rawValue: UInt8(keyCursor.shard)), after: keyCursor.after, budget: &budget)
+            bindings += part.bindings
+            guard part.isLast else {
+                keyCursor.after = part.bindings.last?.name ?? keyCursor.after
+                break
+            }
+            keyCursor = (keyCursor.shard + 1, nil)
+        }
+        return bindings.filter { !TaskSpec.isReserved(key: $0.name.key) && !unconfirmed.contains($0.task) }
+    }
+
     /// Scans up to `limit` ledger entries for tasks that were accepted but never confirmed to a client. Returns the
     /// number of entries scanned.
     private mutating func collectUnconfirmedTasksReturningScanCount(in copy: LedgerCopy, entryLimit: Int) -> Int {
@@ -151,9 +184,17 @@ public struct OrphanedCopy: Sendable {
         } else if record.spec.workflow != nil {
             pendingItems = adoptionItems(ofWorkflow: record, in: copy, at: now).reversed()
         } else if !Self.isWebhookOfferedWithItsSourceTask(record, in: copy) {
-            let events = [.accepted(Acceptance(record))] + Self.outcomeEvents(of: record, in: copy, at: now)
+            let events =
+                [.accepted(Acceptance(record))] + Self.runAnnouncement(of: record, at: now)
+                + Self.outcomeEvents(of: record, in: copy, at: now)
             pendingItems = [Item(id: record.id, spec: record.spec, events: events)]
         }
+    }
+
+    /// Returns an event that tells the receiver which run the following outcome belongs to, or none for the first run.
+    /// The outcome's own token cannot, because Apus 1.3 expects run 1 there. No receiver applies this event.
+    private static func runAnnouncement(of record: TaskRecord, at now: Timestamp) -> [LedgerEvent] {
+        record.run == 1 ? [] : [.retried(record.id, run: record.run, enqueuedAt: record.enqueuedAt, at: now)]
     }
 
     /// Returns whether the record is a webhook delivery task that must not be moved to another ledger by itself. Such a
@@ -201,9 +242,10 @@ public struct OrphanedCopy: Sendable {
     /// the workflow cannot finish without those steps.
     private func adoptionItems(ofWorkflow root: TaskRecord, in copy: LedgerCopy, at now: Timestamp) -> [Item] {
         guard root.spec.isWorkflow else { return [] }
+        let events = Self.runAnnouncement(of: root, at: now) + [.cancelled(root.id, at: root.finishedAt ?? now)]
         let cancellation =
             root.status == .cancelled || root.isCancelRequested && !root.status.isFinal
-            ? [Item(id: root.id, spec: root.spec, events: [.cancelled(root.id, at: root.finishedAt ?? now)])] : []
+            ? [Item(id: root.id, spec: root.spec, events: events)] : []
         guard !root.status.isFinal else { return cancellation }
         let steps = (steps[root.id] ?? []).compactMap { copy.state[$0] }
         let gate = Self.placeholderStep(ofWorkflow: root)

@@ -100,27 +100,27 @@ extension Replicas {
 
     private func sendNextPart(ofOrphanedReplica id: LedgerID) {
         guard var orphan = orphans[id], let copy = replicas[id]?.copy, let view else { return }
-        let items = orphan.nextItemsToOffer(
-            from: copy, scanningAtMost: node.configuration.tasksPerStep, at: node.timestamp)
-        guard !items.isEmpty else {
-            guard !orphan.isDone else { return finishRecovery(ofOrphanedReplica: id) }
+        guard !orphan.areKeysDone else { return finishRecovery(ofOrphanedReplica: id) }
+        let parts =
+            orphan.isDone
+            ? eventsByLedger(offering: orphan.nextKeysToOffer(from: copy), in: view)
+            : eventsByLedger(
+                offering: orphan.nextItemsToOffer(
+                    from: copy, scanningAtMost: node.configuration.tasksPerStep, at: node.timestamp), from: id, in: view
+            )
+        guard let parts else { return retrySendingPart(ofOrphanedReplica: id) }
+        guard !parts.isEmpty else {
             orphans[id] = orphan
             return node.scheduler.execute { [self] in sendNextPart(ofOrphanedReplica: id) }
-        }
-        var parts: [LedgerID: [LedgerEntry]] = [:]
-        for orphanedTask in items {
-            guard let successor = adoptingLedger(for: orphanedTask, from: id, in: view) else {
-                return retrySendingPart(ofOrphanedReplica: id)
-            }
-            parts[successor, default: []] += orphanedTask.events.map { LedgerEntry(position: copy.last, event: $0) }
         }
         // Look up the primaries of all target ledgers before sending any request. Otherwise, a failed lookup and a
         // failed request could each schedule a retry of the same batch of tasks.
         var requests: [(primary: NodeID, request: OfferRequest)] = []
-        for (successor, tail) in parts.sorted(by: { $0.key < $1.key }) {
+        for (successor, events) in parts.sorted(by: { $0.key < $1.key }) {
             guard let primary = view.ledger(successor).flatMap({ node.nodeID(named: $0.primary.name) }) else {
                 return retrySendingPart(ofOrphanedReplica: id)
             }
+            let tail = events.map { LedgerEntry(position: copy.last, event: $0) }
             requests.append((primary, OfferRequest(ledger: successor, tail: tail, sourceLedger: id)))
         }
         let pendingResponses = PendingResponses(remaining: requests.count)
@@ -149,7 +149,6 @@ extension Replicas {
         }
         pendingResponses.remaining -= 1
         guard pendingResponses.remaining == 0 else { return }
-        guard !nextState.isDone else { return finishRecovery(ofOrphanedReplica: id) }
         orphans[id] = nextState
         // Send the next part in a later step to avoid recursion, because the response is synchronous if this node owns
         // the target ledger.
@@ -170,15 +169,39 @@ extension Replicas {
         _ = node.scheduler.schedule(after: .milliseconds(500)) { [self] in sendNextPart(ofOrphanedReplica: id) }
     }
 
-    /// Returns the ledger that should receive a task from an orphaned replica (one that the view does not list).
-    /// Returns nil if no ledger can.
+    /// Returns the events that each ledger should receive for these tasks, or nil if a task has no ledger to go to.
     ///
     /// The first choices are the replica's own ledger and the ledger that originally accepted the task, because they
     /// may still hold the task. They differ if the task was recovered or restored before. If both are gone, the task
-    /// goes to the ledger that is responsible for the task's shard, so that all nodes make the same choice.
-    private func adoptingLedger(for orphanedTask: OrphanedCopy.Item, from source: LedgerID, in view: View) -> LedgerID?
+    /// goes to the ledger that is responsible for the task's shard, so that all nodes make the same choice. Its outcome
+    /// then goes to all ledgers, because one of them may have adopted the task before the shard moved.
+    private func eventsByLedger(offering items: [OrphanedCopy.Item], from source: LedgerID, in view: View)
+        -> [LedgerID: [LedgerEvent]]?
     {
-        view.ledger(source)?.id ?? view.ledgers.first { TaskID.tag(of: $0.id) == orphanedTask.id.ledgerTag }?.id
-            ?? view.homeLedger(of: OrphanedCopy.adoptingShard(for: orphanedTask.id, spec: orphanedTask.spec))?.id
+        var parts: [LedgerID: [LedgerEvent]] = [:]
+        for item in items {
+            if let ledger = view.ledger(source)
+                ?? view.ledgers.first(where: { TaskID.tag(of: $0.id) == item.id.ledgerTag })
+            {
+                parts[ledger.id, default: []] += item.events
+                continue
+            }
+            guard let home = view.homeLedger(of: OrphanedCopy.adoptingShard(for: item.id, spec: item.spec)) else {
+                return nil
+            }
+            let outcome = item.outcomeEvents
+            for ledger in view.ledgers { parts[ledger.id, default: []] += ledger.id == home.id ? item.events : outcome }
+        }
+        return parts.filter { !$0.value.isEmpty }
+    }
+
+    /// Returns the events that send each key to the ledger with its shard, or nil if a shard has no ledger.
+    private func eventsByLedger(offering keys: [KeyBinding], in view: View) -> [LedgerID: [LedgerEvent]]? {
+        var parts: [LedgerID: [KeyBinding]] = [:]
+        for key in keys {
+            guard let home = view.homeLedger(of: key.name.shard) else { return nil }
+            parts[home.id, default: []].append(key)
+        }
+        return parts.mapValues { [.keysBound($0)] }
     }
 }

@@ -57,8 +57,8 @@ extension TaskOwner {
             }
             return
         }
-        if isFromOrphan, origin?.ledger != ledger, let requestID,
-            !divergedEntries.allSatisfy({ ledgers[index].isResponsibleForAdopting($0.event) })
+        if let origin, let requestID,
+            !divergedEntries.allSatisfy({ ledgers[index].isResponsibleForAdopting($0.event, from: origin.ledger) })
         {
             // Reject the batch, because a different ledger is responsible for some of its tasks. The sender retries,
             // and a later view may direct the sender to that ledger.
@@ -67,6 +67,8 @@ extension TaskOwner {
         defer { if let requestID { ledgers[index].primary.whenCommitted(.accepted(request: requestID)) } }
         var adopted: Set<TaskID> = []
         var replaced: [(id: TaskID, by: TaskID)] = []
+        // The run of each task in the orphaned replica, if it is not the first.
+        var orphanRuns: [TaskID: UInt32] = [:]
         defer {
             // `replaced` lists the tasks whose idempotency key now belongs to another task. Fail them only after the
             // whole batch is processed, because a later entry may contain their real outcome.
@@ -79,6 +81,9 @@ extension TaskOwner {
         }
         for entry in divergedEntries {
             let known = entry.event.task.flatMap { ledgers[index].primary.state[$0] }
+            if isFromOrphan, case .retried(let id, let run, _, _, _) = entry.event { orphanRuns[id] = run }
+            // The task was retried here after the orphaned replica had last seen it.
+            if isFromOrphan, let known, known.run > orphanRuns[known.id] ?? 1 { continue }
             if let origin, let known, entry.event.isUnsuccessfulOutcome {
                 if adopted.contains(known.id), !known.spec.isWorkflow {
                     appendEvent(entry.event, inLedgerAt: index, afterCommit: .ended(known.id))
@@ -133,7 +138,8 @@ extension TaskOwner {
                 if isFromOrphan { ledgers[index].recordAdoptionMarker(for: first, at: now) }
                 adopted.formUnion(acceptances.map(\.id))
             case .completed(let id, let token, let result, let executor, let at)
-            where known?.status.isFinal == false && known?.run == token.run:
+            where known?.status.isFinal == false && (isFromOrphan || known?.run == token.run):
+                let token = token.inRun(known?.run ?? token.run)
                 if let lease = known?.lease, lease.token != token {
                     effects.append(.stop(AttemptID(ledger: ledger, id: id, token: lease.token), at: lease.holder))
                 }
@@ -160,16 +166,17 @@ extension TaskOwner {
     }
 
     /// Applies an orphaned replica's cancellation or failure to a task that this ledger already has, unless the task has
-    /// finished or was retried here. An expiry needs no adoption, because this ledger has the same deadline.
+    /// finished here. An expiry needs no adoption, because this ledger has the same deadline.
     private mutating func adoptUnsuccessfulOutcome(
         _ event: LedgerEvent, of id: TaskID, inLedgerAt index: Int, timestamp: Timestamp,
         into effects: inout [OwnerEffect]
     ) {
         recoverTaskIfNotYetScanned(id, inLedgerAt: index)
-        guard let record = ledgers[index].primary.state[id], !record.status.isFinal, record.run == 1 else { return }
+        guard let record = ledgers[index].primary.state[id], !record.status.isFinal else { return }
         if case .cancelled = event {
             _ = cancelOrRequestStop(record, inLedgerAt: index, timestamp: timestamp, into: &effects)
         } else if case .failed(_, let token, let failure, let executor?, _) = event, record.lease == nil {
+            let token = token.inRun(record.run)
             // A failure without an executor is either derived from other tasks, which this ledger does itself, or
             // assumes that the task's history is lost.
             let end = ledgers[index].orderedEndTime(of: record, timestamp: timestamp)
@@ -236,4 +243,8 @@ extension TaskOwner {
             adoptDivergedEntries(divergedEntries, into: ledgers[index].primary.id, at: now, effects: &effects)
         }
     }
+}
+
+extension FencingToken {
+    fileprivate func inRun(_ run: UInt32) -> FencingToken { FencingToken(run: run, term: term, attempt: attempt) }
 }

@@ -72,8 +72,11 @@ extension OwnedLedger {
 
     /// Returns whether this ledger is responsible for taking over (adopting) the event's task from a lost ledger. Only
     /// one ledger may be responsible for each task, because a ledger cannot see which tasks other ledgers have adopted.
-    func isResponsibleForAdopting(_ event: LedgerEvent) -> Bool {
-        if event.task?.ledgerTag == TaskID.tag(of: primary.id) { return true }
+    func isResponsibleForAdopting(_ event: LedgerEvent, from source: LedgerID) -> Bool {
+        if case .keysBound(let bindings) = event {
+            return bindings.allSatisfy { shards.acceptsKeys(of: $0.name.shard) }
+        }
+        if source == primary.id || event.task?.ledgerTag == TaskID.tag(of: primary.id) { return true }
         let first: Acceptance? =
             switch event {
             case .accepted(let acceptance): acceptance

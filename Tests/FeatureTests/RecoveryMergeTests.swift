@@ -1,0 +1,72 @@
+import ApusNodeCore
+import ApusPrimitives
+import ApusTaskLedger
+import ApusViews
+import Testing
+
+@testable import ApusSimulator
+
+/// Tests what a node contributes when it returns after an operator has recovered the cluster without it.
+///
+/// Node 0 survives the others, makes changes alone, and crashes. The others restart, and are recovered without it.
+@Suite struct RecoveryMergeTests {
+    private func makeCluster(nodes: Int) throws -> APICluster { try APICluster(nodes: nodes) { $0.hasRedis = false } }
+
+    private func makeChangesOnSurvivorAndMerge(in cluster: APICluster, _ changes: () throws -> Void) throws {
+        let nodes = cluster.world.nodes
+        for node in nodes.dropFirst() { node.crash(.kill) }
+        try cluster.wait(for: "the survivor") {
+            nodes[0].inspect { $0.mayStart && $0.view?.members.count == 1 } == true
+        }
+        cluster.world.run(for: .seconds(5))
+        try changes()
+        nodes[0].crash(.kill)
+        for node in nodes.dropFirst() { node.start() }
+        try cluster.wait(for: "the recovery", upTo: .seconds(60)) {
+            try cluster.request("POST", "/api/cluster/recover", at: 1).status == 200
+        }
+        cluster.world.run(for: .seconds(10))
+        nodes[0].start()
+        cluster.world.run(for: .seconds(30))
+    }
+
+    private func statuses(of ids: [String], in cluster: APICluster) throws -> Set<String?> {
+        try Set(ids.map { try cluster.request("GET", "/api/tasks/\($0)", at: 1)["status"] })
+    }
+
+    /// With three nodes, the survivor's ledger is abandoned, and its tasks are adopted from an outdated replica.
+    @Test(arguments: [2, 3]) func cancellationsAndResultsReachTheLedgersThatHoldTheTasks(nodes: Int) throws {
+        let cluster = try makeCluster(nodes: nodes)
+        let ids = try (0..<40).map { _ in try cluster.submit(at: 0) }
+        let (cancelled, completed) = (Array(ids[..<20]), Array(ids[20...]))
+        try makeChangesOnSurvivorAndMerge(in: cluster) {
+            for id in cancelled { try #require(try cluster.request("DELETE", "/api/tasks/\(id)", at: 0).status == 200) }
+            try #require(try cluster.runReadyTasks().count == completed.count)
+        }
+        #expect(try statuses(of: cancelled, in: cluster) == ["cancelled"])
+        #expect(try statuses(of: completed, in: cluster) == ["completed"])
+    }
+
+    @Test(arguments: [2, 3]) func outcomesOfRetriedTasksAreMerged(nodes: Int) throws {
+        let cluster = try makeCluster(nodes: nodes)
+        let ids = try (0..<2).map { _ in try cluster.submit(#""payload": 1"#, at: 0) }
+        try cluster.runReadyTasks(failing: ["1"])
+        for id in ids { try cluster.post("/api/tasks/\(id)/retry") }
+        try makeChangesOnSurvivorAndMerge(in: cluster) {
+            try #require(try cluster.request("DELETE", "/api/tasks/\(ids[0])", at: 0).status == 200)
+            try cluster.runReadyTasks()
+        }
+        #expect(try ids.map { try cluster.get($0)["status"] } == ["cancelled", "completed"])
+    }
+
+    @Test(arguments: [2, 3]) func idempotencyKeysAreMerged(nodes: Int) throws {
+        let cluster = try makeCluster(nodes: nodes)
+        func submitAll() throws -> [String] {
+            try (0..<30).map { try cluster.submit(#""idempotency_key": "key-\#($0)""#, at: 0) }
+        }
+        var ids: [String] = []
+        try makeChangesOnSurvivorAndMerge(in: cluster) { ids = try submitAll() }
+        #expect(try statuses(of: ids, in: cluster) == ["pending"])
+        #expect(try submitAll() == ids)
+    }
+}
