@@ -153,14 +153,20 @@ struct LargeResultClient: Sendable {
     /// - Returns: The nodes whose replicas are unusable. Nodes that do not respond are omitted.
     func findBadReplicas(
         of id: ResultID, location result: DetachedResult, among members: ResultHolders
-    ) async -> [StoreHolder: CopyState] {
+    ) async -> (replicas: [StoreHolder: CopyState], haveAllResponded: Bool) {
         var found: [StoreHolder: CopyState] = [:]
+        var haveAllResponded = !result.holders.contains(where: members.suspect.contains)
         let request = ScrubResultRequest(id: id, byteCount: result.byteCount, checksum: result.checksum)
         for holder in result.holders where members.alive.contains(holder) {
             let response = await node.rpc.call(.scrubResult, request, at: holder.name, within: Limits.scrubTimeout)
-            if case .success(let state) = response, state != .intact { found[holder] = state }
+            // Dropped: the error, because the caller repeats the verification.
+            guard case .success(let state) = response else {
+                haveAllResponded = false
+                continue
+            }
+            if state != .intact { found[holder] = state }
         }
-        return found
+        return (found, haveAllResponded)
     }
 
     /// Reports a corrupt or missing replica to the owner of the ledger that accepted the task. If the task has since

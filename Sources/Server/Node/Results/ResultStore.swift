@@ -79,6 +79,8 @@ final class ResultStore: @unchecked Sendable {
     private var lastRepaired: ResultID?
     private var plan: ScrubPlan
     private var scrubsFirst = false
+    /// The timer for the next batch of results that cannot wait for the regular maintenance.
+    private var verificationTimer: (any ScheduledAction)?
     /// The number of checksum verifications in progress for each result.
     private var scrubsInProgress: [ResultID: Int] = [:]  // Bound: at most one entry per pending verification request.
 
@@ -106,6 +108,7 @@ final class ResultStore: @unchecked Sendable {
     func stop() {
         isStopped = true
         timer?.cancel()
+        verificationTimer?.cancel()
     }
 
     // MARK: Storing
@@ -379,6 +382,7 @@ final class ResultStore: @unchecked Sendable {
             node.scheduler.execute {
                 self.isRepairing = false
                 self.repairing = []
+                self.scheduleVerificationOfUnverifiedResults()
             }
         }
     }
@@ -397,6 +401,18 @@ final class ResultStore: @unchecked Sendable {
     /// missing replica.
     func scheduleVerification(ofResult id: ResultID) { plan.markPossiblyCorrupt(id) }
 
+    /// Verifies these results of this node's tasks soon, one batch after the other.
+    func verifySoon(_ ids: [ResultID]) {
+        plan.markUnverified(ids)
+        scheduleVerificationOfUnverifiedResults()
+    }
+
+    private func scheduleVerificationOfUnverifiedResults() {
+        guard plan.hasUnverifiedResults, !isStopped else { return }
+        verificationTimer?.cancel()
+        verificationTimer = node.scheduler.schedule(after: Limits.scrubBatchPause) { [self] in verifyNextResultBatch() }
+    }
+
     private func verifyNextResultBatch() {
         let (members, copies) = node.components.queue.onLoop { ($0.resultHolders, $0.desiredReplicaCount) }
         guard !isRepairing, let members else { return }
@@ -414,8 +430,9 @@ final class ResultStore: @unchecked Sendable {
         }
         guard !batch.isEmpty else { return }
         let client = LargeResultClient(node: node)
-        repairBatch(batch) { id, result in
-            let without = await client.findBadReplicas(of: id, location: result, among: members)
+        repairBatch(batch) { [self, node] id, result in
+            let (without, haveAllResponded) = await client.findBadReplicas(of: id, location: result, among: members)
+            if !haveAllResponded { node.scheduler.execute { self.plan.markUnverified([id]) } }
             guard !without.isEmpty else { return nil }
             return await client.repairResult(
                 id, location: result, among: members, replicaCount: copies, badReplicas: without)
@@ -530,6 +547,8 @@ extension Limits {
     /// `scrubbedBytes`.
     static let scrubbedResults = 100
     static let scrubbedBytes = 8 << 20
+    /// The pause between two batches while the results of a restarted node are verified.
+    static let scrubBatchPause = Duration.milliseconds(200)
     /// How long a node may take to verify the checksum of one stored result.
     static let scrubTimeout = Duration.seconds(30)
 }
