@@ -66,8 +66,7 @@ struct DiskVolumeTests {
         }
     }
 
-    /// If a node loses its store ID before it has written any record, its directory can be reused under a new ID.
-    @Test func clearedEmptyJournalAcceptsNewIdentity() async throws {
+    @Test func journalWithoutRecordsIsNewUnlessItMustNotBeEmpty() async throws {
         try await withTemporaryDirectory { directory in
             try await withLoop { loop in
                 let journal = try Journal.open(directory, on: loop)
@@ -82,9 +81,9 @@ struct DiskVolumeTests {
             let recovered = try Journal.recover(volume, identity: owner, onReplayedItem: { _ in })
             #expect(recovered.isNew)
             #expect(!recovered.segments.isEmpty)
-            try Journal.removePreparedSegments(volume, recovered)
-            #expect(try volume.listFileNames() == [])
-            #expect(try Journal.recover(volume, identity: other, onReplayedItem: { _ in }).isNew)
+            #expect(throws: EmptyJournal.self) {
+                try Journal.recover(volume, identity: owner, mayBeEmpty: false, onReplayedItem: { _ in })
+            }
         }
     }
 

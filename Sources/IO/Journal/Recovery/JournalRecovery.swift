@@ -57,6 +57,13 @@ public struct RecoveredJournal: Hashable, Sendable {
     let clockCorrections: ClockCorrections
 }
 
+/// The error for a journal that has lost all its records.
+public struct EmptyJournal: Error, CustomStringConvertible {
+    public var description: String { "the journal has lost all its records" }
+
+    public init() {}
+}
+
 /// A torn tail: the data that was still being written when the machine stopped.
 public struct JournalTruncation: Hashable, Sendable, CustomStringConvertible {
     public let file: String
@@ -79,14 +86,17 @@ extension Journal {
     ///
     /// - Parameters:
     ///   - identity: The required owner of the journal. An empty directory is assigned to this owner.
+    ///   - mayBeEmpty: If false, a journal without records throws `EmptyJournal`.
     ///   - onReplayedItem: Called for each item, in order. Discard the replayed items if recovery throws.
     /// - Throws: `JournalRejection` if the journal is unusable, `SystemError` if the volume fails, or any error from
     ///   `onReplayedItem`. The journal is unchanged, unless the volume failed during the final writes.
     public static func recover(
-        _ volume: any Volume, identity: StoreHolder, onReplayedItem: (JournalItem) throws -> Void
+        _ volume: any Volume, identity: StoreHolder, mayBeEmpty: Bool = true,
+        onReplayedItem: (JournalItem) throws -> Void
     ) throws -> RecoveredJournal {
         let (check, clockCorrections, records) = try replayReadOnly(
             volume, identity: identity, onReplayedItem: onReplayedItem)
+        guard mayBeEmpty || check.last != nil else { throw EmptyJournal() }
         return try prepareForAppending(
             on: volume, owner: identity, check: check, clockCorrections: clockCorrections, replayedRecordCount: records)
     }
@@ -112,15 +122,6 @@ extension Journal {
             }
         }
         return (check, clockCorrections, records)
-    }
-
-    /// Removes the preallocated segment files of an empty journal, so that the directory can be used with another node
-    /// identity. Blocks.
-    public static func removePreparedSegments(_ volume: any Volume, _ recovered: RecoveredJournal) throws {
-        precondition(recovered.isNew, "Only an empty journal may be cleared.")
-        guard !recovered.segments.isEmpty else { return }
-        try volume.performBlocking(
-            recovered.segments.reversed().map { .remove(SegmentName.fileName(for: $0.number)) } + [.syncDirectory])
     }
 
     /// Replays the items of one segment, and returns the number of records.

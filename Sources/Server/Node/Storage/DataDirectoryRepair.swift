@@ -65,6 +65,9 @@ package struct DataDirectoryRepair {
     package func journalLoss() throws -> String? {
         do {
             try StoredNode.requireJournal(in: volume, of: identity, lastView: record.view)
+            guard record.view?.listsStore(of: identity) == true else { return nil }
+            let journal = try JournalInspection(volume, expectedOwner: journalOwner)
+            if journal.rejection == nil, journal.segments.allSatisfy({ $0.groups == 0 }) { throw EmptyJournal() }
             return nil
         } catch {
             guard let damage = StoredNode.journalDamage(in: error) else { throw error }

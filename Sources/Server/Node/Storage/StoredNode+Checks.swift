@@ -57,6 +57,7 @@ extension StoredNode {
     static func journalDamage(in error: any Error) -> String? {
         switch error {
         case let loss as JournalLoss: loss.description
+        case let empty as EmptyJournal: empty.description
         case let rejection as JournalRejection where rejection.isDamage: "\(rejection)"
         case let failure as SystemError where failure.code == EIO && failure.operation.hasPrefix("read "): "\(failure)"
         default: nil

@@ -69,7 +69,11 @@ package struct StoredNode: Sendable {
         var stored = try StoredJournal(volume, now: scheduler.now, wallClock: scheduler.microsecondsSince1970)
         func recoverJournal() throws -> RecoveredJournal {
             stored = try StoredJournal(volume, now: scheduler.now, wallClock: scheduler.microsecondsSince1970)
-            return try Journal.recover(volume, identity: identity.journalOwner) { try stored.replay($0) }
+            // A node writes its first record before it announces its store.
+            let isListed = record.view?.listsStore(of: identity) == true
+            return try Journal.recover(volume, identity: identity.journalOwner, mayBeEmpty: !isListed) {
+                try stored.replay($0)
+            }
         }
         var recovered: RecoveredJournal
         do {
@@ -87,19 +91,6 @@ package struct StoredNode: Sendable {
             repairs.append(
                 DataRepair(damage: damage, remedy: "moved its journal to \(moved.directory) and refetches its tasks"))
             recovered = try recoverJournal()
-        }
-        if recovered.isNew, record.view?.listsStore(of: identity) == true {
-            // The journal has lost all its records, so there is nothing to set aside. A new store ID makes the cluster
-            // stop counting the replicas that are listed under the old one.
-            (identity.store, identity.journal) = (StoreID(random.next()), nil)
-            try Journal.removePreparedSegments(volume, recovered)
-            // Delete the list of journal records to skip, because its positions refer to the lost journal.
-            if try volume.listFileNames().contains(StoredJournal.leftOutFile) {
-                try volume.performBlocking([.remove(StoredJournal.leftOutFile), .syncDirectory])
-            }
-            recovered = try recoverJournal()
-            repairs.append(
-                DataRepair(damage: "the journal is empty", remedy: "refetches its tasks from other replicas"))
         }
         if let cut = recovered.truncation {
             logger.notice("truncated an incomplete write at the end of the journal", metadata: ["journal": "\(cut)"])
