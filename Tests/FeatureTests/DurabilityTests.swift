@@ -146,16 +146,50 @@ import Testing
         try cluster.wait(for: "the tasks", upTo: .seconds(60)) { try statuses(of: ids, at: 0) == ["pending"] }
     }
 
-    @Test func nodeWithTheOnlyCopyChangesNothing() throws {
+    @Test(arguments: [true, false]) func nodeWithTheOnlyCopyChangesNothing(isEmptied: Bool) throws {
         let single = try APICluster()
         let node = single.world.nodes[0]
         try single.submit()
         node.crash(.kill)
-        node.disk.damageFile(named: try firstSegment(of: node), with: .removal)
+        try node.disk.apply(isEmptied ? .truncate(firstSegment(of: node), to: 0) : .remove(firstSegment(of: node)))
         let before = node.disk.files.map { node.disk.contents(ofFileNamed: $0.name) }
         node.start()
         #expect("\(node.state)".contains("may hold the only copy"))
         #expect(node.disk.files.map { node.disk.contents(ofFileNamed: $0.name) } == before)
+        #expect(try node.repairDataDirectory())
+        node.start()
+        #expect(node.isUp)
+    }
+
+    @Test func ledgerWhoseJournalsWereAllEmptiedWaitsForAnOperator() throws {
+        let (backup, bystander) = try backupAndBystander()
+        let ids = try submit(5)
+        for node in [nodes[0], backup] { node.crash(.powerLoss) }
+        for node in [nodes[0], backup] { try node.disk.apply(.truncate(firstSegment(of: node), to: 0)) }
+        for node in [nodes[0], backup] { node.start() }
+        cluster.world.run(for: .seconds(60))
+        #expect(try statuses(of: ids, at: bystander.index) == ["503"])
+        #expect(try health(at: bystander.index)["status"] == "degraded")
+    }
+
+    /// Nobody reads the results, so only the restart can reveal the damage.
+    @Test(arguments: [VirtualDisk.Damage.removal, .bitFlip], [false, true])
+    func largeResultsAreVerifiedAfterARestart(damage: VirtualDisk.Damage, isBlackout: Bool) throws {
+        let cluster = try APICluster(nodes: 2) {
+            $0.hasRedis = false
+            $0.inlineResultBytes = 200
+        }
+        let nodes = cluster.world.nodes
+        for node in nodes.indices {
+            try cluster.post("/api/files", "\"\(String(repeating: "x", count: 500))\"", at: node)
+        }
+        let files = nodes[1].disk.files.map(\.name).filter { $0.hasPrefix("result-") }
+        let intact = files.map(nodes[1].disk.contents)
+        try #require(files.count == 2)
+        for node in nodes.dropFirst(isBlackout ? 0 : 1) { node.crash(.kill) }
+        for file in files { nodes[1].disk.damageFile(named: file, with: damage) }
+        for node in nodes where !node.isUp { node.start() }
+        try cluster.wait(for: "the repair", upTo: .seconds(10)) { files.map(nodes[1].disk.contents) == intact }
     }
 
     /// Leaves the directory of a stopped node as Apus 1.3 writes it, which does not know the second copies.
@@ -275,6 +309,23 @@ import Testing
         try waitUntilHealthy()
         #expect(try statuses(of: cancelled, at: 0) == ["cancelled"])
         #expect(try cluster.request("GET", "/api/schedules/nightly", at: 0).status == 200)
+    }
+
+    /// The forced side then admits one node of the majority, and has as many voters as the majority.
+    @Test func pausedMajorityOfANewClusterOverridesAForcedRecovery() throws {
+        nodes[2].pause()
+        try cluster.wait(for: "the failover") {
+            nodes[0].inspect { $0.mayStart && $0.view?.members.count == 2 } == true
+        }
+        try #require(try cluster.request("PUT", "/api/schedules/nightly", Self.schedule, at: 0).status < 300)
+        for node in nodes.prefix(2) { node.pause() }
+        nodes[2].resume()
+        cluster.world.run(for: .seconds(4))
+        try recover(at: 2)
+        cluster.world.run(for: .seconds(5))
+        for node in nodes.prefix(2) { node.resume() }
+        cluster.world.run(for: .seconds(20))
+        #expect(try cluster.request("GET", "/api/schedules/nightly", at: 2).status == 200)
     }
 
     @Test func restartedNodesRememberADeadNode() throws {

@@ -44,7 +44,7 @@ struct RecoverCommandTests {
 
     @Test func noRecoveryIsNeededWithQuorum() throws {
         let lines = RecoveryText(report: try report(needed: false)).notNeededLines
-        #expect(lines[0].hasPrefix("No recovery is needed: 1 of 3 voting nodes"))
+        #expect(lines[0].hasPrefix("The cluster has a quorum: 1 of 3 voting nodes"))
         #expect(
             lines[1]
                 == "  Unavailable: tasks submitted to node-3 (ledger 3), no replica reachable (stored on node-3, node-2)"

@@ -97,7 +97,7 @@ struct JournalCommand: ParsableCommand {
                     """
                     No copy of `view` is intact, so \(name) loses its quorum vote and rejoins its cluster with its tasks. If it
                     was the only node, it starts a new cluster with these tasks, but without the queue settings, schedules and
-                    API tokens.
+                    API tokens. If the other nodes have no quorum without this vote, run `apus recover --yes` there.
                     """)
             }
             guard yes else { return printMessage("Run this command again with --yes to rewrite `node` and `view`.") }

@@ -52,7 +52,7 @@ public struct RecoveryReport: Hashable, Sendable {
         lostLedgers = ledgers.filter(\.living.isEmpty)
         keptLedgers = ledgers.filter { !$0.living.isEmpty }
         waitingLedgers = zip(view.ledgers, ledgers).filter { assignment, ledger in
-            !ledger.living.isEmpty && !view.isAvailable(assignment)
+            (1..<ledger.replicas.count).contains(ledger.living.count) && !view.isAvailable(assignment)
         }.map(\.1)
     }
 

@@ -20,11 +20,18 @@ extension ViewDriver {
             view.isFarBehind(viewNumber: otherView.number), hasBeenMember,
             // Dropped: the reason why the view is no successor.
             (try? otherView.validate(after: view)) == nil,
-            !absence.isShortlyAfterColdStart(at: node.now) || view.voters.count > otherView.voters.count,
+            !hasJustRestarted(in: view, asSideNoLargerThan: otherView),
             canHaveQuorum(in: view, withoutForcedViewFrom: sender)
         else { return false }
         if node.fence.isValid || overridingSince == nil { overridingSince = node.now }
         return node.now - (overridingSince ?? node.now) < Limits.coldStartTimeout
+    }
+
+    /// The first start of a cluster is no restart. The other side may already have admitted voters of this side, which
+    /// do not count for it.
+    private func hasJustRestarted(in view: View, asSideNoLargerThan otherView: View) -> Bool {
+        starts != nil && absence.isShortlyAfterColdStart(at: node.now)
+            && view.voters.count <= otherView.voters.count { !view.voters.contains($0) }
     }
 
     /// Returns whether a majority of the voters may still use `view`. A voter that gossip considers dead may only be

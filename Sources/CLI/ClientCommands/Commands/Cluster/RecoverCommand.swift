@@ -78,11 +78,10 @@ struct RecoveryText {
     var report: RecoveryDocument
 
     var notNeededLines: [String] {
-        let summary = "No recovery is needed: \(quorumSummary)."
         let unavailable = report.lostLedgers.map(describeUnreachableLedger) + waitingLedgerDescriptions
-        guard !unavailable.isEmpty else { return [summary] }
-        return [summary] + unavailable.map { "  Unavailable: " + $0 } + [
-            "If those nodes will not come back, run `\(programName) recover --give-up --yes` to continue without them."
+        guard !unavailable.isEmpty else { return ["No recovery is needed: \(quorumSummary)."] }
+        return ["The cluster has a quorum: \(quorumSummary)."] + unavailable.map { "  Unavailable: " + $0 } + [
+            "If those replicas will not come back, run `\(programName) recover --give-up --yes` to continue without them."
         ]
     }
 
