@@ -187,6 +187,16 @@ struct RedisRegistryTests {
         }
     }
 
+    @Test func bootstrapClaimStaysIfTheClusterIDCannotBeStored() async throws {
+        try await withRedis { server, fixture in
+            let name = try #require(NodeName("a"))
+            _ = try await fixture.call { $0.claimBootstrap(by: name, $1) }
+            try server.cli("config", "set", "maxmemory", "1")
+            await #expect(throws: RegistryError.self) { _ = try await fixture.call { $0.confirmClusterID(ours, $1) } }
+            #expect(try server.cli("get", "apus:test:founder") == "a")
+        }
+    }
+
     @Test func firstViewClaimWins() async throws {
         try await withRedis { server, fixture in
             let (a, b) = (try #require(NodeName("a")), try #require(NodeName("b")))

@@ -133,13 +133,15 @@ public final class RedisRegistry: Registry, @unchecked Sendable {
     public func confirmClusterID(_ id: ClusterID, _ completion: @escaping RegistryCompletion<ClusterID>) {
         cluster = id
         let key = RedisPart.text(prefix + "uuid")
-        client.send([["SET", key, .text(id.description), "NX"], ["GET", key], ["DEL", .text(prefix + "founder")]]) {
-            result in
-            completion(
-                result.flatMap { replies in
-                    if case .error(let text) = replies[0] { return .failure(.refused(text)) }
-                    return Self.clusterID(fromReply: replies[1])
-                })
+        client.send([["SET", key, .text(id.description), "NX"], ["GET", key]]) { [self] result in
+            let stored: Result<ClusterID, RegistryError> = result.flatMap { replies in
+                if case .error(let text) = replies[0] { return .failure(.refused(text)) }
+                return Self.clusterID(fromReply: replies[1])
+            }
+            // The deletion is not part of the pipeline, because a full Redis refuses `SET` but executes `DEL`.
+            guard case .success = stored else { return completion(stored) }
+            // Dropped: a failed deletion, because the claim has no effect while the cluster ID is stored.
+            client.send(["DEL", .text(prefix + "founder")]) { _ in completion(stored) }
         }
     }
 
