@@ -161,6 +161,19 @@ import Testing
         #expect(node.isUp)
     }
 
+    @Test func newNodeThatNeverSyncsStartsAfterAPowerLoss() throws {
+        for seed: UInt64 in 1...8 {
+            let single = try APICluster {
+                $0.seed = seed
+                $0.sync = .never
+            }
+            let node = single.world.nodes[0]
+            node.crash(.powerLoss)
+            node.start()
+            #expect(node.isUp, "\(node.state)")
+        }
+    }
+
     @Test func ledgerWhoseJournalsWereAllEmptiedWaitsForAnOperator() throws {
         let (backup, bystander) = try backupAndBystander()
         let ids = try submit(5)

@@ -179,6 +179,9 @@ public final class Journal: @unchecked Sendable {
         }
     }
 
+    /// Makes the next write durable, whatever the sync setting. Call this while no write is in progress.
+    public func syncNextWrite() { isSyncDue = true }
+
     /// Whether more than half of `Limits.journalBufferBytes` is buffered, or `Limits.journalWaiters` completions are
     /// waiting. Callers should reject new work while this is true.
     public var isCongested: Bool {

@@ -37,6 +37,8 @@ final class LedgerWriter: @unchecked Sendable {
     /// before this function returns.
     func open(on _: isolated NodeLoop) async {
         if isNew {
+            // The next start takes a journal without records for a damaged one.
+            journal.syncNextWrite()
             write([.opened])
             await withCheckedContinuation { continuation in journal.whenDurable { _ in continuation.resume() } }
         }
