@@ -59,6 +59,16 @@ import Testing
         #expect(try ids.map { try cluster.get($0)["status"] } == ["cancelled", "completed"])
     }
 
+    /// The recovered side keeps its own payload, so the client's repeated request must not be ignored.
+    @Test func keyOfASubmissionThatWasMergedIntoATaskIsLeftOut() throws {
+        let cluster = try makeCluster(nodes: 2)
+        let unique = #""unique": {"key": "report", "on_repeat": "replace"}, "delay": 3600"#
+        let replacement = unique + #", "payload": 2, "idempotency_key": "second""#
+        let id = try cluster.submit(unique + #", "payload": 1"#, at: 0)
+        try makeChangesOnSurvivorAndMerge(in: cluster) { try #require(try cluster.submit(replacement, at: 0) == id) }
+        #expect(try cluster.get(cluster.submit(replacement, at: 0))["payload"] == "2")
+    }
+
     @Test(arguments: [2, 3]) func idempotencyKeysAreMerged(nodes: Int) throws {
         let cluster = try makeCluster(nodes: nodes)
         func submitAll() throws -> [String] {

@@ -6,7 +6,7 @@ public import ApusPrimitives
 /// continued without some of the replica's committed entries (`LedgerGap`). The node that holds the replica offers all
 /// of it to the remaining ledgers.
 ///
-/// - A ledger that already has a task takes only its outcome, if the task is unfinished there and not in a later run.
+/// - A ledger that already has a task takes only its outcome, if the task is unfinished there and was not retried later.
 /// - The clients' idempotency keys follow the tasks, and go to the ledgers that now have their shards.
 /// - A task whose cancellation was requested is offered as cancelled.
 /// - A finished task is offered with its outcome. Finished workflows are not offered, because the adopting ledger would
@@ -31,13 +31,10 @@ public struct OrphanedCopy: Sendable {
         public var spec: TaskSpec
         public var events: [LedgerEvent]
 
-        /// The events for a ledger that may already have the task, but is not responsible for adding it.
-        public var outcomeEvents: [LedgerEvent] {
+        /// The events for a ledger that may already have the task, but must not add it.
+        public var eventsForKnownTask: [LedgerEvent] {
             events.filter { event in
-                switch event {
-                case .retried, .completed, .failed, .cancelled: true
-                default: false
-                }
+                if case .interrupted = event { false } else { event.adoptedAcceptance == nil }
             }
         }
 
@@ -64,7 +61,13 @@ public struct OrphanedCopy: Sendable {
     public var isDone: Bool { isScanComplete && pendingItems.isEmpty }
     public var areKeysDone: Bool { keyCursor.shard == Limits.keyShards }
 
-    public init() {}
+    /// Whether this is a second scan, in which only `Item.eventsForKnownTask` are offered.
+    public let offersOnlyOutcomes: Bool
+
+    public init(offersOnlyOutcomes: Bool = false) {
+        self.offersOnlyOutcomes = offersOnlyOutcomes
+        if offersOnlyOutcomes { keyCursor.shard = Limits.keyShards }
+    }
 
     /// Returns the key shard that determines which ledger takes over a task whose own ledger was lost. Every node
     /// computes the same shard for a task.
@@ -149,7 +152,12 @@ public struct OrphanedCopy: Sendable {
             }
             keyCursor = (keyCursor.shard + 1, nil)
         }
-        return bindings.filter { !TaskSpec.isReserved(key: $0.name.key) && !unconfirmed.contains($0.task) }
+        return bindings.filter { binding in
+            // The key of a submission that was merged into another task would make a ledger ignore the client's retry,
+            // although that ledger may lack the merged payload.
+            !TaskSpec.isReserved(key: binding.name.key) && !unconfirmed.contains(binding.task)
+                && copy.state[binding.task].map { $0.spec.keyName == binding.name } ?? true
+        }
     }
 
     /// Scans up to `limit` ledger entries for tasks that were accepted but never confirmed to a client. Returns the
@@ -185,16 +193,16 @@ public struct OrphanedCopy: Sendable {
             pendingItems = adoptionItems(ofWorkflow: record, in: copy, at: now).reversed()
         } else if !Self.isWebhookOfferedWithItsSourceTask(record, in: copy) {
             let events =
-                [.accepted(Acceptance(record))] + Self.runAnnouncement(of: record, at: now)
+                [.accepted(Acceptance(record))] + Self.retryAnnouncement(of: record)
                 + Self.outcomeEvents(of: record, in: copy, at: now)
             pendingItems = [Item(id: record.id, spec: record.spec, events: events)]
         }
     }
 
-    /// Returns an event that tells the receiver which run the following outcome belongs to, or none for the first run.
-    /// The outcome's own token cannot, because Apus 1.3 expects run 1 there. No receiver applies this event.
-    private static func runAnnouncement(of record: TaskRecord, at now: Timestamp) -> [LedgerEvent] {
-        record.run == 1 ? [] : [.retried(record.id, run: record.run, enqueuedAt: record.enqueuedAt, at: now)]
+    /// Returns an event that tells the receiver when the run of the following outcome began, or none for the first run.
+    /// Run numbers are not comparable, because an adopted task starts again at run 1. No receiver applies this event.
+    private static func retryAnnouncement(of record: TaskRecord) -> [LedgerEvent] {
+        record.lastRetryTime.map { [.retried(record.id, run: record.run, enqueuedAt: record.enqueuedAt, at: $0)] } ?? []
     }
 
     /// Returns whether the record is a webhook delivery task that must not be moved to another ledger by itself. Such a
@@ -242,7 +250,7 @@ public struct OrphanedCopy: Sendable {
     /// the workflow cannot finish without those steps.
     private func adoptionItems(ofWorkflow root: TaskRecord, in copy: LedgerCopy, at now: Timestamp) -> [Item] {
         guard root.spec.isWorkflow else { return [] }
-        let events = Self.runAnnouncement(of: root, at: now) + [.cancelled(root.id, at: root.finishedAt ?? now)]
+        let events = Self.retryAnnouncement(of: root) + [.cancelled(root.id, at: root.finishedAt ?? now)]
         let cancellation =
             root.status == .cancelled || root.isCancelRequested && !root.status.isFinal
             ? [Item(id: root.id, spec: root.spec, events: events)] : []
@@ -289,7 +297,7 @@ public struct OrphanedCopy: Sendable {
             if end.isUnsuccessfulOutcome || !step.status.isFinal || isAtMostOnce || step.spec.group != nil,
                 budget.tryReserve(bytes: outcome.reduce(0) { $0 + $1.cost }, count: outcome.count)
             {
-                parts[0] += outcome
+                parts[0] += Self.retryAnnouncement(of: step) + outcome
             } else if isAtMostOnce {
                 parts[0].append(
                     Self.interruptionFailureEvent(
@@ -297,7 +305,7 @@ public struct OrphanedCopy: Sendable {
                         at: now)
                 )
             } else {
-                parts.append(outcome)
+                parts.append(Self.retryAnnouncement(of: step) + outcome)
             }
         }
         return parts
@@ -347,6 +355,25 @@ extension Acceptance {
         self.init(
             id: record.id, spec: record.spec, enqueuedAt: record.enqueuedAt,
             due: record.status == .scheduled ? record.due : nil, expires: record.expires)
+    }
+}
+
+extension TaskRecord {
+    /// When the task was last retried by hand, or nil in its first run. If the history no longer reaches back that far,
+    /// this is the time of its oldest step.
+    var lastRetryTime: Timestamp? {
+        run == 1 ? nil : (history.steps.last { $0.kind == .retried } ?? history.steps.first)?.at
+    }
+}
+
+extension LedgerEvent {
+    /// The task or workflow that a ledger adds if it adopts this event. Nil for the grouped steps of a known workflow.
+    var adoptedAcceptance: Acceptance? {
+        switch self {
+        case .accepted(let acceptance): acceptance
+        case .acceptedTogether(let acceptances) where acceptances.first?.spec.group == nil: acceptances.first
+        default: nil
+        }
     }
 }
 

@@ -27,11 +27,16 @@ extension ViewDriver {
         return node.now - (overridingSince ?? node.now) < Limits.coldStartTimeout
     }
 
-    /// The first start of a cluster is no restart. The other side may already have admitted voters of this side, which
-    /// do not count for it.
+    /// The first start of a cluster is no restart. The other side may already have admitted voters that still use
+    /// `view`, which do not count for it.
     private func hasJustRestarted(in view: View, asSideNoLargerThan otherView: View) -> Bool {
-        starts != nil && absence.isShortlyAfterColdStart(at: node.now)
-            && view.voters.count <= otherView.voters.count { !view.voters.contains($0) }
+        guard starts != nil, absence.isShortlyAfterColdStart(at: node.now) else { return false }
+        let members = node.components.membership.onLoop { $0.members }
+        let otherSide = otherView.voters.count { voter in
+            !view.voters.contains(voter)
+                || !members.contains { $0.id.name == voter.name && $0.state.isLiving && $0.viewNumber == view.number }
+        }
+        return view.voters.count <= otherSide
     }
 
     /// Returns whether a majority of the voters may still use `view`. A voter that gossip considers dead may only be

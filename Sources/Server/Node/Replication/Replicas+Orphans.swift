@@ -18,7 +18,7 @@ import ApusViews
 extension Replicas {
     func startRecoveringOrphanedReplicas(in view: View) {
         for id in replicas.keys.sorted() where orphans[id] == nil && isReplicaOrphaned(id, in: view) {
-            if replicas[id]?.copy.state.tasks.isEmpty == false { startRecovery(ofOrphanedReplica: id) }
+            if replicas[id]?.copy.hasTasksOrKeys == true { startRecovery(ofOrphanedReplica: id) }
         }
     }
 
@@ -90,7 +90,7 @@ extension Replicas {
     /// with that term. The wait is needed after a forced recovery: the new primary would overwrite the replica, so the
     /// replica's tasks must be recovered first.
     func mustAwaitView(forLedger id: LedgerID, beforeFollowing term: Term) -> Bool {
-        guard let copy = replicas[id]?.copy, !copy.state.tasks.isEmpty,
+        guard let copy = replicas[id]?.copy, copy.hasTasksOrKeys,
             Self.wasViewForced(before: term, after: lastReconciledTerm(of: copy))
         else {
             return false
@@ -100,14 +100,23 @@ extension Replicas {
 
     private func sendNextPart(ofOrphanedReplica id: LedgerID) {
         guard var orphan = orphans[id], let copy = replicas[id]?.copy, let view else { return }
-        guard !orphan.areKeysDone else { return finishRecovery(ofOrphanedReplica: id) }
-        let parts =
-            orphan.isDone
-            ? eventsByLedger(offering: orphan.nextKeysToOffer(from: copy), in: view)
-            : eventsByLedger(
-                offering: orphan.nextItemsToOffer(
-                    from: copy, scanningAtMost: node.configuration.tasksPerStep, at: node.timestamp), from: id, in: view
-            )
+        let parts: [LedgerID: [LedgerEvent]]?
+        if !orphan.isDone {
+            let items = orphan.nextItemsToOffer(
+                from: copy, scanningAtMost: node.configuration.tasksPerStep, at: node.timestamp)
+            parts =
+                orphan.offersOnlyOutcomes
+                ? eventsByLedger(offeringOutcomesOf: items, in: view)
+                : eventsByLedger(offering: items, from: id, in: view)
+        } else if !orphan.areKeysDone {
+            parts = eventsByLedger(offering: orphan.nextKeysToOffer(from: copy), in: view)
+        } else if !orphan.offersOnlyOutcomes, view.ledger(id) == nil {
+            // This scan comes last, because it needs a response from every ledger.
+            orphan = OrphanedCopy(offersOnlyOutcomes: true)
+            parts = [:]
+        } else {
+            return finishRecovery(ofOrphanedReplica: id)
+        }
         guard let parts else { return retrySendingPart(ofOrphanedReplica: id) }
         guard !parts.isEmpty else {
             orphans[id] = orphan
@@ -173,26 +182,28 @@ extension Replicas {
     ///
     /// The first choices are the replica's own ledger and the ledger that originally accepted the task, because they
     /// may still hold the task. They differ if the task was recovered or restored before. If both are gone, the task
-    /// goes to the ledger that is responsible for the task's shard, so that all nodes make the same choice. Its outcome
-    /// then goes to all ledgers, because one of them may have adopted the task before the shard moved.
+    /// goes to the ledger that is responsible for the task's shard, so that all nodes make the same choice.
     private func eventsByLedger(offering items: [OrphanedCopy.Item], from source: LedgerID, in view: View)
         -> [LedgerID: [LedgerEvent]]?
     {
         var parts: [LedgerID: [LedgerEvent]] = [:]
         for item in items {
-            if let ledger = view.ledger(source)
-                ?? view.ledgers.first(where: { TaskID.tag(of: $0.id) == item.id.ledgerTag })
-            {
-                parts[ledger.id, default: []] += item.events
-                continue
-            }
-            guard let home = view.homeLedger(of: OrphanedCopy.adoptingShard(for: item.id, spec: item.spec)) else {
-                return nil
-            }
-            let outcome = item.outcomeEvents
-            for ledger in view.ledgers { parts[ledger.id, default: []] += ledger.id == home.id ? item.events : outcome }
+            let ledger =
+                view.ledger(source) ?? view.ledgers.first { TaskID.tag(of: $0.id) == item.id.ledgerTag }
+                ?? view.homeLedger(of: OrphanedCopy.adoptingShard(for: item.id, spec: item.spec))
+            guard let ledger else { return nil }
+            parts[ledger.id, default: []] += item.events
         }
-        return parts.filter { !$0.value.isEmpty }
+        return parts
+    }
+
+    /// Sends the outcomes to all ledgers. Any of them may have adopted a task from another replica of the lost ledger,
+    /// before the task's shard moved.
+    private func eventsByLedger(offeringOutcomesOf items: [OrphanedCopy.Item], in view: View) -> [LedgerID:
+        [LedgerEvent]]
+    {
+        let events = items.flatMap(\.eventsForKnownTask)
+        return events.isEmpty ? [:] : Dictionary(uniqueKeysWithValues: view.ledgers.map { ($0.id, events) })
     }
 
     /// Returns the events that send each key to the ledger with its shard, or nil if a shard has no ledger.
@@ -204,4 +215,8 @@ extension Replicas {
         }
         return parts.mapValues { [.keysBound($0)] }
     }
+}
+
+extension LedgerCopy {
+    fileprivate var hasTasksOrKeys: Bool { !state.tasks.isEmpty || state.keys.cost > 0 }
 }

@@ -250,13 +250,17 @@ final class ResultStore: @unchecked Sendable {
         }
         measureDiskSpace()
         queryOwnersForUnneededResults()
+        repairOrVerifyNextBatch()
+        timer = node.scheduler.schedule(after: Limits.resultMaintenanceInterval) { [self] in runMaintenance() }
+    }
+
+    private func repairOrVerifyNextBatch() {
         // Checksum verification (scrubbing) and repair cannot run at the same time. Alternate which of them starts
         // first, so that constant repairs cannot starve verification.
         scrubsFirst.toggle()
         if scrubsFirst { verifyNextResultBatch() }
         repairResults()
         verifyNextResultBatch()
-        timer = node.scheduler.schedule(after: Limits.resultMaintenanceInterval) { [self] in runMaintenance() }
     }
 
     private func measureDiskSpace() {
@@ -410,7 +414,8 @@ final class ResultStore: @unchecked Sendable {
     private func scheduleVerificationOfUnverifiedResults() {
         guard plan.hasUnverifiedResults, !isStopped else { return }
         verificationTimer?.cancel()
-        verificationTimer = node.scheduler.schedule(after: Limits.scrubBatchPause) { [self] in verifyNextResultBatch() }
+        verificationTimer = node.scheduler.schedule(after: Limits.scrubBatchPause) { [self] in repairOrVerifyNextBatch()
+        }
     }
 
     private func verifyNextResultBatch() {
@@ -432,7 +437,7 @@ final class ResultStore: @unchecked Sendable {
         let client = LargeResultClient(node: node)
         repairBatch(batch) { [self, node] id, result in
             let (without, haveAllResponded) = await client.findBadReplicas(of: id, location: result, among: members)
-            if !haveAllResponded { node.scheduler.execute { self.plan.markUnverified([id]) } }
+            if !haveAllResponded { node.scheduler.execute { self.plan.verifyAgainLater(id) } }
             guard !without.isEmpty else { return nil }
             return await client.repairResult(
                 id, location: result, among: members, replicaCount: copies, badReplicas: without)

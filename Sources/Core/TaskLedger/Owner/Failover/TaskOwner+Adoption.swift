@@ -41,7 +41,9 @@ extension TaskOwner {
     ) {
         let isFromOrphan = origin != nil
         guard let index = ledgerIndex(of: ledger) else { return }
-        guard !ledgers[index].mayBeDeleted else {
+        // A ledger that may be deleted has no tasks, so it can accept a batch of outcomes, which changes nothing.
+        let hasOnlyOutcomes = divergedEntries.allSatisfy { $0.event.task != nil && $0.event.adoptedAcceptance == nil }
+        guard !ledgers[index].mayBeDeleted || isFromOrphan && hasOnlyOutcomes else {
             if let requestID { effects.append(.unconfirmed(request: requestID)) }
             return
         }
@@ -67,8 +69,7 @@ extension TaskOwner {
         defer { if let requestID { ledgers[index].primary.whenCommitted(.accepted(request: requestID)) } }
         var adopted: Set<TaskID> = []
         var replaced: [(id: TaskID, by: TaskID)] = []
-        // The run of each task in the orphaned replica, if it is not the first.
-        var orphanRuns: [TaskID: UInt32] = [:]
+        var retryTimesOfOrphan: [TaskID: Timestamp] = [:]
         defer {
             // `replaced` lists the tasks whose idempotency key now belongs to another task. Fail them only after the
             // whole batch is processed, because a later entry may contain their real outcome.
@@ -81,9 +82,13 @@ extension TaskOwner {
         }
         for entry in divergedEntries {
             let known = entry.event.task.flatMap { ledgers[index].primary.state[$0] }
-            if isFromOrphan, case .retried(let id, let run, _, _, _) = entry.event { orphanRuns[id] = run }
-            // The task was retried here after the orphaned replica had last seen it.
-            if isFromOrphan, let known, known.run > orphanRuns[known.id] ?? 1 { continue }
+            if isFromOrphan, case .retried(let id, _, _, let at, _) = entry.event { retryTimesOfOrphan[id] = at }
+            if isFromOrphan, let known, let retriedAt = known.lastRetryTime, entry.event.isOutcome,
+                retryTimesOfOrphan[known.id].map({ $0 < retriedAt }) ?? true
+            {
+                // The outcome belongs to a run that a retry on this side has replaced.
+                continue
+            }
             if let origin, let known, entry.event.isUnsuccessfulOutcome {
                 if adopted.contains(known.id), !known.spec.isWorkflow {
                     appendEvent(entry.event, inLedgerAt: index, afterCommit: .ended(known.id))
@@ -116,7 +121,11 @@ extension TaskOwner {
             // Skip tasks that were being restored from a backup. The restoring client got no response, so it sends them
             // again, possibly to another ledger.
             case .restored: break
-            // Always copy key bindings into this ledger, because a binding is valid regardless of which primary
+            // A key that a client has used again on this side stays with its new task.
+            case .keysBound(let bindings) where isFromOrphan:
+                let unbound = bindings.filter { ledgers[index].activeBinding(named: $0.name, at: now) == nil }
+                if !unbound.isEmpty { ledgers[index].bindKeys(unbound) }
+            // Otherwise copy key bindings into this ledger, because a binding is valid regardless of which primary
             // recorded it.
             case .keysBound: appendEvent(entry.event, inLedgerAt: index)
             case .acceptedTogether(let steps) where isFromOrphan && steps.first?.spec.group != nil:
@@ -243,6 +252,10 @@ extension TaskOwner {
             adoptDivergedEntries(divergedEntries, into: ledgers[index].primary.id, at: now, effects: &effects)
         }
     }
+}
+
+extension LedgerEvent {
+    fileprivate var isOutcome: Bool { if case .completed = self { true } else { isUnsuccessfulOutcome } }
 }
 
 extension FencingToken {

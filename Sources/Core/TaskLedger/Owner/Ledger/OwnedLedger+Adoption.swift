@@ -77,13 +77,9 @@ extension OwnedLedger {
             return bindings.allSatisfy { shards.acceptsKeys(of: $0.name.shard) }
         }
         if source == primary.id || event.task?.ledgerTag == TaskID.tag(of: primary.id) { return true }
-        let first: Acceptance? =
-            switch event {
-            case .accepted(let acceptance): acceptance
-            case .acceptedTogether(let acceptances) where acceptances.first?.spec.group == nil: acceptances.first
-            default: nil
-            }
-        guard let shard = first.map({ OrphanedCopy.adoptingShard(for: $0.id, spec: $0.spec) }) else { return true }
+        guard let shard = event.adoptedAcceptance.map({ OrphanedCopy.adoptingShard(for: $0.id, spec: $0.spec) }) else {
+            return true
+        }
         return shards.acceptsKeys(of: shard)
     }
 

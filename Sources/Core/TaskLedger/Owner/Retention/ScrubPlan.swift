@@ -39,6 +39,9 @@ public struct ScrubPlan: Sendable {
         unverifiedResults += ids.filter { !queued.contains($0) }
     }
 
+    /// Queues a result file again whose verification has just been attempted.
+    public mutating func verifyAgainLater(_ id: ResultID) { unverifiedResults.append(id) }
+
     /// Returns the next result file to verify, or nil if none is due.
     ///
     /// - Parameter allResults: Returns the IDs of all result files. Called when a verification pass starts.
