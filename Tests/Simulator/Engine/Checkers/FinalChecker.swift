@@ -79,7 +79,9 @@ struct FinalChecker {
             let open =
                 node.inspect { core in
                     core.servedLedgers.lazy.filter { $0.copy.state.usage.unfinishedCount > 0 }.compactMap { served in
-                        served.copy.state.tasks.filter { !$0.status.isFinal }.min { $0.id < $1.id }
+                        // A workflow only waits for its steps, so a step shows the cause.
+                        served.copy.state.tasks.filter { !$0.status.isFinal }
+                            .min { ($0.spec.isWorkflow ? 1 : 0, $0.id) < ($1.spec.isWorkflow ? 1 : 0, $1.id) }
                             .map { (served.copy.id, served.copy.state.usage.unfinishedCount, $0) }
                     }.first
                 } ?? nil
