@@ -56,6 +56,15 @@ import Testing
         #expect(second.held == [later.attempt])
     }
 
+    @Test mutating func rejectedTokenDoesNotBlockATaskThatAnotherLedgerHasAdopted() {
+        let adopted = Assignment(
+            ledger: LedgerID(Sample.ledger.rawValue + 1), id: Sample.task(1), token: Sample.token(1),
+            spec: TaskSpec(type: "t"), isIsolated: false)
+        _ = holder.confirmHeldAndRejectMissing([Self.makeAssignment(1, 2).attempt])
+        receiveAssignments([adopted])
+        #expect(effects == [.run(adopted)])
+    }
+
     @Test mutating func stopHandlesQueuedRunningFinishedAndUnknownAttempts() {
         let (a, b, c, d) = (
             Self.makeAssignment(1), Self.makeAssignment(2), Self.makeAssignment(3), Self.makeAssignment(4)

@@ -44,8 +44,18 @@ public struct LeaseHolder: Sendable {
     private var finished: [AttemptID: AttemptReport] = [:]  // Bound: one entry per unsettled outcome.
     /// Reports that `takeNewReports` has not returned yet, in the order in which the attempts ended.
     private var newReports: [AttemptReport] = []
-    private var rejectedTokens: [TaskID: FencingToken] = [:]  // Bound: at most `Limits.rejectedTokens` entries.
-    private var rejectionOrder: Deque<TaskID> = []
+    private var rejectedTokens: [TaskInTerm: FencingToken] = [:]  // Bound: at most `Limits.rejectedTokens` entries.
+    private var rejectionOrder: Deque<TaskInTerm> = []
+
+    /// The scope in which a task's tokens certainly increase. A task that is recovered from a lost replica starts again
+    /// at run 1, possibly in a ledger with a lower term.
+    private struct TaskInTerm: Hashable {
+        let task: TaskID
+        let ledger: LedgerID
+        let term: Term
+
+        init(_ attempt: AttemptID) { (task, ledger, term) = (attempt.id, attempt.ledger, attempt.token.term) }
+    }
 
     public init(slots: Int) {
         precondition(slots > 0)
@@ -93,7 +103,7 @@ public struct LeaseHolder: Sendable {
     }
 
     private func isRejected(_ attempt: AttemptID) -> Bool {
-        rejectedTokens[attempt.id].map { attempt.token <= $0 } ?? false
+        rejectedTokens[TaskInTerm(attempt)].map { attempt.token <= $0 } ?? false
     }
 
     public func isHolding(_ attempt: AttemptID) -> Bool {
@@ -120,8 +130,9 @@ public struct LeaseHolder: Sendable {
     }
 
     private mutating func rejectToken(of attempt: AttemptID) {
-        if let old = rejectedTokens[attempt.id], old >= attempt.token { return }
-        if rejectedTokens.updateValue(attempt.token, forKey: attempt.id) == nil { rejectionOrder.append(attempt.id) }
+        let scope = TaskInTerm(attempt)
+        if let old = rejectedTokens[scope], old >= attempt.token { return }
+        if rejectedTokens.updateValue(attempt.token, forKey: scope) == nil { rejectionOrder.append(scope) }
         while rejectionOrder.count > Limits.rejectedTokens, let oldest = rejectionOrder.popFirst() {
             rejectedTokens[oldest] = nil
         }
