@@ -1,6 +1,7 @@
 import ApusPrimitives
-import ApusViews
 import Testing
+
+@testable import ApusViews
 
 /// Tests agreement on networks and disks that are slower than those in a data center.
 @Suite struct VotingPaceTests {
@@ -55,6 +56,17 @@ import Testing
         var voters = Voters(delay: .milliseconds(milliseconds))
         decide(Example.next, in: &harness, with: &voters)
         #expect(voters.ballots.count <= (milliseconds < 250 ? 1 : 8), "the node learns how long votes take")
+    }
+
+    @Test func unansweredRequestOfAnEarlierViewIsNotTakenForASlowVote() {
+        let myself = member("a", generation: 9)
+        let ballot = Ballot(round: 1, generation: myself.id.generation, name: myself.id.name)
+        var pace = VotingPace()
+        let later = Instant.zero + .seconds(60)
+        for time in [Instant.zero, later] { pace.recordVoteRequest(ballot, isProposal: false, at: time) }
+        pace.recordVote(
+            ballot, isProposal: false, by: myself.voter, majoritySize: 1, baseTimeout: .milliseconds(250), at: later)
+        #expect(pace.factor == 1)
     }
 
     @Test func lostRequestAfterSlowVotesDoesNotDelayTheNextView() {

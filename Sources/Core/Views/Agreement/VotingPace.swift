@@ -25,6 +25,8 @@ struct VotingPace: Sendable {
     private var requests: [Request] = []  // Bound: at most `maximumRequests` entries.
 
     mutating func recordVoteRequest(_ ballot: Ballot, isProposal: Bool, at now: Instant) {
+        // Ballots start again in each view, so an unanswered request of an earlier view may have the same ballot.
+        requests.removeAll { $0.ballot == ballot && $0.isProposal == isProposal }
         if requests.count == Self.maximumRequests { requests.removeFirst() }
         requests.append(Request(ballot: ballot, isProposal: isProposal, at: now))
     }
