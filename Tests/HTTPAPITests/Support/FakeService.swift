@@ -350,6 +350,7 @@ final class FakeService: ClusterService, SubmissionService, TaskService, DeadLet
     func diagnosis(of id: TaskID) async throws(TaskLookupError) -> TaskDiagnosis { try update { $0.diagnosis }.get() }
     var lastSeen: ClusterSettings? { update { $0.settings } }
     func currentSettings() async -> ClusterSettings? { lastSeen }
+    func confirmSettingsAreInEffect() async -> Bool { lastSeen != nil }
     func changeSettings(_ operation: SettingsOperation) async -> SettingsOutcome {
         update { state in
             if let outcome = state.settingsOutcome { return outcome }

@@ -120,6 +120,11 @@ struct NodeSettingsService: SettingsService {
         return "not all nodes have confirmed that they can retry workflows; try again"
     }
 
+    func confirmSettingsAreInEffect() async -> Bool {
+        guard let view = node.view else { return false }
+        return await confirmViewIsInEffect(view)
+    }
+
     /// Waits until no node can act on a view older than `view`. Returns false on timeout.
     private func confirmViewIsInEffect(_ view: View) async -> Bool {
         let startedAt = node.now

@@ -32,6 +32,9 @@ enum QueueChanges {
                 try call.parameters.textMap(call.parameters["tags"] == nil ? "Tags" : "tags"), for: sqs)
             try validateRedrivePolicy(in: attributes, ofQueueNamed: name, in: settings)
             settings = try await apply(.create(sqs), toQueue: apusName, for: call)
+        } else if await !call.service.settings.confirmSettingsAreInEffect() {
+            // The queue may stem from a request that is still unconfirmed, so that other nodes do not know it yet.
+            throw .unavailable("not all nodes have confirmed that they know the queue; try again")
         }
         guard let queue = SQSQueue(settings.queueSettings(named: apusName)) else {
             throw .unavailable("the queue was deleted while it was being created; try again")

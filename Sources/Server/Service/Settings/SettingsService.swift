@@ -15,6 +15,9 @@ public protocol SettingsService: Sendable {
     /// quorum has recently confirmed that this node's settings are up to date.
     func currentSettings() async -> ClusterSettings?
 
+    /// Waits until this node's settings are in effect on every node, as after a change. Returns false on timeout.
+    func confirmSettingsAreInEffect() async -> Bool
+
     /// Changes the cluster-wide settings. Returns once every node either uses the new settings, or cannot accept or
     /// start tasks until it has received them.
     func changeSettings(_ operation: SettingsOperation) async -> SettingsOutcome
