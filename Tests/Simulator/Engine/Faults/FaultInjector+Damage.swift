@@ -25,12 +25,17 @@ extension FaultInjector {
     func restoreOldCopy(ofNode victim: Int, after delay: Duration, fault: Fault) {
         let node = world.nodes[victim]
         let (copy, then) = (node.disk.snapshot(), groundTruth.machines[victim])
+        let wasOneOfSeveralVoters = storedViews(of: node).allSatisfy { $0.voters.count > 1 }
         scheduleUnlessHealed(after: delay) { [self] in
             // A copy from before a loss would bring back a store or a vote that the cluster has given up.
             guard then.installedView != nil, then.lastLoss == groundTruth.machines[victim].lastLoss else {
                 return weakenedCounts[fault.kind, default: 0] += 1
             }
             beforeCrash()
+            // No other voter could correct the votes that this one forgets, even in a run that allows data loss.
+            guard groundTruth.hasQuorum(withoutNode: victim), wasOneOfSeveralVoters else {
+                return weakenedCounts[fault.kind, default: 0] += 1
+            }
             crashForDamage(node, downtime: delay / 4, fault: fault) {
                 eventLog.record(world.now, "the data directory of node \(victim) is set back by \(delay)")
                 node.disk.restore(copy)
@@ -95,6 +100,16 @@ extension FaultInjector {
     }
 
     private static func isSegment(_ name: String) -> Bool { name.hasPrefix("journal-") }
+
+    /// Returns whether the node's disk says which cluster it belongs to.
+    func hasStoredView(_ node: SimulatedNode) -> Bool { !storedViews(of: node).isEmpty }
+
+    private func storedViews(of node: SimulatedNode) -> [View] {
+        Self.duplicatedFiles[1].compactMap { name in
+            // Dropped: why the copy is unreadable, because the node then uses the other one.
+            (try? VoterRecord(fileBytes: node.disk.contents(ofFileNamed: name) ?? []))?.view
+        }
+    }
 
     private func hasLostBothCopies(_ node: SimulatedNode) -> Bool {
         Self.duplicatedFiles.contains { groundTruth.machines[node.index].damagedFiles.isSuperset(of: $0) }

@@ -207,7 +207,7 @@ final class FaultInjector: @unchecked Sendable {
     private func startForeignNode(replacingNode victim: Int, for length: Duration, fault: Fault) {
         guard foreignNodes[victim] == nil else { return }
         // A node that has never seen a view would mistake the foreign node for a member of its own cluster.
-        guard groundTruth.view != nil, groundTruth.allNodesKnowCluster else {
+        guard groundTruth.view != nil, groundTruth.allNodesKnowCluster, world.nodes.allSatisfy(hasStoredView) else {
             return weakenedCounts[fault.kind, default: 0] += 1
         }
         let wasUp = world.nodes[victim].isUp
@@ -261,11 +261,11 @@ final class FaultInjector: @unchecked Sendable {
     /// Returns whether the node would create a second cluster if it started now, in which case its start is postponed.
     /// This happens if the node's disk is empty, Redis has lost its data, and no member is reachable.
     ///
-    /// Also returns true if the node has an empty disk while a node of another cluster runs at a member's address, and
+    /// Also returns true if the node has no view while a node of another cluster runs at a member's address, and
     /// Redis is unreachable or may time out. The node then cannot determine which cluster to join.
     private func wouldCreateSecondCluster(ifStarting node: Int) -> Bool {
         let canReadRegistry = world.redis.map { $0.isUp && $0.isReachable(from: node) && $0.latency == redisLatency }
-        if canReadRegistry != true, world.nodes[node].disk.files.isEmpty,
+        if canReadRegistry != true, !hasStoredView(world.nodes[node]),
             foreignNodes.keys.contains(where: { $0 != node })
         {
             return true
@@ -288,7 +288,7 @@ final class FaultInjector: @unchecked Sendable {
         }
         pauseCounts[node] = 0
         foreignNodes.removeValue(forKey: node)?.crash(.kill)
-        if world.nodes[node].disk.files.isEmpty { correctClock(of: world.nodes[node]) }
+        if !hasStoredView(world.nodes[node]) { correctClock(of: world.nodes[node]) }
         world.nodes[node].start()
         eventLog.record(world.now, "node \(node) starts")
         injectFault(waitingFor: .started, onNode: node)
@@ -296,7 +296,7 @@ final class FaultInjector: @unchecked Sendable {
 
     /// Moves the node's wall clock forward to the true time if the clock is behind.
     ///
-    /// A node with an empty disk derives its generation number from its wall clock. If the clock is behind, the number
+    /// A node without a view derives its generation number from its wall clock. If the clock is behind, the number
     /// may be lower than before the restart, and peers reject the node until its clock catches up.
     private func correctClock(of node: SimulatedNode) {
         let wall = Int64(clamping: node.clock.microsecondsSince1970)

@@ -162,6 +162,8 @@ final class GroundTruth: @unchecked Sendable {
         if let old = self.view, old.cluster != view.cluster, allowsDataLoss {
             // A new cluster was founded, because every disk that knew the old cluster was destroyed or appeared to be.
             abandonedClusters.insert(old.cluster)
+            // A node whose `view` an operator has reset founds the cluster with the number of a forced view.
+            if view.number >= Limits.forcedJump { hasOperatorForcedView = true }
             for ledger in old.ledgers + view.ledgers { exemptFromChecks(ledger.id) }
             digests = [:]
             self.view = nil

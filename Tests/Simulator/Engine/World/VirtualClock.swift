@@ -82,11 +82,12 @@ package final class VirtualClock: @unchecked Sendable {
     /// - Parameter drift: The drift in parts per million. For example, -10,000 is 1% slow.
     package func setDrift(partsPerMillion drift: Int64) {
         let now = now
-        base = timeline.now.nanoseconds
+        base = (asleepSince ?? timeline.now).nanoseconds
         local = now.nanoseconds
+        let elapsed = timeline.now.nanoseconds
         wallOffset +=
-            (accumulatedDrift(overNanoseconds: base)
-                - Self.accumulatedDrift(overNanoseconds: base, partsPerMillion: drift)) / 1000
+            (accumulatedDrift(overNanoseconds: elapsed)
+                - Self.accumulatedDrift(overNanoseconds: elapsed, partsPerMillion: drift)) / 1000
         self.drift = drift
     }
 
