@@ -69,6 +69,39 @@ import Testing
         #expect(try cluster.get(cluster.submit(replacement, at: 0))["payload"] == "2")
     }
 
+    @Test func blockedTaskKeepsItsStartTime() throws {
+        let cluster = try makeCluster(nodes: 2)
+        var id = ""
+        try makeChangesOnSurvivorAndMerge(in: cluster) {
+            id = try cluster.submit(#""delay": 7200, "depends_on": ["\#(cluster.submit(at: 0))"]"#, at: 0)
+        }
+        #expect(try cluster.runReadyTasks().count == 1)
+        #expect(try cluster.get(id)["status"] == "scheduled")
+    }
+
+    @Test(arguments: [2, 3]) func stepsOfAFinishedWorkflowDoNotRunAgain(nodes: Int) throws {
+        let cluster = try makeCluster(nodes: nodes)
+        let id = try cluster.post(
+            "/api/workflows", #"{"chain": [{"task_type": "work"}, {"task_type": "work"}]}"#, at: 0)
+        try makeChangesOnSurvivorAndMerge(in: cluster) { try #require(try cluster.runReadyTasks().count == 2) }
+        #expect(try cluster.runReadyTasks() == [])
+        #expect(try cluster.get(id)["status"] == "completed")
+    }
+
+    /// The first node bootstraps a new cluster, and does not know the ledgers that it has no replica of.
+    @Test(arguments: [3, 5]) func tasksSurviveIfEveryNodeLosesItsView(nodes: Int) throws {
+        let cluster = try makeCluster(nodes: nodes)
+        let ids = try (0..<3 * nodes).map { try cluster.submit(at: $0 % nodes) }
+        for node in cluster.world.nodes { node.crash(.kill) }
+        for node in cluster.world.nodes {
+            for name in ["view", "view.copy"] { node.disk.damageFile(named: name, with: .removal) }
+            try #require(try node.repairDataDirectory())
+            node.start()
+        }
+        cluster.world.run(for: .seconds(30))
+        #expect(try statuses(of: ids, in: cluster) == ["pending"])
+    }
+
     @Test(arguments: [2, 3]) func idempotencyKeysAreMerged(nodes: Int) throws {
         let cluster = try makeCluster(nodes: nodes)
         func submitAll() throws -> [String] {

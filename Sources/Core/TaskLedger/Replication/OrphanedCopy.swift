@@ -10,7 +10,8 @@ public import ApusPrimitives
 /// - The clients' idempotency keys follow the tasks, and go to the ledgers that now have their shards.
 /// - A task whose cancellation was requested is offered as cancelled.
 /// - A finished task is offered with its outcome. Finished workflows are not offered, because the adopting ledger would
-///   decide their outcome again, and might repeat their compensations. Only their cancellation is.
+///   decide their outcome again, and might repeat their compensations. Only their cancellation and the outcomes
+///   of their steps are, for a ledger in which the workflow is still unfinished.
 /// - An at-most-once task that is unfinished in this replica may have started since, so it is failed. So is an
 ///   unfinished task whose idempotency key now belongs to another task.
 /// - An outcome moves together with the task that delivers its webhook, because the new owner would otherwise create a
@@ -202,7 +203,8 @@ public struct OrphanedCopy: Sendable {
     /// Returns an event that tells the receiver when the run of the following outcome began, or none for the first run.
     /// Run numbers are not comparable, because an adopted task starts again at run 1. No receiver applies this event.
     private static func retryAnnouncement(of record: TaskRecord) -> [LedgerEvent] {
-        record.lastRetryTime.map { [.retried(record.id, run: record.run, enqueuedAt: record.enqueuedAt, at: $0)] } ?? []
+        guard record.run > 1, let time = record.lastRetryTime ?? record.history.steps.first?.at else { return [] }
+        return [.retried(record.id, run: record.run, enqueuedAt: record.enqueuedAt, at: time)]
     }
 
     /// Returns whether the record is a webhook delivery task that must not be moved to another ledger by itself. Such a
@@ -254,8 +256,16 @@ public struct OrphanedCopy: Sendable {
         let cancellation =
             root.status == .cancelled || root.isCancelRequested && !root.status.isFinal
             ? [Item(id: root.id, spec: root.spec, events: events)] : []
-        guard !root.status.isFinal else { return cancellation }
         let steps = (steps[root.id] ?? []).compactMap { copy.state[$0] }
+        guard !root.status.isFinal else {
+            // A step whose group the receiver lacks has to run again, because only that adds the group.
+            let ran =
+                steps.contains { $0.spec.group != nil } ? [] : steps.filter { $0.status.isFinal && $0.worker != nil }
+            return ran.map { step in
+                let events = Self.retryAnnouncement(of: step) + Self.outcomeEvents(of: step, in: copy, at: now)
+                return Item(id: root.id, spec: root.spec, events: events)
+            } + cancellation
+        }
         let gate = Self.placeholderStep(ofWorkflow: root)
         let (named, grouped) = (
             steps.filter { $0.spec.group == nil && $0.id != gate.id }, steps.filter { $0.spec.group != nil }
@@ -354,15 +364,19 @@ extension Acceptance {
     fileprivate init(_ record: TaskRecord) {
         self.init(
             id: record.id, spec: record.spec, enqueuedAt: record.enqueuedAt,
-            due: record.status == .scheduled ? record.due : nil, expires: record.expires)
+            due: record.status == .scheduled || record.status == .blocked && record.attempts == 0 ? record.due : nil,
+            expires: record.expires)
     }
 }
 
 extension TaskRecord {
-    /// When the task was last retried by hand, or nil in its first run. If the history no longer reaches back that far,
-    /// this is the time of its oldest step.
-    var lastRetryTime: Timestamp? {
-        run == 1 ? nil : (history.steps.last { $0.kind == .retried } ?? history.steps.first)?.at
+    /// When the task was last retried by hand. Nil in its first run, or if its history no longer reaches back that far.
+    fileprivate var lastRetryTime: Timestamp? { history.steps.last { $0.kind == .retried }?.at }
+
+    /// Returns whether a retry has replaced the run of an orphaned replica, which is nil for the first run.
+    func wasRetried(after other: (run: UInt32, startedAt: Timestamp)?) -> Bool {
+        guard let other, let lastRetryTime else { return run > other?.run ?? 1 }
+        return lastRetryTime > other.startedAt
     }
 }
 

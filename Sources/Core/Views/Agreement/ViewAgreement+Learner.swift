@@ -6,16 +6,19 @@ extension ViewAgreement {
     ) {
         guard record.view == nil else { return }
         let home = storedLedgers.first ?? (id: LedgerID(1), term: Term(0))
+        // Stored ledgers stem from a cluster whose views are lost, and other nodes may hold more of its tasks. The jumps
+        // of a forced view make those nodes merge their replicas instead of deleting them.
+        let jump = storedLedgers.isEmpty ? nil : ForcedJump(salt: cluster.low)
         // The other ledgers get a founder that no longer exists, so that they only finish their tasks.
         let ledgers = ([home] + storedLedgers.dropFirst()).sorted { $0.id < $1.id }.map { id, term in
             LedgerAssignment(
-                id: id, term: term.next, primary: myself.replica, backups: [],
+                id: id, term: Term(term.rawValue &+ (jump?.jump ?? 1)), primary: myself.replica, backups: [],
                 founder: id == home.id ? myself.replica : StoreHolder(name: myself.id.name, store: StoreID(0)))
         }
         adoptDecidedView(
             View(
-                number: 1, cluster: cluster, members: [myself], voters: [myself.voter], ledgers: ledgers,
-                nextLedger: LedgerID((ledgers.last?.id ?? home.id).rawValue + 1),
+                number: jump?.jump ?? 1, cluster: cluster, members: [myself], voters: [myself.voter], ledgers: ledgers,
+                nextLedger: LedgerID((ledgers.last?.id ?? home.id).rawValue &+ 1 &+ (jump?.ledgerJump ?? 0)),
                 shards: Array(repeating: home.id, count: Limits.keyShards), settings: settings),
             at: .zero)
     }

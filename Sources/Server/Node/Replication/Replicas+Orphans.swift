@@ -77,9 +77,11 @@ extension Replicas {
     /// A replica is marked by giving it an artificially high term. That term is written to the journal, in case this
     /// process exits before all tasks are moved.
     func markUnlistedReplicasOrphaned(by view: View, after previousView: View?) {
-        guard let previousView, view.number >= previousView.number &+ Limits.forcedFailoverTermGap else { return }
+        // A node that has lost its view must assume that it has missed any forced view.
+        let threshold = previousView.map { $0.number &+ Limits.forcedFailoverTermGap } ?? Limits.forcedJump
+        guard view.number >= threshold else { return }
         var records: [JournalRecord] = []
-        for id in replicas.keys.sorted() where view.ledger(id) == nil {
+        for id in replicas.keys.sorted() where view.ledger(id) == nil && (previousView != nil || id < view.nextLedger) {
             guard let last = replicas[id]?.copy.last.term else { continue }
             sealReplica(id, withTerm: Term(last.rawValue &+ Limits.forcedJump), appendingTo: &records)
         }

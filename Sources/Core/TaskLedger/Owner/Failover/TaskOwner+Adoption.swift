@@ -69,7 +69,7 @@ extension TaskOwner {
         defer { if let requestID { ledgers[index].primary.whenCommitted(.accepted(request: requestID)) } }
         var adopted: Set<TaskID> = []
         var replaced: [(id: TaskID, by: TaskID)] = []
-        var retryTimesOfOrphan: [TaskID: Timestamp] = [:]
+        var runsOfOrphan: [TaskID: (run: UInt32, startedAt: Timestamp)] = [:]
         defer {
             // `replaced` lists the tasks whose idempotency key now belongs to another task. Fail them only after the
             // whole batch is processed, because a later entry may contain their real outcome.
@@ -82,19 +82,16 @@ extension TaskOwner {
         }
         for entry in divergedEntries {
             let known = entry.event.task.flatMap { ledgers[index].primary.state[$0] }
-            if isFromOrphan, case .retried(let id, _, _, let at, _) = entry.event { retryTimesOfOrphan[id] = at }
-            if isFromOrphan, let known, let retriedAt = known.lastRetryTime, entry.event.isOutcome,
-                retryTimesOfOrphan[known.id].map({ $0 < retriedAt }) ?? true
-            {
-                // The outcome belongs to a run that a retry on this side has replaced.
+            if isFromOrphan, case .retried(let id, let run, _, let at, _) = entry.event { runsOfOrphan[id] = (run, at) }
+            if isFromOrphan, let known, entry.event.isOutcome, known.wasRetried(after: runsOfOrphan[known.id]) {
                 continue
             }
-            if let origin, let known, entry.event.isUnsuccessfulOutcome {
+            if isFromOrphan, let known, entry.event.isUnsuccessfulOutcome {
                 if adopted.contains(known.id), !known.spec.isWorkflow {
                     appendEvent(entry.event, inLedgerAt: index, afterCommit: .ended(known.id))
-                } else {
-                    adoptUnsuccessfulOutcome(
-                        entry.event, of: known.id, inLedgerAt: index, timestamp: origin.timestamp, into: &effects)
+                } else if !known.status.isFinal {
+                    adoptUnsuccessfulOutcome(entry.event, of: known.id, inLedgerAt: index, into: &effects)
+                    if ledgers[index].primary.state.status(of: known.id)?.isFinal == true { adopted.insert(known.id) }
                 }
                 continue
             }
@@ -176,15 +173,16 @@ extension TaskOwner {
 
     /// Applies an orphaned replica's cancellation or failure to a task that this ledger already has, unless the task has
     /// finished here. An expiry needs no adoption, because this ledger has the same deadline.
+    ///
+    /// The outcome keeps its time, from which the ID of the task's webhook is derived.
     private mutating func adoptUnsuccessfulOutcome(
-        _ event: LedgerEvent, of id: TaskID, inLedgerAt index: Int, timestamp: Timestamp,
-        into effects: inout [OwnerEffect]
+        _ event: LedgerEvent, of id: TaskID, inLedgerAt index: Int, into effects: inout [OwnerEffect]
     ) {
         recoverTaskIfNotYetScanned(id, inLedgerAt: index)
         guard let record = ledgers[index].primary.state[id], !record.status.isFinal else { return }
-        if case .cancelled = event {
+        if case .cancelled(_, let timestamp) = event {
             _ = cancelOrRequestStop(record, inLedgerAt: index, timestamp: timestamp, into: &effects)
-        } else if case .failed(_, let token, let failure, let executor?, _) = event, record.lease == nil {
+        } else if case .failed(_, let token, let failure, let executor?, let timestamp) = event, record.lease == nil {
             let token = token.inRun(record.run)
             // A failure without an executor is either derived from other tasks, which this ledger does itself, or
             // assumes that the task's history is lost.
