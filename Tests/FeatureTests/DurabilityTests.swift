@@ -162,16 +162,14 @@ import Testing
     }
 
     @Test func newNodeThatNeverSyncsStartsAfterAPowerLoss() throws {
-        for seed: UInt64 in 1...8 {
-            let single = try APICluster {
-                $0.seed = seed
-                $0.sync = .never
-            }
-            let node = single.world.nodes[0]
-            node.crash(.powerLoss)
-            node.start()
-            #expect(node.isUp, "\(node.state)")
-        }
+        let single = try APICluster { $0.sync = .never }
+        let node = single.world.nodes[0]
+        let segment = try firstSegment(of: node)
+        let syncedLength = node.disk.durableByteCount(ofFileNamed: segment)
+        node.crash(.powerLoss)
+        try node.disk.apply(.truncate(segment, to: syncedLength))
+        node.start()
+        #expect(node.isUp, "\(node.state)")
     }
 
     @Test func ledgerWhoseJournalsWereAllEmptiedWaitsForAnOperator() throws {
@@ -191,6 +189,7 @@ import Testing
         let cluster = try APICluster(nodes: 2) {
             $0.hasRedis = false
             $0.inlineResultBytes = 200
+            $0.scrubInterval = .seconds(86_400)
         }
         let nodes = cluster.world.nodes
         for node in nodes.indices {

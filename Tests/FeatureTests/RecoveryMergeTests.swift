@@ -91,6 +91,10 @@ import Testing
     /// The first node bootstraps a new cluster, and does not know the ledgers that it has no replica of.
     @Test(arguments: [3, 5]) func tasksSurviveIfEveryNodeLosesItsView(nodes: Int) throws {
         let cluster = try makeCluster(nodes: nodes)
+        // The first node gets the ledger with the highest ID, so that a new cluster would reuse none of the others.
+        cluster.world.nodes[0].crash(.kill)
+        try cluster.waitUntilReplicated()
+        try cluster.restartNode(0)
         let ids = try (0..<3 * nodes).map { try cluster.submit(at: $0 % nodes) }
         for node in cluster.world.nodes { node.crash(.kill) }
         for node in cluster.world.nodes {
