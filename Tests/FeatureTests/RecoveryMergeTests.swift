@@ -95,6 +95,7 @@ import Testing
         cluster.world.nodes[0].crash(.kill)
         try cluster.waitUntilReplicated()
         try cluster.restartNode(0)
+        cluster.world.run(for: .seconds(10))
         let ids = try (0..<3 * nodes).map { try cluster.submit(at: $0 % nodes) }
         for node in cluster.world.nodes { node.crash(.kill) }
         for node in cluster.world.nodes {
@@ -111,6 +112,8 @@ import Testing
         func submitAll() throws -> [String] {
             try (0..<30).map { try cluster.submit(#""idempotency_key": "key-\#($0)""#, at: 0) }
         }
+        // This task keeps the survivor's ledger in existence after it has handed over its shards.
+        try cluster.submit(at: 0)
         var ids: [String] = []
         try makeChangesOnSurvivorAndMerge(in: cluster) { ids = try submitAll() }
         #expect(try statuses(of: ids, in: cluster) == ["pending"])
