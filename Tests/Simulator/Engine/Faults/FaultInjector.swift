@@ -496,6 +496,7 @@ final class FaultInjector: @unchecked Sendable {
             redis.condition = .healthy
             for node in world.nodes.indices { redis.setReachable(true, from: node) }
         }
+        let hasLostView = world.nodes.contains { groundTruth.machines[$0.index].lastLoss != nil && !hasStoredView($0) }
         for node in world.nodes {
             let index = node.index
             let machine = groundTruth.machines[index]
@@ -509,12 +510,16 @@ final class FaultInjector: @unchecked Sendable {
             downCounts[index] = 0
             if node.isPaused { node.resume() }
             // Bring back a node that has left if the cluster still needs it, as an operator would. A node is needed if
-            // it is a replica or a voter, if it began to bootstrap the cluster, or if a task type cannot run without it.
+            // it is a replica or a voter, if it began to bootstrap the cluster, if a task type cannot run without it, or
+            // if it is a seed that a node without a view may be looking for.
             let isCountedOn = groundTruth.view.map { view in
                 (view.ledgers.flatMap(\.replicas) + view.voters).contains { $0.name == node.name }
             }
             if machine.isReplaced { continue }
-            if isCountedOn ?? (world.redis?.founder == node.name) || !canRunAllTaskTypes(withoutNode: index) {
+            let isSoughtSeed = !plan.hasRedis && index < min(3, plan.nodes) && hasLostView
+            if isCountedOn ?? (world.redis?.founder == node.name) || isSoughtSeed
+                || !canRunAllTaskTypes(withoutNode: index)
+            {
                 groundTruth.machines[index].isOutOfService = false
             }
             startNodeIfAllowed(index)
