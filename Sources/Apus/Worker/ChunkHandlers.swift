@@ -102,7 +102,11 @@ private actor ChunkCollector<Parameters: TaskParameters> {
                     runWaitingTasksAsChunk()
                 } else if waiting.count == 1 {
                     flushTimer = Task { [maxWait] in
-                        await Task.sleepUnlessCancelled(for: maxWait)
+                        // A stopping worker gets no more tasks, so the chunk must not wait for them.
+                        let deadline = ContinuousClock.now + maxWait
+                        while .now < deadline, !context.isStopping, !Task.isCancelled {
+                            await Task.sleepUnlessCancelled(for: min(deadline - .now, .milliseconds(100)))
+                        }
                         if !Task.isCancelled { runWaitingTasksAsChunk() }
                     }
                 }

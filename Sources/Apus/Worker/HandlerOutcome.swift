@@ -26,7 +26,7 @@ enum HandlerOutcome: Sendable {
             self = .outcome(
                 encodingResult: output, hasTextDates: task.hasTextDates || task.registration?.hasTextDates == true)
         } catch is CancellationError where Task.isCancelled || context.isStopping {
-            self = .released
+            self = .interruption(isAtMostOnce: task.isAtMostOnce)
         } catch let later as Later {
             self = .suspended(later)
         } catch let error as PermanentError {
@@ -47,6 +47,13 @@ enum HandlerOutcome: Sendable {
             self = .failed(
                 type: type, message: message, isRetryable: task.registration?.isFinal(error) != true, after: nil)
         }
+    }
+
+    /// The outcome of an attempt that was stopped after its handler had started.
+    static func interruption(isAtMostOnce: Bool) -> HandlerOutcome {
+        guard isAtMostOnce else { return .released }
+        let message = "the worker interrupted this at-most-once task, so the task is not retried"
+        return .failed(type: "interrupted", message: message, isRetryable: false, after: nil)
     }
 
     private static func outcome(encodingResult output: any Encodable & Sendable, hasTextDates: Bool) -> HandlerOutcome {

@@ -8,7 +8,8 @@ struct LeaseRequestBody: Encodable {
     var limit: Int
     var wait: Int
     var leaseSeconds: Double
-    var holding: [String]
+    /// Nil only in the request that ends an earlier one.
+    var holding: [String]?
 
     private enum CodingKeys: String, CodingKey {
         case worker, queues, wait, holding
@@ -58,6 +59,8 @@ struct LeasedTask: Decodable {
     let parents: [Parent.Summary]
     let awaited: [Parent.Summary]
     let hasPagedParents: Bool
+    /// False if the node runs a release that does not say.
+    let isAtMostOnce: Bool
     /// The checkpoint as JSON. Empty if there is none.
     let checkpoint: Data
     /// A closure that calls the task's handler with the decoded payload. Holds an error instead if the task type has no
@@ -73,7 +76,7 @@ struct LeasedTask: Decodable {
     typealias Invocation = @Sendable (TaskContext) async throws -> any Codable & Sendable
 
     private enum CodingKeys: String, CodingKey {
-        case id, queue, attempt, token, timeout, metadata, payload, checkpoint, parents, awaited
+        case id, queue, attempt, token, timeout, metadata, payload, checkpoint, parents, awaited, delivery
         case hasPagedParents = "paged_parents"
         case taskType = "task_type"
     }
@@ -90,6 +93,7 @@ struct LeasedTask: Decodable {
         parents = try container.decode([Parent.Summary].self, forKey: .parents)
         awaited = try container.decodeIfPresent([Parent.Summary].self, forKey: .awaited) ?? []
         hasPagedParents = try container.decodeIfPresent(Bool.self, forKey: .hasPagedParents) ?? false
+        isAtMostOnce = try container.decodeIfPresent(String.self, forKey: .delivery) == "at_most_once"
         let saved = try container.decodeIfPresent(AnyJSON.self, forKey: .checkpoint)
         checkpoint = try saved.map { try JSON.encoder().encode($0) } ?? Data()
         let handlers = decoder.userInfo[LeaseResponseBody.handlersKey] as? Handlers

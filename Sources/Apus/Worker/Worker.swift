@@ -55,15 +55,16 @@ public struct Worker: Sendable {
     /// During the shutdown, the worker leases no new tasks and waits up to `shutdownTimeout` for running handlers.
     ///
     /// - Throws: `Refused` if the cluster rejects the worker, for example because of an invalid task type name.
-    public func run() async throws {
-        let sessions = workersByChunkSize.map { WorkerSession(of: $0) }
+    public func run() async throws { try await run(workersByChunkSize.map { WorkerSession(of: $0) }) }
+
+    private func run(_ sessions: [WorkerSession]) async throws {
         // Run the sessions in an unstructured Swift task, which does not inherit the caller's cancellation. Running
         // handlers can then finish during the shutdown.
-        let work = Task { try await Self.runSessions(sessions) }
+        let work = Task { try await runSessions(sessions) }
         try await withTaskCancellationHandler {
             try await work.value
         } onCancel: {
-            Task { for session in sessions { await session.stop() } }
+            Task { for session in sessions { await session.stop(within: shutdownTimeout) } }
         }
     }
 
@@ -83,7 +84,7 @@ public struct Worker: Sendable {
     }
 
     /// Runs the sessions until all have stopped. If one fails, the others shut down gracefully.
-    private static func runSessions(_ sessions: [WorkerSession]) async throws {
+    private func runSessions(_ sessions: [WorkerSession]) async throws {
         let failure = await withTaskGroup(of: (any Error)?.self) { group in
             for session in sessions {
                 group.addTask {
@@ -95,32 +96,40 @@ public struct Worker: Sendable {
             for await error in group {
                 guard let error else { continue }
                 failure = failure ?? error
-                for session in sessions { await session.stop() }
+                for session in sessions { await session.stop(within: shutdownTimeout) }
             }
             return failure
         }
         if let failure { throw failure }
     }
 
-    /// Runs the worker until SIGTERM or SIGINT, and then shuts down gracefully. A second signal exits the process
-    /// immediately.
+    /// Runs the worker until SIGTERM or SIGINT, and then shuts down gracefully. A second signal interrupts the running
+    /// handlers, and exits the process within half a second.
     public func runUntilSignal() async throws {
-        let running = Task { try await run() }
+        let sessions = workersByChunkSize.map { WorkerSession(of: $0) }
+        let running = Task { try await run(sessions) }
         let hasReceivedSignal = Atomic(false)
+        let exitCode = Atomic<Int32>(0)
         let sources = [SIGTERM, SIGINT].map { number in
             signal(number, SIG_IGN)
             let source = DispatchSource.makeSignalSource(signal: number)
             source.setEventHandler {
-                if hasReceivedSignal.exchange(true, ordering: .relaxed) {
-                    fflush(nil)
-                    _exit(128 + number)
-                }
-                running.cancel()
+                guard hasReceivedSignal.exchange(true, ordering: .relaxed) else { return running.cancel() }
+                exitCode.store(128 + number, ordering: .relaxed)
+                Task { for session in sessions { await session.stop(within: .zero) } }
+                // A dispatch timer fires even if handlers block every thread of the cooperative pool.
+                DispatchQueue.global().asyncAfter(deadline: .now() + .milliseconds(400)) { Self.exitNow(128 + number) }
             }
             source.resume()
             return source
         }
         try await running.value
+        if case let code = exitCode.load(ordering: .relaxed), code != 0 { Self.exitNow(code) }
         for source in sources { source.cancel() }
+    }
+
+    private static func exitNow(_ code: Int32) -> Never {
+        fflush(nil)
+        _exit(code)
     }
 }

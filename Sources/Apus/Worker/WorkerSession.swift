@@ -4,10 +4,12 @@ import Logging
 /// The main loop of a worker: requests tasks, renews their leases, runs their handlers, and reports their outcomes.
 ///
 /// The next lease request waits a moment for the attempts that have just started, and carries their outcomes. Later
-/// outcomes are reported in separate requests, because the lease request may be waiting for tasks.
+/// outcomes are reported in separate requests, because the lease request may be waiting for tasks. The session
+/// follows the shutdown protocol in Workers.md.
 actor WorkerSession {
     private struct RunningAttempt {
         let task: String
+        let isAtMostOnce: Bool
         let work: Task<Void, Never>
         /// The time at which the attempt times out or, if the attempt was stopped, the time of the stop. The handler
         /// may keep running after this time.
@@ -41,6 +43,10 @@ actor WorkerSession {
     /// How long the next lease request waits for attempts that have just started, if none was prefetched.
     private static let lingerTime = Duration.milliseconds(2)
 
+    /// How long a stopping worker waits for the response to its last request for tasks, and how often it asks for it.
+    private static let lastResponseTimeout = Duration.seconds(5)
+    private static let endPollInterval = Duration.milliseconds(250)
+
     /// The attempts of this worker, keyed by lease. A finished attempt stays until a node has acknowledged its outcome.
     private var running: [String: RunningAttempt] = [:]
     private var outcomes: [PendingOutcome] = []
@@ -51,6 +57,8 @@ actor WorkerSession {
     private var shutdownDeadline: ContinuousClock.Instant?
     private let stopFlag = AtomicFlag()
     private var leaseRequest: Task<Data, any Error>?
+    /// Whether the response to `leaseRequest` can have new tasks.
+    private var mayBeGrantedTasks = false
     private var outcomeRequest: Task<Data, any Error>?
 
     init(of worker: Worker) {
@@ -58,22 +66,37 @@ actor WorkerSession {
         descriptor = WorkerDescriptor(of: worker)
     }
 
-    func stop() {
-        if shutdownDeadline == nil {
-            let end = ContinuousClock.now + worker.shutdownTimeout
-            shutdownDeadline = end
-            stopFlag.set()
-            // `URLSession` does not always enforce its timeouts when a node hangs, so cancel the requests explicitly.
-            Task {
-                await Task.sleepUnlessCancelled(for: end - .now)
-                leaseRequest?.cancel()
-                await Task.sleepUnlessCancelled(for: Self.finalReportTimeout)
-                outcomeRequest?.cancel()
-            }
+    /// Stops leasing tasks, and interrupts the handlers that still run after `timeout`. A second call can shorten the
+    /// time.
+    func stop(within timeout: Duration) {
+        let end = ContinuousClock.now + timeout
+        guard shutdownDeadline.map({ end < $0 }) ?? true else { return }
+        if shutdownDeadline == nil, let leaseRequest { Task { await endPoll(leaseRequest) } }
+        shutdownDeadline = end
+        stopFlag.set()
+        // `URLSession` does not always enforce its timeouts when a node hangs, so cancel the requests explicitly.
+        Task {
+            await Task.sleepUnlessCancelled(for: end - .now)
+            if !mayBeGrantedTasks { leaseRequest?.cancel() }
+            await Task.sleepUnlessCancelled(for: Self.finalReportTimeout / 2)
+            leaseRequest?.cancel()
+            await Task.sleepUnlessCancelled(for: Self.finalReportTimeout / 2)
+            outcomeRequest?.cancel()
         }
-        // Cancelling the lease request may discard a response that grants new leases. This is harmless: the worker's
-        // next request does not list those leases, so the cluster reassigns their tasks immediately.
-        leaseRequest?.cancel()
+    }
+
+    /// Makes the node respond to a waiting lease request. Cancelling the request instead could discard a response with
+    /// an at-most-once task, which would then fail without having started.
+    private func endPoll(_ poll: Task<Data, any Error>) async {
+        let deadline = ContinuousClock.now + Self.lastResponseTimeout
+        // Repeat the request, because it can overtake the poll.
+        while leaseRequest == poll, .now < deadline {
+            // Dropped: encoding strings and numbers cannot fail.
+            let request = try? startLeaseRequest(heldLeases: nil, capacity: 0, longPollSeconds: 0)
+            await Task.sleepUnlessCancelled(for: Self.endPollInterval)
+            if .now >= deadline || leaseRequest != poll { request?.cancel() }
+        }
+        poll.cancel()
     }
 
     /// Leases and runs tasks until the session is stopped.
@@ -131,7 +154,7 @@ actor WorkerSession {
         let request = try startLeaseRequest(
             heldLeases: holding, capacity: capacity, outcomes: batch,
             longPollSeconds: shutdownDeadline != nil || !batch.isEmpty ? 1 : holding.count >= capacity ? 5 : 20)
-        leaseRequest = request
+        (leaseRequest, mayBeGrantedTasks) = (request, capacity > 0)
         do {
             let response = try LeaseResponseBody(try await request.value, for: worker.handlers)
             acknowledged = Set((response.outcomes ?? []).filter { $0.error == nil }.map(\.lease))
@@ -143,7 +166,7 @@ actor WorkerSession {
     }
 
     private func startLeaseRequest(
-        heldLeases holding: [String], capacity: Int, outcomes: [PendingOutcome] = [], longPollSeconds: Int
+        heldLeases holding: [String]?, capacity: Int, outcomes: [PendingOutcome] = [], longPollSeconds: Int
     ) throws -> Task<Data, any Error> {
         let requestBody = LeaseRequestBody(
             worker: descriptor.name, taskTypes: worker.handlers.taskTypes, queues: worker.queues, limit: capacity,
@@ -183,6 +206,11 @@ actor WorkerSession {
     /// that have not started by then are released, so that they do not wait behind a slow task.
     private func startAttemptsAndLinger(_ leases: [LeaseResponseBody.GrantedLease]) async {
         guard !leases.isEmpty else { return }
+        guard shutdownDeadline == nil else {
+            // These leases stay out of `running`, because a request that lists a lease reports its start.
+            for leased in leases { enqueueOutcome(forLease: leased.lease, .released) }
+            return
+        }
         prefetcher.hold(leases.filter { $0.prefetched == true })
         let time = prefetcher.isHoldingTasks ? Prefetcher.holdTime : Self.lingerTime
         let timer = Task { await Task.sleepUnlessCancelled(for: time) }
@@ -195,7 +223,7 @@ actor WorkerSession {
 
     private func startAttempt(_ leased: LeaseResponseBody.GrantedLease) {
         running[leased.lease] = RunningAttempt(
-            task: leased.task.id,
+            task: leased.task.id, isAtMostOnce: leased.task.isAtMostOnce,
             work: Task { [self] in
                 let start = ContinuousClock.now
                 let end = await leased.runHandler(cluster: worker.nodes, logger: logger, stopFlag: stopFlag)
@@ -301,8 +329,9 @@ actor WorkerSession {
     /// without waiting for the leases to expire.
     private func releaseLeasesAndStop(heldLeases holding: [String]) async {
         for lease in holding {
-            running[lease]?.work.cancel()
-            enqueueOutcome(forLease: lease, .released)
+            guard let attempt = running[lease], !attempt.hasReturned else { continue }
+            attempt.work.cancel()
+            enqueueOutcome(forLease: lease, .interruption(isAtMostOnce: attempt.isAtMostOnce))
         }
         startReporting()
         while isReporting { await Task.sleepUnlessCancelled(for: .milliseconds(20)) }

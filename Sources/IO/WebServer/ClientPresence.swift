@@ -8,6 +8,8 @@ public final class ClientPresence: Sendable {
         var hasLeft = false
         var action: (@Sendable () -> Void)?
         var earlyResponse: EarlyResponse?
+        var isConnectionLost = false
+        var connectionLossAction: (@Sendable () -> Void)?
     }
 
     /// The status and headers to send early if the real response takes a long time.
@@ -57,6 +59,27 @@ public final class ClientPresence: Sendable {
             return state.hasLeft
         }
         if hasAlreadyLeft { action?() }
+    }
+
+    /// Sets an action that is called once if the client closes or resets its keep-alive connection, even after the
+    /// response. It is not called if the server closes the connection, or once a later request on the connection has set
+    /// its own action.
+    public func onConnectionLoss(_ action: @escaping @Sendable () -> Void) {
+        let isAlreadyLost = state.withLock { state in
+            if !state.isConnectionLost { state.connectionLossAction = action }
+            return state.isConnectionLost
+        }
+        if isAlreadyLost { action() }
+    }
+
+    var watchesConnection: Bool { state.withLock { $0.connectionLossAction != nil } }
+
+    func markConnectionLost() {
+        let action = state.withLock { state in
+            state.isConnectionLost = true
+            return state.connectionLossAction.take()
+        }
+        action?()
     }
 
     /// Allows the server to start sending the response before it is ready, so that proxies do not time out. The server

@@ -51,6 +51,8 @@ final class ServerConnection: ByteStreamDelegate, @unchecked Sendable {
     /// Received bytes that have not been parsed yet.
     private var input: ArraySlice<UInt8> = []
     private var hasClientFinished = false
+    /// The last finished request that has called `ClientPresence.onConnectionLoss`.
+    private var watcher: ClientPresence?
     /// The number of `ServerSettings.keepAliveInterval` periods that have passed while handling the current request.
     private var keepAliveIntervals = 0
     /// Whether the response head has been sent while the route is still running.
@@ -136,6 +138,7 @@ final class ServerConnection: ByteStreamDelegate, @unchecked Sendable {
 
     func remoteDidFinish() {
         hasClientFinished = true
+        reportConnectionLoss()
         switch state {
         // The client has stopped sending, so close the connection and discard any incomplete request.
         case .head, .body, .streaming, .lingering: close()
@@ -155,7 +158,15 @@ final class ServerConnection: ByteStreamDelegate, @unchecked Sendable {
         }
     }
 
-    func didFail(_ error: SystemError) { close() }
+    func didFail(_ error: SystemError) {
+        reportConnectionLoss()
+        close()
+    }
+
+    private func reportConnectionLoss() {
+        if case .handling(_, let client) = state { client.markConnectionLost() }
+        watcher.take()?.markConnectionLost()
+    }
 
     // MARK: Requests
 
@@ -198,6 +209,7 @@ final class ServerConnection: ByteStreamDelegate, @unchecked Sendable {
         // Clear the state so that `body` is the only reference to its buffer. Otherwise each append would copy the
         // whole buffer.
         state = .closed
+        watcher = nil
         do throws(RequestFault) {
             try body.parse(&input)
         } catch {
@@ -232,6 +244,7 @@ final class ServerConnection: ByteStreamDelegate, @unchecked Sendable {
     func respond(with response: Response) {
         // The client may have disconnected while the request was being handled.
         guard case .handling(let head, let client) = state else { return setReservedResponseBytes(0) }
+        if client.watchesConnection { watcher = head.isKeepAlive && !isClosing ? client : nil }
         if hasSentEarlyResponse {
             return finishEarlyResponse(response, for: head, fallback: client.earlyResponse?.response)
         }
@@ -403,6 +416,7 @@ final class ServerConnection: ByteStreamDelegate, @unchecked Sendable {
     // MARK: Closing
 
     private func beginLingeringClose(hasUnreadRequest: Bool = false) {
+        watcher = nil
         guard !hasClientFinished else {
             stream.finishWriting()
             return close()

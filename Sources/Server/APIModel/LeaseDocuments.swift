@@ -46,7 +46,7 @@ private struct LeasedTaskDocument: JSONWritable {
     let task: LeasedTask
 
     private enum CodingKeys: String, CodingKey {
-        case id, queue, priority, payload, run, attempt, token, timeout, metadata, parents, checkpoint, awaited
+        case id, queue, priority, payload, run, attempt, token, timeout, metadata, parents, checkpoint, awaited, delivery
         case hasPagedParents = "paged_parents"
         case isLastAttempt = "last_attempt"
         case taskType = "task_type"
@@ -76,6 +76,7 @@ private struct LeasedTaskDocument: JSONWritable {
             if !task.awaited.isEmpty { object.writeMember(.awaited, task.awaited.map { TaskDocument.Parent($0) }) }
             if spec.hasPagedParents { object.writeMember(.hasPagedParents, true) }
             object.writeMember(.isLastAttempt, task.isLastAttempt)
+            object.writeMember(.delivery, spec.delivery.name)
         }
     }
 }

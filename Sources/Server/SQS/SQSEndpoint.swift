@@ -78,6 +78,8 @@ package final class SQSEndpoint: Sendable {
         // Any web page can make a browser post a form to this address. Browsers add `Origin` to every POST request.
         guard request.headers[.origin] == nil else { throw .accessDenied("requests from web pages are not allowed") }
         let signature = try RequestSignature(of: request)
+        // The port opens before the node has joined, and some clients exit if a receive fails.
+        if !service.security.hasLatestSettings { await service.settings.waitForSettingsDuringStartup() }
         call.region = signature.region
         call.token = try authenticate(request, signedWith: signature)
         (call.actionName, call.parameters) =

@@ -55,8 +55,6 @@ enum HandlerLimits {
     static let concurrentEndpointRequests = 64
     /// How often a node checks which task types have an endpoint.
     static let endpointInterval = Duration.seconds(1)
-    /// How long a node that is shutting down waits for responses from endpoints.
-    static let endpointShutdownTimeout = Duration.seconds(10)
     static let requestHeaders = 64
     static let expectedStatuses = 32
     static let redirects = 5

@@ -156,6 +156,12 @@ final class FakeService: ClusterService, SubmissionService, TaskService, DeadLet
 
     func deleteTaskType(_ name: String) async -> Bool { name == "resize" }
 
+    func returnUndeliveredLeases(_ leases: [WorkerLease], of request: LeaseRequest) async {
+        _ = await reportOutcomes(leases.map { ($0, .unstarted) })
+    }
+
+    func recordDisconnect(after request: LeaseRequest, holding leases: [WorkerLease]) {}
+
     func extendLeases(_ leases: [WorkerLease], by leaseDuration: Duration) async -> [StoppedLease]? {
         update { state in
             state.extensions.append(leaseDuration)
@@ -310,6 +316,7 @@ final class FakeService: ClusterService, SubmissionService, TaskService, DeadLet
         .finished(.completed, isRecorded: true)
     }
 
+    func waitForSettingsDuringStartup() async {}
     func raiseFeatureLevel() async -> SubmissionRejection? { nil }
     func idsOfGroupedSteps(named refs: [String], inWorkflow workflow: TaskID) async throws(TaskLookupError) -> [String:
         TaskID]

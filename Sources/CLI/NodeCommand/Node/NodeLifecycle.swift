@@ -35,7 +35,7 @@ struct NodeLifecycle {
         }
         let listener = Task { await shutDownOnTerminationSignal() }
         defer { listener.cancel() }
-        let endpointTask = Task { await endpoints.run() }
+        let endpointTask = Task { await endpoints.run(shutdownTimeout: Self.shutdownTimeout) }
         _ = await node.waitForStopReason()
         // A new process could not read its settings from a pipe again.
         if node.needsRestart, !SettingFile.hasReadPipe { restartProcess() }
@@ -45,13 +45,13 @@ struct NodeLifecycle {
         if node.fatalFailure == nil {
             let servedRequestCount = servedRequests
             await node.leave(within: Self.shutdownTimeout) {
+                await endpointTask.value
                 await waitForTrafficToStop(servedRequestCount: servedRequestCount)
                 // Close the HTTP port while this node is still a cluster member. The node forwards the submissions that
                 // it receives to its peers, and they reject submissions from non-members.
                 for server in servers { await server.shutdown() }
                 await sqsServer?.shutdown()
             }
-            await endpointTask.value
         }
         if let reason = node.fatalFailure {
             // Exit without a graceful shutdown, which could block on a hung disk or a waiting client. The other nodes

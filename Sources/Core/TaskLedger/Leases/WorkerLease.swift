@@ -68,6 +68,11 @@ public struct WorkerLeaseRequest: Hashable, Sendable {
     public var prefetch: UInt32 = 0
     /// Whether new leases are fixed: they end after `leaseMilliseconds`, whether or not their holder is alive.
     public var isFixed = false
+    /// The generation of the new leases' holder. The requesting node chooses it, so that it can revoke the leases if no
+    /// response arrives. If nil, the owner chooses.
+    public var generation: Generation?
+    /// If not empty, the request only revokes the leases that were granted to `generation` in these ledgers.
+    public var revokedLedgers: [LedgerID] = []
 
     public init(
         worker: NodeName, leaseMilliseconds: UInt32, wanted: UInt32 = 0, taskTypes: [String] = [],
@@ -168,6 +173,12 @@ struct WorkerLeaseTracker: Sendable {
 
     /// Returns the tasks that are leased to the worker, sorted by ID.
     func tasks(of worker: NodeName) -> [TaskID] { tasks[worker]?.sorted() ?? [] }
+
+    /// Returns the attempts of one grant, sorted by task ID. Searches all leases, because it is needed only after a
+    /// failure.
+    func attempts(grantedTo holder: NodeID) -> [AttemptID] {
+        trackedLeases.values.filter { $0.lease.holder == holder }.map(\.lease.attempt).sorted { $0.id < $1.id }
+    }
 
     mutating func startTracking(_ tracked: TrackedLease) {
         let id = tracked.lease.attempt.id

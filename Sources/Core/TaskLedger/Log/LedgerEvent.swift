@@ -56,7 +56,10 @@ public enum LedgerEvent: Hashable, Sendable {
     ///
     /// `isBlamed` is true if the interruption counts as a crash caused by the task. That is the case if the attempt had
     /// started, or if an earlier lease also ended without a reported start.
-    case interrupted(TaskID, FencingToken, isBlamed: Bool, at: Timestamp)
+    ///
+    /// `retractsStart` is true if the ledger has recorded a start that did not happen, such as that of a message that
+    /// was put in no response. Earlier releases ignore it, and count the attempt.
+    case interrupted(TaskID, FencingToken, isBlamed: Bool, at: Timestamp, retractsStart: Bool = false)
     /// A client requested cancellation while an executor holds the task.
     case cancelRequested(TaskID, at: Timestamp)
     case cancelled(TaskID, at: Timestamp)
@@ -109,7 +112,7 @@ public enum LedgerEvent: Hashable, Sendable {
         case .leased(let id, _), .started(let id, _, _, _), .checkpointSaved(let id, _, _),
             .completed(let id, _, _, _, _),
             .failed(let id, _, _, _, _),
-            .rescheduled(let id, _, _, _, _), .interrupted(let id, _, _, _), .cancelRequested(let id, _),
+            .rescheduled(let id, _, _, _, _), .interrupted(let id, _, _, _, _), .cancelRequested(let id, _),
             .cancelled(let id, _), .expired(let id, _), .duplicateDiscarded(let id), .evicted(let id),
             .changed(let id, _, _, _), .retried(let id, _, _, _, _), .dependencyEnded(let id, _, _, _),
             .resultMoved(let id, _, _), .callbackCreated(let id, _), .amended(let id, _),

@@ -161,7 +161,7 @@ public struct TaskTransition: Hashable, Sendable {
 
 extension TaskRecord {
     /// When the oldest attempt of this run that the history still has was leased. Nil if there is no such attempt.
-    var firstLeasedAt: Timestamp? { history.steps.first { $0.run == run && $0.leasedAt != nil }?.leasedAt }
+    var firstLeasedAt: Timestamp? { history.steps.first { $0.run == run && $0.startedAt != nil }?.leasedAt }
 
     /// Returns all known events of the task, in order.
     ///

@@ -287,9 +287,13 @@ public struct TaskRecord: Hashable, Sendable {
             lease = nil
             status = .scheduled
             self.due = due
-        case .interrupted(_, let token, let isBlamed, let at):
+        case .interrupted(_, let token, let isBlamed, let at, let retractsStart):
             if token == .inLostLedger { interruptions &+= 1 }
             guard lease?.token == token else { return }
+            if retractsStart {
+                lease?.isStarted = false
+                startedAt = nil
+            }
             moveAttemptToHistory(as: .interrupted(isBlamed: isBlamed), token: token, at: at)
             if isBlamed { interruptions &+= 1 }
             if lease?.isStarted == false { unstartedLeases &+= 1 }

@@ -72,6 +72,7 @@ extension ByteWriter {
         writeField(4, value.isLastAttempt, unlessEqualTo: false) { $0.writeBool($1) }
         writeField(5, value.wasReturnedUnstarted, unlessEqualTo: false) { $0.writeBool($1) }
         writeField(6, value.firstLeasedAt) { $0.writeTimestamp($1) }
+        writeField(7, value.undeliveredLeases, unlessEqualTo: 0) { $0.writeVarint(UInt64($1)) }
         writeEndOfFields()
     }
 
@@ -92,6 +93,7 @@ extension ByteWriter {
             writeUInt8(5)
             self.writeSuspension(suspension)
         }
+        writeField(1, value.isUnstarted, unlessEqualTo: false) { $0.writeBool($1) }
         writeEndOfFields()
     }
 
@@ -176,6 +178,7 @@ extension ByteReader {
             case 4: assignment.isLastAttempt = try reader.readBool()
             case 5: assignment.wasReturnedUnstarted = try reader.readBool()
             case 6: assignment.firstLeasedAt = try reader.readTimestamp()
+            case 7: assignment.undeliveredLeases = try reader.readCounter("undelivered leases")
             default: return false
             }
             return true
@@ -184,8 +187,12 @@ extension ByteReader {
     }
 
     public mutating func readAttemptReport() throws(WireError) -> AttemptReport {
-        let report = AttemptReport(attempt: try readAttemptID(), outcome: try readAttemptOutcome())
-        try skipFields()
+        var report = AttemptReport(attempt: try readAttemptID(), outcome: try readAttemptOutcome())
+        try readFields { reader, number throws(WireError) in
+            guard number == 1 else { return false }
+            report.isUnstarted = try reader.readBool()
+            return true
+        }
         return report
     }
 

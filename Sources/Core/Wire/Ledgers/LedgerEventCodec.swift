@@ -24,6 +24,8 @@ extension ByteWriter {
                 writer.writeOptional(timing.expires) { $0.writeInstant($1) }
                 writer.writeOptional(timing.expiry) { $0.writeVarint($1) }
             }
+        case .interrupted(_, _, _, _, let retractsStart):
+            writeField(4, retractsStart, unlessEqualTo: false) { $0.writeBool($1) }
         default: break
         }
         writeEndOfFields()
@@ -69,7 +71,7 @@ extension ByteWriter {
             writeTaskFailure(failure)
             writeInstant(due)
             writeTimestamp(at)
-        case .interrupted(_, let token, let isBlamed, let at):
+        case .interrupted(_, let token, let isBlamed, let at, _):
             self.writeFencingToken(token)
             writeBool(isBlamed)
             writeTimestamp(at)
@@ -132,6 +134,8 @@ extension ByteReader {
                     due: try reader.readOptionalInstant(), expires: try reader.readOptionalInstant(),
                     expiry: try reader.readOptionalPeriodMilliseconds("expiry"))
                 entry.event = .retried(id, run: run, enqueuedAt: enqueuedAt, at: at, timing: timing)
+            case (4, .interrupted(let id, let token, let isBlamed, let at, _)):
+                entry.event = .interrupted(id, token, isBlamed: isBlamed, at: at, retractsStart: try reader.readBool())
             default: return false
             }
             return true

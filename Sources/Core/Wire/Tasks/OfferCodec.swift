@@ -15,6 +15,8 @@ extension ByteWriter {
         writeField(3, request.sortKeyLimit) { $0.writeInstant($1) }
         writeField(4, request.prefetch, unlessEqualTo: 0) { $0.writeVarint(UInt64($1)) }
         if request.isFixed { writeField(5, isEssential: true) { $0.writeBool(true) } }
+        writeField(6, request.generation) { $0.writeUInt64($1.rawValue) }
+        writeField(7, request.revokedLedgers, unlessEqualTo: []) { $0.writeArray($1) { $0.writeLedgerID($1) } }
     }
 
     public mutating func writeWorkerGrantFields(_ grant: WorkerGrant) {
@@ -38,26 +40,26 @@ extension ByteWriter {
 
 extension ByteReader {
     public mutating func readLeaseRequestFields(into request: inout WorkerLeaseRequest) throws(WireError) {
-        var (chosen, offers, bound): ([TaskID], Int, Instant?) = ([], 0, nil)
-        var prefetch: UInt32 = 0
-        var isFixed = false
+        var fields = request
         try readFields(untilEndOfInput: true) { reader, number throws(WireError) in
             switch number {
-            case 1:
-                chosen = try reader.readTaskIDs(upTo: Limits.offers.upperBound, "chosen tasks")
-            case 2: offers = Int(min(try reader.readVarint(), UInt64(Limits.offers.upperBound)))  // Holds: clamped.
-            case 3: bound = try reader.readInstant()
-            case 4: prefetch = UInt32(min(try reader.readVarint(), UInt64(Limits.prefetchTasks)))  // Holds: clamped.
-            case 5: isFixed = try reader.readBool()
+            case 1: fields.preferredTasks = try reader.readTaskIDs(upTo: Limits.offers.upperBound, "chosen tasks")
+            case 2:
+                fields.offerLimit = Int(min(try reader.readVarint(), UInt64(Limits.offers.upperBound)))  // Holds: clamped.
+            case 3: fields.sortKeyLimit = try reader.readInstant()
+            case 4:
+                fields.prefetch = UInt32(min(try reader.readVarint(), UInt64(Limits.prefetchTasks)))  // Holds: clamped.
+            case 5: fields.isFixed = try reader.readBool()
+            case 6: fields.generation = Generation(try reader.readUInt64())
+            case 7:
+                fields.revokedLedgers = try reader.readArray(upTo: Limits.ledgers, "ledgers") { reader throws(WireError) in
+                    try reader.readLedgerID()
+                }
             default: return false
             }
             return true
         }
-        request.preferredTasks = chosen
-        request.offerLimit = offers
-        request.sortKeyLimit = bound
-        request.prefetch = prefetch
-        request.isFixed = isFixed
+        request = fields
     }
 
     public mutating func readWorkerGrantFields(into grant: inout WorkerGrant) throws(WireError) {

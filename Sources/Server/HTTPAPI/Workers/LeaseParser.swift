@@ -10,7 +10,7 @@ struct LeaseParser {
     private static let requestNames = [
         "worker", "task_types", "queues", "max", "wait", "lease_seconds", "holding", "outcomes",
     ]
-    private static let outcomeNames = ["lease", "result", "error", "release", "wait"]
+    private static let outcomeNames = ["lease", "result", "error", "release", "wait", "started"]
     private static let waitNames = ["seconds", "signals", "tasks", "any", "checkpoint"]
     private static let errorNames = ["type", "message", "retryable", "retry_after"]
 
@@ -230,6 +230,7 @@ struct LeaseParser {
         var members = FieldReader.Members(of: Self.outcomeNames, at: jsonPointer)
         var lease: WorkerLease?
         var outcome: LeaseOutcome?
+        var isStarted: Bool?
         while let (key, fieldPointer) = try reader.nextMember(&members) {
             switch key {
             case "lease":
@@ -239,6 +240,7 @@ struct LeaseParser {
             case "result": outcome = .completed(try parseResult(fieldPointer))
             case "error": outcome = try parseFailure(fieldPointer).map { .failed($0) }
             case "wait": outcome = try parseSuspension(fieldPointer).map { .suspended($0) }
+            case "started": isStarted = try reader.readBool(at: fieldPointer)
             default:
                 guard try reader.readBool(at: fieldPointer) == true else {
                     reader.reportError(at: fieldPointer, "must be true or omitted")
@@ -248,7 +250,13 @@ struct LeaseParser {
             }
         }
         if !members.seen.contains("lease") { reader.reportError(at: jsonPointer + "/lease", "is required") }
-        let outcomeFields = members.seen.filter { $0 != "lease" }
+        if let isStarted {
+            if !members.seen.contains("release") {
+                reader.reportError(at: jsonPointer + "/started", "is allowed only together with \"release\"")
+            }
+            outcome = isStarted ? .interrupted : .unstarted
+        }
+        let outcomeFields = members.seen.filter { $0 != "lease" && $0 != "started" }
         if outcomeFields.count != 1 {
             reader.reportError(
                 at: jsonPointer,

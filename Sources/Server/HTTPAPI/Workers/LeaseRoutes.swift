@@ -56,7 +56,7 @@ enum LeaseRoutes {
             .suspended(try LeaseParser.parseSuspension(body))
         },
         makeOutcomeRoute(
-            action: "release", summary: "Return a leased task to its queue. This does not use a retry.",
+            action: "release", summary: "Return a leased task to its queue without using a retry. A started at-most-once task fails instead.",
             bodySchemaName: nil
         ) { _ in
             .released
@@ -144,14 +144,9 @@ extension API {
         try requireTokenAllows(leaseRequest)
         try await requireTokenAllows(outcomes.map(\.lease))
         outcomes = try await replacingForbiddenWaitsWithFailures(outcomes)
-        var settled =
+        let settled =
             outcomes.isEmpty
             ? (verdicts: [], tasks: []) : await service.workers.reportOutcomes(outcomes, andLease: leaseRequest)
-        if request.client.hasLeft, !settled.tasks.isEmpty {
-            // The worker has disconnected, so its tasks are released now instead of when their leases expire.
-            _ = await service.workers.reportOutcomes(settled.tasks.map { ($0.lease, .released) })
-            settled.tasks = []
-        }
         let verdicts = verdictDocuments(settled.verdicts, for: outcomes)
         // If an outcome could not be recorded, treat its lease as still held by the worker. The worker will resend the
         // outcome, so the task must not go to another worker in the meantime.
@@ -171,11 +166,14 @@ extension API {
             }
             : .tasks(settled.tasks, stopped: [])
         switch response {
-        case .tasks(let tasks, let stopped):
-            if let problem = authorizationProblem(for: .work) {
-                _ = await service.workers.reportOutcomes(tasks.map { ($0.lease, .released) })
-                throw problem
+        case .tasks(var tasks, let stopped):
+            let problem = authorizationProblem(for: .work)
+            if problem != nil || request.client.hasLeft {
+                await service.workers.returnUndeliveredLeases(tasks.map(\.lease), of: leaseRequest)
+                tasks = []
             }
+            if let problem { throw problem }
+            watchConnection(of: request.client, after: leaseRequest, granting: tasks)
             if restrictedToken != nil { authenticator?.recentLeases.recordLeases(tasks) }
             let size = tasks.reduce(512) { $0 + 1024 + $1.spec.payload.count }
             return jsonResponse(LeasesDocument(tasks, stopped: stopped, verdicts: verdicts), reservingBytes: size)
@@ -185,6 +183,15 @@ extension API {
             // worker must learn whether those outcomes were recorded.
             guard verdicts.isEmpty else { return jsonResponse(LeasesDocument([], stopped: [], verdicts: verdicts)) }
             throw Problem.unavailable("\(reason); try another node")
+        }
+    }
+
+    /// Detects a worker that dies between two lease requests. Only the libraries are known to keep their connection open
+    /// and to poll without pauses.
+    private func watchConnection(of client: ClientPresence, after request: LeaseRequest, granting tasks: [LeasedTask]) {
+        guard request.info.library != nil, let held = request.heldLeases else { return }
+        client.onConnectionLoss { [service, granted = tasks.map(\.lease)] in
+            service.workers.recordDisconnect(after: request, holding: held + granted)
         }
     }
 

@@ -64,6 +64,10 @@ extension Schemas {
             "properties": [
                 "lease": lease, "result": described([:], "Any JSON value."), "error": leaseError, "wait": leaseWait,
                 "release": ["const": true, "description": "Returns the task to its queue without using a retry."],
+                "started": described(
+                    nullable(["type": "boolean"]),
+                    "With `release`, whether the attempt has started. By default, it has if the lease was listed in `holding`. "
+                        + "A started at-most-once task fails as `interrupted`."),
             ],
         ], maxItems: Limits.leasesPerWorker)
 

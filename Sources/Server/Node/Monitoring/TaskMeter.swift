@@ -140,7 +140,7 @@ struct TaskMeter: Sendable {
                         of: record, token: token, outcome: executor == nil ? .interrupted : AttemptEnd(failure), at: end
                     )
                     countFinishedTask(record, status: .failed)
-                case .interrupted(let id, let token, _, let end):
+                case .interrupted(let id, let token, _, let end, _):
                     if let record = lookUpTask(id) {
                         countAttemptEnd(of: record, token: token, outcome: .interrupted, at: end)
                     }

@@ -80,6 +80,8 @@ struct WorkerWakeup: Hashable, Sendable {
     var workers: [NodeName]
     /// The task types that have ready tasks. Some of the workers that wait for these types are woken.
     var taskTypes: [String]
+    /// The workers that are shutting down, whose polls must end.
+    var stopping: [NodeName] = []
 }
 
 extension Codec {
@@ -285,10 +287,12 @@ extension Codec {
             { writer, wakeup in
                 workers.write(&writer, wakeup.workers)
                 Codec<[String]>.workerTypes.write(&writer, wakeup.taskTypes)
+                writer.writeTrailingNames(wakeup.stopping.map(\.rawValue))
             },
             {
                 WorkerWakeup(
-                    workers: try workers.read(&$0), taskTypes: try Codec<[String]>.workerTypes.read(&$0))
+                    workers: try workers.read(&$0), taskTypes: try Codec<[String]>.workerTypes.read(&$0),
+                    stopping: try $0.readTrailingNames(upTo: Limits.workers, "workers").compactMap { NodeName($0) })
             })
     }
 }

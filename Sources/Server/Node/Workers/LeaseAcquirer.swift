@@ -1,3 +1,4 @@
+import ApusPeers
 import ApusPrimitives
 import ApusService
 import ApusTaskLedger
@@ -28,9 +29,7 @@ struct LeaseAcquirer: Sendable {
             self.held = held
             self.isFullReport = isFullReport
             self.view = view
-            stopped = held.filter { lease in
-                lease.attempt.ledger < view.nextLedger && view.ledger(lease.attempt.ledger) == nil
-            }.map { StoppedLease($0, .lost) }
+            stopped = LedgerRoutes(held, in: view, ledger: \.attempt.ledger).deleted.map { StoppedLease($0, .lost) }
         }
 
         /// Builds the lease request for the owner named in `selection`.
@@ -62,7 +61,8 @@ struct LeaseAcquirer: Sendable {
                     lease: WorkerLease(attempt: assignment.attempt, holder: grant.holder), spec: assignment.spec,
                     parents: assignment.parents, checkpoint: assignment.checkpoint, awaited: assignment.awaited,
                     isLastAttempt: assignment.isLastAttempt)
-                if assignment.wasReturnedUnstarted, task.attemptNumber > 1 { task.attemptNumber -= 1 }
+                let unstarted = max(assignment.undeliveredLeases, assignment.wasReturnedUnstarted ? 1 : 0)
+                if task.attemptNumber > unstarted { task.attemptNumber -= unstarted }
                 task.isPrefetched = index >= wanted
                 task.firstLeasedAt = assignment.firstLeasedAt
                 if task.isPrefetched { prefetched.append(task) } else { tasks.append(task) }
@@ -157,9 +157,16 @@ struct LeaseAcquirer: Sendable {
         let requests = selections.map {
             ($0, round.ownerRequest(for: $0, renewsLeases: ownersToContact.contains($0.owner)))
         }
-        let grants = await concurrentMap(requests) { [self] selection, ownerRequest in
+        let undelivered = UndeliveredLeases(node: node, duration: round.request.leaseDuration)
+        let grants = await concurrentMap(requests) { [self, view = round.view] selection, ownerRequest in
+            var ownerRequest = ownerRequest
+            if selection.wanted > 0 { ownerRequest.generation = await components.queue.makeLeaseGeneration() }
             let response = await node.rpc.call(
                 .acquireLeases, ownerRequest, at: selection.owner, within: Limits.ownerLeaseTimeout)
+            if case .failure(let error) = response, error.mayHaveArrived, let generation = ownerRequest.generation {
+                undelivered.revokeGrant(
+                    to: NodeID(name: ownerRequest.worker, generation: generation), by: selection.owner, in: view)
+            }
             let grant = node.valueOrLogError(
                 response, at: .request,
                 effect: "this lease request gives the worker no tasks from node \(selection.owner)")

@@ -34,7 +34,7 @@ extension NodeWorkerService {
         let verdicts = await node.awaitCallbackOnLoop { pending.whenResolved(orAfter: timeout, $0) }
         if !tasks.isEmpty, verdicts != nil {
             await components.workerRequests.cacheLeases(
-                for: poll, heldLeases: held + tasks.map(\.lease), wereJustRenewed: false)
+                for: poll, heldLeases: held, granting: tasks, wereJustRenewed: false)
         }
         await components.workerRequests.endPoll(poll)
         node.workerPresence.recordResponse(requestID, isDisconnected: false, at: node.now)
@@ -46,7 +46,7 @@ extension NodeWorkerService {
         outcomes.allSatisfy {
             switch $0.outcome {
             case .completed(let result): result.count <= node.configuration.inlineResultBytes
-            case .failed, .released: true
+            case .failed, .released, .unstarted, .interrupted: true
             case .suspended: false
             }
         }

@@ -13,8 +13,6 @@ struct NodeWorkerService: WorkerService {
     var components: NodeComponents { node.components }
     var healthService: NodeHealthService { NodeHealthService(node: node) }
     var leaseAcquirer: LeaseAcquirer { LeaseAcquirer(node: node) }
-    private var dependencyResolver: DependencyResolver { DependencyResolver(node: node) }
-    private var largeResults: LargeResultClient { LargeResultClient(node: node) }
 
     func leaseTasks(_ request: LeaseRequest) async -> LeaseResponse {
         guard !request.isFixed else { return await handleFixedLeaseRequest(request) }
@@ -29,7 +27,10 @@ struct NodeWorkerService: WorkerService {
 
     /// Serves a lease request. `leaseTasks(_:)` wraps this function to record the worker's presence for monitoring.
     private func handleLeaseRequest(_ request: LeaseRequest) async -> LeaseResponse {
-        if let reason = await healthService.notReadyReason() { return .unavailable(reason) }
+        if request.endsEarlierPoll { await components.workerRequests.endPollsOnAllNodes(of: request.worker) }
+        // A worker that wants tasks should move to another node, but a draining node can still relay renewals.
+        let blocker = request.limit > 0 ? await healthService.notReadyReason() : await components.queue.notAuthoritativeReason
+        if let blocker { return .unavailable(blocker) }
         var request = request
         let known = await components.workerRequests.registerServedTypes(
             request.taskTypes, renewingTimestamps: !request.isForEndpoints)
@@ -47,7 +48,8 @@ struct NodeWorkerService: WorkerService {
     }
 
     private func handleFixedLeaseRequest(_ request: LeaseRequest) async -> LeaseResponse {
-        if let reason = await healthService.notReadyReason() { return .unavailable(reason) }
+        // A draining node keeps relaying, because an SQS client knows only one address, and some exit on an error.
+        if let reason = await components.queue.notAuthoritativeReason { return .unavailable(reason) }
         guard let poll = await components.workerRequests.beginAnonymousPoll() else {
             return .unavailable("too many consumers are polling this node; use another node")
         }
@@ -91,7 +93,7 @@ struct NodeWorkerService: WorkerService {
             }
             if request.heldLeases != nil {
                 await components.workerRequests.cacheLeases(
-                    for: poll, heldLeases: held + tasks.map(\.lease), wereJustRenewed: mustContactOwners)
+                    for: poll, heldLeases: held, granting: tasks, wereJustRenewed: mustContactOwners)
             }
             isFullReport = false
             misses += 1
@@ -127,170 +129,26 @@ struct NodeWorkerService: WorkerService {
     ) async -> LeaseResponse {
         await components.workerRequests.recordDisconnect(
             during: poll, heldLeases: held, leaseDuration: request.leaseDuration)
-        _ = await reportOutcomes(tasks.map { ($0.lease, .released) })
+        await returnUndeliveredLeases(tasks.map(\.lease), of: request)
         return .tasks([], stopped: [])
     }
 
-    func reportOutcomes(_ outcomes: [(lease: WorkerLease, outcome: LeaseOutcome)]) async -> [LeaseVerdict] {
-        await reportOutcomes(outcomes, mayDelayCommit: false)
+    func returnUndeliveredLeases(_ leases: [WorkerLease], of request: LeaseRequest) async {
+        await UndeliveredLeases(node: node, duration: request.leaseDuration).release(leases)
     }
 
-    /// - Parameter mayDelayCommit: whether outcomes of this node's own tasks may wait for a later commit (`CommitDelay`).
-    func reportOutcomes(_ outcomes: [(lease: WorkerLease, outcome: LeaseOutcome)], mayDelayCommit: Bool) async
-        -> [LeaseVerdict]
-    {
-        guard !outcomes.isEmpty else { return [] }
-        var reports: [(position: Int, report: WorkerReport)] = []
-        var verdicts = [LeaseVerdict](
-            repeating: .ownerUnreachable, count: outcomes.count)
-        for (position, entry) in outcomes.enumerated() {
-            let outcome: AttemptOutcome
-            switch entry.outcome {
-            case .completed(let result) where result.count > node.configuration.inlineResultBytes:
-                guard let detached = await largeResults.storeLargeResult(result, of: entry.lease.attempt) else {
-                    verdicts[position] = .unavailable(
-                        "no node has enough disk space for a result of \(result.count) bytes; see `apus status`")
-                    continue
-                }
-                outcome = .completed(.detached(detached))
-            case .completed(let result): outcome = .completed(.inline(result))
-            case .failed(let failure): outcome = .failed(failure)
-            case .released: outcome = .released
-            case .suspended(let suspension):
-                guard let prepared = await dependencyResolver.attemptOutcome(for: suspension) else { continue }
-                outcome = prepared
-            }
-            let report = AttemptReport(attempt: entry.lease.attempt, outcome: outcome)
-            reports.append((position, WorkerReport(holder: entry.lease.holder, report: report)))
-        }
-        let deadline = node.now + Limits.ownerRetryTimeout
-        while !reports.isEmpty {
-            reports = await sendReportsReturningUnsettled(
-                reports, mayDelayCommit: mayDelayCommit, storingVerdictsIn: &verdicts)
-            guard !reports.isEmpty, node.now < deadline, !Task.isCancelled else { break }
-            // The tasks may be changing owners, so retry shortly.
-            await node.scheduler.sleep(for: Limits.ownerRetryDelay)
-        }
-        await components.workerRequests.removeFinishedLeases(
-            zip(outcomes, verdicts).compactMap { entry, verdict in
-                if case .settled = verdict { entry.lease } else { nil }
-            })
-        return verdicts
-    }
-
-    /// Sends each report to the task's owner and stores the verdicts.
-    ///
-    /// - Returns: the reports for which no owner returned a verdict.
-    private func sendReportsReturningUnsettled(
-        _ reports: [(position: Int, report: WorkerReport)], mayDelayCommit: Bool,
-        storingVerdictsIn verdicts: inout [LeaseVerdict]
-    ) async -> [(position: Int, report: WorkerReport)] {
-        guard let view = node.view else { return reports }
-        var remaining: [(position: Int, report: WorkerReport)] = []
-        let owners = Dictionary(grouping: reports) { view.ledger($0.report.report.attempt.ledger)?.primary.name }
-        // Handle the reports whose ledger is not in the view. If the ledger was deleted, the outcomes are obsolete,
-        // because a ledger is deleted only when it has no unfinished tasks. Otherwise, the ledger is newer than this
-        // node's view, so the reports remain unsettled.
-        for (position, report) in owners[nil] ?? [] {
-            if report.report.attempt.ledger < view.nextLedger {
-                verdicts[position] = .settled(isRecorded: false, status: nil, next: nil)
-            } else {
-                remaining.append((position, report))
+    func recordDisconnect(after request: LeaseRequest, holding leases: [WorkerLease]) {
+        node.scheduler.execute { [components] in
+            components.workerRequests.onLoop {
+                $0.recordDisconnect(betweenPollsOf: request.worker, heldLeases: leases, leaseDuration: request.leaseDuration)
             }
         }
-        let parts = owners.sorted { ($0.key?.rawValue ?? "") < ($1.key?.rawValue ?? "") }.flatMap { owner, reports in
-            owner.map { owner in
-                reports.splitIntoBatches(within: .reports, byteSize: \.report.report.cost).map {
-                    (owner: owner, reports: Array($0))
-                }
-            } ?? []
-        }
-        let responses = await concurrentMap(parts) { [self] part in
-            if mayDelayCommit, part.owner == node.name {
-                return await node.awaitCallbackOnLoop { [self] reply in
-                    components.queue.onLoop {
-                        $0.workers.recordWorkerOutcomes(
-                            part.reports.map(\.report), mayDelayCommit: true, on: $0, reply: reply)
-                    }
-                }
-            }
-            let result = await node.rpc.call(
-                .workerOutcomes, part.reports.map(\.report), at: part.owner, within: Limits.commitDeadline + .seconds(1)
-            )
-            return node.valueOrLogError(result, at: .request, effect: "the worker must resend its task results")
-        }
-        for (part, response) in zip(parts, responses) {
-            for (index, (position, report)) in part.reports.enumerated() {
-                guard let response, index < response.count, let verdict = response[index] else {
-                    remaining.append((position, report))
-                    continue
-                }
-                verdicts[position] = .settled(
-                    isRecorded: verdict.isRecorded, status: verdict.status,
-                    next: verdict.due.map {
-                        Timestamp(milliseconds: node.timestamp.milliseconds + ($0 - node.now).milliseconds)
-                    })
-            }
-        }
-        return remaining
-    }
-
-    func reportProgress(_ update: AttemptUpdate, for lease: WorkerLease) async -> AttemptUpdate.Response? {
-        await reportProgress(update, for: lease.holder)
-    }
-
-    /// Sends an attempt's progress and checkpoint to the task's owner. `holder` is a worker, or this node for one of
-    /// its own slots.
-    ///
-    /// - Returns: the owner's response once any checkpoint is committed, or nil if the owner is unreachable.
-    func reportProgress(_ update: AttemptUpdate, for holder: NodeID) async -> AttemptUpdate.Response? {
-        let deadline = node.now + Limits.ownerRetryTimeout
-        let ledger = update.attempt.ledger
-        while let view = node.view {
-            if ledger < view.nextLedger, view.ledger(ledger) == nil { return .stop(.lost) }
-            if let owner = view.ledger(ledger)?.primary.name {
-                let result = await node.rpc.call(
-                    .reportProgress, ProgressRequest(holder: holder, update: update), at: owner,
-                    within: Limits.commitDeadline + .seconds(1))
-                if let response = node.valueOrLogError(result, at: .request, effect: "the progress update is delayed") {
-                    return response
-                }
-            }
-            // Only checkpoints are retried, because the next progress update soon replaces a lost one.
-            guard update.checkpoint != nil, node.now < deadline, !Task.isCancelled else { return nil }
-            await node.scheduler.sleep(for: Limits.ownerRetryDelay)
-        }
-        return nil
-    }
-
-    /// Lengthens or shortens leases.
-    ///
-    /// - Returns: the leases that the worker no longer holds, or nil if an owner is unreachable.
-    func extendLeases(_ leases: [WorkerLease], by leaseDuration: Duration) async -> [StoppedLease]? {
-        guard let worker = leases.first?.holder.name, let view = node.view else { return nil }
-        var stopped: [StoppedLease] = []
-        for (owner, ownerLeases) in Dictionary(grouping: leases, by: { view.ledger($0.attempt.ledger)?.primary.name }) {
-            guard let owner else {
-                stopped += ownerLeases.map { StoppedLease($0, .lost) }
-                continue
-            }
-            let renewal = WorkerLeaseRequest(
-                worker: worker, leaseMilliseconds: UInt32(clamping: leaseDuration.milliseconds), held: ownerLeases)
-            let response = await node.rpc.call(.acquireLeases, renewal, at: owner, within: Limits.ownerLeaseTimeout)
-            guard
-                let grant = node.valueOrLogError(
-                    response, at: .request, effect: "the worker must repeat its lease request")
-            else {
-                return nil
-            }
-            stopped += grant.stopped
-        }
-        return stopped
     }
 }
 
-extension LeaseVerdict {
-    static let ownerUnreachable = LeaseVerdict.unavailable("the task's owner is unreachable; resend the same request")
+extension LeaseRequest {
+    /// Whether this is the request with which a stopping worker ends its waiting request without abandoning it.
+    fileprivate var endsEarlierPoll: Bool { limit == 0 && heldLeases == nil }
 }
 
 extension Limits {

@@ -26,6 +26,7 @@ final class WorkerLeaseServer: @unchecked Sendable {
         _ leaseRequest: WorkerLeaseRequest, from workerNode: NodeID, on queue: isolated OwnedQueue,
         _ reply: @escaping @Sendable (WorkerGrant?) -> Void
     ) {
+        guard leaseRequest.revokedLedgers.isEmpty else { return revokeGrant(leaseRequest, on: queue, reply) }
         guard leaseRequest.wanted > 0 || !leaseRequest.held.isEmpty || leaseRequest.listsAllLeases else {
             return reply(
                 WorkerGrant(
@@ -34,18 +35,14 @@ final class WorkerLeaseServer: @unchecked Sendable {
         }
         let stopped = queue.owner.renewLeases(
             for: leaseRequest, via: workerNode.name, at: node.now, timestamp: node.timestamp)
-        let holder = NodeID(name: leaseRequest.worker, generation: Generation(leaseSecrets.next()))
+        let holder = NodeID(name: leaseRequest.worker, generation: leaseRequest.generation ?? makeGeneration())
         let tasks = queue.owner.leaseTasks(
             for: leaseRequest, as: holder, via: workerNode.name, maxBytes: Limits.leasedBytes, at: node.now,
             timestamp: node.timestamp)
         queue.scheduleTurn()
         // A response confirms an extension. After a restart or a failover, the view may name this node as the owner of a
         // ledger that it does not serve.
-        if leaseRequest.wanted == 0,
-            !Set(leaseRequest.held.map(\.attempt.ledger)).isSubset(of: queue.owner.ownedLedgers)
-        {
-            return reply(nil)
-        }
+        if leaseRequest.wanted == 0, !queue.owner.knowsLeases(leaseRequest.held) { return reply(nil) }
         let extended = queue.owner.ledgersWithUncommittedDurationChanges(of: leaseRequest.held)
         // A fixed lease whose deadline was moved to now must have ended by the time that its holder gets the response.
         if !extended.isEmpty, leaseRequest.leaseMilliseconds == 0 {
@@ -57,26 +54,50 @@ final class WorkerLeaseServer: @unchecked Sendable {
                     holder: holder, assignments: [], stopped: stopped,
                     offers: readyTaskOffers(for: leaseRequest, from: workerNode, on: queue)))
         }
-        let ledgers = extended.union(tasks.map(\.ledger)).sorted()
-        let collector = PartCollector(Set<LedgerID>(), of: ledgers.count) { [self] committed in
-            let lost = tasks.filter { !committed.contains($0.ledger) }
-            if !lost.isEmpty { queue.onLoop { revokeLeases(lost, on: $0) } }
-            let given = tasks.filter { committed.contains($0.ledger) }
-            if given.isEmpty, !extended.isSubset(of: committed) { return reply(nil) }
-            let offers = queue.onLoop {
-                $0.failovers.recordTaskStarts(in: given.lazy.map(\.ledger), at: $0.node.timestamp)
-                return self.readyTaskOffers(for: leaseRequest, from: workerNode, grantedCount: given.count, on: $0)
+        whenAllCommitted(extended.union(tasks.map(\.ledger)).sorted(), on: queue) { [self] isCommitted in
+            guard isCommitted else {
+                // The leases of a lost ledger may have reached its successor. Without a response, the worker's node
+                // revokes them there.
+                queue.onLoop { revokeLeases(tasks, on: $0) }
+                return reply(nil)
             }
-            reply(WorkerGrant(holder: holder, assignments: given, stopped: stopped, offers: offers))
+            let offers = queue.onLoop {
+                $0.failovers.recordTaskStarts(in: tasks.lazy.map(\.ledger), at: $0.node.timestamp)
+                return self.readyTaskOffers(for: leaseRequest, from: workerNode, grantedCount: tasks.count, on: $0)
+            }
+            reply(WorkerGrant(holder: holder, assignments: tasks, stopped: stopped, offers: offers))
         }
+        if !tasks.isEmpty { notifier.quickWorkers.recordGrant(for: leaseRequest, via: workerNode.name, on: queue) }
+    }
+
+    func makeGeneration() -> Generation { Generation(leaseSecrets.next()) }
+
+    /// Revokes the leases of a grant that did not reach the worker's node, and replies once that is committed.
+    private func revokeGrant(
+        _ request: WorkerLeaseRequest, on queue: isolated OwnedQueue, _ reply: @escaping @Sendable (WorkerGrant?) -> Void
+    ) {
+        guard let generation = request.generation else { return reply(nil) }
+        let holder = NodeID(name: request.worker, generation: generation)
+        defer { queue.scheduleTurn() }
+        guard queue.owner.revokeUndeliveredGrant(to: holder, in: request.revokedLedgers, timestamp: node.timestamp) else {
+            return reply(nil)
+        }
+        whenAllCommitted(request.revokedLedgers, on: queue) {
+            reply($0 ? WorkerGrant(holder: holder, assignments: [], stopped: []) : nil)
+        }
+    }
+
+    /// Calls `completion` with whether the current entries of all these ledgers were committed. The list must not be
+    /// empty, and this node must own the ledgers.
+    private func whenAllCommitted(
+        _ ledgers: [LedgerID], on queue: isolated OwnedQueue, _ completion: @escaping @Sendable (Bool) -> Void
+    ) {
+        let collector = PartCollector(true, of: ledgers.count, completion)
         for ledger in ledgers {
             let request = queue.commits.nextRequestNumber()
             queue.owner.acknowledgeAfterCommit(requestID: request, in: ledger)
-            queue.whenCommitted(requestNumber: request) { isCommitted in
-                collector.addPart { if isCommitted { $0.insert(ledger) } }
-            }
+            queue.whenCommitted(requestNumber: request) { isCommitted in collector.addPart { $0 = $0 && isCommitted } }
         }
-        if !tasks.isEmpty { notifier.quickWorkers.recordGrant(for: leaseRequest, via: workerNode.name, on: queue) }
     }
 
     /// Returns the list of ready tasks (offers) to include in the response to a lease request, or nil if no list is
@@ -177,6 +198,10 @@ final class WorkerLeaseServer: @unchecked Sendable {
             status: record?.status,
             due: record?.due)
     }
+}
+
+extension OwnedQueue {
+    func makeLeaseGeneration() -> Generation { workers.makeGeneration() }
 }
 
 /// Accumulates a fixed number of partial results, and then calls a completion with the combined value. Accessed only on

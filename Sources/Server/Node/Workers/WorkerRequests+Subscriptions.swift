@@ -47,6 +47,7 @@ extension WorkerRequests {
 
     func handleWakeup(_ wakeup: WorkerWakeup, from owner: NodeID) {
         for worker in wakeup.workers { wakeWorker(worker, needsOwnerContact: true) }
+        for worker in wakeup.stopping { endCurrentPoll(of: worker) }
         guard !wakeup.taskTypes.isEmpty else { return }
         let matches = { (interest: OfferInterest) in wakeup.taskTypes.contains(where: interest.typeSet.contains) }
         modifyOfferBooks { interest, book in book.recordNotice(from: owner.name, hasNewTasks: matches(interest)) }

@@ -1,5 +1,6 @@
 import ApusEventLoop
 import ApusPrimitives
+import ApusService
 import ApusTaskLedger
 
 /// Manages the long polls of the workers that lease tasks through this node, and the task types that workers serve.
@@ -60,6 +61,8 @@ actor WorkerRequests {
     var demandRenewalTimer: (any ScheduledAction)?
     var maintenanceTimer: (any ScheduledAction)?
     private(set) var isStopped = false
+    /// The number of responses whose leases `UndeliveredLeases` is still trying to return.
+    private var pendingRevocations = 0
 
     init(_ node: NodeContext, types: WorkerTypes) {
         self.node = node
@@ -105,6 +108,28 @@ actor WorkerRequests {
         subscribeToOwners(for: waiting.interests)
     }
 
+    /// Ends the poll of a stopping worker. Behind a load balancer, any node may have that poll.
+    func endPollsOnAllNodes(of worker: NodeName) {
+        endCurrentPoll(of: worker)
+        for (_, peer) in node.links.peers.sorted(by: { $0.key < $1.key }) {
+            node.rpc.notify(.wakeWorkers, WorkerWakeup(workers: [], taskTypes: [], stopping: [worker]), to: peer)
+        }
+    }
+
+    func endCurrentPoll(of worker: NodeName) { if let poll = polls[worker]?.poll { endPoll(poll) } }
+
+    /// Returns false if too many revocations are pending. The leases then stay until they expire.
+    func beginRevocation() -> Bool {
+        guard pendingRevocations < Limits.workers else {
+            node.ignore("too many revocations are pending", at: .request, effect: "undelivered leases stay until they expire")
+            return false
+        }
+        pendingRevocations += 1
+        return true
+    }
+
+    func endRevocation() { pendingRevocations -= 1 }
+
     /// Suspends until there may be work for the poll, `limit` has elapsed, or the client disconnects.
     ///
     /// - Parameter entry: the tasks that the worker would take.
@@ -140,16 +165,25 @@ actor WorkerRequests {
     /// Records that a worker's connection closed during a poll, and notifies the owners of its leases. The worker keeps
     /// the leases if it polls any node within `Limits.workerReconnectGracePeriod`.
     func recordDisconnect(during poll: Poll, heldLeases held: [WorkerLease], leaseDuration: Duration) {
-        guard isCurrent(poll), !held.isEmpty else { return }
-        disconnected.set(poll.worker, to: (held, node.now + leaseDuration), at: node.now)
-        reportDisconnect(ofWorker: poll.worker, heldLeases: held)
+        if isCurrent(poll) { recordDisconnect(of: poll.worker, heldLeases: held, leaseDuration: leaseDuration) }
+    }
+
+    /// Records that the connection of a worker's last poll has closed, unless the worker has sent another poll.
+    func recordDisconnect(betweenPollsOf worker: NodeName, heldLeases held: [WorkerLease], leaseDuration: Duration) {
+        if polls[worker] == nil { recordDisconnect(of: worker, heldLeases: held, leaseDuration: leaseDuration) }
+    }
+
+    private func recordDisconnect(of worker: NodeName, heldLeases held: [WorkerLease], leaseDuration: Duration) {
+        guard !held.isEmpty, !isStopped else { return }
+        // If the worker is alive, its next request must renew the shortened leases.
+        leaseCache.remove(worker)
+        disconnected.set(worker, to: (held, node.now + leaseDuration), at: node.now)
+        reportDisconnect(ofWorker: worker, heldLeases: held)
     }
 
     private func reportDisconnect(ofWorker worker: NodeName, heldLeases held: [WorkerLease]) {
-        guard let view = node.view else { return }
-        let owners = Dictionary(grouping: held) { view.ledger($0.attempt.ledger)?.primary.name }
-        for (name, held) in owners.sorted(by: { ($0.key?.rawValue ?? "") < ($1.key?.rawValue ?? "") }) {
-            guard let owner = name.flatMap({ node.nodeID(named: $0) }) else { continue }
+        for (name, held) in LedgerRoutes(held, in: node.view, ledger: \.attempt.ledger).byOwner {
+            guard let owner = node.nodeID(named: name) else { continue }
             let request = WorkerLeaseRequest(
                 worker: worker, leaseMilliseconds: UInt32(Limits.workerReconnectGracePeriod.milliseconds), held: held,
                 isDisconnected: true)
@@ -221,8 +255,14 @@ actor WorkerRequests {
 
     /// Caches the worker's leases. Does nothing if the poll is no longer current, or if an owner has sent a
     /// notification that the poll has not acted on yet.
-    func cacheLeases(for poll: Poll, heldLeases held: [WorkerLease], wereJustRenewed: Bool) {
+    func cacheLeases(for poll: Poll, heldLeases: [WorkerLease], granting tasks: [LeasedTask], wereJustRenewed: Bool) {
+        let held = heldLeases + tasks.map(\.lease)
         if !held.isEmpty { waiting.recordActivity(of: poll.worker) }
+        // The owner must learn at once that an at-most-once task has started, or a release would let it start again.
+        guard !tasks.contains(where: { $0.spec.delivery == .atMostOnce }) else {
+            leaseCache.remove(poll.worker)
+            return
+        }
         guard isCurrent(poll), polls[poll.worker]?.needsOwnerContact == false else { return }
         let now = node.now
         // Unless the leases were just renewed, keep the cached renewal time. If the cache entry has expired, the leases

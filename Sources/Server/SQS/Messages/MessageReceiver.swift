@@ -56,18 +56,20 @@ struct MessageReceiver {
             guard let current = SQSQueue(named: queue.sqs.name, in: try call.settings()),
                 current.sqs.generation == queue.sqs.generation
             else {
-                await release(leased)
+                await returnUndelivered(leased)
                 throw .queueDoesNotExist
             }
-            let tasks = await Redrive.removingDeadLetters(from: leased, of: current, service: call.service)
+            let (tasks, unmoved) = await Redrive.removingDeadLetters(from: leased, of: current, service: call.service)
+            await returnUndelivered(unmoved)
             let denial = accessDenial
             if denial != nil || call.request.client.hasLeft {
-                await release(tasks)
+                await returnUndelivered(tasks)
                 if let denial { throw SQSError(denial) }
                 return []
             }
-            if visibility == 0 { await release(tasks) }
-            guard tasks.isEmpty, !leased.isEmpty else { return tasks }
+            // If the release fails, the messages become visible when their leases end.
+            if visibility == 0 { _ = await call.service.workers.reportOutcomes(tasks.map { ($0.lease, .released) }) }
+            guard tasks.isEmpty, !leased.isEmpty, unmoved.isEmpty else { return tasks }
             request.wait = max(.zero, min(request.wait, deadline - call.endpoint.clock()))
         }
         return []
@@ -90,9 +92,9 @@ struct MessageReceiver {
         }
     }
 
-    /// Makes messages visible again. If that fails, they become visible when their leases end.
-    private func release(_ tasks: [LeasedTask]) async {
-        _ = await call.service.workers.reportOutcomes(tasks.map { ($0.lease, .released) })
+    /// Makes messages visible again without counting a receive.
+    private func returnUndelivered(_ tasks: [LeasedTask]) async {
+        await call.service.workers.returnUndeliveredLeases(tasks.map(\.lease), of: request)
     }
 
     // MARK: Response

@@ -10,16 +10,17 @@ import ApusViews
 /// original's ID, and lasts as long as the original can, so the dead-letter queue gets the message exactly once.
 enum Redrive {
     /// Moves the leased messages that have exceeded `maxReceiveCount`, and returns the others. If the dead-letter queue
-    /// no longer exists or has no capacity, all messages are returned.
+    /// no longer exists or has no capacity, all messages are deliverable. Those whose move failed for another reason are
+    /// `unmoved`, and a later receive must try again.
     static func removingDeadLetters(from tasks: [LeasedTask], of queue: SQSQueue, service: any ClusterService) async
-        -> [LeasedTask]
+        -> (deliverable: [LeasedTask], unmoved: [LeasedTask])
     {
         guard tasks.contains(where: { $0.attemptNumber > 1 }), let policy = queue.redrivePolicy,
             let settings = service.settings.lastSeen,
             let target = SQSQueue(named: policy.targetName, in: settings)
-        else { return tasks }
+        else { return (tasks, []) }
         let deadLetters = tasks.filter { $0.attemptNumber > policy.maxReceiveCount }
-        guard !deadLetters.isEmpty else { return tasks }
+        guard !deadLetters.isEmpty else { return (tasks, []) }
         let outcomes = await service.submission.submit(deadLetters.map { copy(of: $0, from: queue, to: target) })
         var (copied, failed): ([WorkerLease], [WorkerLease]) = ([], [])
         for (task, outcome) in zip(deadLetters, outcomes) {
@@ -31,16 +32,19 @@ enum Redrive {
             }
         }
         _ = await service.workers.reportOutcomes(copied.map { ($0, .deleted) })
-        // The visibility timeout may be hours, during which a FIFO message would block its group.
-        if !failed.isEmpty { _ = await service.workers.extendLeases(failed, by: Limits.sqsRetryDelay) }
-        return tasks.filter { !copied.contains($0.lease) && !failed.contains($0.lease) }
+        return (
+            tasks.filter { !copied.contains($0.lease) && !failed.contains($0.lease) }, tasks.filter { failed.contains($0.lease) }
+        )
     }
 
     private static func copy(of task: LeasedTask, from queue: SQSQueue, to target: SQSQueue) -> TaskSpec {
         let id = task.lease.attempt.id
         var content = MessageContent(payload: task.spec.payload)
+        let messageID = content.origin?.messageID ?? id
+        // As at AWS. With the producer's ID, a consumer that sends the message back would be deduplicated.
+        if content.deduplicationID != nil { content.deduplicationID = messageID.description }
         content.origin = MessageContent.Origin(
-            messageID: content.origin?.messageID ?? id, queue: queue.sqs.name,
+            messageID: messageID, queue: queue.sqs.name,
             receiveCount: UInt32(clamping: Int64(content.origin?.receiveCount ?? 0) + Int64(task.attemptNumber) - 1))
         var spec = content.taskSpec(
             in: target, group: target.isFIFO && !task.spec.isFIFOMessage ? nil : task.spec.fairnessKey,
@@ -56,6 +60,6 @@ enum Redrive {
 }
 
 extension Limits {
-    /// How long a message stays invisible if the request that holds it could neither deliver nor release it.
+    /// How long a message stays invisible if the request that holds it for a moment cannot release it.
     static let sqsRetryDelay = Duration.seconds(5)
 }

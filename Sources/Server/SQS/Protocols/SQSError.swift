@@ -57,7 +57,8 @@ extension SQSError {
         switch denial.reason {
         case .invalidKey: self.init("InvalidClientTokenId", status: .forbidden, denial.message)
         case .forbidden: self = .accessDenied(denial.message)
-        case .throttled: self.init("RequestThrottled", denial.message)
+        // The default retry mode of boto3 retries this error only with status 403.
+        case .throttled: self.init("RequestThrottled", status: .forbidden, denial.message)
         case .unavailable: self = .unavailable(denial.message)
         }
     }

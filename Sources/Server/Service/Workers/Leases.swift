@@ -57,7 +57,8 @@ public struct LeasedTask: Sendable, Hashable {
     public var isLastAttempt: Bool
     /// Whether the task was leased beyond the worker's limit, because the worker requested prefetching.
     public var isPrefetched = false
-    /// The number of this attempt, from 1. Unlike the fencing token, it ignores a prefetched lease that was returned.
+    /// The number of this attempt, from 1. Unlike the fencing token, it ignores a prefetched lease that was returned,
+    /// and fixed leases that reached no consumer.
     public var attemptNumber: UInt32
     /// When the task was first leased. Nil unless the lease is fixed.
     public var firstLeasedAt: Timestamp?
@@ -89,8 +90,13 @@ public enum LeaseOutcome: Sendable, Hashable {
     /// The attempt succeeded with this JSON result.
     case completed([UInt8])
     case failed(TaskFailure)
-    /// The worker returns the task, which either never started or may be restarted from the beginning.
+    /// The worker returns the task. The attempt counts as interrupted if the worker has listed the lease, and otherwise
+    /// as unstarted.
     case released
+    /// The attempt never started, or the message was put in no response.
+    case unstarted
+    /// The attempt started and was stopped. The task runs again, unless it is at-most-once.
+    case interrupted
     /// The attempt suspends the task, and a later attempt resumes it.
     indirect case suspended(Suspension)
 }

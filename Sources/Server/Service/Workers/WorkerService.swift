@@ -16,10 +16,19 @@ public protocol WorkerService: Sendable {
         _ outcomes: [(lease: WorkerLease, outcome: LeaseOutcome)], andLease request: LeaseRequest
     ) async -> (verdicts: [LeaseVerdict], tasks: [LeasedTask])
 
+    /// Returns leases that were put in no response, so that they do not count as attempts. If an owner is unreachable,
+    /// the node keeps trying in the background.
+    func returnUndeliveredLeases(_ leases: [WorkerLease], of request: LeaseRequest) async
+
+    /// Records that a worker's connection has closed after a response. The worker loses the leases unless it polls again
+    /// within seconds.
+    func recordDisconnect(after request: LeaseRequest, holding leases: [WorkerLease])
+
     /// Renews leases so that they expire after `leaseDuration` without contact from the worker. The deadline of a fixed
     /// lease moves to `leaseDuration` from now.
     ///
-    /// - Returns: the leases that the worker no longer holds, or nil if an owner is unreachable.
+    /// - Returns: the leases that the worker no longer holds. The change to all others is committed. Nil if that is
+    ///   unknown for any lease, because its owner is unreachable.
     func extendLeases(_ leases: [WorkerLease], by leaseDuration: Duration) async -> [StoppedLease]?
 
     /// Records the progress and the checkpoint of a worker's attempt. Returns once the update is committed.

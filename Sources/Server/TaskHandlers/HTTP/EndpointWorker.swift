@@ -19,8 +19,8 @@ public import Logging
 /// | 408, 425, 429, 5xx or no response | Fails and is retried, honoring `Retry-After` |
 /// | Any other status | Fails permanently |
 ///
-/// After a 202, the worker holds the lease for the receiver until the task times out or this node stops. Such leases do
-/// not count toward `HandlerLimits.concurrentEndpointRequests`.
+/// After a 202, the worker holds the lease for the receiver until the task times out. Such leases do not count toward
+/// `HandlerLimits.concurrentEndpointRequests`. The worker follows the shutdown protocol in Workers.md.
 public actor EndpointWorker {
     private let service: any ClusterService
     private let client: OutboundHTTP
@@ -32,10 +32,15 @@ public actor EndpointWorker {
     private let logger: Logger
     /// The most recently logged reason why no tasks can be delivered. Nil if there is none.
     private var blocker: String?
-    /// The HTTP request in progress for each held lease. The value is nil if the endpoint responded with 202 and will
-    /// report the outcome later.
-    /// Bound: at most one entry per unfinished task in the cluster.
-    private var held: [WorkerLease: Task<Void, Never>?] = [:]
+    private var held: [WorkerLease: Attempt] = [:]  // Bound: at most one entry per unfinished task in the cluster.
+
+    private struct Attempt {
+        /// Posts the task and reports the outcome. Nil if the endpoint responded with 202 and will report the outcome.
+        var work: Task<Void, Never>?
+        let timeout: Duration
+        /// The outcome, once it is known.
+        var outcome: LeaseOutcome?
+    }
 
     public init(at service: any ClusterService, client: OutboundHTTP, secrets: WebhookSecrets?, logger: Logger) {
         self.logger = logger
@@ -54,9 +59,18 @@ public actor EndpointWorker {
         held.keys.filter { $0.holder.name == name }.sorted { $0.description < $1.description }
     }
 
-    /// Leases and delivers tasks until the calling Swift task is cancelled, then waits briefly for outstanding
-    /// responses. A node without webhook secrets leases no tasks, and leaves them to other nodes.
-    public func run() async {
+    private var requestCount: Int { held.values.count { $0.work != nil } }
+
+    /// Leases and delivers tasks until the calling Swift task is cancelled, and then lets the requests in progress finish
+    /// for up to `shutdownTimeout`. The node must remain a cluster member until this function returns. A node without
+    /// webhook secrets leases no tasks, and leaves them to other nodes.
+    public func run(shutdownTimeout: Duration) async {
+        await deliverTasks()
+        // The current Swift task is cancelled, so a request or sleep in it would return immediately.
+        await Task { await drain(until: .now + shutdownTimeout) }.value
+    }
+
+    private func deliverTasks() async {
         while !Task.isCancelled {
             let types = (service.settings.lastSeen?.types ?? []).filter { $0.endpoint != nil }.map(\.name)
             guard let secrets, !types.isEmpty || !held.isEmpty else {
@@ -73,42 +87,63 @@ public actor EndpointWorker {
             if leases(ofWorker: name).count + HandlerLimits.concurrentEndpointRequests > Limits.leasesPerWorker {
                 name = Self.makeWorkerName(at: service)
             }
-            for former in Set(held.keys.map(\.holder.name)).subtracting([name]).sorted() {
-                await tryLeaseAndStartTasks(
-                    LeaseRequest(worker: former, taskTypes: [], limit: 0, heldLeases: leases(ofWorker: former)),
-                    signingWith: secrets)
-            }
+            await renewLeases(except: name)
             let ours = leases(ofWorker: name)
-            let freeSlots = HandlerLimits.concurrentEndpointRequests - held.values.count { $0 != nil }
+            let freeSlots = HandlerLimits.concurrentEndpointRequests - requestCount
             // Keep the long poll short, because the set of task types with endpoints can change.
             let request = LeaseRequest(
                 worker: name, taskTypes: types, limit: types.isEmpty ? 0 : ours.count + max(0, freeSlots),
                 wait: HandlerLimits.endpointInterval, heldLeases: ours)
-            if await !tryLeaseAndStartTasks(request, signingWith: secrets) {
+            guard let tasks = await send(request) else {
+                // A draining node grants no tasks, but relays renewals.
+                await renewLeases()
                 await Task.sleepUntilElapsedOrCancelled(for: HandlerLimits.endpointInterval)
+                continue
+            }
+            guard !Task.isCancelled else {
+                return await service.workers.returnUndeliveredLeases(tasks.map(\.lease), of: request)
+            }
+            for task in tasks {
+                held[task.lease] = Attempt(
+                    work: Task { await runTask(task, signingWith: secrets) }, timeout: .milliseconds(task.spec.timeout))
             }
         }
-        await awaitOrReleaseOutstandingRequests()
     }
 
-    /// Sends a lease request and starts the leased tasks. Returns false if the node cannot currently lease tasks.
-    @discardableResult private func tryLeaseAndStartTasks(_ request: LeaseRequest, signingWith secrets: WebhookSecrets)
-        async -> Bool
-    {
+    private func renewLeases(except polling: NodeName? = nil) async {
+        for worker in Set(held.keys.map(\.holder.name)).sorted() where worker != polling {
+            _ = await send(LeaseRequest(worker: worker, taskTypes: [], limit: 0, heldLeases: leases(ofWorker: worker)))
+        }
+    }
+
+    /// Sends a lease request, stops the attempts that the response names, and returns the new tasks. Returns nil if the
+    /// node cannot serve the request now.
+    private func send(_ request: LeaseRequest) async -> [LeasedTask]? {
         var request = request
         request.isForEndpoints = true
-        switch await service.workers.leaseTasks(request) {
+        // Cancelling the request would count as a disconnect, so it runs in its own Swift task.
+        switch await Task(operation: { [service, request] in await service.workers.leaseTasks(request) }).value {
         case .tasks(let tasks, let stopped):
-            logDeliveryProblemIfChanged(nil)
-            for stopped in stopped { held.removeValue(forKey: stopped.lease)??.cancel() }
-            for task in tasks { held[task.lease] = .some(Task { await runTask(task, signingWith: secrets) }) }
-            return true
+            if request.limit > 0 { logDeliveryProblemIfChanged(nil) }
+            await interrupt(stopped.map(\.lease))
+            return tasks
         case .tooManyTypes:
             logDeliveryProblemIfChanged(
                 "the limit on task types has been reached; delete unused ones with DELETE /api/task-types/TYPE")
-        case .unavailable(let reason): logDeliveryProblemIfChanged(reason)
+        case .unavailable(let reason): if request.limit > 0 { logDeliveryProblemIfChanged(reason) }
         }
-        return false
+        return nil
+    }
+
+    /// Ends attempts, and tries once to report them. An attempt that has already finished keeps its outcome.
+    private func interrupt(_ leases: [WorkerLease]) async {
+        var outcomes: [(lease: WorkerLease, outcome: LeaseOutcome)] = []
+        for lease in leases {
+            guard let attempt = held.removeValue(forKey: lease) else { continue }
+            attempt.work?.cancel()
+            outcomes.append((lease, attempt.outcome ?? .interrupted))
+        }
+        _ = await service.workers.reportOutcomes(outcomes)
     }
 
     /// Logs why no tasks can be delivered, unless the same reason was logged last. Nil clears the reason without
@@ -119,23 +154,28 @@ public actor EndpointWorker {
         logger.warning("this node cannot deliver tasks to HTTP endpoints", metadata: ["reason": "\(blocker)"])
     }
 
-    private func awaitOrReleaseOutstandingRequests() async {
-        let deadline = ContinuousClock.now + HandlerLimits.endpointShutdownTimeout
-        while held.contains(where: { $0.value != nil }), .now < deadline {
-            // Sleep in a new Swift task. The current Swift task is already cancelled, so a sleep in it would return
-            // immediately.
-            _ = await Task { await Task.sleepUntilElapsedOrCancelled(for: .milliseconds(20)) }.value
+    private func drain(until deadline: ContinuousClock.Instant) async {
+        var renewedAt = ContinuousClock.now
+        while requestCount > 0, .now < deadline {
+            await Task.sleepUntilElapsedOrCancelled(for: .milliseconds(20))
+            guard .now - renewedAt >= HandlerLimits.endpointInterval else { continue }
+            await renewLeases()
+            renewedAt = .now
         }
-        let unfinished = held.filter { $0.value != nil }
-        for (_, post) in unfinished { post?.cancel() }
-        _ = await service.workers.reportOutcomes(unfinished.keys.map { ($0, .released) })
+        await interrupt(held.filter { $0.value.work != nil }.map(\.key))
+        // Nothing will renew the leases that endpoints have accepted with 202, so they must last until their timeouts.
+        guard let timeout = held.values.map(\.timeout).max() else { return }
+        for worker in Set(held.keys.map(\.holder.name)) {
+            guard await service.workers.extendLeases(leases(ofWorker: worker), by: timeout) == nil else { continue }
+            return logger.warning("tasks that endpoints have accepted may be posted again, because their owner is unreachable")
+        }
     }
 
     private func runTask(_ task: LeasedTask, signingWith secrets: WebhookSecrets) async {
         let outcome: LeaseOutcome
         do {
             guard let result = try await postToEndpoint(task, signingWith: secrets) else {
-                if held[task.lease] != nil { held[task.lease] = .some(nil) }
+                held[task.lease]?.work = nil
                 return
             }
             outcome = .completed(result)
@@ -145,10 +185,12 @@ public actor EndpointWorker {
                     type: error.type, message: error.message.truncatedPrefix(maxBytes: Limits.errorBytes),
                     isRetryable: error.isRetryable,
                     retryAfter: error.retryAfter.map { UInt32(clamping: $0.milliseconds) }))
+        } catch is EndpointRemoved {
+            outcome = .unstarted
         } catch {
-            // The attempt was cancelled, so release the lease.
-            outcome = .released
+            outcome = .interrupted
         }
+        held[task.lease]?.outcome = outcome
         while held[task.lease] != nil {
             if case .settled? = await service.workers.reportOutcomes([(task.lease, outcome)]).first { break }
             guard await Task.sleepUntilElapsedOrCancelled(for: HandlerLimits.endpointInterval) else { break }
@@ -164,7 +206,7 @@ public actor EndpointWorker {
             // Dropped: a URL parsing error, because an invalid endpoint counts as missing and the lease is released.
             let address = try? WebAddress(text)
         else {
-            throw CancellationError()
+            throw EndpointRemoved()
         }
         let seconds = RetryAfter.now.milliseconds / 1000
         var headers: HTTPFields = [
@@ -201,3 +243,6 @@ public actor EndpointWorker {
         }
     }
 }
+
+/// The task's type lost its endpoint after the task was leased.
+private struct EndpointRemoved: Error {}

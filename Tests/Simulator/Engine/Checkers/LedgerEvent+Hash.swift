@@ -44,7 +44,7 @@ extension LedgerEvent {
         case .rescheduled(_, let token, _, _, _):
             mix(6)
             mix(token)
-        case .interrupted(_, let token, let isBlamed, _):
+        case .interrupted(_, let token, let isBlamed, _, _):
             mix(isBlamed ? 7 : 8)
             mix(token)
         case .keysBound(let bindings):

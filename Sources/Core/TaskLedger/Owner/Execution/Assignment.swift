@@ -24,6 +24,8 @@ public struct Assignment: Hashable, Sendable {
     public var wasReturnedUnstarted = false
     /// When the task was first leased in this run, as far as its history reaches. Nil unless the lease is fixed.
     public var firstLeasedAt: Timestamp?
+    /// The number of earlier leases in this run that reached no consumer. Zero unless the lease is fixed.
+    public var undeliveredLeases: UInt32 = 0
 
     public init(
         ledger: LedgerID, id: TaskID, token: FencingToken, spec: TaskSpec, isIsolated: Bool,

@@ -18,6 +18,9 @@ public enum AttemptOutcome: Hashable, Sendable {
 public struct AttemptReport: Hashable, Sendable {
     public var attempt: AttemptID
     public var outcome: AttemptOutcome
+    /// For a lease that a worker releases, whether the attempt is known not to have started. A node needs no such flag,
+    /// because it releases only unstarted attempts.
+    public var isUnstarted = false
 
     public init(attempt: AttemptID, outcome: AttemptOutcome) {
         self.attempt = attempt
@@ -137,9 +140,9 @@ extension TaskOwner {
                 record, lease: lease, suspension: suspension, by: executor.name, inLedgerAt: index, at: now,
                 timestamp: timestamp)
             scheduler.recordAttemptResult(ofTaskType: type, hasFailed: false, at: now)
-        case .released where !record.isCancelRequested:
-            self.appendEvent(.interrupted(record.id, lease.token, isBlamed: false, at: timestamp), inLedgerAt: index)
-        case .stopped, .released:
+        case .released:
+            revokeUnstartedLease(of: record, lease: lease, inLedgerAt: index, timestamp: timestamp)
+        case .stopped:
             // A former owner may have stopped this attempt after it had started. Record an interruption, so that an
             // at-most-once task does not start again.
             interruptAttempt(
@@ -215,7 +218,7 @@ extension TaskOwner {
             let failure = TaskFailure(
                 type: "interrupted",
                 message:
-                    "\(lease.holder.name) was lost while it held this at-most-once task, so the task is not retried",
+                    "\(lease.holder.name) stopped or was lost while it held this at-most-once task, so the task is not retried",
                 isRetryable: false)
             self.appendEvent(
                 .failed(record.id, lease.token, failure, by: nil, at: timestamp), inLedgerAt: index,

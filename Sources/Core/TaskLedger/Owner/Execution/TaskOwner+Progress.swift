@@ -15,7 +15,7 @@ extension TaskOwner {
         _ update: AttemptUpdate, from holder: NodeID, at now: Instant, timestamp: Timestamp
     ) -> AttemptUpdate.Response? {
         let attempt = update.attempt
-        guard !isPaused, let index = ledgerIndex(of: attempt.ledger) else { return nil }
+        guard !isPaused, let index = ledgerIndex(knowing: attempt) else { return nil }
         recoverTaskIfNotYetScanned(attempt.id, inLedgerAt: index)
         let record = ledgers[index].primary.state[attempt.id]
         guard let record, let lease = record.lease, lease.token == attempt.token, lease.holder == holder else {

@@ -8,6 +8,8 @@ public import ApusPrimitives
 /// | The lease ends because | Result |
 /// | --- | --- |
 /// | the worker reports an outcome | the same as for a node (see `TaskOwner+Outcomes.swift`) |
+/// | the worker releases it | the attempt is interrupted if the worker had listed it, unless the report says that it never started |
+/// | the grant does not reach the worker's node | that node revokes it, and it is no attempt |
 /// | the worker sends nothing for the lease duration | the attempt is interrupted |
 /// | the attempt exceeds its timeout | the attempt fails, as on a node |
 /// | the worker lists all its leases without this one | the attempt is interrupted if the worker had listed it before; otherwise it never started |
@@ -50,6 +52,7 @@ extension TaskOwner {
             if leaseRequest.isFixed {
                 lease.deadline = now + .milliseconds(Int64(leaseRequest.leaseMilliseconds))
                 assignment.firstLeasedAt = record.firstLeasedAt ?? timestamp
+                assignment.undeliveredLeases = record.unstartedLeases
                 meters.recordAttemptStart(of: record, attemptNumber: record.attempts + 1, at: now)
             }
             self.appendEvent(.leased(record.id, lease), inLedgerAt: index)
@@ -152,27 +155,6 @@ extension TaskOwner {
         ledgers[index].primary.whenCommitted(.accepted(request: requestID))
     }
 
-    /// Revokes leases that never reached their worker and never will.
-    public mutating func revokeUndeliveredLeases(_ attempts: [AttemptID], timestamp: Timestamp) {
-        for attempt in attempts {
-            guard let index = ledgerIndex(of: attempt.ledger), let record = ledgers[index].primary.state[attempt.id],
-                let lease = record.lease, lease.token == attempt.token
-            else { continue }
-            stopTrackingLease(of: attempt.id, inLedgerAt: index)
-            revokeUnstartedLease(of: record, lease: lease, inLedgerAt: index, timestamp: timestamp)
-        }
-    }
-
-    private mutating func revokeUnstartedLease(
-        of record: TaskRecord, lease: Lease, inLedgerAt index: Int, timestamp: Timestamp
-    ) {
-        guard !record.isCancelRequested else {
-            return interruptAttempt(
-                of: record, lease: lease, countsAgainstTask: false, inLedgerAt: index, timestamp: timestamp)
-        }
-        self.appendEvent(.interrupted(record.id, lease.token, isBlamed: false, at: timestamp), inLedgerAt: index)
-    }
-
     // MARK: Tracking leases
 
     mutating func trackWorkerLease(
@@ -218,7 +200,7 @@ extension TaskOwner {
         var stopped: [StoppedLease] = []
         for lease in leaseRequest.held {
             let attempt = lease.attempt
-            guard let index = ledgerIndex(of: attempt.ledger) else { continue }
+            guard let index = ledgerIndex(knowing: attempt) else { continue }
             recoverTaskIfNotYetScanned(attempt.id, inLedgerAt: index)
             let record = ledgers[index].primary.state[attempt.id]
             guard let record, let current = record.lease, current.token == attempt.token, current.holder == lease.holder
@@ -235,14 +217,20 @@ extension TaskOwner {
                 continue
             }
             let duration = Duration.milliseconds(Int64(leaseRequest.leaseMilliseconds))
-            if leaseRequest.isDisconnected {
+            guard !leaseRequest.isDisconnected else {
                 leases.workers.shortenLease(of: attempt.id, to: duration, at: now, contactNode: contactNode)
-            } else {
-                leases.workers.renewLease(of: attempt.id, for: duration, at: now, contactNode: contactNode)
+                updateLeaseTimer(for: attempt)
+                // The list includes the leases of the worker's last response. Presume that they have started, because
+                // one may have crashed the worker, unless a wrong guess would break a promise.
+                if record.spec.delivery == .atLeastOnce, leases.workers[attempt.id]?.isPrefetched != true {
+                    recordAttemptsStarted([attempt], at: now, timestamp: timestamp)
+                }
+                continue
             }
+            leases.workers.renewLease(of: attempt.id, for: duration, at: now, contactNode: contactNode)
             updateLeaseTimer(for: attempt)
             recordAttemptsStarted([attempt], at: now, timestamp: timestamp)
-            if !leaseRequest.isDisconnected, leaseRequest.leaseMilliseconds != current.workerLeaseMilliseconds {
+            if leaseRequest.leaseMilliseconds != current.workerLeaseMilliseconds {
                 let start = record.startedAt ?? timestamp
                 self.appendEvent(
                     .started(
@@ -255,6 +243,15 @@ extension TaskOwner {
         }
         if leaseRequest.listsAllLeases { revokeLeasesNotListed(in: leaseRequest, timestamp: timestamp) }
         return stopped
+    }
+
+    /// Returns whether this node can tell if these leases are valid.
+    public func knowsLeases(_ held: [WorkerLease]) -> Bool { held.allSatisfy { ledgerIndex(knowing: $0.attempt) != nil } }
+
+    /// Returns the index of the attempt's ledger, or nil if this node does not own the ledger. Also nil for an attempt of
+    /// a later term, which a successor has granted: this node would report that valid lease as lost.
+    func ledgerIndex(knowing attempt: AttemptID) -> Int? {
+        ledgerIndex(of: attempt.ledger).flatMap { attempt.token.term <= ledgers[$0].primary.term ? $0 : nil }
     }
 
     /// Returns the ledgers that have an uncommitted change to the duration of one of these leases. A failover of such a
@@ -370,6 +367,7 @@ extension TaskOwner {
         _ report: AttemptReport, fromWorker holder: NodeID, requestID: UInt64, at now: Instant, timestamp: Timestamp,
         into effects: inout [OwnerEffect]
     ) -> Bool {
+        var report = report
         let attempt = report.attempt
         guard let index = ledgerIndex(of: attempt.ledger) else { return false }
         recoverTaskIfNotYetScanned(attempt.id, inLedgerAt: index)
@@ -387,6 +385,10 @@ extension TaskOwner {
                     recordAttemptsStarted([attempt], at: now, timestamp: lease.at)
                 } else if !lease.isStarted, leases.workers[attempt.id]?.isPrefetched == true {
                     leases.workers.returnedPrefetches[attempt.id] = attempt.ledger
+                } else if lease.isStarted, !report.isUnstarted {
+                    // Workers also release attempts that they have interrupted, and an at-most-once task must not start
+                    // again.
+                    report.outcome = .stopped
                 }
                 stopTrackingLease(of: attempt.id, inLedgerAt: index)
             } else if record.spec.isFIFOMessage, !record.status.isFinal {
