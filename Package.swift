@@ -179,7 +179,7 @@ let package = Package(
             "Server/SQS",
             [
                 "ApusPrimitives", "ApusDigests", "ApusTaskLedger", "ApusViews", "ApusEventLoop", "ApusWebServer",
-                "ApusService", httpTypes, logging,
+                "ApusService", "ApusTaskExecution", httpTypes, logging,
             ], settings: singleObject),
         target(
             "Server/Traces", ["ApusPrimitives", "ApusTaskLedger", "ApusWebClient", "ApusAPIModel", httpTypes, logging]),

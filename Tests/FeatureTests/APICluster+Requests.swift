@@ -89,6 +89,26 @@ extension APICluster {
         try #require(response.status == 200, "\(response.text)")
     }
 
+    /// Creates a queue that moves a message to `deadLetters` after one receive.
+    func createQueue(_ name: String, deadLetters: String) throws {
+        try createQueue(name, ["RedrivePolicy": #"{"deadLetterTargetArn": "arn:aws:sqs:r:0:\#(deadLetters)", "maxReceiveCount": 1}"#])
+    }
+
+    /// Receives without deleting, until all messages are in the dead-letter queue.
+    func failAllMessages(of queue: String) throws {
+        while try !receive(from: queue, visibility: 0).isEmpty {}
+    }
+
+    /// Receives and deletes messages until none is visible.
+    func takeAllMessages(of queue: String) throws -> [ReceivedMessage] {
+        var all: [ReceivedMessage] = []
+        while case let messages = try receive(from: queue), !messages.isEmpty {
+            for message in messages { try delete(message, from: queue) }
+            all += messages
+        }
+        return all
+    }
+
     /// Sends a message, and returns its ID. In a FIFO queue, the body is also the deduplication ID.
     @discardableResult
     func send(_ body: String, to queue: String, group: String? = nil, at node: Int? = nil) throws -> String {

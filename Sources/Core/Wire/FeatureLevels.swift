@@ -10,7 +10,7 @@ import ApusViews
 /// during an upgrade from 1.1.
 extension Limits {
     /// The highest feature level that this release supports.
-    public static let featureLevel = sqsFeatureLevel
+    public static let featureLevel = taskFilesFeatureLevel
     public static let appsFeatureLevel: UInt64 = 1
     public static let tokensFeatureLevel: UInt64 = 2
     /// The feature level that adds the requests for the metrics history, error groups and workflow steps.
@@ -24,4 +24,7 @@ extension Limits {
     /// The feature level that adds two things: the request that lists stalled ordering keys, and task filters by finish
     /// time. Nodes advertise this level to peers, but a view never requires it.
     public static let alertsFeatureLevel: UInt64 = 6
+    /// The feature level that adds files that belong to a task. Nodes of this level also keep results for dependent tasks,
+    /// count messages and guard the last admin token, none of which raises the cluster's level.
+    public static let taskFilesFeatureLevel: UInt64 = 8
 }

@@ -123,6 +123,12 @@ public enum MessageTag: UInt16, Sendable, CaseIterable {
     case retried = 80
     /// Any node to an owner: lists the ordering keys whose first task has blocked the others for a long time.
     case stalledKeys = 87
+    /// Any node to all: keeps the results that the sender's tasks still have to fetch.
+    case keepResults = 88
+    /// Any node to the owner: creates a file that belongs to a running task.
+    case createTaskFile = 89
+    /// Any node to all: counts the messages of an SQS queue.
+    case countMessages = 90
 
     // Messages without a response.
 

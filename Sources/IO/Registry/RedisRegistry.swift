@@ -200,6 +200,13 @@ public final class RedisRegistry: Registry, @unchecked Sendable {
         }
     }
 
+    public func keepResult(_ id: TaskID, forAtLeast ttl: Duration, _ completion: @escaping RegistryCompletion<Void>) {
+        let keys = [prefix + "result:\(id)", prefix + "token:\(id)"]
+        client.run(.postponeExpiry, keys: keys, arguments: [Self.clampedMillisecondsArgument(ttl)]) { reply in
+            completion(reply.flatMap { Self.integer(fromReply: $0) }.map { _ in })
+        }
+    }
+
     public func readResult(_ id: TaskID, _ completion: @escaping RegistryCompletion<[UInt8]?>) {
         client.send(["GET", .text(prefix + "result:\(id)")]) { result in
             completion(

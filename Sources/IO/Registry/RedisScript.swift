@@ -6,6 +6,8 @@ enum RedisScript: CaseIterable, Sendable {
     case writeResult
     /// Deletes a key if it holds the given value. KEYS: key. ARGV: value. Returns the number of deleted keys.
     case deleteIfEqual
+    /// Raises the TTL of existing keys to a minimum. ARGV: TTL in milliseconds. Returns 0.
+    case postponeExpiry
 
     var source: String {
         switch self {
@@ -19,6 +21,13 @@ enum RedisScript: CaseIterable, Sendable {
             redis.call('SET', KEYS[1], ARGV[2], 'PX', ARGV[3])
             redis.call('SET', KEYS[2], ARGV[1], 'PX', ARGV[3])
             return 1
+            """
+        case .postponeExpiry:
+            """
+            for _, key in ipairs(KEYS) do
+              if redis.call('PTTL', key) < tonumber(ARGV[1]) then redis.call('PEXPIRE', key, ARGV[1]) end
+            end
+            return 0
             """
         case .deleteIfEqual:
             """

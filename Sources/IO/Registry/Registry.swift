@@ -61,6 +61,9 @@ public protocol Registry: AnyObject, Sendable {
     /// Stores a task's outcome until its TTL expires, unless an outcome with a greater fencing token is already stored.
     func writeResult(_ result: StoredResult, _ completion: @escaping RegistryCompletion<WriteOutcome>)
 
+    /// Postpones the expiry of a stored outcome, if it would expire sooner.
+    func keepResult(_ id: TaskID, forAtLeast ttl: Duration, _ completion: @escaping RegistryCompletion<Void>)
+
     /// Returns a task's stored document, or nil if it does not exist or has expired.
     func readResult(_ id: TaskID, _ completion: @escaping RegistryCompletion<[UInt8]?>)
 }

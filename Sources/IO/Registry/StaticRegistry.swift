@@ -48,6 +48,10 @@ public final class StaticRegistry: Registry, @unchecked Sendable {
         failUnsupported(completion)
     }
 
+    public func keepResult(_ id: TaskID, forAtLeast ttl: Duration, _ completion: @escaping RegistryCompletion<Void>) {
+        failUnsupported(completion)
+    }
+
     public func readResult(_ id: TaskID, _ completion: @escaping RegistryCompletion<[UInt8]?>) {
         failUnsupported(completion)
     }

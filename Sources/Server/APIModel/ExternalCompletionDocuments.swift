@@ -54,10 +54,13 @@ public struct FileDocument: ResponseDocument {
     @Field("bytes") public var bytes: Int
     @Field("content_type") public var contentType: String
     @Field("expires_at") public var expiresAt: Timestamp
+    /// The task that the file belongs to. Such a file is kept as long as the task, regardless of `expiresAt`.
+    @Field("task") public var task: TaskID?
 
     public init() {}
 
-    public init(id: TaskID, _ file: StoredFile, expiresAt: Timestamp) {
+    public init(id: TaskID, _ file: StoredFile, expiresAt: Timestamp, task: TaskID? = nil) {
+        self.task = task
         self.id = id
         bytes = file.bytes.count
         contentType = file.contentType

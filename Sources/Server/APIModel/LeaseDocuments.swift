@@ -229,6 +229,7 @@ extension Schemas {
                                 boolean,
                                 "True if the full list of dependencies must be fetched from /api/tasks/{id}/parents."),
                             "last_attempt": described(boolean, "True if a failure of this attempt is not retried."),
+                            "delivery": described(string, "The delivery guarantee: `at_least_once` or `at_most_once`."),
                         ], optional: ["awaited", "paged_parents"]),
                 ], optional: ["prefetched"])),
         "stop": described(

@@ -39,10 +39,13 @@ struct Action {
         case "SetQueueAttributes": self.init(.admin, QueueChanges.setQueueAttributes)
         case "TagQueue": self.init(.admin, QueueChanges.tagQueue)
         case "UntagQueue": self.init(.admin, QueueChanges.untagQueue)
+        case "StartMessageMoveTask": self.init(.admin, MoveActions.start)
+        case "CancelMessageMoveTask": self.init(.admin, MoveActions.cancel)
+        case "ListMessageMoveTasks":
+            self.init(.admin, MoveActions.list)
+            isAudited = false
         case "AddPermission", "RemovePermission":
             throw .unsupported("Apus has no IAM policies; restrict an access key with `apus tokens create NAME --aws`.")
-        case "StartMessageMoveTask", "CancelMessageMoveTask", "ListMessageMoveTasks":
-            throw .unsupported("Apus has no message move tasks; receive the messages and send them again.")
         default: throw SQSError("InvalidAction", "The action \(quoted(name)) is not valid for this endpoint.")
         }
     }

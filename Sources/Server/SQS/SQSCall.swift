@@ -1,5 +1,6 @@
 import ApusPrimitives
 import ApusService
+import ApusTaskLedger
 import ApusViews
 import ApusWebServer
 
@@ -32,9 +33,8 @@ struct SQSCall: Sendable {
         do { try endpoint.authority.authorize(token, anyOf: scopes) } catch { throw SQSError(error) }
     }
 
-    func mayAccess(queue name: String) -> Bool {
-        token.map { $0.allowsAccess(toQueue: name) && $0.allowsAccess(toTaskType: SQSQueueSettings.typePrefix + name) }
-            ?? true
+    func mayAccess(queueNamed name: String, storedAs queue: String) -> Bool {
+        token.map { TokenAccess($0, in: nil).allowsAccess(toSQSQueue: name, storedAs: queue) } ?? true
     }
 
     func settings() throws(SQSError) -> ClusterSettings {
@@ -48,7 +48,7 @@ struct SQSCall: Sendable {
     func permittedQueueName() throws(SQSError) -> (sqs: String, apus: String) {
         guard let name = queueName else { throw .missingParameter("QueueUrl") }
         let apusName = SQSQueue.apusName(for: name)
-        guard mayAccess(queue: apusName) else {
+        guard mayAccess(queueNamed: name, storedAs: apusName) else {
             throw .accessDenied("access key \(token?.name ?? "") is not allowed to use queue \(quoted(apusName))")
         }
         return (name, apusName)
@@ -68,6 +68,13 @@ struct SQSCall: Sendable {
         guard service.security.hasLatestSettings else {
             throw .unavailable("\(service.nodeName) cannot reach a quorum; try another node")
         }
+    }
+
+    func messageCounts(of queue: SQSQueue) async throws(SQSError) -> MessageCounts {
+        guard let counts = await service.monitoring.messageCounts(ofQueue: queue.settings.name) else {
+            throw .unavailable("the messages cannot be counted, because a node that stores some is unreachable; try again")
+        }
+        return counts
     }
 
     func url(of queue: SQSQueue) -> SQSValue {

@@ -101,6 +101,7 @@ final class FakeService: ClusterService, SubmissionService, TaskService, DeadLet
 
     let nodeName = Samples.node(1)
     let names = ["a", "echo", "email", "t"]
+    func workflow(acceptedWith idempotency: TaskSpec.Idempotency?) async -> TaskID? { nil }
     func keyAdvice(after specs: [TaskSpec]) async -> KeyAdvice? { nil }
 
     var signsCallbacks: Bool { update { $0.signsCallbacks } }
@@ -110,6 +111,7 @@ final class FakeService: ClusterService, SubmissionService, TaskService, DeadLet
 
     var submitted: [TaskSpec] { update { $0.submitted } }
 
+    func messageCounts(ofQueue queue: String) async -> MessageCounts? { nil }
     func liveStats() async -> ClusterLiveStats { update { $0.liveStats } }
     func metricsHistory(matching query: HistoryQuery) async -> HistoryReport { update { $0.historyReport } }
     func archivedTasks(matching query: ArchiveQuery) async -> ArchiveReport {
@@ -161,6 +163,8 @@ final class FakeService: ClusterService, SubmissionService, TaskService, DeadLet
     }
 
     func recordDisconnect(after request: LeaseRequest, holding leases: [WorkerLease]) {}
+
+    func createFile(_ spec: TaskSpec, for lease: WorkerLease) async -> TaskFileOutcome { .unsupported }
 
     func extendLeases(_ leases: [WorkerLease], by leaseDuration: Duration) async -> [StoppedLease]? {
         update { state in

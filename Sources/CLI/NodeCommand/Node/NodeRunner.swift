@@ -77,6 +77,7 @@ struct NodeRunner {
         let outbound = try OutboundHTTP(policy: settings.outbound)
         let backups = BackupHandler(directory: settings.backups, client: outbound, secrets: settings.secrets)
         let nested = NestedWorkflowHandler()
+        let moves = MessageMoveHandler()
         let node: Node
         do {
             node = try Node(
@@ -84,7 +85,7 @@ struct NodeRunner {
                 registry: settings.redis.value,
                 handlers: Self.builtinHandlers(
                     settings: settings, httpClient: outbound, subprocess: NodeCommand.attemptProgram) + [
-                        nested, backups,
+                        nested, backups, moves,
                     ],
                 lock: lock,
                 logger: logger)
@@ -95,6 +96,7 @@ struct NodeRunner {
                 ? CommandFailure("cannot start the node: \(error)", code: 78) : error
         }
         backups.connect(to: node.service)
+        moves.connect(to: node.service, scheduler: node.scheduler)
         // Create the outbox with owner-only access, so that emails stay private even if others can read the work
         // directory. If this fails, the `email` handler reports the error later.
         if settings.mailServer.value == nil { mkdir(configuration.workDirectory + "/outbox", 0o700) }

@@ -5,9 +5,10 @@ public import ApusPrimitives
 /// A workflow can exceed the maximum message size, so it is exported as a header, its steps and a trailer.
 public enum BackupEntry: Hashable, Sendable {
     case key(KeyBinding)
-    /// A task that belongs to no workflow, or whose workflow was evicted.
+    /// A task that belongs to no workflow, or whose workflow was evicted. Also a file of such a task.
     case task(TaskRecord)
     case workflowHeader(TaskRecord)
+    /// A task of a workflow, or a file of such a task.
     case step(TaskRecord)
     /// Ends a workflow in the backup file, with the workflow's record as it was after the last step was exported. The
     /// record is nil if the workflow finished and was evicted during the export.
@@ -24,9 +25,9 @@ public enum BackupEntry: Hashable, Sendable {
     public var position: BackupPosition {
         switch self {
         case .key(let binding): .key(binding.name.shard, binding.name)
-        case .task(let record): .afterTask(record.id)
+        case .task(let record): record.spec.owningTask.map { .task($0.id, step: record.id) } ?? .afterTask(record.id)
         case .workflowHeader(let record): .task(record.id, step: TaskID(high: 0, low: 0))
-        case .step(let record): .task(record.spec.workflow?.workflow ?? record.id, step: record.id)
+        case .step(let record): .task(record.spec.workflow?.workflow ?? record.spec.owningTask?.workflow ?? record.id, step: record.id)
         case .workflowTrailer(let id, _): .afterTask(id)
         }
     }
@@ -52,7 +53,8 @@ public enum BackupEntry: Hashable, Sendable {
 /// shard, and then the tasks, ordered by ID.
 ///
 /// A key is therefore exported before its task, unless that task was evicted. Task IDs increase with time, so a task is
-/// exported after the tasks that it depends on. A workflow's steps are sorted by the workflow's ID.
+/// exported after the tasks that it depends on. A workflow's steps are sorted by the workflow's ID, and a task's files by the
+/// ID of the task or its workflow.
 public enum BackupPosition: Hashable, Sendable {
     /// The position of an idempotency key within its shard. A nil name is the position before the shard's first key.
     case key(KeyShard, KeyName?)
@@ -66,7 +68,8 @@ public enum BackupPosition: Hashable, Sendable {
     /// The ID of the task or workflow at this position, or nil at a key.
     public var id: TaskID? { if case .task(let id, _) = self { id } else { nil } }
 
-    /// The workflow whose export has started but not finished at this position, or nil if there is none.
+    /// The workflow, or the task with files, whose export has started but not finished at this position. Nil if there is
+    /// none.
     public var incompleteWorkflow: TaskID? { id.flatMap { self == .afterTask($0) ? nil : $0 } }
 
     /// Returns whether this position comes before `other`. Two key positions in the same shard count as unordered,

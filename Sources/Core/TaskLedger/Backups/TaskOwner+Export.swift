@@ -51,6 +51,7 @@ public struct ExportPart: Hashable, Sendable {
 /// - The first page fixes the last task ID of the backup.
 /// - A key precedes its task, and a task precedes the tasks that depend on it.
 /// - A workflow is written as a header, its steps (including those added during the backup) and a trailer.
+/// - A task's files (including those added during the backup) directly precede the task, or are among its workflow's steps.
 extension TaskOwner {
     /// Returns one ledger's part of a backup page.
     ///
@@ -109,23 +110,47 @@ private struct ExportPartBuilder {
 
     mutating func addTasks(of ledger: OwnedLedger) {
         if case .task(let id, let step) = request.after, request.after.incompleteWorkflow != nil,
-            let root = ledger.primary.state[id], root.spec.isWorkflow
+            let record = ledger.primary.state[id]
         {
-            guard addStepsWhileTheyFit(ofWorkflow: root, after: step, in: ledger) else { return }
+            guard
+                record.spec.isWorkflow
+                    ? addStepsWhileTheyFit(ofWorkflow: record, after: step, in: ledger)
+                    : addTaskWhileItFits(record, withFilesAfter: step, in: ledger)
+            else { return }
         }
         var last = request.after.id
-        while let record = ledger.primary.state.tasks.firstRecord(after: last) {
+        while var record = ledger.primary.state.tasks.firstRecord(after: last) {
             last = record.id
             if record.spec.isWorkflow {
                 guard addEntryIfItFits(.workflowHeader(record)),
                     addStepsWhileTheyFit(ofWorkflow: record, after: nil, in: ledger)
                 else { return }
-            } else if let root = record.spec.workflow?.workflow, ledger.primary.state.contains(root) {
+            } else if isExportedElsewhere(record, in: ledger) {
                 guard addEntryIfItFits(nil, at: .afterTask(record.id)) else { return }
             } else {
-                guard addEntryIfItFits(.task(exportedRecord(record))) else { return }
+                // A file that is incomplete, or separated from its task, becomes an ordinary file.
+                if record.spec.isExternalWait { record.spec.owningTask = nil }
+                guard addTaskWhileItFits(record, withFilesAfter: nil, in: ledger) else { return }
             }
         }
+    }
+
+    /// Returns whether the record is exported with its workflow, or is a file that shares the fate of its task.
+    private func isExportedElsewhere(_ record: TaskRecord, in ledger: OwnedLedger) -> Bool {
+        let state = ledger.primary.state
+        if let root = record.spec.workflow?.workflow { return state.contains(root) }
+        guard record.isStoredValue, let owner = record.spec.owningTask?.id else { return false }
+        return state.contains(owner) || state.evictions.contains(owner)
+    }
+
+    /// Adds a task's files and then the task. Returns false if they do not all fit.
+    private mutating func addTaskWhileItFits(_ task: TaskRecord, withFilesAfter file: TaskID?, in ledger: OwnedLedger) -> Bool {
+        var last = file
+        while let files = ledger.taskFiles[task.id], let id = files.position(after: last).map({ files[$0] }) {
+            last = id
+            guard addEntryIfItFits(ledger.primary.state[id].map { .task($0) }, at: .task(task.id, step: id)) else { return false }
+        }
+        return addEntryIfItFits(.task(exportedRecord(task)))
     }
 
     /// Adds a workflow's steps and its closing entry (the trailer) to the page. Returns false if they do not all fit.
@@ -138,7 +163,7 @@ private struct ExportPartBuilder {
         var members = SortedChunks<TaskID>()
         for id in ledger.workflows[root.id]?.members.sorted() ?? [] { members.insert(id) }
         let groups: [SortedChunks<TaskID>] = ledger.workflows[root.id]?.groups.map(\.members) ?? []
-        let lists = [members] + groups
+        let lists = [members, ledger.taskFiles[root.id] ?? SortedChunks()] + groups
         var last = step
         while let id = lists.compactMap({ ids in ids.position(after: last).map { ids[$0] } }).min() {
             last = id

@@ -172,6 +172,13 @@ extension TaskRecord {
         return record
     }
 
+    /// Returns the record with another idempotency key, and the binding of that key. Nil if the record has no key.
+    public func replacingIdempotencyKey(with key: String) -> (record: TaskRecord, binding: KeyBinding)? {
+        var record = self
+        record.spec.idempotency?.key = key
+        return Acceptance(id: id, spec: record.spec, enqueuedAt: enqueuedAt, due: due, expires: nil).binding.map { (record, $0) }
+    }
+
     /// Whether this record is a workflow that is being restored from a backup, and whose last backup entry (the
     /// trailer) has not arrived.
     var awaitsSteps: Bool { isBeingRestored && !status.isFinal }
@@ -189,7 +196,7 @@ extension TaskRecord {
         if let lease { apply(.interrupted(id, lease.token, isBlamed: false, at: now)) }
         if let failure {
             apply(.failed(id, FencingToken(run: run, term: Term(0), attempt: attempts), failure, by: nil, at: now))
-        } else if isCancelRequested {
+        } else if isCancellationDue {
             apply(.cancelled(id, at: now))
         }
     }

@@ -120,6 +120,11 @@ struct SortedChunks<Element: Ordered>: Sendable {
         return Position(chunk: position.chunk - 1, offset: chunks[position.chunk - 1].elements.count - 1)
     }
 
+    /// Returns the number of elements whose key is greater than `key`.
+    func count(after key: Element.Key) -> Int {
+        position(after: key).map { first in chunks[first.chunk...].reduce(-first.offset) { $0 + $1.elements.count } } ?? 0
+    }
+
     private func firstValidPosition(atOrAfter position: Position) -> Position? {
         if position.offset < chunks[position.chunk].elements.count { return position }
         return position.chunk + 1 < chunks.count ? Position(chunk: position.chunk + 1, offset: 0) : nil

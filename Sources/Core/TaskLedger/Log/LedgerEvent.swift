@@ -177,9 +177,10 @@ public struct Acceptance: Hashable, Sendable {
     /// The binding of the task's idempotency key to the task, or nil if the task has no idempotency key.
     var binding: KeyBinding? {
         guard let idempotency = spec.idempotency, let name = spec.keyName else { return nil }
+        let start = spec.isFIFOMessage ? enqueuedAt : due ?? enqueuedAt
         return KeyBinding(
             name: name, body: idempotency.body, task: id,
-            expiresAt: (due ?? enqueuedAt) + .milliseconds(Int64(clamping: idempotency.window)))
+            expiresAt: start + .milliseconds(Int64(clamping: idempotency.window)))
     }
 }
 

@@ -9,6 +9,7 @@ public struct QueueTotals: Sendable {
     /// The tasks that are in backoff after a failed attempt.
     private(set) var retrying = SortedChunks<TaskID>()  // Bound: one entry per unfinished task.
     private(set) var retryingCounts: [String: Int] = [:]  // Bound: one entry per queue with unfinished tasks.
+    private(set) var messages = MessageTotals()
 
     /// Updates the queue's counters for a changed task. `before` is nil for a new task, and `after` is nil for a
     /// removed task.
@@ -17,6 +18,7 @@ public struct QueueTotals: Sendable {
         if before?.isRetrying ?? false != after?.isRetrying ?? false {
             updateRetryingTasks(for: id, inQueue: queue, isRetrying: after?.isRetrying ?? false)
         }
+        messages.applyChange(of: id, inQueue: queue, from: before?.message, to: after?.message)
         let bytes = (after?.waitingCost ?? 0) - (before?.waitingCost ?? 0)
         if bytes != 0 {
             let sum = unfinishedCost[queue, default: 0] + bytes

@@ -21,6 +21,7 @@ struct TaskTotals: Equatable {
     let urgency: UrgentTaskKey?
     let isRetrying: Bool
     let isFailedReplacement: Bool
+    let message: MessageTotals.State?
 
     init(_ record: borrowing TaskRecord) {
         status = record.status
@@ -33,6 +34,7 @@ struct TaskTotals: Equatable {
         fileBytes = record.result?.detached.map { max(1, Int($0.byteCount)) } ?? 0
         urgency = UrgentTaskKey(record)
         isRetrying = record.isRetrying
+        message = MessageTotals.State(record)
         isFailedReplacement = status.isFinal && status != .completed && record.spec.unique?.onRepeat == .replace
     }
 }

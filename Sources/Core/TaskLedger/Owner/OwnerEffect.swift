@@ -19,6 +19,8 @@ public enum OwnerEffect: Sendable {
     case settled([AttemptID], for: NodeID)
     /// A task's outcome is committed. Notify waiting clients and write the outcome to the Redis registry.
     indirect case ended(TaskRecord)
+    /// Cancel this nested workflow, which may be on any node. The effect is repeated until the workflow has finished.
+    case cancelWorkflow(TaskID)
     /// This node is no longer the ledger's primary, and must keep the given copy as a replica. The copy's last entries
     /// may exist on no other node.
     case deposed(LedgerCopy)
@@ -38,6 +40,7 @@ enum CommitAction: Sendable {
     case grant([Assignment], NodeID)
     case settle(AttemptID, NodeID)
     case ended(TaskID)
+    case cancelWorkflow(TaskID)
     /// Start sending the keys of the shards that move to other ledgers. The ledger has stopped accepting keys for those
     /// shards, and all entries from before that point are committed.
     case shardsFrozen(view: UInt64)

@@ -64,6 +64,7 @@ extension TaskOwner {
                 case .shardsFrozen(let view): ledgers[index].startSendingKeysOfFrozenShards(viewNumber: view)
                 case .resultSettled(let id): resultFiles.removeUncommittedChange(for: id)
                 case .inherited: ledgers[index].recovery.markInheritedEntriesCommitted()
+                case .cancelWorkflow(let id): effects.append(.cancelWorkflow(id))
                 case .markDirty(let root): dirtyWorkflows.insert(root)
                 case .settle(let attempt, let executor): effects.append(.settled([attempt], for: executor))
                 case .ended(let id):

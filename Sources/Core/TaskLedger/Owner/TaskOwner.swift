@@ -100,6 +100,8 @@ public struct TaskOwner: ~Copyable, Sendable {
     var scheduler: ReadyScheduler
     var meters = OwnerMeters()
     var parents = ParentTracker()
+    /// The finished parents whose results this node's tasks still have to fetch.
+    var resultsToFetch = ParentTracker()
     var signals = SignalTracker()
     /// Whether workflows may be retried. False while any cluster member runs an older release, because older releases
     /// cannot read the ledger entries that a workflow retry writes.
@@ -173,6 +175,7 @@ public struct TaskOwner: ~Copyable, Sendable {
         if case .evicted = event, let root = before?.root {
             ledgers[index].removeFromWorkflowIndex(id, workflowID: root)
         }
+        if case .evicted = event { ledgers[index].removeFromTaskFiles(id) }
         let wasDetached = ledgers[index].primary.state.detached.contains(id)
         let queued =
             before?.status == .pending ? readyQueueItemToRemove(for: id, onEvent: event, inLedgerAt: index) : nil
@@ -235,6 +238,7 @@ public struct TaskOwner: ~Copyable, Sendable {
         if record.spec.workflow != nil, after != .processing || record.spec.group != nil {
             addToWorkflowIndex(record, inLedgerAt: index)
         }
+        if before?.isFinal != false { trackResultsToFetch(of: record) }
         if before == .pending { decrementReadyCount(for: record, inLedgerAt: index) }
         if before == .processing {
             if let timer = leases.removeLeaseReturningTimer(of: record.id) {
@@ -258,7 +262,7 @@ public struct TaskOwner: ~Copyable, Sendable {
         case .completed, .failed, .cancelled, .expired:
             meters.recordOutcome(of: record)
             if let expires = record.expires { removeTimer(at: expires, for: record.id, inLedgerAt: index) }
-            ledgers[index].retention.addOutcome(of: record)
+            ledgers[index].addOutcome(of: record)
         }
         // Also set the expiry timer when a lease ends. The expiry time may have passed during the attempt, and without
         // a timer the task would expire only when an executor tries to start it.

@@ -73,7 +73,7 @@ public struct OrphanedCopy: Sendable {
     /// Returns the key shard that determines which ledger takes over a task whose own ledger was lost. Every node
     /// computes the same shard for a task.
     public static func adoptingShard(for id: TaskID, spec: TaskSpec) -> KeyShard {
-        spec.homeShard ?? KeyShard(of: "\(id)", in: .idempotency)
+        spec.homeShard ?? spec.owningTask?.shard ?? KeyShard(of: "\(id)", in: .idempotency)
     }
 
     /// Returns the reserved idempotency key that records that a ledger has taken over (adopted) a task from a lost

@@ -11,6 +11,21 @@ public struct SignalParent: Hashable, Sendable {
     }
 }
 
+/// The task that a file belongs to. See `TaskOwner+TaskFiles.swift`.
+public struct OwningTask: Hashable, Sendable {
+    public var id: TaskID
+    /// The task's workflow, or nil if it has none.
+    public var workflow: TaskID?
+    /// The shard that selects the task's ledger in a restore, so that the file goes to the same ledger.
+    public var shard: KeyShard
+
+    public init(id: TaskID, workflow: TaskID?, shard: KeyShard) {
+        self.id = id
+        self.workflow = workflow
+        self.shard = shard
+    }
+}
+
 /// The stored links from a task to related signals, steps and workflows. The owner needs these links when it retries or
 /// cancels the task.
 extension TaskSpec {
@@ -34,6 +49,7 @@ extension TaskSpec {
         var addedBy: TaskID?
         var saga: Saga?
         var signalParents: [SignalParent] = []
+        var owningTask: OwningTask?
 
         var cost: Int { signalParents.reduce(64) { $0 + 32 + $1.name.utf8.count } }
     }
@@ -55,6 +71,12 @@ extension TaskSpec {
     public var signalParents: [SignalParent] {
         get { relations.signalParents }
         set { relations.signalParents = newValue }
+    }
+
+    /// For a file, the task that it belongs to. Nil if the file has its own lifetime.
+    public var owningTask: OwningTask? {
+        get { relations.owningTask }
+        set { relations.owningTask = newValue }
     }
 
     /// Returns the idempotency key under which a run of an `apus.workflow` task submits its workflow.

@@ -45,7 +45,8 @@ public struct TaskSpec: Hashable, Sendable {
         /// The digest of the request without its idempotency key. The digest detects reuse of the key for a different
         /// request.
         public var body: BodyDigest
-        /// How long the idempotency key is remembered, in milliseconds from the task's earliest start time.
+        /// How long the idempotency key is remembered, in milliseconds from the task's earliest start time. For a
+        /// FIFO message, it counts from the acceptance, because SQS deduplicates for five minutes whatever the delay.
         public var window: UInt64
 
         public init(key: String, body: BodyDigest, window: UInt64 = Limits.keyWindow) {

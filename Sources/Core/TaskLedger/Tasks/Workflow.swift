@@ -9,6 +9,9 @@ public struct FollowUp: Hashable, Sendable {
     public var retry: RetryPolicy
     /// Milliseconds that one attempt may take.
     public var timeout: UInt32
+    public var delivery = TaskSpec.Delivery.atLeastOnce
+    /// Milliseconds for which the outcome is kept. Nil means the default.
+    public var resultTTL: UInt64?
 
     public init(
         type: String, payload: [UInt8] = Array("null".utf8), queue: String = "default", priority: Priority = .normal,

@@ -56,20 +56,7 @@ public struct APITokenSettings: Hashable, Sendable {
 
     public var hasPatterns: Bool { !queues.isEmpty || !types.isEmpty }
 
-    public func allowsAccess(toQueue: String) -> Bool { Self.isAllowed(toQueue, byPatterns: queues) }
-    public func allowsAccess(toTaskType: String) -> Bool { Self.isAllowed(toTaskType, byPatterns: types) }
-
     public func hasExpired(at now: Timestamp) -> Bool { expiresAt.map { $0 <= now } ?? false }
-
-    /// Returns whether `name` matches a pattern, or there are no patterns. Compares bytes, so canonically equivalent
-    /// Unicode names do not match.
-    private static func isAllowed(_ name: String, byPatterns patterns: [String]) -> Bool {
-        patterns.isEmpty
-            || patterns.contains { pattern in
-                pattern.utf8.last == UInt8(ascii: "*")
-                    ? name.utf8.starts(with: pattern.utf8.dropLast()) : name.utf8.elementsEqual(pattern.utf8)
-            }
-    }
 
     public static func isValidPattern(_ text: String) -> Bool {
         (1...Limits.nameBytes).contains(text.utf8.count) && !text.utf8.dropLast().contains(UInt8(ascii: "*"))
@@ -102,6 +89,12 @@ extension ClusterSettings {
     public var usesTokens: Bool { requiresTokens || !tokens.isEmpty }
 
     public func token(named name: String) -> APITokenSettings? { tokens.first { $0.name == name } }
+
+    /// Returns the names of the unexpired tokens with the `admin` scope. Access keys do not count, because the HTTP API does
+    /// not accept them.
+    public func adminTokenNames(at time: Timestamp) -> [String] {
+        tokens.filter { $0.scopes.contains(.admin) && !$0.hasExpired(at: time) && $0.accessKeySalt == nil }.map(\.name)
+    }
 
     /// Adds an API token, replacing an expired token with the same name. If the new token would exceed the token
     /// limits, all expired tokens are removed first.

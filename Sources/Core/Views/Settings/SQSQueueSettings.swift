@@ -25,6 +25,8 @@ public struct SQSQueueSettings: Hashable, Sendable {
     public static let typePrefix = "sqs."
 
     public static let fifoSuffix = ".fifo"
+    /// The length of the hash that ends the queue's name if `name` is not a valid queue name.
+    public static let nameHashDigits = 8
 
     public var isFIFO: Bool { name.hasSuffix(Self.fifoSuffix) }
 

@@ -22,6 +22,9 @@ public enum SettingsOperation: Hashable, Sendable {
     /// Revokes the named API token, if it exists.
     case revokeToken(String)
     case requireTokens(Bool)
+    /// Applies the operation unless it would lock out all administrators, in which case the rejection is `invalid`. The
+    /// time decides which tokens have expired. The flag says whether tokens are required regardless of the settings.
+    indirect case unlessLockingOut(SettingsOperation, at: Timestamp, areTokensAlwaysRequired: Bool)
     /// Sets whether nodes accept only peers that have the cluster key.
     case requireClusterKey(Bool)
     /// Raises the cluster's feature level to at least this value.
@@ -128,6 +131,12 @@ extension ClusterSettings {
         case .addToken(let token): try next.add(token)
         case .revokeToken(let name): next.tokens.removeAll { $0.name == name }
         case .requireTokens(let isRequired): next.requiresTokens = isRequired
+        case .unlessLockingOut(let operation, let time, let isAlwaysRequired):
+            next = try applying(operation, forViewNumber: view)
+            let isLockedOut = { (settings: ClusterSettings) in
+                (settings.requiresTokens || isAlwaysRequired) && settings.adminTokenNames(at: time).isEmpty
+            }
+            guard !isLockedOut(next) || isLockedOut(self) else { throw .invalid }
         case .requireClusterKey(let requiresKey): next.requiresClusterKey = requiresKey
         case .featureLevel(let number): next.featureLevel = max(featureLevel, number)
         }

@@ -22,6 +22,13 @@ extension ByteWriter {
             writeField(24, spec.signalParents, unlessEqualTo: []) { $0.writeSignalParents($1) }
         }
         if spec.isRoutedByFairnessKey { writeField(25, isEssential: true) { $0.writeBool(true) } }
+        if spec.isExternalWait {
+            writeField(26, spec.owningTask) { writer, owner in
+                writer.writeTaskID(owner.id)
+                writer.writeOptional(owner.workflow) { $0.writeTaskID($1) }
+                writer.writeUInt8(owner.shard.rawValue)
+            }
+        }
     }
 
     private mutating func writeSignalParents(_ values: [SignalParent]) {
@@ -140,6 +147,8 @@ extension ByteReader {
             spec.saga = saga
         case 24: spec.signalParents = try readSignalParents()
         case 25: spec.isRoutedByFairnessKey = try readBool()
+        case 26:
+            spec.owningTask = OwningTask(id: try readTaskID(), workflow: try readOptionalTaskID(), shard: KeyShard(rawValue: try readUInt8()))
         default: return false
         }
         return true

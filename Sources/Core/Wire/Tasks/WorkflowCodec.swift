@@ -27,6 +27,8 @@ extension ByteWriter {
         writePriority(value.priority)
         writeRetryPolicy(value.retry)
         writeVarint(UInt64(value.timeout))
+        writeField(1, value.delivery, unlessEqualTo: .atLeastOnce) { $0.writeUInt8($1.rawValue) }
+        writeField(2, value.resultTTL) { $0.writeVarint($1) }
         writeEndOfFields()
     }
 
@@ -68,11 +70,18 @@ extension ByteWriter {
 
 extension ByteReader {
     private mutating func readFollowUp() throws(WireError) -> FollowUp {
-        let followUp = FollowUp(
+        var followUp = FollowUp(
             type: try readTaskType(), payload: try readByteString(upTo: Limits.payloadBytes, "payload"),
             queue: try readTaskQueueName(),
             priority: try readPriority(), retry: try readRetryPolicy(), timeout: try readTimeoutMilliseconds())
-        try skipFields()
+        try readFields { reader, number throws(WireError) in
+            switch number {
+            case 1: followUp.delivery = try reader.readDeliveryGuarantee()
+            case 2: followUp.resultTTL = try reader.readPeriodMilliseconds("result TTL")
+            default: return false
+            }
+            return true
+        }
         return followUp
     }
 

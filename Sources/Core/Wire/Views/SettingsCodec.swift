@@ -91,7 +91,11 @@ extension ByteWriter {
     public mutating func writeSettingsChange(_ value: SettingsChange) {
         writeUInt64(value.id)
         writeUInt64(value.view)
-        switch value.operation {
+        writeSettingsOperation(value.operation)
+    }
+
+    private mutating func writeSettingsOperation(_ operation: SettingsOperation) {
+        switch operation {
         case .queue(let name, let fields):
             writeUInt8(1)
             writeString(name)
@@ -127,6 +131,11 @@ extension ByteWriter {
         case .requireTokens(let isRequired):
             writeUInt8(17)
             writeBool(isRequired)
+        case .unlessLockingOut(let operation, let time, let isAlwaysRequired):
+            writeUInt8(22)
+            writeTimestamp(time)
+            writeBool(isAlwaysRequired)
+            writeSettingsOperation(operation)
         case .requireClusterKey(let requiresKey):
             writeUInt8(20)
             writeBool(requiresKey)
@@ -291,7 +300,15 @@ extension ByteReader {
     }
 
     private mutating func readSettingsOperation() throws(WireError) -> SettingsOperation {
-        switch try readUInt8() {
+        let tag = try readUInt8()
+        guard tag == 22 else { return try readPlainSettingsOperation(tag: tag) }
+        let (time, isAlwaysRequired) = (try readTimestamp(), try readBool())
+        return .unlessLockingOut(
+            try readPlainSettingsOperation(tag: try readUInt8()), at: time, areTokensAlwaysRequired: isAlwaysRequired)
+    }
+
+    private mutating func readPlainSettingsOperation(tag: UInt8) throws(WireError) -> SettingsOperation {
+        switch tag {
         case 1:
             .queue(
                 try readQueueName(),

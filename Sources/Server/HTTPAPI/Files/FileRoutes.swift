@@ -17,6 +17,11 @@ enum FileRoutes {
                 parameters: [
                     .query("name", ["type": "string", "minLength": 1], "The file name to use for downloads."),
                     .ttlQueryParameter(defaultDescription: "a day"),
+                    Operation.Parameter(
+                        name: "Apus-Lease", location: "header", schema: ["type": "string"],
+                        description:
+                            "The lease of a running task. The file then belongs to that task, and is backed up and deleted with it. "
+                            + "Ignored until all nodes support it, in which case `task` in the response is null."),
                 ], acceptsRawBytes: true,
                 responses: [
                     .init(
@@ -25,7 +30,7 @@ enum FileRoutes {
                 ],
                 problems: [
                     .contentTooLarge, .unsupportedMediaType, .invalidInput, .olderMember, .full, .unavailable,
-                    .diskFull,
+                    .diskFull, .malformedHeader, .leaseLost,
                 ]),
             handler: { try await $0.handleUploadFile($1) }),
         Route(
@@ -60,11 +65,34 @@ extension API {
             file.contentType = type
         }
 
-        let (id, _) = try requireValueStored(
-            await service.storeFile(file, retentionMilliseconds: lifetime, submittedBy: caller?.token.name))
+        let attached = try await createTaskFile(file, lifetime: lifetime, forLeaseIn: request.headers)
+        let outcome =
+            if let attached { await service.storeFile(file, asResultOf: attached.file) } else {
+                await service.storeFile(file, retentionMilliseconds: lifetime, submittedBy: caller?.token.name)
+            }
+        let (id, _) = try requireValueStored(outcome)
+        let expiresAt = Timestamp(milliseconds: clock().milliseconds + Int64(lifetime))
         return jsonResponse(
-            FileDocument(id: id, file, expiresAt: Timestamp(milliseconds: clock().milliseconds + Int64(lifetime))),
-            status: .created, headers: [.location: "/api/files/\(id)"])
+            FileDocument(id: id, file, expiresAt: expiresAt, task: attached?.task), status: .created,
+            headers: [.location: "/api/files/\(id)"])
+    }
+
+    /// Creates the file's task if the request names a lease. Returns nil if the file must be stored on its own.
+    private func createTaskFile(_ file: StoredFile, lifetime: UInt64, forLeaseIn headers: HTTPFields) async throws(Problem)
+        -> (file: TaskID, task: TaskID)?
+    {
+        guard let text = headers[.apusLease] else { return nil }
+        guard let lease = WorkerLease(text) else {
+            throw .malformedHeader(.apusLease, detail: "must be a lease ID returned by POST /api/leases")
+        }
+        let spec = file.taskSpec(retentionMilliseconds: lifetime, submittedBy: caller?.token.name)
+        switch await service.workers.createFile(spec, for: lease) {
+        case .decided(.created(let id)): return (id, lease.attempt.id)
+        case .decided(.stop(let reason)): throw .leaseNoLongerValid(lease, reason: reason)
+        case .decided(.full): throw .unavailable("the owner of task \(lease.attempt.id) has no capacity for a file; try again")
+        case .unavailable: throw .unavailable("the owner of task \(lease.attempt.id) is unreachable; try again")
+        case .unsupported: return nil
+        }
     }
 
     private static func isMediaType(_ text: String) -> Bool {

@@ -17,7 +17,11 @@ extension API {
 
     /// Applies a change to the cluster settings, and returns the updated settings.
     func changeSettings(_ operation: SettingsOperation) async throws(Problem) -> ClusterSettings {
-        switch await service.settings.changeSettings(operation) {
+        try Self.settings(from: await service.settings.changeSettings(operation))
+    }
+
+    static func settings(from outcome: SettingsOutcome) throws(Problem) -> ClusterSettings {
+        switch outcome {
         case .applied(let settings): return settings
         case .rejected(let rejection): throw .settingsRejected(rejection)
         case .conflict(let conflict): throw .settingsConflict(conflict)

@@ -89,7 +89,7 @@ extension API {
     /// restricted to certain queues or task types could start any workflow.
     private func requireReplaceablePayload(of id: TaskID) async throws(Problem) {
         switch await service.tasks.task(id, wait: nil) {
-        case .found(let task) where task.spec.isDelivery || task.spec.type == TaskSpec.backupType:
+        case .found(let task) where task.spec.isDelivery || [TaskSpec.backupType, TaskSpec.messageMoveType].contains(task.spec.type):
             throw Problem.invalid(
                 at: "/payload", "cannot be changed for a task of type \(task.spec.type); retry without a payload")
         case .found(let task) where task.spec.isWorkflow:
@@ -229,9 +229,9 @@ extension API {
             // The explanation may name other tasks. Listing them needs the `read` scope, unless the explained task is a
             // workflow: a caller that can read a workflow may also list its steps.
             let mayList = diagnosis.task.spec.isWorkflow || caller?.token.scopes.implied.contains(.read) ?? true
-            if let token = caller?.token, token.hasPatterns || !mayList {
+            if case let token = restrictedToken, token != nil || !mayList {
                 diagnosis.explanation = diagnosis.explanation.redacted(mayListTasks: mayList) { task in
-                    guard token.hasPatterns else { return true }
+                    guard let token else { return true }
                     return task.type != WorkflowDraft.taskType && token.allowsAccess(toQueue: task.queue)
                         && token.allowsAccess(toTaskType: task.type)
                 }

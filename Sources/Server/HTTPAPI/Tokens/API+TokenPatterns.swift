@@ -13,9 +13,9 @@ import Synchronization
 /// patterns.
 extension API {
     /// The caller's API token if it is restricted to certain queues or task types, otherwise nil.
-    var restrictedToken: APITokenSettings? {
+    var restrictedToken: TokenAccess? {
         guard let caller, caller.token.hasPatterns else { return nil }
-        return caller.token
+        return TokenAccess(caller.token, in: service.settings.lastSeen)
     }
 
     /// Throws if the caller's API token is restricted to certain queues or task types and this request violates the
@@ -240,22 +240,22 @@ final class RecentLeases: Sendable {
         }
     }
 
-    func contains(_ id: TaskID, allowedBy token: APITokenSettings) -> Bool { contains(Key(id: id), allowedBy: token) }
+    func contains(_ id: TaskID, allowedBy token: TokenAccess) -> Bool { contains(Key(id: id), allowedBy: token) }
 
     /// Returns whether this node recently leased a task that depends on task `id` and that `token` may access. Only
     /// leases that did not include the result of task `id` count.
-    func containsDependent(of id: TaskID, allowedBy token: APITokenSettings) -> Bool {
+    func containsDependent(of id: TaskID, allowedBy token: TokenAccess) -> Bool {
         contains(Key(id: id, isParent: true), allowedBy: token)
     }
 
-    private func contains(_ key: Key, allowedBy token: APITokenSettings) -> Bool {
+    private func contains(_ key: Key, allowedBy token: TokenAccess) -> Bool {
         guard let target = targets.withLock({ $0.newer[key] ?? $0.older[key] }) else { return false }
         return token.allowsAccess(toQueue: target.queue) && token.allowsAccess(toTaskType: target.type)
     }
 }
 
 extension Problem {
-    fileprivate static func tokenRestricted(_ token: APITokenSettings, reason: String) -> Problem {
+    fileprivate static func tokenRestricted(_ token: TokenAccess, reason: String) -> Problem {
         let parts = [("queue", token.queues), ("task type", token.types)].filter { !$0.1.isEmpty }
         let allowed = parts.map { noun, names in
             "\(noun)\(names.count == 1 ? "" : "s") \(names.joined(separator: ", "))"

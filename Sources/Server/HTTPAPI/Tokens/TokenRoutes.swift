@@ -108,19 +108,13 @@ extension API {
         _ = try request.parseQuery(allowing: [])
         let name = try tokenName(from: request)
         let before = try await currentSettings()
-        if before.requiresTokens || authenticator?.isAlwaysRequired == true, authenticator?.hasRootToken != true,
-            adminTokenNames(in: before) == [name]
-        {
-            throw Problem(
-                .notPossible,
-                "\(name) is the last admin token and \(service.nodeName) has no cluster key, so revoking it would "
-                    + "lock out all administrators; first run `apus tokens create NAME --scopes admin`; nothing was changed"
-            )
-        }
-        try await requireClusterTokenSupport()
         // Apply the revocation even if this node does not know the token. An earlier revocation may have removed the
         // token here without reaching every other node.
-        _ = try await changeSettings(.revokeToken(name))
+        _ = try await changeTokenSettings(
+            .revokeToken(name), from: before,
+            lockoutMessage:
+                "\(name) is the last admin token and \(service.nodeName) has no cluster key, so revoking it would "
+                + "lock out all administrators; first run `apus tokens create NAME --scopes admin`")
         guard before.token(named: name) != nil else {
             let nearest = nearestName(to: name, among: before.tokens.map(\.name))
             throw Problem(
@@ -157,25 +151,28 @@ extension API {
     /// Handles `POST /api/access/require` and `POST /api/access/relax`.
     func setTokensRequired(_ isRequired: Bool, for request: APIRequest) async throws -> Response {
         _ = try request.parseQuery(allowing: [])
-        let hasAdmin = !adminTokenNames(in: try await currentSettings()).isEmpty
-        guard !isRequired || hasAdmin || authenticator?.hasRootToken == true else {
-            throw Problem(
-                .notPossible,
+        let settings = try await changeTokenSettings(
+            .requireTokens(isRequired), from: try await currentSettings(),
+            lockoutMessage:
                 "there is no admin token and \(service.nodeName) has no cluster key, so requiring tokens would lock "
-                    + "out all administrators; first run `apus tokens create operator --scopes admin`; nothing was changed"
-            )
-        }
-        try await requireClusterTokenSupport()
-        return jsonResponse(TokensDocument(try await changeSettings(.requireTokens(isRequired))))
+                + "out all administrators; first run `apus tokens create operator --scopes admin`")
+        return jsonResponse(TokensDocument(settings))
     }
 
-    /// Returns the names of the unexpired tokens with the `admin` scope. Access keys do not count, because this API does
-    /// not accept them.
-    private func adminTokenNames(in settings: ClusterSettings) -> [String] {
-        let now = clock()
-        return settings.tokens.filter {
-            $0.scopes.contains(.admin) && !$0.hasExpired(at: now) && $0.accessKeySalt == nil
-        }.map(\.name)
+    /// Applies a change unless it would lock out all administrators. The voters repeat the check when they order the
+    /// change, because another node may be applying one that is harmless only on its own.
+    private func changeTokenSettings(_ change: SettingsOperation, from current: ClusterSettings, lockoutMessage: String)
+        async throws(Problem) -> ClusterSettings
+    {
+        let operation =
+            authenticator?.hasRootToken == true
+            ? change : .unlessLockingOut(change, at: clock(), areTokensAlwaysRequired: authenticator?.isAlwaysRequired == true)
+        let lockout = Problem(.notPossible, "\(lockoutMessage); nothing was changed")
+        do throws(SettingsRejection) { _ = try current.applying(operation, forViewNumber: 0) } catch { throw lockout }
+        try await requireClusterTokenSupport()
+        let outcome = await service.settings.changeSettings(operation)
+        if case .rejected(.invalid) = outcome { throw lockout }
+        return try Self.settings(from: outcome)
     }
 
     /// Throws unless all cluster members support API tokens. An older member would accept requests without a token, and

@@ -278,7 +278,7 @@ extension API {
 }
 
 extension Problem {
-    fileprivate static func leaseNoLongerValid(_ lease: WorkerLease, reason: StoppedLease.Reason) -> Problem {
+    static func leaseNoLongerValid(_ lease: WorkerLease, reason: StoppedLease.Reason) -> Problem {
         Problem(
             .leaseLost,
             "the lease on task \(lease.attempt.id) is no longer valid (\(reason.name)); stop working on the task",

@@ -5,6 +5,7 @@ import HTTPTypes
 
 extension HTTPField.Name {
     static let apusWorker = fromLiteral("Apus-Worker")
+    static let apusLease = fromLiteral("Apus-Lease")
     static let apusPrefetch = fromLiteral("Apus-Prefetch")
 }
 

@@ -108,6 +108,12 @@ struct WorkflowParser {
         }
     }
 
+    /// The request's idempotency key and digest, whether or not the workflow is valid.
+    func idempotency(requestBody body: [UInt8]) -> TaskSpec.Idempotency? {
+        // Two workflow submissions count as the same request only if their bytes are equal.
+        idempotencyFields.idempotencySettings(bodyDigest: Fingerprint.digest(ofBytes: body))
+    }
+
     /// The sorted refs (step names) that the parsed steps define or depend on.
     var refs: [String] { Set(tasks.flatMap { [$0.ref] + $0.dependsOn }).sorted() }
 
@@ -119,8 +125,7 @@ struct WorkflowParser {
         -> WorkflowDraft
     {
         var draft = buildDraft(existingStepIDs: existingStepIDs)
-        // Two workflow submissions count as the same request only if their bytes are equal.
-        draft.idempotency = idempotencyFields.idempotencySettings(bodyDigest: Fingerprint.digest(ofBytes: body))
+        draft.idempotency = idempotency(requestBody: body)
         if let problem = idempotencyFields.problem {
             reportError(atJSONPointer: problem.pointer, detail: problem.detail)
         }
@@ -419,7 +424,7 @@ struct WorkflowParser {
         guard let spec = try parseTaskSpec(from: Array(parser.bytes[range]), atJSONPointer: pointer) else { return nil }
         let plain = TaskSpec(
             type: spec.type, payload: spec.payload, priority: spec.priority, queue: spec.queue, retry: spec.retry,
-            timeout: spec.timeout)
+            timeout: spec.timeout, delivery: spec.delivery, resultTTL: spec.resultTTL)
         guard !spec.isExternalWait else {
             reportError(
                 atJSONPointer: pointer + "/task_type",
@@ -429,11 +434,14 @@ struct WorkflowParser {
         guard spec == plain else {
             reportError(
                 atJSONPointer: pointer,
-                detail: "can only set task_type, payload, queue, priority, max_retries, retry and timeout")
+                detail: "can only set task_type, payload, queue, priority, max_retries, retry, timeout, delivery and result_ttl")
             return nil
         }
-        return FollowUp(
+        var followUp = FollowUp(
             type: spec.type, payload: spec.payload, queue: spec.queue, priority: spec.priority, retry: spec.retry,
             timeout: spec.timeout)
+        followUp.delivery = spec.delivery
+        if spec.resultTTL != TaskSpec(type: spec.type).resultTTL { followUp.resultTTL = spec.resultTTL }
+        return followUp
     }
 }

@@ -100,8 +100,16 @@ extension API {
         _ = try request.parseQuery(allowing: [])
         let key = try idempotencyKey(from: request)
         _ = try BodyFormat.validate(request.headers, allowsNDJSON: false)
-        var draft = try WorkflowParser.parse(
-            request.body, now: clock(), idempotencyKey: key, settings: service.settings.lastSeen)
+        var parser = try WorkflowParser(
+            request.body, now: clock(), idempotencyKey: key, settings: service.settings.lastSeen, isExtension: false)
+        var draft: WorkflowDraft
+        do throws(Problem) { draft = try parser.validatedDraft(requestBody: request.body, existingStepIDs: [:]) } catch {
+            // The same request may have been valid earlier, for example before a step's `expires_at`.
+            guard let id = await service.submission.workflow(acceptedWith: parser.idempotency(requestBody: request.body)) else {
+                throw error
+            }
+            return try await replayedSubmissionResponse(forWorkflow: id)
+        }
         if isInSaga { for position in draft.steps.indices { draft.steps[position].spec.saga = .outerWorkflow } }
         TraceParent(of: request.headers)?.addToMetadata(of: &draft)
         caller?.applyIdentity(to: &draft)
@@ -201,6 +209,7 @@ extension API {
         case .refConflict:
             throw Problem(.wrongState, "a concurrent request added a step with one of these refs; try again", id: id)
         case .tooLarge: throw Problem.invalid(at: "/tasks", "\(WorkflowDraft.sizeLimitMessage); nothing was added")
+        case .cycle: throw Problem.invalid(at: "/tasks", "\(WorkflowDraft.cycleMessage); nothing was added")
         }
         // A workflow that is submitted in parts has an internal step named `(more)`, which keeps the workflow from
         // finishing until the last part arrives. Complete that step here, because an owner node that runs Apus 1.2 does

@@ -21,10 +21,13 @@ struct BackupLines: Sendable {
     /// The number of tasks in the file that were skipped because they are unfinished backup jobs. A file written by
     /// Apus 1.2 contains the very task that wrote the file; see `BackupEntry.isOpenBackupTask`.
     private(set) var skippedTasks = 0
+    /// The ID of the cluster that made the backup. Nil if these lines do not include the header.
+    private(set) var cluster: String?
 
     private struct Line {
         var kind: String?
         var data: String?
+        var cluster: String?
         /// The fields that repeat parts of `data` for human readers.
         var labels: (name: String?, queue: String?, taskType: String?)
         var numbers: (version: Double?, checksum: Double?)
@@ -53,7 +56,7 @@ struct BackupLines: Sendable {
                     "line \(number)", "is not a valid backup line (\(error.reason)); expected a file from `apus backup`"
                 )
             }
-            if line.kind == "backup" { head = start }
+            if line.kind == "backup" { (head, cluster) = (start, line.cluster) }
             if let problem = addLineOrReturnError(
                 line, in: bytes, precedingBytes: head.map { bytes[$0..<start] }, unixEpoch: unixEpoch)
             {
@@ -74,6 +77,7 @@ struct BackupLines: Sendable {
             switch (key, try parser.peekValueKind()) {
             case ("kind", .string): line.kind = try parser.readString()
             case ("data", .string): line.data = try parser.readString()
+            case ("cluster", .string): line.cluster = try parser.readString()
             case ("name", .string): line.labels.name = try parser.readString()
             case ("queue", .string): line.labels.queue = try parser.readString()
             case ("task_type", .string): line.labels.taskType = try parser.readString()

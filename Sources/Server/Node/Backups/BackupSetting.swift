@@ -62,7 +62,10 @@ struct BackupSetting: Sendable {
     /// Returns the operation that restores this setting. Schedules restart at `now`, so that they do not make up the
     /// runs missed since the backup. An SQS queue that already exists keeps its generation, so that the receipt handles
     /// of its consumers stay valid.
-    func operationForRestore(into current: ClusterSettings?, pausingQueue: Bool, at now: Timestamp) -> SettingsOperation
+    ///
+    /// - Parameter generationOfDeletedQueue: Set if this cluster made the backup. A deleted queue needs a new generation,
+    ///   because the cluster still has the deduplication IDs of the messages that were deleted with it.
+    func operationForRestore(into current: ClusterSettings?, generationOfDeletedQueue: UInt64? = nil, pausingQueue: Bool, at now: Timestamp) -> SettingsOperation
     {
         func scheduleStartingNow(_ schedule: ScheduleSettings) -> ScheduleSettings {
             var schedule = schedule
@@ -80,7 +83,7 @@ struct BackupSetting: Sendable {
                 fields.map { field in
                     if pausingQueue, field == .isPaused(false) { return .isPaused(true) }
                     guard case .sqs(.replace(var sqs?)) = field else { return field }
-                    sqs.generation = current?.queueSettings(named: name).sqs?.generation ?? sqs.generation
+                    sqs.generation = current?.queueSettings(named: name).sqs?.generation ?? generationOfDeletedQueue ?? sqs.generation
                     return .sqs(.replace(sqs))
                 })
         default: return operation

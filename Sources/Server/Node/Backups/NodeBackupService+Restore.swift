@@ -2,6 +2,7 @@ import ApusPrimitives
 import ApusService
 import ApusTaskLedger
 import ApusViews
+import ApusWire
 
 /// Restores the lines of a backup.
 ///
@@ -24,9 +25,7 @@ extension NodeBackupService {
         // Raise the cluster's feature level first, which succeeds only if no member is too old. A restored task is
         // recorded in a `restored` ledger entry, which nodes that run Apus 1.1 cannot read.
         if !lines.items.isEmpty || settings.contains(where: \.needsNewFeatureLevel) {
-            let level =
-                lines.items.contains { $0.entry.needsSQSFeatureLevel }
-                ? Limits.sqsFeatureLevel : Limits.waitsFeatureLevel
+            let level = lines.items.map(\.entry.requiredFeatureLevel).max() ?? Limits.waitsFeatureLevel
             switch await settingsService.raiseFeatureLevel(to: level) {
             case nil: break
             case .olderMember(let name)?: throw .memberTooOld(name)
@@ -45,9 +44,10 @@ extension NodeBackupService {
             $0.resumesQueue && node.view?.settings.queueSettings(named: $0.name).isPaused == true
         }
         .map(\.name)
+        let newGeneration = lines.cluster == node.view?.cluster.description ? await node.components.queue.makeLeaseGeneration().rawValue : nil
         func operationToRestore(_ setting: BackupSetting) -> SettingsOperation {
             setting.operationForRestore(
-                into: node.settings, pausingQueue: options.pausesQueues || stillPaused.contains(setting.name), at: now)
+                into: node.settings, generationOfDeletedQueue: newGeneration, pausingQueue: options.pausesQueues || stillPaused.contains(setting.name), at: now)
         }
         var changed: [SettingsOperation] = []
         for setting in settings where setting.kind == "app" {
@@ -59,7 +59,7 @@ extension NodeBackupService {
         report.stillPaused = options.pausesQueues ? [] : stillPaused
         report.backupSchedules = Set(settings.flatMap(\.schedules).filter(\.makesBackups).map(\.name)).sorted()
         // Limit each batch to half of `Limits.partCount` entries. All IDs of a batch must fit in one request, and an
-        // entry can contribute two IDs: its own and its workflow's.
+        // entry can contribute two IDs: its own and its workflow's. A message can likewise add an entry for its key.
         let bound = Bound.backupPart.limited(toCount: min(node.configuration.tasksPerStep, Limits.partCount / 2))
         for part in lines.items.splitIntoBatches(within: bound, byteSize: { $0.entry.cost }) {
             try await withLatestViewRetrying { (view) async throws(BackupFailure) in
@@ -113,10 +113,19 @@ extension NodeBackupService {
             guard case .task(let record) = items[index].entry, node.hasKeyLimits(record.spec) else { continue }
             items[index].entry = .task(record.routedByFairnessKey)
         }
+        // A queue that existed before the restore, or was deleted since the backup, has another generation.
+        var keys: [TaskID: KeyBinding] = [:]
+        for index in items.indices {
+            guard case .task(let record) = items[index].entry, let key = view.settings.newIdempotencyKey(forRestoredMessage: record.spec),
+                let (message, binding) = record.replacingIdempotencyKey(with: key)
+            else { continue }
+            (items[index].entry, keys[message.id]) = (.task(message), binding)
+        }
         let routes = try await targetLedgers(for: items, in: view, isFromOtherCluster: isFromOtherCluster)
         for ledger in view.ledgers {
             var entries: [BackupEntry] = []
             for (item, route) in zip(items, routes) where route == ledger.id {
+                if let binding = item.entry.restoredID.flatMap({ keys[$0] }) { entries.append(.key(binding)) }
                 entries.append(try await storeLargeResult(of: item, in: ledger))
             }
             guard !entries.isEmpty else { continue }
@@ -211,9 +220,11 @@ extension BackupEntry {
     /// marker.
     fileprivate var restoredID: TaskID? { if case .workflowTrailer = self { nil } else { record?.id } }
 
-    fileprivate var needsSQSFeatureLevel: Bool {
-        if case .key(let binding) = self { return binding.name.orderingKey.map(TaskSpec.isFIFOKey) ?? false }
-        return record.map { $0.spec.isFIFOMessage || $0.spec.isRoutedByFairnessKey } ?? false
+    fileprivate var requiredFeatureLevel: UInt64 {
+        if case .key(let binding) = self, binding.name.orderingKey.map(TaskSpec.isFIFOKey) == true { return Limits.sqsFeatureLevel }
+        guard let spec = record?.spec else { return Limits.waitsFeatureLevel }
+        if spec.owningTask != nil { return Limits.taskFilesFeatureLevel }
+        return spec.isFIFOMessage || spec.isRoutedByFairnessKey ? Limits.sqsFeatureLevel : Limits.waitsFeatureLevel
     }
 
     /// The queues in which restoring this entry may start tasks.

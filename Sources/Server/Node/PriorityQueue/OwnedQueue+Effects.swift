@@ -32,6 +32,7 @@ extension OwnedQueue {
                 node.meters.onLoop.retries.recordFinishedTask(record)
                 if record.spec.type == TaskSpec.backupType { recordScheduledBackupOutcome(of: record) }
                 node.configuration.onTaskFinished?(record, node.timestamp)
+            case .cancelWorkflow(let id): cancelWorkflow(id, retryingFor: Limits.parentPollInterval)
             case .deposed(let copy): node.replicas.keepDeposedLedgerAsReplica(copy)
             case .ship(let shipment): transferIdempotencyKeys(shipment)
             case .shardsShipped(let ledger, let term, let moves, let view):

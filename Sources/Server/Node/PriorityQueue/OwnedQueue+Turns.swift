@@ -43,6 +43,7 @@ extension OwnedQueue {
         batches.acceptNextPart(on: self)
         if owner.isRecovering { owner.continueRecoveryScan(at: node.now) }
         parents.pollRemoteParentTasks(on: self)
+        parents.keepResultsOfParentTasks(on: self)
         advanceWorkflows()
         parents.lookUpSignalsOfRetriedTasks(on: self)
         if owner.hasPendingCallbacks { owner.createPendingWebhookTasks(at: node.now) }
@@ -98,7 +99,7 @@ extension OwnedQueue {
 
     var hasMoreToDecide: Bool {
         owner.hasDueParentPolls(at: node.now) || owner.hasDirtyWorkflows || owner.hasPendingCallbacks
-            || !batches.isEmpty
+            || !batches.isEmpty || owner.hasResultsToKeep(at: node.now)
             || owner.hasSignalLookups || owner.isRecovering || owner.hasMoreToCopy
     }
 

@@ -36,7 +36,7 @@ enum CallTable {
         Row(.lookup), Row(.list), Row(.deadLetterGroups), Row(.inspect), Row(.cancel), Row(.cancelAll),
         Row(.changeTask), Row(.changeDeadLetters),
         Row(.forward), Row(.submitKeyed), Row(.extendWorkflow), Row(.workflow), Row(.parentStates),
-        Row(.parentsFinished),
+        Row(.parentsFinished), Row(.keepResults), Row(.createTaskFile), Row(.countMessages),
         Row(.errors), Row(.retryCounts), Row(.stalledKeys), Row(.workflowProgress), Row(.groupedSteps),
         Row(.pagedParents),
         // Work stealing and execution, between owners and executors.

@@ -58,6 +58,15 @@ struct NodeSettingsService: SettingsService {
         {
             operation = .queue(name, fields.filter { $0 != .keyConcurrency(nil) && $0 != .keyRate(nil) })
         }
+        // Earlier releases cannot read the guard, so only the caller's own check applies until they are upgraded.
+        if case .unlessLockingOut(let plain, _, _) = operation, let view = node.view,
+            view.settings.featureLevel < Limits.taskFilesFeatureLevel,
+            await fanOut.collectStatuses(within: Limits.featureLevelCheckTimeout).responses.values.contains(where: {
+                $0.featureLevel < Limits.taskFilesFeatureLevel
+            })
+        {
+            operation = plain
+        }
         if let failure = await SettingsConflictFinder(node: node).failure(of: operation) { return failure }
         let outcome = await node.awaitCallbackOnLoop { [node, operation] done in
             node.views.changeSettings(operation, done)

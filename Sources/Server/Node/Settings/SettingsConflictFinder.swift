@@ -52,13 +52,16 @@ extension ClusterSettings {
     /// their schedule, their message, or the task whose webhook they deliver.
     fileprivate var keyedTaskSourceConflict: SettingsConflict? {
         if !queueSettings(named: TaskSpec.deliveryQueue).perKey.isEmpty { return .webhookQueue }
-        let sources =
-            schedules.map { ("schedule \($0.name)", $0.task) }
-            + subscriptions.map { ("subscription \($0.name)", $0.task) }
-        for (source, task) in sources {
+        for schedule in schedules {
             // Dropped: the decoding error, because such a task is never submitted.
-            guard let spec = try? TaskSpec(encoded: task), hasKeyLimits(spec) else { continue }
-            return .keyedTaskSource(source: source, queue: spec.queue)
+            guard let spec = try? TaskSpec(encoded: schedule.task),
+                let queue = hasKeyLimits(spec) ? spec.queue : queueWithKeyLimits(amongStepsOf: spec)
+            else { continue }
+            return .keyedTaskSource(source: "schedule \(schedule.name)", queue: queue)
+        }
+        for subscription in subscriptions {
+            guard let queue = queueWithKeyLimits(inSubmission: subscription.task) else { continue }
+            return .keyedTaskSource(source: "subscription \(subscription.name)", queue: queue)
         }
         return nil
     }

@@ -9,6 +9,9 @@ import ApusViews
 /// idempotency, ordering or deduplication key then goes to the key's home node (`KeyedSubmissionRouter`). Any other
 /// task is offered to this node's queue, and is forwarded to a peer if the queue cannot accept it
 /// (`SubmissionForwarder`).
+///
+/// A repeat of an accepted request succeeds even if the request would no longer be valid, because a client that was told
+/// "nothing was accepted" could submit the work again under another key.
 struct NodeSubmissionService: SubmissionService {
     let node: NodeContext
 
@@ -22,19 +25,59 @@ struct NodeSubmissionService: SubmissionService {
     var signsCallbacks: Bool { node.configuration.signsCallbacks }
 
     func submit(_ specs: [TaskSpec]) async -> [SubmissionOutcome] {
-        let outcomes = await validateAndSubmit(routedByFairnessKey(specs))
+        let specs = routedByFairnessKey(specs)
+        var outcomes = await validateAndSubmit(specs)
+        let invalid = outcomes.indices.filter { outcomes[$0].isValidationFailure && specs[$0].idempotency != nil }
+        if !invalid.isEmpty {
+            for (index, earlier) in zip(invalid, await earlierOutcomes(of: invalid.map { specs[$0] })) {
+                outcomes[index] = earlier ?? outcomes[index]
+            }
+        }
         for case .rejected(let rejection) in outcomes { node.meters.countRejection(rejection) }
         return outcomes
     }
 
     func submit(_ workflow: WorkflowDraft) async -> WorkflowSubmissionOutcome {
         let submission = await validateAndSubmit(workflow)
+        let isInvalid =
+            switch submission {
+            case .rejected(let rejection, _): SubmissionOutcome.rejected(rejection).isValidationFailure
+            case .unknownTaskTypes: true
+            case .accepted, .repeated: false
+            }
+        if isInvalid, let id = await self.workflow(acceptedWith: workflow.idempotency) { return .repeated(id) }
         switch submission {
         case .rejected(let rejection, _): node.meters.countRejection(rejection, count: workflow.steps.count)
         case .unknownTaskTypes: node.meters.countRejection(.invalid, count: workflow.steps.count)
         case .accepted, .repeated: break
         }
         return submission
+    }
+
+    func workflow(acceptedWith idempotency: TaskSpec.Idempotency?) async -> TaskID? {
+        guard let idempotency,
+            case .accepted(let task)? = await earlierOutcomes(of: [TaskSpec(type: WorkflowDraft.taskType, idempotency: idempotency)])[0]
+        else { return nil }
+        return task.id
+    }
+
+    /// Looks up the idempotency keys of tasks, without accepting any. Returns nil for a key that is free, and otherwise
+    /// the response to a repeat or a conflict. If a key's home is unreachable, the result is that rejection.
+    private func earlierOutcomes(of specs: [TaskSpec]) async -> [SubmissionOutcome?] {
+        let probes = specs.map { spec in
+            // A key's home recognizes a repeat before it rejects a task that has already expired.
+            var probe = TaskSpec(
+                type: spec.type, queue: spec.queue, expiry: 0, idempotency: spec.idempotency, orderingKey: spec.orderingKey,
+                fairnessKey: spec.fairnessKey)
+            probe.isRoutedByFairnessKey = spec.isRoutedByFairnessKey
+            return probe
+        }
+        return await keyRouter.submitKeyed(probes).map { outcome in
+            switch outcome {
+            case .accepted, .rejected(.keyConflict), .rejected(.unavailable), .rejected(.keyPending): outcome
+            case .rejected: nil
+            }
+        }
     }
 
     func keyAdvice(after specs: [TaskSpec]) async -> KeyAdvice? { await components.queue.keyAdvice(after: specs) }
@@ -71,6 +114,7 @@ struct NodeSubmissionService: SubmissionService {
             if let nearest = nearest[spec.type] { return .unknownTaskType(nearest: nearest) }
             for type in types { if let nearest = nearest[type] { return .unknownNestedType(type, nearest: nearest) } }
             if conflictsWithKeyLimits(spec) { return .keyLimitConflict(queue: spec.queue) }
+            if let queue = node.settings?.queueWithKeyLimits(amongStepsOf: spec) { return .keyLimitConflict(queue: queue) }
             // Reject a task with a callback URL if this node cannot sign webhooks, because webhooks are never sent
             // unsigned.
             return spec.callbackURL != nil && !node.configuration.signsCallbacks ? .callbackUnsigned : nil
@@ -214,6 +258,18 @@ struct NodeSubmissionService: SubmissionService {
             }
         }
         return .accepted(accepted)
+    }
+}
+
+extension SubmissionOutcome {
+    /// Whether the submission failed a check whose result depends on time or on the cluster's state.
+    fileprivate var isValidationFailure: Bool {
+        switch self {
+        case .rejected(.unknownTaskType), .rejected(.unknownNestedType), .rejected(.unknownParents), .rejected(.callbackUnsigned),
+            .rejected(.olderMember), .rejected(.keyLimitConflict):
+            true
+        case .accepted, .rejected: false
+        }
     }
 }
 

@@ -101,6 +101,13 @@ extension Call {
         }
     }
 
+    /// Keeps the results of tasks, and returns the tasks that the receiver does not have.
+    static var keepResults: Call<[TaskID], [TaskID]> {
+        .init(.keepResults, from: .members, .parents, .parents, by: \.queue) { queue, parents, _ in
+            queue.owner.keepResults(of: parents, timestamp: queue.maintenance.wallClock)
+        }
+    }
+
     static var parentsFinished: Call<[ParentUpdate], Void> {
         .init(.parentsEnded, from: .members, .parentUpdates, .none, by: \.queue) { queue, updates, _ in
             queue.parents.applyParentOutcomes(updates, on: queue)

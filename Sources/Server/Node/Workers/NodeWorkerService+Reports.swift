@@ -10,7 +10,7 @@ extension NodeWorkerService {
     private var largeResults: LargeResultClient { LargeResultClient(node: node) }
 
     /// Repeats `attempt` until it returns true, because the tasks may be changing owners. Gives up after a timeout.
-    private func retryDuringOwnerChange(_ attempt: () async -> Bool) async {
+    func retryDuringOwnerChange(_ attempt: () async -> Bool) async {
         let deadline = node.now + Limits.ownerRetryTimeout
         while await !attempt(), node.now < deadline, !Task.isCancelled {
             await node.scheduler.sleep(for: Limits.ownerRetryDelay)

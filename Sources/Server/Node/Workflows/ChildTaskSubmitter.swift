@@ -61,6 +61,9 @@ struct ChildTaskSubmitter: Sendable {
                     message: "no node has a handler for \(types.joined(separator: ", "))"
                         + (nearest.map { "; did you mean \"\($0)\"?" } ?? ""), isRetryable: false)
             case .closed: throw Self.workflowClosedError(workflowID: workflow)
+            case .cycle:
+                throw HandlerError(
+                    type: "invalid_payload", message: "the added tasks \(WorkflowDraft.cycleMessage)", isRetryable: false)
             case .tooLarge:
                 throw HandlerError(
                     type: "added_tasks_refused", message: WorkflowDraft.sizeLimitMessage, isRetryable: false)
@@ -82,6 +85,10 @@ struct ChildTaskSubmitter: Sendable {
         var taskSpec = TaskSpec(
             type: task.taskType, payload: task.payload, priority: spec.priority, queue: spec.queue, retry: spec.retry,
             timeout: spec.timeout, delivery: spec.delivery, resultTTL: spec.resultTTL)
+        // A guarantee that the added task's type declares must hold however the task is created.
+        if node.settings?.declaredDefault("delivery", ofTaskType: task.taskType) == "at_most_once" {
+            taskSpec.delivery = .atMostOnce
+        }
         taskSpec.fairnessKey = spec.fairnessKey
         taskSpec.addedBy = parentAttempt.id
         taskSpec.group = task.group

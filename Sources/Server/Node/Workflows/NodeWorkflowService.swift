@@ -63,6 +63,7 @@ struct NodeWorkflowService: WorkflowService {
         case .success(.closed): return .closed
         case .success(.duplicateRef): return .refConflict
         case .success(.tooLarge): return .tooLarge
+        case .success(.cycle): return .cycle
         case .success(.full):
             return .rejected(
                 .full(

@@ -18,13 +18,16 @@ extension OwnedQueue {
     /// A nested workflow normally detects by itself that its parent task has finished. This function covers two
     /// exceptions: the workflow's owner runs Apus 1.2, or a client has retried the workflow directly.
     func cancelNestedWorkflow(awaitedBy task: TaskRecord) {
-        guard let inner = task.awaited.last, inner.isOpen else { return }
+        if let inner = task.awaited.last, inner.isOpen { cancelWorkflow(inner.id, retryingFor: Limits.requestTimeout) }
+    }
+
+    func cancelWorkflow(_ workflow: TaskID, retryingFor period: Duration) {
         let service = NodeTaskService(node: node)
         Task.detached(executorPreference: node.handlerExecutor) { [node] in
-            let deadline = node.now + Limits.requestTimeout
+            let deadline = node.now + period
             while node.now < deadline {
                 do throws(TaskLookupError) {
-                    _ = try await service.cancel(inner.id)
+                    _ = try await service.cancel(workflow)
                     return
                 } catch {
                     switch error {
@@ -34,8 +37,7 @@ extension OwnedQueue {
                 }
             }
             node.logger.warning(
-                "a nested workflow is still running after its parent task finished",
-                metadata: ["workflow": "\(inner.id)"])
+                "cannot cancel the nested workflow of a stopped task", metadata: ["workflow": "\(workflow)"])
         }
     }
 

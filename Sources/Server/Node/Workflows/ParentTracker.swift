@@ -1,5 +1,6 @@
 import ApusEventLoop
 import ApusPrimitives
+import ApusRegistry
 import ApusTaskLedger
 import ApusWire
 
@@ -34,6 +35,27 @@ final class ParentTracker: @unchecked Sendable {
         Task.detached(executorPreference: node.handlerExecutor) { [self] in
             let found = await resolver.lookUpParents(parents)
             node.scheduler.execute { queue.onLoop { self.applyParentLookups(found, on: $0) } }
+        }
+    }
+
+    /// Asks the other nodes, and then the registry, to keep the results that this node's tasks still have to fetch.
+    func keepResultsOfParentTasks(on queue: isolated OwnedQueue) {
+        guard queue.owner.hasResultsToKeep(at: node.now),
+            case let parents = queue.owner.takeResultsToKeep(at: node.now, timestamp: queue.maintenance.wallClock),
+            !parents.isEmpty
+        else { return }
+        Task.detached(executorPreference: node.handlerExecutor) { [node] in
+            let lacking = await node.rpc.callPeers(
+                .keepResults, parents, within: Limits.statusTimeout, requiredFeatureLevel: Limits.taskFilesFeatureLevel
+            ).responses.values.map(Set.init)
+            let evicted = parents.filter { id in lacking.allSatisfy { $0.contains(id) } }
+            node.scheduler.execute {
+                for id in evicted where node.registry.storesResults && node.registry.isConnected {
+                    node.registry.keepResult(id, forAtLeast: Limits.keptResultPeriod) {
+                        _ = node.valueOrLogError($0, at: .request, effect: "a dependency's result may expire early")
+                    }
+                }
+            }
         }
     }
 

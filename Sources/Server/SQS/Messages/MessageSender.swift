@@ -92,9 +92,8 @@ enum MessageSender {
         }
         spec.delay = UInt64(try delaySeconds(in: parameters, for: queue)) * 1000
         if let id = content.deduplicationID {
-            let scope = queue[.deduplicationScope] == "messageGroup" ? group ?? "" : ""
             spec.idempotency = TaskSpec.Idempotency(
-                key: queue.keyedDigest(of: "deduplicate \(scope) \(id)", bytes: 16),
+                key: queue.sqs.idempotencyKey(forDeduplicationID: id, group: group),
                 seconds: Limits.sqsDeduplicationSeconds)
         }
         var checksums = [SQSValue.Member(name: "MD5OfMessageBody", value: .md5(of: body))]
@@ -143,8 +142,4 @@ enum MessageSender {
     private static func invalidForQueueType(_ value: String, of name: String) -> SQSError {
         .invalidValue(value, of: name, reason: "The request include parameter that is not valid for this queue type.")
     }
-}
-
-extension Limits {
-    static let sqsDeduplicationSeconds = 300
 }

@@ -46,6 +46,11 @@ enum Redrive {
         content.origin = MessageContent.Origin(
             messageID: messageID, queue: queue.sqs.name,
             receiveCount: UInt32(clamping: Int64(content.origin?.receiveCount ?? 0) + Int64(task.attemptNumber) - 1))
+        return copy(of: task, with: content, in: target, purpose: "redrive")
+    }
+
+    /// Returns a copy of a leased message for another queue. Submitting it again for the same purpose stores no second copy.
+    static func copy(of task: LeasedTask, with content: MessageContent, in target: SQSQueue, purpose: String) -> TaskSpec {
         var spec = content.taskSpec(
             in: target, group: target.isFIFO && !task.spec.isFIFOMessage ? nil : task.spec.fairnessKey,
             sender: task.spec.submittedBy)
@@ -53,7 +58,7 @@ enum Redrive {
         if spec.payload.count > Limits.payloadBytes { spec.payload = task.spec.payload }
         let lifetime = task.spec.expiry.map { Int($0 / 1000) + 1 } ?? Limits.sqsRetentionSeconds
         spec.idempotency = TaskSpec.Idempotency(
-            key: target.keyedDigest(of: "redrive \(id)", bytes: 16),
+            key: target.sqs.keyedDigest(of: "\(purpose) \(task.lease.attempt.id)", bytes: 16),
             seconds: min(lifetime, Limits.sqsRetentionSeconds))
         return spec
     }

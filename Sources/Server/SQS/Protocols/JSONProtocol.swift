@@ -83,6 +83,7 @@ extension SQSValue {
         switch self {
         case .text(let text): json.writeString(text)
         case .flag(let flag): flag.write(to: &json)
+        case .number(let number): number.write(to: &json)
         case .list(let elements):
             json.writeRaw("[".utf8)
             for (index, element) in elements.enumerated() {

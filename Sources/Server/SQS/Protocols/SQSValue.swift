@@ -1,7 +1,7 @@
 import ApusPrimitives
 
 /// The parameters or the result of an action, independent of the protocol. Names are those of the JSON protocol.
-/// Numbers are text, because the query protocol has no types.
+/// Numbers in parameters are text, because the query protocol has no types.
 enum SQSValue: Equatable, Sendable {
     struct Member: Equatable, Sendable {
         let name: String
@@ -10,6 +10,7 @@ enum SQSValue: Equatable, Sendable {
 
     case text(String)
     case flag(Bool)
+    case number(Int)
     case list([SQSValue])
     case object([Member])
 

@@ -44,6 +44,7 @@ struct XMLWriter {
         switch value {
         case .text(let text): writeEscaped(text)
         case .flag(let flag): append(flag ? "true" : "false")
+        case .number(let number): append(String(number))
         case .list: break
         case .object(let members): for member in members { writeMember(member) }
         }
@@ -62,7 +63,7 @@ struct XMLWriter {
             let singular =
                 switch name {
                 case "Messages": "Message"
-                case "Successful": action + "ResultEntry"
+                case "Successful", "Results": action + "ResultEntry"
                 case "Failed": "BatchResultErrorEntry"
                 default: "QueueUrl"
                 }

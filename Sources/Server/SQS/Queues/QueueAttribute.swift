@@ -1,4 +1,6 @@
 import ApusPrimitives
+import ApusService
+import ApusViews
 
 /// A queue attribute that clients can set.
 struct QueueAttribute: Sendable {
@@ -32,7 +34,7 @@ struct QueueAttribute: Sendable {
         name: "ContentBasedDeduplication", format: .choice(["true", "false"]), defaultValue: "false",
         isOnlyForFIFO: true)
     static let deduplicationScope = QueueAttribute(
-        name: "DeduplicationScope", format: .choice(["queue", "messageGroup"]), defaultValue: "queue",
+        name: SQSQueueSettings.deduplicationScopeAttribute, format: .choice(["queue", "messageGroup"]), defaultValue: "queue",
         isOnlyForFIFO: true)
 
     static let all = [
@@ -105,9 +107,14 @@ struct RedrivePolicy {
 
     var targetName: String { String(targetARN.split(separator: ":").last ?? "") }
 
-    var json: String {
+    /// The stored form, which `CreateQueue` compares with that of an existing queue.
+    var json: String { json(space: " ") }
+    /// The form that AWS returns, and that provisioning tools compare with their own.
+    var compactJSON: String { json(space: "") }
+
+    private func json(space: String) -> String {
         let arn = String(decoding: SQSValue.text(targetARN).json, as: UTF8.self)
-        return "{\"deadLetterTargetArn\": \(arn), \"maxReceiveCount\": \(maxReceiveCount)}"
+        return "{\"deadLetterTargetArn\":\(space)\(arn),\(space)\"maxReceiveCount\":\(space)\(maxReceiveCount)}"
     }
 }
 

@@ -5,10 +5,8 @@ import ApusViews
 
 /// The actions that read queues.
 enum QueueQueries {
-    /// The attributes that count messages, each with the task statuses that it includes.
-    private static let counts: [(name: String, statuses: [TaskStatus])] = [
-        ("ApproximateNumberOfMessages", [.pending, .blocked]), ("ApproximateNumberOfMessagesNotVisible", [.processing]),
-        ("ApproximateNumberOfMessagesDelayed", [.scheduled]),
+    private static let countNames = [
+        "ApproximateNumberOfMessages", "ApproximateNumberOfMessagesNotVisible", "ApproximateNumberOfMessagesDelayed",
     ]
 
     static func getQueueURL(_ call: SQSCall) throws(SQSError) -> SQSValue? {
@@ -40,7 +38,7 @@ enum QueueQueries {
         let limit = try call.parameters.integer("MaxResults", in: 1...1000) ?? Limits.configuredQueues
         let previous = try call.parameters.text("NextToken") ?? ""
         let queues = try call.settings().queues.compactMap(SQSQueue.init).filter {
-            $0.settings.name > previous && call.mayAccess(queue: $0.settings.name) && isIncluded($0)
+            $0.settings.name > previous && call.mayAccess(queueNamed: $0.sqs.name, storedAs: $0.settings.name) && isIncluded($0)
         }
         return (queues.prefix(limit).map(call.url), queues.count > limit ? .text(queues[limit - 1].settings.name) : nil)
     }
@@ -57,10 +55,11 @@ enum QueueQueries {
         for attribute in QueueAttribute.all {
             values[attribute.name] = queue.isFIFO || !attribute.isOnlyForFIFO ? queue[attribute] : ""
         }
+        values[QueueAttribute.redrivePolicy.name] = queue.redrivePolicy?.compactJSON ?? ""
         // Counting queries every node, so it is done only on request.
-        if wantsAll || counts.contains(where: { names.contains($0.name) }) {
-            let depth = await call.service.monitoring.queueSummaries().first { $0.name == queue.settings.name }?.depth
-            for (name, statuses) in counts { values[name] = String(statuses.reduce(0) { $0 + (depth?[$1] ?? 0) }) }
+        if wantsAll || names.contains(where: countNames.contains) {
+            let counts = try await call.messageCounts(of: queue)
+            for (name, count) in zip(countNames, [counts.visible, counts.inFlight, counts.delayed]) { values[name] = String(count) }
         }
         if let unknown = names.first(where: { $0 != "All" && values[$0] == nil }) { throw .unknownAttribute(unknown) }
         return SQSValue([

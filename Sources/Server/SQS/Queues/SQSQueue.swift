@@ -1,5 +1,6 @@
 import ApusDigests
 import ApusPrimitives
+import ApusService
 import ApusTaskLedger
 import ApusViews
 
@@ -33,8 +34,8 @@ struct SQSQueue: Sendable {
     static func apusName(for name: String) -> String {
         let longest = Limits.nameBytes - SQSQueueSettings.typePrefix.utf8.count
         if name.utf8.count <= longest, NodeName.isValid(name) { return name }
-        let stem = String(name.lowercased().drop { $0 == "-" || $0 == "_" }.prefix(longest - 9))
-        return (stem.isEmpty ? "" : stem + "-") + Hex.encode(SHA256.digest(of: Array(name.utf8)).prefix(4))
+        let stem = String(name.lowercased().drop { $0 == "-" || $0 == "_" }.prefix(longest - 1 - SQSQueueSettings.nameHashDigits))
+        return (stem.isEmpty ? "" : stem + "-") + Hex.encode(SHA256.digest(of: Array(name.utf8)).prefix(SQSQueueSettings.nameHashDigits / 2))
     }
 
     // MARK: Receipt handles
@@ -43,20 +44,15 @@ struct SQSQueue: Sendable {
     /// queue, so without the code, an access key that is restricted to one queue could delete the messages of another.
     func receiptHandle(for lease: WorkerLease) -> String {
         let text = lease.description
-        return keyedDigest(of: text, bytes: 8) + text
+        return sqs.keyedDigest(of: text, bytes: 8) + text
     }
 
     func lease(ofReceiptHandle handle: String) throws(SQSError) -> WorkerLease {
         let text = String(Substring(handle.utf8.dropFirst(16)))
-        guard let lease = WorkerLease(text), handle.utf8.starts(with: keyedDigest(of: text, bytes: 8).utf8) else {
+        guard let lease = WorkerLease(text), handle.utf8.starts(with: sqs.keyedDigest(of: text, bytes: 8).utf8) else {
             throw .invalidReceiptHandle
         }
         return lease
-    }
-
-    /// Returns a hash of `text` and the queue's secret generation, in hexadecimal digits.
-    func keyedDigest(of text: String, bytes: Int) -> String {
-        Hex.encode(SHA256.digest(of: Array((String(sqs.generation) + " " + text).utf8)).prefix(bytes))
     }
 }
 

@@ -1,4 +1,5 @@
 public import ApusPrimitives
+public import ApusTaskLedger
 
 /// Reports the current state of the cluster, its queues and its workers.
 public protocol MonitoringService: Sendable {
@@ -8,6 +9,9 @@ public protocol MonitoringService: Sendable {
     func workerList() async -> WorkerList
 
     func queueSummaries() async -> [QueueSummary]
+
+    /// Counts the messages of an SQS queue in all ledgers. Returns nil if one is unavailable.
+    func messageCounts(ofQueue queue: String) async -> MessageCounts?
 
     /// Estimates how many slots the workload of the last minute needs.
     func scalingReport(at now: Timestamp) async -> ScalingReport

@@ -18,6 +18,9 @@ public protocol SubmissionService: Sendable {
 
     /// Submits a workflow atomically: either all of its tasks are accepted, or none.
     func submit(_ workflow: WorkflowDraft) async -> WorkflowSubmissionOutcome
+
+    /// Returns the workflow that was accepted with this idempotency key and digest, or nil if none is known.
+    func workflow(acceptedWith idempotency: TaskSpec.Idempotency?) async -> TaskID?
 }
 
 /// Advice to a client that generates idempotency keys. Following it saves a network hop, and ignoring it is harmless.

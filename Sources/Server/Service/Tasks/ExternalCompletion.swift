@@ -62,12 +62,13 @@ extension ClusterService {
     public func storeFile(
         _ file: StoredFile, retentionMilliseconds milliseconds: UInt64, submittedBy: String? = nil
     ) async -> StoreValueOutcome {
-        var spec = TaskSpec(
-            type: TaskSpec.waitType, queue: StoredFile.queue, expiry: Limits.uploadTimeoutMilliseconds,
-            resultTTL: milliseconds,
-            metadata: file.name.map { [TaskSpec.Label(key: "name", value: $0)] } ?? [])
-        spec.submittedBy = submittedBy
+        let spec = file.taskSpec(retentionMilliseconds: milliseconds, submittedBy: submittedBy)
         return await storeValue(file.json, asResultOf: spec) ?? .rejected(.late)
+    }
+
+    /// Stores a file as the result of the task that `WorkerService.createFile` has created for it.
+    public func storeFile(_ file: StoredFile, asResultOf id: TaskID) async -> StoreValueOutcome {
+        await storeValue(file.json, asResultOf: id, isSignal: false) ?? .rejected(.late)
     }
 
     /// Submits `spec` and completes the resulting task with `value`.
@@ -84,12 +85,16 @@ extension ClusterService {
                 ))
         case .rejected(let rejection): return .rejected(rejection)
         }
+        return await storeValue(value, asResultOf: id, isSignal: spec.isSignal)
+    }
+
+    private func storeValue(_ value: [UInt8], asResultOf id: TaskID, isSignal: Bool) async -> StoreValueOutcome? {
         do throws(TaskLookupError) {
             switch try await tasks.completeExternally(id, with: .value(value)) {
             case .finished(.completed, let isRecorded): return .stored(id, isRecorded: isRecorded)
             case .storageFull:
                 // Dropped: the error from `cancel`, because the rejected file's task expires later anyway.
-                if !spec.isSignal { _ = try? await tasks.cancel(id) }
+                if !isSignal { _ = try? await tasks.cancel(id) }
                 return .storageFull
             case .finished, .completedByHandler, .dependenciesUnfinished: return .rejected(.late)
             }
@@ -164,4 +169,15 @@ extension StoredFile {
 extension Limits {
     /// How long the task that represents an uploaded file waits for the file's content before the task expires.
     fileprivate static let uploadTimeoutMilliseconds: UInt64 = 600_000
+}
+
+extension StoredFile {
+    /// Returns the task whose result will be this file.
+    public func taskSpec(retentionMilliseconds milliseconds: UInt64, submittedBy: String?) -> TaskSpec {
+        var spec = TaskSpec(
+            type: TaskSpec.waitType, queue: Self.queue, expiry: Limits.uploadTimeoutMilliseconds, resultTTL: milliseconds,
+            metadata: name.map { [TaskSpec.Label(key: "name", value: $0)] } ?? [])
+        spec.submittedBy = submittedBy
+        return spec
+    }
 }

@@ -162,6 +162,8 @@ public enum WorkflowExtensionOutcome: Sendable, Hashable {
     case refConflict
     /// The workflow would exceed its limit on steps or groups (HTTP 422).
     case tooLarge
+    /// The steps would close a dependency cycle with existing steps (HTTP 422).
+    case cycle
 }
 
 extension WorkflowService {
@@ -177,4 +179,9 @@ extension WorkflowService {
             first, _ in first
         }
     }
+}
+
+extension WorkflowDraft {
+    public static let cycleMessage =
+        "would create a dependency cycle: a step must not depend on its workflow, or on a step that waits for its group"
 }

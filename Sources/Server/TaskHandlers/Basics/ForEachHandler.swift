@@ -14,9 +14,9 @@ import ApusTaskLedger
 /// The new steps are named after this step: `split-0`, `split-1`, ..., `split-then`. A long name is shortened to fit
 /// the suffix. The result is `{"added": [id, ...]}`.
 ///
-/// The tasks form a group if `group` is set or if there are too many for plain dependencies; in the latter case, the
-/// group is named after this step. Smaller sets are not grouped by default, because creating the first group prevents a
-/// downgrade to Apus 1.1.
+/// The tasks form a group if `group` is set, or if there are too many for plain dependencies; that group is named after this
+/// step. Smaller sets are grouped only if they do not fit among the workflow's ungrouped steps, because a nested workflow's
+/// result omits grouped steps.
 struct ForEachHandler: TaskHandler {
     let taskType = "for_each"
 
@@ -34,48 +34,69 @@ struct ForEachHandler: TaskHandler {
             throw fields.fieldError("task_type", "is required; set it to the type of the tasks to create")
         }
         let items = try await loadItemsToIterate(from: fields, attempt: attempt)
-        var tasks = items.enumerated().map { index, item in
+        let tasks = items.enumerated().map { index, item in
             ChildTask(
                 ref: Self.childStepName(suffix: "\(index)", parentStepName: workflow.ref), taskType: type,
                 payload: item.bytes)
         }
-        var then = try fields.string("then").map {
+        let then = try fields.string("then").map {
             ChildTask(
                 ref: Self.childStepName(suffix: "then", parentStepName: workflow.ref), taskType: $0,
                 payload: Array("null".utf8))
         }
-        let requiresGroup = tasks.count >= Limits.workflowTasks || then != nil && tasks.count > Limits.dependencies
-        var ids: [TaskID] = []
-        if let group = try groupName(in: fields) ?? (requiresGroup ? workflow.ref : nil) {
-            // Check all payloads before adding any task, because earlier batches would already be running when a later
-            // batch failed.
-            if let place = tasks.firstIndex(where: { $0.payload.count > Limits.payloadBytes }) {
-                throw HandlerError.invalidPayload(
-                    """
-                    item \(place) is \(tasks[place].payload.count) bytes, which exceeds the payload limit of \
-                    \(Limits.payloadBytes)
-                    """)
-            }
-            for place in tasks.indices { tasks[place].group = group }
-            for batch in tasks.splitIntoBatches(
-                within: Self.batchBound, byteSize: { $0.payload.count + Self.taskOverheadBytes })
-            {
-                ids += try await addBatch(Array(batch), to: workflow)
-                attempt.reportProgress(
-                    Double(ids.count) / Double(tasks.count), "\(ids.count) of \(tasks.count) tasks added")
-            }
-            // Add the `then` task only after all batches. It waits for the tasks of the group, so if it were added
-            // earlier, it could start before the later batches had joined the group.
-            then?.afterGroup = group
-            if let then { ids += try await addBatch([then], to: workflow) }
-        } else {
-            then?.dependsOn = Array(tasks.indices)
-            if let then { tasks.append(then) }
-            if !tasks.isEmpty { ids = try await workflow.addChildTasks(tasks) }
+        // Check all payloads before adding any task, because earlier batches would already be running when a later batch
+        // failed.
+        if let place = tasks.firstIndex(where: { $0.payload.count > Limits.payloadBytes }) {
+            throw HandlerError.invalidPayload(
+                "item \(place) is \(tasks[place].payload.count) bytes, which exceeds the payload limit of \(Limits.payloadBytes)")
         }
-        return OrderedJSON.object([.init("added", .array(ids.map { .string("\($0)") }))]).bytes
+        // The groups to try, where nil means none. The next is tried if the tasks do not fit.
+        var groups: [String?] = [workflow.ref]
+        if let chosen = try groupName(in: fields) {
+            groups = [chosen]
+        } else if then == nil || tasks.count <= Limits.dependencies {
+            groups =
+                tasks.count < Limits.workflowTasks ? [nil, Self.sharedGroup, workflow.ref] : [workflow.ref, Self.sharedGroup]
+        }
+        while true {
+            do {
+                let ids = try await add(tasks, then: then, toGroup: groups.removeFirst(), of: workflow, attempt: attempt)
+                return OrderedJSON.object([.init("added", .array(ids.map { .string("\($0)") }))]).bytes
+            } catch let error as HandlerError where error.type == "added_tasks_refused" && !groups.isEmpty {
+                continue
+            }
+        }
     }
 
+    private func add(
+        _ tasks: [ChildTask], then: ChildTask?, toGroup group: String?, of workflow: WorkflowAccess, attempt: TaskAttempt
+    ) async throws -> [TaskID] {
+        var (tasks, then) = (tasks, then)
+        if group == nil || group == Self.sharedGroup, var last = then.take() {
+            last.dependsOn = Array(tasks.indices)
+            tasks.append(last)
+        }
+        guard let group else { return tasks.isEmpty ? [] : try await workflow.addChildTasks(tasks) }
+        for place in tasks.indices { tasks[place].group = group }
+        var ids: [TaskID] = []
+        // `dependsOn` holds positions within one batch.
+        let batches =
+            tasks.last?.dependsOn.isEmpty == false
+            ? [tasks[...]]
+            : tasks.splitIntoBatches(within: Self.batchBound, byteSize: { $0.payload.count + Self.taskOverheadBytes })
+        for batch in batches {
+            ids += try await addBatch(Array(batch), to: workflow)
+            attempt.reportProgress(Double(ids.count) / Double(tasks.count), "\(ids.count) of \(tasks.count) tasks added")
+        }
+        // Add the `then` task only after all batches. It waits for the tasks of the group, so if it were added earlier, it
+        // could start before the later batches had joined the group.
+        then?.afterGroup = group
+        if let then { ids += try await addBatch([then], to: workflow) }
+        return ids
+    }
+
+    /// The group that all `for_each` steps of a workflow share, because a workflow has only `Limits.workflowGroups`.
+    private static let sharedGroup = "(for_each)"
     private static let batchBound = Bound(count: Limits.workflowTasks, bytes: Limits.workflowBytes)
     /// An upper bound on the size of a task without its payload, including names and keys.
     private static let taskOverheadBytes = 2048

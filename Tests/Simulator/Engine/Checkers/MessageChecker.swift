@@ -7,7 +7,8 @@ import ApusTaskLedger
 /// - A FIFO message is received only after its predecessor was deleted, and has a greater sequence number. A repeated
 ///   deduplication ID returns the original message.
 /// - No key has more messages in flight than its limit, or starts them faster than its rate under one owner.
-/// - A dead-letter queue gets each message once, and no acknowledged message or setting is lost.
+/// - The receive count includes every delivery.
+/// - A dead-letter queue, and the destination of its moves, get each message once, and no acknowledged message or setting is lost.
 ///
 /// All checks end when a fault destroys committed data.
 ///
@@ -20,6 +21,9 @@ final class MessageChecker: @unchecked Sendable {
         let predecessor: String?
         var id: String?
         var sequenceNumber: String?
+        /// The number of send requests, each of which may have stored a message.
+        var requests = 0
+        var movedCopies: Set<TaskID> = []
         var isDeleteRequested = false
     }
 
@@ -29,6 +33,7 @@ final class MessageChecker: @unchecked Sendable {
         let limitedKey: String?
         /// The time before which the lease cannot have expired.
         var deadline: Instant
+        let count: Int
         var isDeleteRequested = false
     }
 
@@ -78,6 +83,8 @@ final class MessageChecker: @unchecked Sendable {
             firstSentAt: now, queue: queue, predecessor: lastBodyOfGroup.updateValue(body, forKey: "\(queue) \(group)"))
     }
 
+    func recordSendRequest(for body: String) { sent[body]?.requests += 1 }
+
     func recordAcknowledgement(of body: String, id: String) {
         checkIsNoDuplicate(body, id: id)
         sent[body]?.id = id
@@ -115,10 +122,18 @@ final class MessageChecker: @unchecked Sendable {
         }
         deliveries[attempt.id] = Delivery(
             attempt: attempt, limitedKey: queue == .limited ? message.group : nil,
-            deadline: requestedAt + visibility * 0.98,
+            deadline: requestedAt + visibility * 0.98, count: (earlier?.count ?? 0) + 1,
             isDeleteRequested: earlier?.isDeleteRequested == true)
+        if message.receiveCount <= earlier?.count ?? 0 {
+            report(.changeLost, "\(message.body) has a receive count of \(message.receiveCount), but was delivered more often")
+        }
         switch queue {
         case .plain: break
+        case .recovered:
+            sent[message.body]?.movedCopies.insert(attempt.id)
+            if let original = sent[message.body], original.movedCopies.count > original.requests {
+                report(.messageTwice, "\(message.body) was moved as \(original.movedCopies.sorted())")
+            }
         case .fifo: checkOrder(of: message)
         case .limited: checkKeyLimits(for: message, attempt: attempt)
         case .deadLetters:

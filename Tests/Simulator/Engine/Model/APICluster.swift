@@ -96,15 +96,33 @@ package final class APICluster: @unchecked Sendable {
     /// Sends a request to a node's HTTP API, and runs the simulation until the response arrives.
     /// - Parameter token: An API token to authenticate with. If nil, the request has full access.
     package func request(
-        _ method: String, _ path: String, _ body: String = "", at nodeIndex: Int? = nil, token: String? = nil
+        _ method: String, _ path: String, _ body: String = "", at nodeIndex: Int? = nil, token: String? = nil,
+        headers: [String: String] = [:]
     ) throws -> Response {
         guard let direct = selectNode(at: nodeIndex).api else { throw Failure("the node is down") }
         let api = token == nil ? direct : direct.requiringTokens
-        let headers = token.map { ["Authorization": "Bearer \($0)"] } ?? [:]
+        let headers = headers.merging(token.map { ["Authorization": "Bearer \($0)"] } ?? [:]) { given, _ in given }
         let (status, bytes) = try callService(onNodeAt: nodeIndex) { _ in
             await api.sendRequest(method: method, path: path, body: Array(body.utf8), headers: headers)
         }
         return Response(status: status, body: bytes)
+    }
+
+    /// Sends requests at the same instant, each to the next node, and returns the responses in the same order.
+    package func requestConcurrently(_ requests: [(method: String, path: String)]) throws -> [Response] {
+        let slots = try requests.enumerated().map { position, request in
+            let (node, slot) = (world.runningNodes[position % world.runningNodes.count], ResultBox<Response>())
+            guard let api = node.api else { throw Failure("the node is down") }
+            node.callService { _ in
+                let (status, body) = await api.sendRequest(method: request.method, path: request.path, body: [], headers: [:])
+                return Response(status: status, body: body)
+            } _: { slot.value = $0 }
+            return slot
+        }
+        guard world.run(until: { slots.allSatisfy { $0.value != nil } }, atMost: .seconds(20)) else {
+            throw Failure("a node did not respond")
+        }
+        return slots.compactMap(\.value)
     }
 
     /// Sends a request about `queue` to a node's SQS endpoint, and runs the simulation until the response arrives.
@@ -152,21 +170,23 @@ package final class APICluster: @unchecked Sendable {
     }
 
     /// Exports all pages of a backup file, and returns their bytes.
-    package func exportBackup() throws -> [UInt8] {
+    package func exportBackup(afterEachPage: () throws -> Void = {}) throws -> [UInt8] {
         var (lines, cursor): ([UInt8], String?) = ([], nil)
         repeat {
             let page = try callService { [cursor] service in
                 await Self.captureResult { try await service.backups.exportBackup(after: cursor, onlySettings: false) }
             }.get()
             (lines, cursor) = (lines + page.lines, page.next)
+            try afterEachPage()
         } while cursor != nil
         return lines
     }
 
     /// Takes a backup, replaces the simulated cluster with a new, empty cluster, and restores the backup into the new
     /// cluster.
-    package func replaceByRestoredBackup(nodes: Int = 1) throws {
-        let lines = try exportBackup()
+    package func replaceByRestoredBackup(nodes: Int = 1) throws { try replace(byRestoring: try exportBackup(), nodes: nodes) }
+
+    package func replace(byRestoring lines: [UInt8], nodes: Int, afterPreparing prepare: () throws -> Void = {}) throws {
         var settings = world.settings
         settings.seed &+= 1 << 32
         settings.nodes = nodes
@@ -177,7 +197,12 @@ package final class APICluster: @unchecked Sendable {
             node.clock.jumpWallClock(by: .microseconds(Int64(time) - Int64(node.clock.microsecondsSince1970)))
         }
         try start()
-        _ = try callService { [lines] service in
+        try prepare()
+        try restore(lines)
+    }
+
+    package func restore(_ lines: [UInt8]) throws {
+        _ = try callService { service in
             await Self.captureResult { try await service.backups.restoreBackup(lines, RestoreOptions()) }
         }
         .get()

@@ -86,6 +86,9 @@ final class ModelComparison {
                 "\(name) has the payload \(String(decoding: leased.spec.payload, as: UTF8.self)), expected \(task.payload)"
             )
         }
+        guard leased.spec.priority == .high, leased.spec.timeout == 7_200_000, leased.spec.resultTTL == 7_200_000 else {
+            throw APICluster.Failure("\(name) lacks the declared defaults \(ModelTask.declaredDefaults)")
+        }
         let given = leased.parents.compactMap { $0?.result }.map { String(decoding: $0, as: UTF8.self) }
         let expected =
             task.parents.compactMap(\.currentRun.result)

@@ -91,6 +91,8 @@ struct ModelGenerator {
 
 extension ModelTask {
     static let shortSeconds = 4
+    /// The defaults of the type `work`, which every such task must get.
+    static let declaredDefaults = #"{"priority": 8, "timeout": 7200, "result_ttl": 7200}"#
 
     var queue: String { workflow == nil ? "singles" : "steps" }
 
@@ -112,6 +114,10 @@ extension ModelTask {
         if let afterGroup { fields.append(#""after_group": "\#(afterGroup)""#) }
         if hasCompensation { fields.append(Self.compensation) }
         if hasUniqueKey { fields.append(#""unique": {"key": "k", "on_repeat": "replace"}"#) }
+        if payload % 2 == 0 {
+            fields.append(#""priority": null, "timeout": null, "result_ttl": null, "run_at": null, "expires_at": null"#)
+            if dependencies.isEmpty { fields.append(#""on_dependency_failure": null"#) }
+        }
         return "{" + fields.joined(separator: ", ") + "}"
     }
 

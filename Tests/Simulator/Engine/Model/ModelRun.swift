@@ -10,6 +10,7 @@ package final class ModelRun {
         case cancelTask, cancelWorkflow, cancelQueue, cancelSignals
         case retryTask, retryWorkflow, retryByFilter, retryByIDs
         case advanceTime, failover, restore
+        case addCycle, toggleDependent, raceForLockout
 
         var weight: Int {
             switch self {
@@ -17,8 +18,8 @@ package final class ModelRun {
             case .fail, .retryWorkflow, .retryTask: 8
             case .submitTask, .submitWorkflow, .approve: 5
             case .cancelTask, .retryByFilter, .advanceTime: 4
-            case .submitNestedAndCancel, .signal, .cancelWorkflow, .retryByIDs: 2
-            case .cancelQueue, .cancelSignals, .failover, .restore: 1
+            case .submitNestedAndCancel, .signal, .cancelWorkflow, .retryByIDs, .addCycle, .toggleDependent: 2
+            case .cancelQueue, .cancelSignals, .failover, .restore, .raceForLockout: 1
             }
         }
     }
@@ -27,6 +28,7 @@ package final class ModelRun {
     private let cluster: APICluster
     private let model = ReferenceModel()
     private let comparison: ModelComparison
+    private let promises: StandingPromises
     private var generator: ModelGenerator
     private var log: [String] = []
     /// The time at which the oldest pending short timer started. Nil if there is no such timer.
@@ -59,6 +61,8 @@ package final class ModelRun {
         cluster = try APICluster(settings)
         comparison = ModelComparison(cluster, model)
         generator = ModelGenerator(random: SeededGenerator(seed: seed, for: "model"), model: model)
+        promises = StandingPromises(cluster)
+        try sendRequest("PUT", "/api/apps/model", #"{"types": {"work": \#(ModelTask.declaredDefaults)}}"#)
     }
 
     private func performRandomAction() throws {
@@ -73,6 +77,7 @@ package final class ModelRun {
         } while true
         try comparison.verifyClusterMatchesModel(
             within: action == .failover || action == .restore ? .seconds(15) : .milliseconds(1500))
+        try promises.verifyResultIsKept()
         if !model.hasTimers {
             timersSince = nil
         } else if timersSince == nil {
@@ -166,7 +171,28 @@ package final class ModelRun {
             try cluster.replaceByRestoredBackup(nodes: 1)
 
             model.dropAllLeases()
+        case .addCycle: return try addCycleIfPossible()
+        case .toggleDependent:
+            guard !model.hasTimers else { return false }
+            log.append("create or complete a dependent task")
+            if promises.hasDependent { try promises.completeDependent() } else { try promises.createDependent() }
+        case .raceForLockout:
+            guard !model.hasTimers else { return false }
+            log.append("race for a lockout")
+            try promises.raceForLockout(revokingBoth: generator.random.drawBool(percent: 50))
         }
+        return true
+    }
+
+    /// Tries to add a step to a group that depends on the step that waits for the group.
+    private func addCycleIfPossible() throws -> Bool {
+        guard let join = pickRandomTask(where: { $0.afterGroup != nil && $0.status == .waiting }), let workflow = join.workflow,
+            workflow.acceptsSteps
+        else { return false }
+        let body = #"{"tasks": [{"ref": "cycle", "task_type": "work", "group": "g", "depends_on": ["\#(join.name)"]}]}"#
+        log.append("add a cycle to \(workflow.name)")
+        let response = try cluster.request("POST", "/api/workflows/\(taskID(named: workflow.name))/tasks", body)
+        guard response.status == 422 else { throw APICluster.Failure("expected 422, got \(response.text)") }
         return true
     }
 

@@ -53,7 +53,21 @@ final class ReferenceModel {
         (task.currentRun.result, task.endedAt) = (result, nextSequenceNumber())
         uniqueKeyTasks.removeAll { $0 === task }
         if status == .completed { task.undoes?.currentRun.isUndone = true }
-        if let nested = task.nestedWorkflow, !nested.status.isFinal { nested.isCancelRequested = true }
+    }
+
+    /// Cancels or expires a waiting task. A task whose nested workflow is unfinished only cancels that workflow, and ends
+    /// after it. Returns whether anything changed.
+    @discardableResult
+    private func stop(_ task: ModelTask, as status: ModelStatus) -> Bool {
+        guard task.currentRun.hasStartedWorkflow, let nested = task.nestedWorkflow, !nested.status.isUnsuccessful else {
+            finish(task, as: status)
+            return true
+        }
+        let wasStopping = (task.currentRun.isCancelRequested || status == .expired) && nested.isCancelRequested
+        if status == .cancelled { task.currentRun.isCancelRequested = true }
+        if nested.status.isFinal { return false }
+        nested.isCancelRequested = true
+        return !wasStopping
     }
 
     /// Cancels a task. Returns true if the cluster must accept the same request, and false if it must reject the
@@ -61,7 +75,7 @@ final class ReferenceModel {
     @discardableResult
     func cancel(_ task: ModelTask) -> Bool {
         guard !task.status.isFinal else { return false }
-        if task.status == .running { task.currentRun.isCancelRequested = true } else { finish(task, as: .cancelled) }
+        if task.status == .running { task.currentRun.isCancelRequested = true } else { stop(task, as: .cancelled) }
         return true
     }
 
@@ -153,8 +167,8 @@ final class ReferenceModel {
     /// Applies one automatic transition to the task, and returns whether anything changed.
     private func applyNextTransition(to task: ModelTask) -> Bool {
         guard task.status == .waiting else { return false }
-        if task.expiry == .elapsed {
-            finish(task, as: .expired)
+        if task.expiry == .elapsed, stop(task, as: task.currentRun.isCancelRequested ? .cancelled : .expired) {
+            return true
         } else if (task.parents + groupMembers(joinedBy: task)).contains(where: \.status.isUnsuccessful) {
             finish(task, as: .cancelled)
         } else if !isReady(task) {
@@ -200,8 +214,7 @@ final class ReferenceModel {
     private func applyNextTransition(to workflow: ModelWorkflow) -> Bool {
         guard !workflow.status.isFinal else { return false }
         if workflow.policy == .stop, workflow.hasFailure { workflow.isFailing = true }
-        if !workflow.acceptsSteps, let step = workflow.steps.first(where: { $0.status == .waiting }) {
-            finish(step, as: .cancelled)
+        if !workflow.acceptsSteps, workflow.steps.contains(where: { $0.status == .waiting && stop($0, as: .cancelled) }) {
             return true
         }
         guard (workflow.steps + workflow.compensations).allSatisfy(\.status.isFinal) else { return false }

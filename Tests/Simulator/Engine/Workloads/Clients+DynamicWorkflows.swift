@@ -56,7 +56,7 @@ extension Clients {
                 submissions.workflows.recordAddedSteps(addition)
                 report(.added(addition))
             // The steps already exist, or the workflow has finished or is full.
-            case .success(.refConflict), .success(.closed), .success(.tooLarge): break
+            case .success(.refConflict), .success(.closed), .success(.tooLarge), .success(.cycle): break
             case .success(.rejected), .success(.unknownTaskTypes), .failure, nil: retry()
             }
         }

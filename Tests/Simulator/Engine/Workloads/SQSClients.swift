@@ -15,16 +15,19 @@ final class SQSClients: @unchecked Sendable {
         case fifo = "ordered.fifo"
         /// A standard queue with `keyLimits`.
         case limited
+        /// The destination of the moves from `deadLetters`.
+        case recovered
 
         var attributes: String {
             switch self {
             case .plain: #"{"RedrivePolicy": "{\"deadLetterTargetArn\": \"dead\", \"maxReceiveCount\": 2}"}"#
             case .fifo: #"{"FifoQueue": "true"}"#
-            case .deadLetters, .limited: "{}"
+            case .deadLetters, .limited, .recovered: "{}"
             }
         }
 
-        var consumers: Int { self == .limited ? 4 : self == .deadLetters ? 1 : 2 }
+        var consumers: Int { self == .limited ? 4 : hasProducers ? 2 : 1 }
+        var hasProducers: Bool { self != .deadLetters && self != .recovered }
     }
 
     static let keyLimits = (concurrency: 2, startsPerSecond: 2)
@@ -124,9 +127,26 @@ final class SQSClients: @unchecked Sendable {
 
     private func startClients() {
         addTag(number: 0)
+        moveDeadLetters()
         for queue in Queue.allCases {
             for _ in 0..<queue.consumers { receive(from: queue) }
-            for group in Self.groups where queue != .deadLetters { sendNextMessage(to: queue, group: group) }
+            for group in Self.groups where queue.hasProducers { sendNextMessage(to: queue, group: group) }
+        }
+    }
+
+    /// Starts a move now and then, and sometimes cancels it.
+    private func moveDeadLetters() {
+        guard world.now < lastSendAt else { return }
+        let arn = "arn:aws:sqs:us-east-1:000000000000:"
+        let fields =
+            #""SourceArn": "\#(arn)dead", "DestinationArn": "\#(arn)recovered", "MaxNumberOfMessagesPerSecond": \#(random.drawLogUniform(in: 1...20))"#
+        call("StartMessageMoveTask", .deadLetters, fields) { [self] response in
+            after(milliseconds: 1000...10_000) { [self] in moveDeadLetters() }
+            guard let handle = response?["TaskHandle"], random.drawBool(percent: 30) else { return }
+            after(milliseconds: 1...2000) { [self] in
+                // Dropped: the response, because the move may have finished.
+                call("CancelMessageMoveTask", .deadLetters, #""TaskHandle": "\#(handle)""#) { _ in }
+            }
         }
     }
 
@@ -152,6 +172,7 @@ final class SQSClients: @unchecked Sendable {
     }
 
     private func send(_ body: String, to queue: Queue, group: String, then next: @escaping @Sendable () -> Void) {
+        checker.recordSendRequest(for: body)
         let deduplication = queue == .fifo ? #", "MessageDeduplicationId": "\#(body)""# : ""
         call("SendMessage", queue, #""MessageBody": "\#(body)", "MessageGroupId": "\#(group)"\#(deduplication)"#) {
             [self] response in
@@ -177,7 +198,9 @@ final class SQSClients: @unchecked Sendable {
                 checker.recordReceive(of: message, from: queue, requestedAt: sentAt, visibility: .seconds(visibility))
                 after(milliseconds: 1...(isHealed ? 100 : 3000)) { [self] in process(message, from: queue) }
             }
-            after(milliseconds: response?.status == 200 ? 1...100 : 200...2000) { [self] in receive(from: queue) }
+            // The consumer of dead letters is slow, so that moves find some.
+            let pause = queue == .deadLetters && !isHealed ? 2000...15_000 : response?.status == 200 ? 1...100 : 200...2000
+            after(milliseconds: pause) { [self] in receive(from: queue) }
         }
     }
 
@@ -200,5 +223,8 @@ final class SQSClients: @unchecked Sendable {
 }
 
 extension SQSClients {
-    static func isMessage(_ spec: TaskSpec) -> Bool { spec.type.hasPrefix(SQSQueueSettings.typePrefix) }
+    /// Returns whether an SQS request created the task, which is then a message or a move.
+    static func isMessage(_ spec: TaskSpec) -> Bool {
+        spec.type.hasPrefix(SQSQueueSettings.typePrefix) || spec.type == TaskSpec.messageMoveType
+    }
 }

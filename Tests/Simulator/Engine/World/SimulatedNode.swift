@@ -55,6 +55,7 @@ package final class SimulatedNode: @unchecked Sendable {
         let sqs: SQSEndpoint
         let links: PeerLinks
         let nestedHandler: NestedWorkflowHandler
+        let moveHandler: MessageMoveHandler
         let volume: VirtualVolume
         let results: VirtualVolume
         /// The node's connection to the simulated Redis server. Nil if the node does not use Redis.
@@ -258,8 +259,8 @@ package final class SimulatedNode: @unchecked Sendable {
         }
         let receiver = SimulatedCallbackHandler(
             process: process, observations: world.observations, node: index, start: startCount)
-        let nested = NestedWorkflowHandler()
-        handlers += [receiver, nested, RunNumberHandler()]
+        let (nested, moves) = (NestedWorkflowHandler(), MessageMoveHandler())
+        handlers += [receiver, nested, moves, RunNumberHandler()]
         let core = world.timeline.runInProcess(process, isOnLoop: true) {
             NodeCore(configuration, on: platform, stored: stored, handlers: handlers, logger: logger)
         }
@@ -271,8 +272,9 @@ package final class SimulatedNode: @unchecked Sendable {
             executor: process.poolExecutor, logger: logger, clock: wallClock,
             randomNumber: { [clock, index] in clock.microsecondsSince1970 << 8 | UInt64(index) })
         nested.attach(to: api)
+        moves.connect(to: core.service, scheduler: platform.scheduler)
         running = RunningNode(
-            core: core, process: process, api: api, sqs: sqs, links: links, nestedHandler: nested, volume: volume,
+            core: core, process: process, api: api, sqs: sqs, links: links, nestedHandler: nested, moveHandler: moves, volume: volume,
             results: results, registry: registry)
         state = .starting
         Task.detached(executorPreference: process.poolExecutor) { await self.runUntilExit(core, in: process) }
@@ -419,6 +421,7 @@ package final class SimulatedNode: @unchecked Sendable {
         process.markDead()
         leakedJobs += process.lostJobs
         running.nestedHandler.detachFromAPI()
+        running.moveHandler.disconnect()
         self.running = nil
         for fail in pendingCalls.takeFailureHandlers() { world.schedule(after: .microseconds(200), fail) }
     }

@@ -176,6 +176,11 @@ package final class VirtualRedis: @unchecked Sendable {
         return .written
     }
 
+    func keepResult(_ id: TaskID, forAtLeast ttl: Duration) {
+        guard let held = stored[id], held.until > timeline.now else { return }
+        stored[id]?.until = max(held.until, timeline.now + clampedTTL(ttl))
+    }
+
     func readResult(_ id: TaskID) -> [UInt8]? {
         guard let held = stored[id], held.until > timeline.now else { return nil }
         return held.document

@@ -344,6 +344,10 @@ final class VirtualRegistry: Registry, @unchecked Sendable {
         send({ $0.write(result) }, completion)
     }
 
+    func keepResult(_ id: TaskID, forAtLeast ttl: Duration, _ completion: @escaping RegistryCompletion<Void>) {
+        send({ $0.keepResult(id, forAtLeast: ttl) }, completion)
+    }
+
     func readResult(_ id: TaskID, _ completion: @escaping RegistryCompletion<[UInt8]?>) {
         send(writes: false, { $0.readResult(id) }, completion)
     }

@@ -40,10 +40,13 @@ extension TaskOwner {
 
     /// Finishes a task as cancelled or expired. Every cancellation and expiry goes through this method, whether it is
     /// caused by a client, a schedule's `replace` policy, a failing workflow or a deadline. Dependent tasks and waiting
-    /// clients are updated once the outcome is committed.
+    /// clients are updated once the outcome is committed. A task that waits for its nested workflow finishes later.
     mutating func cancelOrExpire(
         _ task: TaskRecord, as reason: Termination, inLedgerAt index: Int, timestamp: Timestamp
     ) {
+        guard !task.awaitsNestedWorkflow else {
+            return stopNestedWorkflow(of: task, as: reason, inLedgerAt: index, timestamp: timestamp)
+        }
         let at = ledgers[index].orderedEndTime(of: task, timestamp: timestamp)
         appendEvent(
             reason == .expired ? .expired(task.id, at: at) : .cancelled(task.id, at: at), inLedgerAt: index,
@@ -63,6 +66,10 @@ extension TaskOwner {
         let id = record.id
         if record.spec.isWorkflow {
             cancelWorkflow(record, inLedgerAt: index, timestamp: timestamp)
+            return .requested
+        }
+        if record.awaitsNestedWorkflow {
+            stopNestedWorkflow(of: record, as: .cancelled, inLedgerAt: index, timestamp: timestamp)
             return .requested
         }
         // The holder of a fixed lease cannot be contacted, so there is no report to wait for.

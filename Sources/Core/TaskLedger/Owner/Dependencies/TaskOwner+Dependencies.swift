@@ -20,7 +20,8 @@ public import ApusPrimitives
 ///    `dependencyEnded` entry is never adopted from a tail.
 ///
 /// The parent's ledger stores nothing about the children, and does not wait for them. If a parent's `result_ttl`
-/// expires while the child's owner is partitioned, the child reports the parent as lost.
+/// expires while the child's owner is partitioned, the child reports the parent as lost. See `TaskOwner+KeptResults.swift`
+/// for results that are too large to pass on.
 ///
 /// Retrying a failed parent does not change the outcome that its child has recorded. A new run of the child polls every
 /// parent that had not completed. Cycles are impossible, because a task can depend only on tasks that were accepted
@@ -60,6 +61,7 @@ extension TaskOwner {
             } else {
                 remoteParents.append(parent)
             }
+            cancelIfAbandoned(workflow: parent, awaitedBy: children, at: now)
             parents.scheduleNextPoll(of: parent, at: now)
         }
         return remoteParents
@@ -104,7 +106,14 @@ extension TaskOwner {
             }
             appendEvent(.dependencyEnded(child, parent, outcome, at: timestamp), inLedgerAt: index)
             guard let record = ledgers[index].primary.state[child] else { continue }
+            trackResultsToFetch(of: record)
             if record.needsExpiryTime { ledgers[index].setTimer(at: record.enqueuedAt, for: child) }
+            // The task's cancellation or expiry may have been waiting for its nested workflow.
+            if record.status == .pending, record.isCancellationDue {
+                cancelOrExpire(record, as: .cancelled, inLedgerAt: index, timestamp: timestamp)
+            } else if record.status == .pending, record.spec.type == TaskSpec.nestedType, let expires = record.expires {
+                ledgers[index].setTimer(at: expires, for: child)
+            }
             if record.awaitsGroup, let root = record.spec.workflow?.workflow { dirtyWorkflows.insert(root) }
             guard record.status.isFinal else { continue }
             uncommittedOutcomes.insert(child)

@@ -21,7 +21,7 @@ extension TaskOwner {
         var kept: [FilteredReadyQueue.Item] = []
         while slots.free > 0, let taken = scheduler.ready.popNextLocalTask() {
             guard let (index, record) = readyTask(for: taken) else { continue }
-            if let expires = record.expires, expires <= now {
+            if record.isExpiryDue(at: now) {
                 // Popping the item charged its queue and fairness key for one task. Put the item back to undo that
                 // charge, because the expired task will not run.
                 scheduler.ready.putBack(CollectionOfOne(taken))

@@ -185,7 +185,7 @@ extension TaskOwner {
                 scheduler.recordAttemptResult(ofTaskType: record.spec.type, hasFailed: true, at: now)
             }
         }
-        if record.isCancelRequested {
+        if record.isCancellationDue {
             cancelOrExpire(record, as: .cancelled, inLedgerAt: index, timestamp: timestamp)
         } else if failure.isRetryable, record.hasRetriesLeft {
             // The handler's `retryAfter` overrides the retry policy, because the handler knows more about the service
@@ -212,7 +212,7 @@ extension TaskOwner {
     ) {
         leases.unverified[record.id] = nil
         slots.endIsolation(of: record.id)
-        if record.isCancelRequested {
+        if record.isCancellationDue {
             cancelOrExpire(record, as: .cancelled, inLedgerAt: index, timestamp: timestamp)
         } else if record.spec.delivery == .atMostOnce {
             let failure = TaskFailure(

@@ -22,7 +22,7 @@ extension TaskOwner {
             return .stop(record.map { stopReason(for: attempt, task: $0) } ?? .lost)
         }
         recordExecutorActivity(of: attempt, at: now, timestamp: timestamp)
-        if record.isCancelRequested { return .stop(.cancelled) }
+        if record.isCancellationDue { return .stop(.cancelled) }
         if let progress = update.progress {
             leases.progress[attempt.id] = (attempt, progress)
         }

@@ -24,7 +24,7 @@ extension TaskOwner {
     }
 
     mutating func revokeUnstartedLease(of record: TaskRecord, lease: Lease, inLedgerAt index: Int, timestamp: Timestamp) {
-        guard !record.isCancelRequested else {
+        guard !record.isCancellationDue else {
             return interruptAttempt(
                 of: record, lease: lease, countsAgainstTask: false, inLedgerAt: index, timestamp: timestamp)
         }
@@ -32,4 +32,10 @@ extension TaskOwner {
             .interrupted(record.id, lease.token, isBlamed: false, at: timestamp, retractsStart: lease.isStarted),
             inLedgerAt: index)
     }
+}
+
+extension Limits {
+    /// The time for which a new owner lets no fixed lease expire. An expired lease counts as a receive, so the node that
+    /// requested it must first have had time to notice a missing response and revoke it.
+    static let revocationGracePeriod = Duration.seconds(4)
 }

@@ -43,7 +43,7 @@ extension TaskOwner {
         var size = 0
         var work = Duration.zero
         func isEligibleForGrant(_ record: TaskRecord) -> Bool {
-            record.spec.priority >= minimumPriority && record.expires.map { $0 > now } ?? true
+            record.spec.priority >= minimumPriority && !record.isExpiryDue(at: now)
                 && (granted.isEmpty || size + record.cost <= maxBytes)
         }
         func grantNeedsMoreTasks() -> Bool {

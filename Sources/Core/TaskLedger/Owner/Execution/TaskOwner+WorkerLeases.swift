@@ -65,7 +65,7 @@ extension TaskOwner {
             leaseRequest.sortKeyLimit.map { scheduler.ready.sortKey(of: item) > $0 + Limits.offerAge * 2 } ?? false
         }
         func leaseIfReady(_ item: ReadyQueue.Item) -> Bool {
-            guard let (index, record) = readyTask(for: item), record.expires.map({ $0 > now }) ?? true,
+            guard let (index, record) = readyTask(for: item), !record.isExpiryDue(at: now),
                 fitsResponse(record),
                 scheduler.ready.tryRemoveOutOfOrder(item, matching: &wanted)
             else { return false }
@@ -103,7 +103,7 @@ extension TaskOwner {
         }
         while assignments.count < limit, let item = scheduler.ready.popNextTask(matching: &wanted) {
             guard let (index, record) = readyTask(for: item) else { continue }
-            if let expires = record.expires, expires <= now {
+            if record.isExpiryDue(at: now) {
                 // Popping the item charged its queue and fairness key for one task. Put the item back to undo that
                 // charge, because the expired task will not run.
                 scheduler.ready.putBack(CollectionOfOne(item))
@@ -140,7 +140,7 @@ extension TaskOwner {
             limit: limit,
             matching: FilteredReadyQueue.WorkerFilter(types: Set(leaseRequest.taskTypes), queues: leaseRequest.queues))
         let tasks = items.compactMap { item -> Offer? in
-            guard let (_, record) = readyTask(for: item), record.expires.map({ $0 > now }) ?? true else { return nil }
+            guard let (_, record) = readyTask(for: item), !record.isExpiryDue(at: now) else { return nil }
             return Offer(
                 id: item.id, type: item.type, queue: item.queue, fairnessKey: item.fairnessKey, priority: item.priority,
                 enqueuedAt: item.enqueuedAt)

@@ -157,7 +157,7 @@ extension TaskOwner {
             case .start: slots.endReservation()
             case .ended(let id): uncommittedOutcomes.remove(id)
             case .resultSettled(let id): resultFiles.removeUncommittedChange(for: id)
-            case .grant, .settle, .shardsFrozen, .inherited, .markDirty: break
+            case .grant, .settle, .shardsFrozen, .inherited, .markDirty, .cancelWorkflow: break
             }
         }
         scheduler.removeTasks(of: owned)
@@ -207,6 +207,7 @@ extension TaskOwner {
         ledgers[index].primary.repairOrderingKeyBlocking(of: id)
         guard let record = ledgers[index].primary.state[id] else { return }
         addToWorkflowIndex(record, inLedgerAt: index)
+        trackResultsToFetch(of: record)
         if let holder = record.lastRevokedHolder,
             let until = ledgers[index].recovery.latestPossibleStart(byFormerLeaseHolder: holder),
             until > now
@@ -227,6 +228,8 @@ extension TaskOwner {
             if lease.workerLeaseMilliseconds == nil {
                 leases.unverified[id] = attempt
             } else {
+                var lease = lease
+                lease.deadline = lease.deadline.map { max($0, now + Limits.revocationGracePeriod) }
                 trackWorkerLease(lease, of: attempt, spec: record.spec, at: now)
             }
         case .blocked:
@@ -234,7 +237,7 @@ extension TaskOwner {
         case .completed, .failed, .cancelled, .expired:
             ledgers[index].primary.whenCommitted(.ended(id))
             uncommittedOutcomes.insert(id)
-            ledgers[index].retention.addOutcome(of: record)
+            ledgers[index].addOutcome(of: record)
         }
     }
 }

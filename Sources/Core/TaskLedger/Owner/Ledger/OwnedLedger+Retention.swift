@@ -2,6 +2,44 @@ import ApusPrimitives
 
 /// Decides which finished tasks of the ledger have to stay. `TaskOwner+Retention.swift` evicts the others.
 extension OwnedLedger {
+    /// Adds a finished task to the indexes that decide when it is evicted.
+    mutating func addOutcome(of record: TaskRecord) {
+        retention.addOutcome(of: record)
+        if record.isStoredValue { addToTaskFiles(record) }
+    }
+
+    /// Returns whether a finished task's lifetime is over. That of a task's file ends with the task.
+    func hasExpired(_ record: TaskRecord, by time: Timestamp) -> Bool {
+        guard let end = record.retainedUntil else { return false }
+        guard record.isStoredValue, let owner = record.spec.owningTask?.id else { return end <= time }
+        return !primary.state.contains(owner) && (end <= time || primary.state.evictions.contains(owner))
+    }
+
+    /// Returns when to check an expired task again, or nil if no dependent task can need its result.
+    func timeToReconsiderExpiry(ofKeptResult record: TaskRecord, at time: Timestamp) -> Timestamp? {
+        if retention.keptResults.contains(record.id) { return time + .seconds(1) }
+        // A smaller result is omitted from a dependent task only in the rare case that its total is nearly full.
+        guard let end = retention.keptResults.inheritedUntil, time < end,
+            record.result?.byteCount ?? 0 > Limits.parentResultsBytes / Limits.dependencies,
+            record.finishedAt.map({ $0 + Limits.keptResultPeriod <= end }) == true
+        else { return nil }
+        return end
+    }
+
+    /// Makes the results evictable again that no dependent task has asked for lately.
+    mutating func releaseKeptResults(by time: Timestamp, upTo limit: Int) {
+        if retention.keptResults.inheritedUntil == nil { retention.keptResults.inheritedUntil = time + Limits.keptResultPeriod }
+        for _ in 0..<limit {
+            guard let id = retention.keptResults.popReleasedTask(by: time) else { break }
+            if retention.keptResults.setAside.remove(id) != nil, let record = primary.state[id] { retention.markEvictable(record) }
+        }
+    }
+
+    mutating func makeKeptResultsEvictable() {
+        retention.putBackEvictable(retention.keptResults.setAside.sorted())
+        retention.keptResults.setAside = []
+    }
+
     /// Records that the Redis registry has stored a task's outcome. Returns whether the retention state changed, so
     /// that the caller should check for tasks to evict.
     mutating func markOutcomeStored(_ record: TaskRecord) -> Bool {

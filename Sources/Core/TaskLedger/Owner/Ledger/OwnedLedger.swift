@@ -14,6 +14,8 @@ struct OwnedLedger: Sendable {
     var recovery: LedgerRecovery
     var retention = RetentionIndex()
     var workflows = WorkflowTable()
+    /// See `TaskOwner+TaskFiles.swift`.
+    var taskFiles: [TaskID: SortedChunks<TaskID>] = [:]  // Bound: two entries per file.
     var keyLimiter = KeyLimiter()
     private(set) var shards: LedgerShards
     /// Whether outcomes are written to a registry.
@@ -119,7 +121,7 @@ struct OwnedLedger: Sendable {
         switch action {
         case .ended, .accepted, .markDirty:
             guard fencedUntil == nil else { return withheldActions.append(action) }
-        case .start, .grant, .settle, .shardsFrozen, .resultSettled, .inherited: break
+        case .start, .grant, .settle, .shardsFrozen, .resultSettled, .inherited, .cancelWorkflow: break
         }
         primary.whenCommitted(action)
     }

@@ -15,8 +15,7 @@ struct Expirations: Sendable {
     /// Workflow steps whose `resultTTL` has expired, but that are kept until their workflow is evicted. Keyed by
     /// workflow.
     private var deferred: [TaskID: [TaskID]] = [:]  // Bound: one entry per task of the ledger.
-    /// Workflow steps that can be evicted now, because their `resultTTL` has expired and their workflow has been
-    /// evicted.
+    /// Steps and files that can be evicted now, because the workflow or task that they were kept for has been evicted.
     private var released: [TaskID] = []
 
     func hasExpiredTasks(by time: Timestamp) -> Bool {
@@ -29,6 +28,8 @@ struct Expirations: Sendable {
         deferred[workflow, default: []].append(step)
     }
     mutating func releaseDeferredSteps(of workflow: TaskID) { released += deferred.removeValue(forKey: workflow) ?? [] }
+
+    mutating func expireNow(_ ids: some Sequence<TaskID>) { released += ids }
 
     mutating func popExpiredTask(by time: Timestamp) -> TaskID? {
         hasExpiredTasks(by: time) ? released.popLast() ?? entries.popFirst()?.id : nil

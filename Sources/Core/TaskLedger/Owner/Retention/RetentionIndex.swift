@@ -7,7 +7,8 @@ import DequeModule
 /// | --- | --- | --- |
 /// | not in the registry yet | `unwritten` | last, when over the limits: a long registry outage loses results instead of using the capacity for tasks |
 /// | needed by a workflow | `retainedSteps` | not before the workflow's outcome is stored, nor while the workflow can be retried |
-/// | a signal or a file | none | only when its `resultTTL` expires |
+/// | a signal or a file | none | only when its `resultTTL` expires, or with the task that the file belongs to |
+/// | a result that a dependent task must fetch | `keptResults` | only when over the byte or file limits |
 /// | no longer needed | `evictable`, or `evictableDeadLetters` | oldest first, when over the limits |
 ///
 /// Outcomes that must stay therefore never block the eviction of others. Evictable outcomes with result files are also
@@ -41,6 +42,7 @@ struct RetentionIndex: Sendable {
     private var unwrittenCursor: TaskID?
     /// An index of the finished tasks by the time at which their `resultTTL` expires. Independent of the other lists.
     var expirations = Expirations()
+    var keptResults = KeptResults()
 
     var evictableCount: Int { evictable.count }
     /// The number of outcomes that are not in the Redis registry yet, including dead letters.
@@ -83,7 +85,7 @@ struct RetentionIndex: Sendable {
         guard !record.isStoredValue else { return }
         guard !record.isDeadLetter else { return evictableDeadLetters.insert(DeadLetterKey(record)) }
         evictable.append(record.id)
-        if record.result?.detached != nil { evictableFiles.insert(record.id) }
+        if record.result?.detached != nil { evictableFiles.insertIfAbsent(record.id) }
     }
 
     /// Removes a finished task from all lists except `evictable`, which is slow to search.
@@ -91,6 +93,7 @@ struct RetentionIndex: Sendable {
     /// - Returns: False if the task may be in `evictable`.
     @discardableResult
     mutating func remove(_ record: TaskRecord) -> Bool {
+        if keptResults.setAside.remove(record.id) != nil { return true }
         let wasRetainedForWorkflow =
             record.spec.workflow.map { removeStepIfRetained(record.id, ofWorkflow: $0.workflow) } ?? false
         guard record.isDeadLetter else { return wasRetainedForWorkflow || unwritten.remove(record.id) }
@@ -113,7 +116,8 @@ struct RetentionIndex: Sendable {
     mutating func markAllNotInRegistry(in state: LedgerState) -> [TaskID] {
         let retained =
             retainedSteps.sorted { $0.key < $1.key }.flatMap(\.value) + releasedSteps.joined()
-            + retryableWorkflows.takeAll()
+            + retryableWorkflows.takeAll() + keptResults.setAside.sorted()
+        keptResults.setAside = []
         let stored = evictable + evictableDeadLetters.map(\.id) + retained
         evictable = []
         largePayloads = LargePayloads()
@@ -225,7 +229,7 @@ struct RetentionIndex: Sendable {
         let listed = unwrittenDeadLetters.union(evictableDeadLetters.map(\.id))
         let known = Set(deadLetters.map(\.id))
         guard listed.isSubset(of: known) else { return "\(listed.subtracting(known)) are not dead letters" }
-        var kept = Set(unwritten).union(evictable).union(listed)
+        var kept = Set(unwritten).union(evictable).union(listed).union(keptResults.setAside)
         kept.formUnion(releasedSteps.joined())
         kept.formUnion(state.sortedIDs.filter(retryableWorkflows.contains))
         for (workflow, steps) in retainedSteps {

@@ -81,18 +81,27 @@ extension TaskOwner {
         var remaining = settings.tasksPerStep
         let retryableTaskCount = ledgers[index].retention.retryableTaskCount
         ledgers[index].stopRetainingExcessFailedWorkflows(limits: retention, workflowBudget: &remaining)
+        if ledgers[index].primary.state.usage.outcomeCost > retention.outcomeBytes {
+            ledgers[index].makeKeptResultsEvictable()
+        }
         while remaining > 0,
             ledgers[index].retention.evictableCount + held.count > limit
                 || ledgers[index].primary.state.usage.outcomeCost > bytes,
             let oldest = ledgers[index].retention.popOldestEvictable()
         {
             remaining -= 1
-            if !evictIfPossible(oldest, inLedgerAt: index) { held.append(oldest) }
+            if ledgers[index].retention.keptResults.contains(oldest),
+                ledgers[index].primary.state.usage.outcomeCost <= retention.outcomeBytes
+            {
+                ledgers[index].retention.keptResults.setAside.insert(oldest)
+            } else if !evictIfPossible(oldest, inLedgerAt: index) {
+                held.append(oldest)
+            }
         }
         ledgers[index].retention.putBackEvictable(held)
         while remaining > 0,
             let oldest = ledgers[index].retention.largePayloads.oldest(over: retention.largePayloadBytes),
-            evictIfPossible(oldest, inLedgerAt: index)
+            ledgers[index].retention.keptResults.contains(oldest) || evictIfPossible(oldest, inLedgerAt: index)
         {
             ledgers[index].retention.largePayloads.remove(oldest)
             remaining -= 1
@@ -167,14 +176,17 @@ extension TaskOwner {
             var remaining = settings.tasksPerStep
             var postponed: [TaskID] = []
             defer { for id in postponed { ledgers[index].retention.expirations.add(id, expiringAt: wallClock) } }
+            ledgers[index].releaseKeptResults(by: wallClock, upTo: settings.tasksPerStep)
             while remaining > 0, let id = ledgers[index].retention.expirations.popExpiredTask(by: wallClock) {
                 remaining -= 1
                 // Check the expiry again, because a task whose eviction was postponed may have been retried or evicted
                 // since.
-                guard let record = ledgers[index].primary.state[id], let end = record.retainedUntil, end <= wallClock
+                guard let record = ledgers[index].primary.state[id], ledgers[index].hasExpired(record, by: wallClock)
                 else { continue }
                 if let root = record.spec.workflow?.workflow, root != id, ledgers[index].primary.state.contains(root) {
                     ledgers[index].retention.expirations.deferExpiry(ofStep: id, forWorkflow: root)
+                } else if let time = ledgers[index].timeToReconsiderExpiry(ofKeptResult: record, at: wallClock) {
+                    ledgers[index].retention.expirations.add(id, expiringAt: time)
                 } else if !isVisible(record) || record.hasPendingCallback || parents.isAwaited(id) {
                     postponed.append(id)
                 } else {

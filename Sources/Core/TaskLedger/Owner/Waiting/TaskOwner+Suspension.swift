@@ -85,7 +85,7 @@ extension TaskOwner {
         _ record: TaskRecord, lease: Lease, suspension: Suspension, by executor: NodeName, inLedgerAt index: Int,
         at now: Instant, timestamp: Timestamp
     ) {
-        guard !record.isCancelRequested else {
+        guard !record.isCancellationDue else {
             return interruptAttempt(
                 of: record, lease: lease, countsAgainstTask: false, inLedgerAt: index, timestamp: timestamp)
         }

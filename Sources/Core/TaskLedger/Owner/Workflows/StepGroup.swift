@@ -25,6 +25,8 @@ struct StepGroup: Sendable {
     let name: String
     private(set) var members = SortedChunks<TaskID>()  // Bound: at most `Limits.groupedSteps` entries.
     private var refs = SortedChunks<Ref>()  // Bound: one entry per step of the group.
+    /// The tasks outside the group on which its steps depend.
+    private(set) var parents: Set<TaskID> = []  // Bound: `Limits.dependencies` entries per step of the group.
     /// The steps without a committed outcome.
     private var uncommitted = SortedChunks<TaskID>()  // Bound: one entry per step of the group.
     /// The steps that are waiting to start. Every step that has not completed is in exactly one of `waiting`,
@@ -70,12 +72,17 @@ struct StepGroup: Sendable {
         let id = record.id
         if members.position(of: id) == nil {
             members.insert(id)
+            parents.formUnion(record.spec.dependencies.parents.filter { members.position(of: $0) == nil })
             refs.insertIfAbsent(Ref(key: record.spec.workflow?.ref ?? "", id: id))
         } else {
             removeFromStatusLists(id)
         }
         uncommitted.insertIfAbsent(id)
         switch record.status {
+        // Such a step has been cancelled, and is waiting for its nested workflow to stop.
+        case .blocked where record.isCancelRequested, .scheduled where record.isCancelRequested,
+            .pending where record.isCancelRequested:
+            running.insert(id)
         case .blocked, .scheduled, .pending: waiting.insert(id)
         case .processing: running.insert(id)
         case .failed, .expired: failed.insert(id)

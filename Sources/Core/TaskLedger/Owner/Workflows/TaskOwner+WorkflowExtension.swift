@@ -14,6 +14,8 @@ public enum ExtensionDecision: UInt8, Hashable, Sendable, CaseIterable {
     case duplicateRef
     /// The workflow would have too many steps or groups.
     case tooLarge
+    /// A new step would wait for itself, through a group or through the workflow.
+    case cycle
 }
 
 /// Adds steps to a running workflow, so that a step can decide at run time which work follows. A workflow does not
@@ -59,6 +61,7 @@ extension TaskOwner {
             {
                 return rejection
             }
+            guard !createsCycle(Array(zip(ids, specs)), inWorkflow: workflowID, inLedgerAt: index) else { return .cycle }
             let saga = members.compactMap(\.spec.saga).max { $0.rawValue < $1.rawValue }
             let acceptances = zip(ids, specs).map { id, spec in
                 var spec = spec
@@ -81,6 +84,42 @@ extension TaskOwner {
         }
         ledgers[index].primary.whenCommitted(.accepted(request: requestID))
         return .done
+    }
+
+    /// Returns whether the new steps would close a dependency cycle.
+    ///
+    /// No existing step depends on a new one directly, so every new cycle passes from a group to one of its new steps. The
+    /// search therefore starts at the groups that grow, and follows what they wait for.
+    private func createsCycle(_ steps: [(id: TaskID, spec: TaskSpec)], inWorkflow root: TaskID, inLedgerAt index: Int) -> Bool {
+        enum Node: Hashable {
+            case step(TaskID)
+            case group(String)
+        }
+        guard !steps.contains(where: { $0.spec.dependencies.parents.contains(root) }) else { return true }
+        let added = Dictionary(steps, uniquingKeysWith: { first, _ in first })
+        func awaitedNodes(of spec: TaskSpec) -> [Node] {
+            guard spec.workflow?.workflow == root else { return [] }
+            return spec.dependencies.parents.map(Node.step) + (spec.join?.group.map { [.group($0)] } ?? [])
+        }
+        func awaitedNodes(of node: Node) -> [Node] {
+            switch node {
+            case .step(let id):
+                added[id].map(awaitedNodes) ?? ledgers[index].primary.state.tasks.withRecord(id) { awaitedNodes(of: $0.spec) } ?? []
+            case .group(let name):
+                // The existing steps of a group are summarized by their parents, because there may be 100,000.
+                (ledgers[index].workflows[root]?.groups.first { $0.name == name }?.parents.map(Node.step) ?? [])
+                    + steps.filter { $0.spec.group == name }.map { .step($0.id) }
+            }
+        }
+        return Set(steps.compactMap(\.spec.group)).contains { name in
+            var visited: Set<Node> = []
+            var unvisited = steps.filter { $0.spec.group == name }.map { Node.step($0.id) }
+            while let node = unvisited.popLast() {
+                if node == .group(name) { return true }
+                if visited.insert(node).inserted { unvisited += awaitedNodes(of: node) }
+            }
+            return false
+        }
     }
 
     private func stepAdditionRejection(

@@ -10,7 +10,7 @@ public import ApusPrimitives
 /// | State of the records | Action |
 /// | --- | --- |
 /// | a step finished unsuccessfully, its failure is not tolerated, and the plan stops on failure | `workflowFailing`, which holds for the rest of the run |
-/// | the workflow is failing or being cancelled | steps without a lease are `cancelled`; running steps continue |
+/// | the workflow is failing or being cancelled | steps without a lease are `cancelled`; running steps continue, and nested workflows are cancelled |
 /// | all steps of a group have finished | steps that wait for the group are `released` or finish (see `TaskOwner+StepGroups.swift`) |
 /// | all steps have finished, some unsuccessfully, and the plan pauses | none, until a client retries or cancels the workflow |
 /// | all steps have finished, some unsuccessfully | compensations run one at a time, in reverse order of completion; each is accepted when the previous outcome is committed |

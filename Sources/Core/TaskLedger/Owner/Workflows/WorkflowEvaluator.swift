@@ -133,14 +133,14 @@ struct WorkflowEvaluator {
     ) {
         var spec = TaskSpec(
             type: followUp.type, payload: followUp.payload, priority: followUp.priority, queue: followUp.queue,
-            retry: followUp.retry, timeout: followUp.timeout,
+            retry: followUp.retry, timeout: followUp.timeout, delivery: followUp.delivery,
             dependencies: TaskDependencies(parents: parents, onFailure: .run))
         spec.workflow = WorkflowPart(workflow: root, ref: ref, role: role)
         let workflow = owner.ledgers[index].primary.state[root]
         spec.round = (workflow?.run ?? 1) - 1
         // Keep the outcome of this compensation or callback no longer than the workflow's, because the task holds
         // copies of the steps' results.
-        spec.resultTTL = min(spec.resultTTL, workflow?.spec.resultTTL ?? .max)
+        spec.resultTTL = min(followUp.resultTTL ?? spec.resultTTL, workflow?.spec.resultTTL ?? .max)
         if case .callback = role, owner.ledgers[index].workflows[root]?.groups.isEmpty == false {
             spec.join = TaskSpec.Join(group: nil, onFailure: .run)
         }

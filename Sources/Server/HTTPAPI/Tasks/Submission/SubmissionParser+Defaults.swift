@@ -3,7 +3,7 @@ import ApusPrimitives
 import ApusTaskLedger
 
 /// Parses and applies the defaults that an app declares for a task type. A default applies if the submission omits that
-/// field.
+/// field or sets it to null.
 extension SubmissionParser {
     static let defaultableFieldNames = [
         "queue", "priority", "max_retries", "retry", "timeout", "delivery", "result_ttl",
@@ -37,7 +37,7 @@ extension SubmissionParser {
             try reader.parser.beginObject()
             var isFirst = true
             while let key = try reader.parser.readNextKey(isFirst: &isFirst) {
-                guard let field = TaskField(key), !isPresent(field), try reader.parser.peekValueKind() != .null else {
+                guard let field = TaskField(key), !hasNonNullValue(field), try reader.parser.peekValueKind() != .null else {
                     try reader.parser.skipValue()
                     continue
                 }

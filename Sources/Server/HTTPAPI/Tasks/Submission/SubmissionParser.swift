@@ -27,6 +27,8 @@ struct SubmissionParser {
     private var seenFields: [(field: TaskField, name: String)] = []
     /// The fields whose values came from the task type's declared defaults.
     var defaultedFields: Set<TaskField> = []  // Bound: at most one entry per task field.
+    /// The fields that the client has set to a value other than null.
+    private var setFields: [TaskField] = []
     /// The byte range of each field's value in the request body.
     private var values: [(field: TaskField, range: Range<Int>)] = []
 
@@ -80,11 +82,7 @@ struct SubmissionParser {
     }
 
     /// Returns whether the submission sets the field to a value other than null.
-    func hasNonNullValue(_ field: TaskField) -> Bool {
-        values.contains { value in
-            value.field == field && reader.parser.bytes[value.range].last != UInt8(ascii: "l")
-        }
-    }
+    func hasNonNullValue(_ field: TaskField) -> Bool { setFields.contains(field) }
 
     private mutating func parseTaskObject() throws(JSONError) -> Outcome {
         let kind = try reader.parser.peekValueKind()
@@ -130,6 +128,7 @@ struct SubmissionParser {
         let start = reader.parser.position
         try readValue(of: field, at: jsonPointer)
         values.append((field, start..<reader.parser.position))
+        if reader.parser.bytes[reader.parser.position - 1] != UInt8(ascii: "l") { setFields.append(field) }
     }
 
     private mutating func applyIdempotencyFields() {
@@ -206,22 +205,19 @@ struct SubmissionParser {
 
     // MARK: Fields that depend on each other
 
-    func isPresent(_ field: TaskField) -> Bool { seenFields.contains { $0.field == field } }
-
     private mutating func applyDefaults() {
         guard let settings else { return }
         if let defaults = settings.defaultOptionsJSON(ofTaskType: spec.type) { applyTypeDefaults(defaults) }
         // A schedule's task gets its queue's defaults later, each time the schedule fires.
         guard !isScheduled, !settings.queues.isEmpty else { return }
-        func isUnset(_ field: TaskField) -> Bool { !isPresent(field) && !defaultedFields.contains(field) }
         let queue = settings.queueSettings(named: spec.queue)
-        if let retry = queue.retry, isUnset(.retry) {
+        if let retry = queue.retry, !isSetOrDefaulted(.retry) {
             let retries = spec.retry.maxRetries
             spec.retry = retry
             spec.retry.maxRetries = retries
         }
-        if let retries = queue.maxRetries, isUnset(.maxRetries) { spec.retry.maxRetries = retries }
-        if let timeout = queue.timeout, isUnset(.timeout) { spec.timeout = timeout }
+        if let retries = queue.maxRetries, !isSetOrDefaulted(.maxRetries) { spec.retry.maxRetries = retries }
+        if let timeout = queue.timeout, !isSetOrDefaulted(.timeout) { spec.timeout = timeout }
     }
 
     /// Validates the extra restrictions on the reserved task types `apus.wait` and `apus.workflow`.
@@ -244,9 +240,13 @@ struct SubmissionParser {
                     "cannot be at_most_once for a nested workflow, whose task runs once to start it and again to collect the results"
                 )
             }
-            for error in WorkflowParser.validationErrors(inNestedWorkflow: spec.payload, now: now, settings: settings) {
-                reader.reportError(at: "/payload" + error.pointer, error.detail)
+            let errors = WorkflowParser.validationErrors(inNestedWorkflow: spec.payload, now: now, settings: settings)
+            if idempotencyFields.hasKey, !errors.isEmpty, errors.allSatisfy({ $0.detail == Self.timeMustBeInFutureMessage(now: now) }) {
+                // This may be a repeat, as with the task's own `expires_at` in `validateFieldCombinations`.
+                spec.expiry = 0
+                return
             }
+            for error in errors { reader.reportError(at: "/payload" + error.pointer, error.detail) }
         }
     }
 
@@ -255,9 +255,9 @@ struct SubmissionParser {
         if spec.type.isEmpty, !reader.errors.contains(where: { typePointers.contains($0.pointer) }) {
             reader.reportError(at: "/task_type", "is required")
         }
-        validateDependencies(hasFailurePolicy: isPresent(.onDependencyFailure))
-        if isPresent(.delay), runAt != nil { reader.reportError(at: "/run_at", "cannot be combined with \"delay\"") }
-        if isPresent(.expiresIn), expiresAt != nil {
+        validateDependencies(hasFailurePolicy: hasNonNullValue(.onDependencyFailure))
+        if hasNonNullValue(.delay), runAt != nil { reader.reportError(at: "/run_at", "cannot be combined with \"delay\"") }
+        if hasNonNullValue(.expiresIn), expiresAt != nil {
             reader.reportError(at: "/expires_at", "cannot be combined with \"expires_in\"")
         }
         let horizon = now.milliseconds + Int64(Limits.horizonSeconds) * 1000

@@ -51,8 +51,8 @@ enum TaskField: String, CaseIterable {
 
     func isAllowed(in context: Context) -> Bool {
         switch self {
-        case .taskType, .payload, .priority, .queue, .maxRetries, .retry, .timeout, .fairnessKey, .callbackURL: true
-        case .expiresIn, .delivery, .resultTTL, .metadata, .submittedBy: context != .followUp
+        case .taskType, .payload, .priority, .queue, .maxRetries, .retry, .timeout, .fairnessKey, .callbackURL, .delivery, .resultTTL: true
+        case .expiresIn, .metadata, .submittedBy: context != .followUp
         case .delay: context == .subscription || context == .workflow
         case .runAt, .expiresAt, .dependsOn, .onDependencyFailure: context == .workflow
         case .idempotencyKey, .idempotencyWindow, .orderingKey, .unique: false

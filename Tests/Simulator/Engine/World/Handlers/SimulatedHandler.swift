@@ -96,7 +96,7 @@ package final class SimulatedHandler: TaskHandler, @unchecked Sendable {
         case .suspended(let suspension): throw AttemptSuspended(suspension)
         case .failed(let failure):
             throw HandlerError(type: failure.type, message: failure.message, isRetryable: failure.isRetryable)
-        case .released: throw CancellationError()
+        case .released, .unstarted, .interrupted: throw CancellationError()
         }
     }
 

@@ -1,0 +1,92 @@
+import ApusPrimitives
+import ApusService
+import ApusTaskLedger
+import ApusViews
+import ApusWire
+
+/// Counts the messages of an SQS queue. A count that lacked a ledger would tell an autoscaler or a script that the queue is
+/// empty, so each ledger must be counted exactly once, or there is no result.
+struct MessageCounter: Sendable {
+    /// One node's messages, and the ledgers that they are in.
+    struct Part: Hashable, Sendable {
+        var counts: MessageCounts
+        var ledgers: [LedgerID]
+    }
+
+    let node: NodeContext
+
+    func count(queue: String) async -> MessageCounts? {
+        let deadline = node.now + Limits.messageCountTimeout
+        repeat {
+            if let counts = await tryCount(queue: queue) { return counts }
+            await node.scheduler.sleep(for: Limits.messageCountRetryDelay)
+        } while node.now < deadline
+        return nil
+    }
+
+    private func tryCount(queue: String) async -> MessageCounts? {
+        guard let view = node.view else { return nil }
+        let parts = await concurrentMap(Set(view.ledgers.map(\.primary.name)).sorted()) { await part(of: $0, queue: queue) }
+        let counted = parts.flatMap { $0?.ledgers ?? [] }
+        // An outdated view may lack ledgers.
+        guard counted.sorted() == view.ledgers.map(\.id).sorted(), await node.components.queue.isAuthoritative else { return nil }
+        return parts.compactMap { $0?.counts }.reduce(into: MessageCounts()) { $0.add($1) }
+    }
+
+    private func part(of owner: NodeName, queue: String) async -> Part? {
+        let effect = "the messages of a queue are counted again"
+        if owner != node.name, await !node.rpc.peerSupports(owner, featureLevel: Limits.taskFilesFeatureLevel) {
+            // An earlier release reports only the queue's tasks by status.
+            let response = await node.rpc.call(.status, (), at: owner, within: Limits.statusTimeout)
+            guard let status = node.valueOrLogError(response, at: .request, effect: effect), status.featureLevel < Limits.taskFilesFeatureLevel
+            else { return nil }
+            let tasks = Dictionary(uniqueKeysWithValues: zip(TaskStatus.allCases, status.queues.first { $0.name == queue }?.counts ?? []))
+            var counts = MessageCounts()
+            counts.visible = Int(clamping: tasks[.pending, default: 0] &+ tasks[.blocked, default: 0])
+            counts.inFlight = Int(clamping: tasks[.processing, default: 0])
+            counts.delayed = Int(clamping: tasks[.scheduled, default: 0])
+            return Part(counts: counts, ledgers: status.ledgers.map(\.id))
+        }
+        let response = await node.rpc.call(.countMessages, queue, at: owner, within: Limits.statusTimeout)
+        return node.valueOrLogError(response, at: .request, effect: effect)
+    }
+}
+
+extension Call {
+    static var countMessages: Call<String, MessageCounter.Part> {
+        .init(.countMessages, from: .members, .typeName, .messageCounts, by: \.queue) { queue, name, _ in
+            // A new owner has not yet noticed which delays have ended, and one without a permit may have been replaced.
+            MessageCounter.Part(
+                counts: queue.owner.messageCounts(ofQueue: name, at: queue.node.now),
+                ledgers: queue.isAuthoritative && !queue.owner.isRecovering ? queue.owner.ownedLedgers : [])
+        }
+    }
+}
+
+extension Codec {
+    static var messageCounts: Codec<MessageCounter.Part> {
+        .init(
+            { writer, part in
+                for count in [part.counts.visible, part.counts.inFlight, part.counts.delayed] {
+                    writer.writeVarint(UInt64(clamping: count))
+                }
+                writer.writeArray(part.ledgers) { $0.writeLedgerID($1) }
+            },
+            { reader in
+                var counts = MessageCounts()
+                for path in [\MessageCounts.visible, \.inFlight, \.delayed] {
+                    counts[keyPath: path] = Int(try reader.readVarint32("messages"))
+                }
+                let ledgers = try reader.readArray(upTo: Limits.ledgers, "ledgers") { reader throws(WireError) in
+                    try reader.readLedgerID()
+                }
+                return MessageCounter.Part(counts: counts, ledgers: ledgers)
+            })
+    }
+}
+
+extension Limits {
+    /// How long counting is retried, which covers a typical failover.
+    fileprivate static let messageCountTimeout = Duration.seconds(5)
+    fileprivate static let messageCountRetryDelay = Duration.milliseconds(200)
+}

@@ -1,0 +1,92 @@
+import ApusPrimitives
+import ApusService
+import ApusTaskLedger
+import ApusViews
+import ApusWire
+
+/// Creates the files that belong to a worker's task. See `TaskOwner+TaskFiles.swift`.
+extension NodeWorkerService {
+    func createFile(_ spec: TaskSpec, for lease: WorkerLease) async -> TaskFileOutcome {
+        guard await NodeSettingsService(node: node).raiseFeatureLevel(to: Limits.taskFilesFeatureLevel) == nil else {
+            return .unsupported
+        }
+        var decision: TaskFileDecision?
+        // A repeated request can leave an empty file's task behind, which expires like an abandoned upload.
+        await retryDuringOwnerChange {
+            let routes = LedgerRoutes([lease], in: node.view, ledger: \.attempt.ledger)
+            if let owner = routes.byOwner.first?.owner {
+                let result = await node.rpc.call(
+                    .createTaskFile, TaskFileRequest(lease: lease, spec: spec), at: owner, within: Limits.commitDeadline + .seconds(1))
+                decision = node.valueOrLogError(result, at: .request, effect: "the upload is delayed")
+            } else if !routes.deleted.isEmpty {
+                decision = .stop(.lost)
+            }
+            return decision != nil
+        }
+        return decision.map { .decided($0) } ?? .unavailable
+    }
+}
+
+struct TaskFileRequest: Hashable, Sendable {
+    var lease: WorkerLease
+    var spec: TaskSpec
+}
+
+extension Call {
+    static var createTaskFile: Call<TaskFileRequest, TaskFileDecision> {
+        .init(.createTaskFile, from: .members, .taskFileRequest, .taskFileDecision, deferredBy: \.queue) {
+            queue, request, _, reply in
+            queue.createFile(request, reply)
+        }
+    }
+}
+
+extension OwnedQueue {
+    fileprivate func createFile(_ request: TaskFileRequest, _ reply: @escaping @Sendable (TaskFileDecision?) -> Void) {
+        guard !node.ledgerWriter.status.isFull else { return reply(.full) }
+        let number = commits.nextRequestNumber()
+        let decision = owner.createFile(
+            request.spec, for: request.lease, requestID: number, at: node.now,
+            microsecondsSinceEpoch: node.scheduler.microsecondsSince1970)
+        guard case .created? = decision else { return reply(decision) }
+        whenCommitted(requestNumber: number) { reply($0 ? decision : nil) }
+        scheduleTurn()
+    }
+}
+
+extension Codec {
+    static var taskFileRequest: Codec<TaskFileRequest> {
+        .init(
+            { writer, request in
+                Codec<WorkerLease>.workerLease.write(&writer, request.lease)
+                writer.writeTaskSpec(request.spec)
+            }, { TaskFileRequest(lease: try Codec<WorkerLease>.workerLease.read(&$0), spec: try $0.readTaskSpec()) })
+    }
+
+    static var taskFileDecision: Codec<TaskFileDecision> {
+        .init(
+            { writer, decision in
+                switch decision {
+                case .created(let id):
+                    writer.writeUInt8(1)
+                    writer.writeTaskID(id)
+                case .stop(let reason):
+                    writer.writeUInt8(2)
+                    writer.writeUInt8(reason.rawValue)
+                case .full: writer.writeUInt8(3)
+                }
+            },
+            { reader in
+                switch try reader.readUInt8() {
+                case 1: return .created(try reader.readTaskID())
+                case 2:
+                    guard let reason = StoppedLease.Reason(rawValue: try reader.readUInt8()) else {
+                        throw WireError.invalid("reason to stop")
+                    }
+                    return .stop(reason)
+                case 3: return .full
+                default: throw WireError.invalid("decision on a file")
+                }
+            })
+    }
+}

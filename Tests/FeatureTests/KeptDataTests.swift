@@ -1,0 +1,102 @@
+import ApusPrimitives
+import ApusService
+import ApusTaskLedger
+import Testing
+
+@testable import ApusSimulator
+
+/// Data that must live as long as another task needs it: dependencies' large results, and a task's files.
+@Suite struct KeptDataTests {
+    private static let large = String(repeating: "r", count: 100_000)
+
+    private func submitParent(in cluster: APICluster, ttl: Int = 1) throws -> String {
+        try cluster.post("/api/tasks", #"{"task_type": "apus.wait", "result_ttl": \#(ttl)}"#, at: 0)
+    }
+
+    private func hasResult(_ id: String, in cluster: APICluster) throws -> Bool { try cluster.get(id)["result"] == Self.large }
+
+    enum Event: CaseIterable { case nothing, parentFailover, dependentFailover, restore, deadLetter, manyOutcomes }
+
+    @Test(arguments: Event.allCases, [false, true]) func resultOutlivesItsTTLUntilTheDependentCompletes(event: Event, hasRedis: Bool) throws {
+        let cluster = try APICluster(nodes: 3) { ($0.hasRedis, $0.retention.cachedOutcomes, $0.retention.outcomesWithoutRegistry) = (hasRedis, 5, 5) }
+        let parent = try submitParent(in: cluster)
+        let child = try cluster.submit(#""depends_on": ["\#(parent)"]"#, at: 1)
+        try cluster.post("/api/tasks/\(parent)/complete", #"{"result": "\#(Self.large)"}"#)
+        cluster.world.run(for: .seconds(3))
+        switch event {
+        case .nothing: break
+        case .parentFailover: try cluster.killOwner(of: parent)
+        case .dependentFailover: try cluster.killOwner(of: child)
+        case .restore: try cluster.replaceByRestoredBackup(nodes: 3)
+        case .deadLetter: try cluster.runReadyTasks(failing: ["null"])
+        case .manyOutcomes: try cluster.completeUnrelatedTasks(10)
+        }
+        cluster.world.run(for: .seconds(60))
+        #expect(try hasResult(parent, in: cluster))
+        if event == .deadLetter { try cluster.post("/api/tasks/\(child)/retry") }
+        #expect(try cluster.runReadyTasks().count == 1)
+        cluster.world.run(for: Limits.keptResultPeriod + .seconds(3))
+        #expect(try !hasResult(parent, in: cluster))
+    }
+
+    @Test func resultThatIsOnlyInRedisIsKept() throws {
+        let cluster = try APICluster { ($0.hasRedis, $0.retention.cachedOutcomes) = (true, 5) }
+        let parent = try submitParent(in: cluster, ttl: 10)
+        try cluster.post("/api/tasks/\(parent)/complete", #"{"result": "\#(Self.large)"}"#)
+        try cluster.completeUnrelatedTasks(10)
+        try cluster.submit(#""depends_on": ["\#(parent)"]"#)
+        cluster.world.run(for: .seconds(60))
+        #expect(try hasResult(parent, in: cluster))
+    }
+
+    @Test func awaitedSignalIsKept() throws {
+        let cluster = try APICluster(nodes: 3)
+        try cluster.submit()
+        try cluster.reportOutcome(try #require(try cluster.leaseReadyTasks().first).lease, .suspended(Suspension(signals: ["s"])))
+        try cluster.post("/api/signals/s?ttl=1", #""\#(Self.large)""#)
+        cluster.world.run(for: .seconds(60))
+        let signal = try #require(try cluster.leaseReadyTasks().first?.awaited.first)
+        #expect(try hasResult("\(signal.id)", in: cluster))
+    }
+
+    // MARK: Files
+
+    private func upload(for lease: WorkerLease, in cluster: APICluster) throws -> APICluster.Response {
+        try cluster.request("POST", "/api/files?ttl=1", "content", headers: ["Apus-Lease": "\(lease)"])
+    }
+
+    private func exists(_ file: String, in cluster: APICluster) throws -> Bool {
+        try cluster.request("GET", "/api/files/\(file)").text == "content"
+    }
+
+    @Test(arguments: [false, true], [Event.nothing, .parentFailover, .restore]) func fileLivesAsLongAsItsTask(isStep: Bool, event: Event) throws {
+        let cluster = try APICluster(nodes: 3)
+        if isStep { try cluster.submitWorkflow(["a": #""result_ttl": 3"#]) } else { try cluster.submit(#""result_ttl": 3"#) }
+        let lease = try #require(try cluster.leaseReadyTasks().first).lease
+        let response = try upload(for: lease, in: cluster)
+        #expect(response["task"] == "\(lease.attempt.id)")
+        let file = try #require(response["id"])
+        try cluster.reportOutcome(lease, .released)
+        #expect(try upload(for: lease, in: cluster).status == 410)
+        if event == .parentFailover { try cluster.killOwner(of: file) }
+        if event == .restore { try cluster.replaceByRestoredBackup(nodes: 3) }
+        cluster.world.run(for: .seconds(30))
+        #expect(try exists(file, in: cluster))
+        #expect(try cluster.runReadyTasks().count == 1)
+        cluster.world.run(for: .seconds(6))
+        #expect(try !exists(file, in: cluster))
+    }
+
+    @Test(arguments: [false, true]) func backupHasFilesThatWereUploadedAfterItBegan(isStep: Bool) throws {
+        let cluster = try APICluster { $0.tasksPerStep = 4 }
+        if isStep { try cluster.submitWorkflow(["a": ""]) } else { try cluster.submit() }
+        let lease = try #require(try cluster.leaseReadyTasks().first).lease
+        var files: [String] = []
+        let backup = try cluster.exportBackup {
+            cluster.world.run(for: .milliseconds(50))
+            while files.count < 10 { files.append(try #require(try upload(for: lease, in: cluster)["id"])) }
+        }
+        try cluster.replace(byRestoring: backup, nodes: 3)
+        #expect(try files.count(where: { try exists($0, in: cluster) }) == 10)
+    }
+}

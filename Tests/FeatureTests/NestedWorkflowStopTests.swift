@@ -1,0 +1,81 @@
+import ApusPrimitives
+import ApusService
+import ApusTaskLedger
+import Testing
+
+@testable import ApusSimulator
+
+/// An `apus.workflow` task has stopped only when its workflow has.
+@Suite struct NestedWorkflowStopTests {
+    private static let nested = #""task_type": "apus.workflow", "payload": {"chain": [{"task_type": "work"}, {"task_type": "work"}]}"#
+    private let cluster: APICluster
+
+    init() throws { cluster = try APICluster(nodes: 3) }
+
+    private func leaseOnlyTask() throws -> WorkerLease {
+        cluster.world.run(for: .seconds(1))
+        let tasks = try cluster.leaseReadyTasks()
+        try #require(tasks.count == 1)
+        return tasks[0].lease
+    }
+
+    @Test(arguments: ["", #", "group": "g""#], [false, true])
+    func compensationWaitsForTheNestedStep(group: String, failsOver: Bool) throws {
+        let workflow = try cluster.submitWorkflow(
+            ["lock": #""compensate": {"task_type": "work"}"#, "inner": Self.nested + group + #", "depends_on": ["lock"]"#],
+            #""always": {"task_type": "work"}"#)
+        try cluster.reportOutcome(leaseOnlyTask(), .completed([0x31]))
+        let step = try leaseOnlyTask()
+        #expect(try cluster.request("DELETE", "/api/workflows/\(workflow)").status < 300)
+        if failsOver { try cluster.killOwner(of: workflow) }
+        cluster.world.run(for: .seconds(12))
+        #expect(try cluster.runReadyTasks().isEmpty)
+        try cluster.reportOutcome(step, .completed([0x31]))
+        #expect(try cluster.runReadyTasks() == ["undo lock", "always"])
+        try cluster.wait(for: workflow, toBe: "cancelled")
+    }
+
+    @Test(arguments: ["cancelled", "expired"]) func nextTaskOfAnOrderingKeyWaits(status: String) throws {
+        let expiry = status == "expired" ? #", "expires_in": 3"# : ""
+        let first = try cluster.post("/api/tasks", #"{\#(Self.nested), "ordering_key": "k"\#(expiry)}"#)
+        try cluster.submit(#""ordering_key": "k", "payload": 2"#)
+        let step = try leaseOnlyTask()
+        if status == "cancelled" { #expect(try cluster.request("DELETE", "/api/tasks/\(first)").status == 202) }
+        cluster.world.run(for: .seconds(5))
+        #expect(try cluster.runReadyTasks().isEmpty)
+        try cluster.reportOutcome(step, .completed([0x31]))
+        #expect(try cluster.runReadyTasks() == ["2"])
+        #expect(try cluster.get(first)["status"] == status)
+    }
+
+    @Test func workflowThatCompletesDespiteTheCancellationIsCompensated() throws {
+        let inner = #""task_type": "apus.workflow", "payload": {"chain": [{"task_type": "work"}]}, "compensate": {"task_type": "work"}"#
+        let workflow = try cluster.submitWorkflow(["inner": inner, "next": #""depends_on": ["inner"]"#])
+        let step = try leaseOnlyTask()
+        _ = try cluster.request("DELETE", "/api/workflows/\(workflow)")
+        cluster.world.run(for: .seconds(1))
+        try cluster.reportOutcome(step, .completed([0x31]))
+        #expect(try cluster.runReadyTasks() == ["undo inner"])
+    }
+
+    @Test func runsOfAScheduleDoNotOverlap() throws {
+        #expect(try cluster.request("PUT", "/api/schedules/s", #"{"interval": 2, "overlap": "replace", "task": {\#(Self.nested)}}"#).status < 300)
+        var held: [LeasedTask] = []
+        for _ in 0..<10 {
+            cluster.world.run(for: .seconds(1))
+            held += try cluster.leaseReadyTasks()
+        }
+        try #require(held.count == 1)
+        try cluster.reportOutcome(held[0].lease, .completed([0x31]))
+        try cluster.wait(for: "the next run") { try !cluster.leaseReadyTasks().isEmpty }
+    }
+
+    @Test func cancellationContinuesAfterARestore() throws {
+        let task = try cluster.post("/api/tasks", "{\(Self.nested)}")
+        _ = try leaseOnlyTask()
+        _ = try cluster.request("DELETE", "/api/tasks/\(task)")
+        try cluster.replaceByRestoredBackup()
+        try cluster.wait(for: task, toBe: "cancelled")
+        #expect(try cluster.runReadyTasks().isEmpty)
+    }
+}
