@@ -23,7 +23,7 @@ def find_problems(declaration: Declaration) -> collections.abc.Iterator[str]:
 
     def send(subject: str, method: str, path: str, body: dict[str, typing.Any]) -> list[str]:
         try:
-            status, response = routes.respond(method, path, to_json(body))
+            status, response = routes.respond(method, path, to_json(body), {})
         except NotJSON as error:
             return [f"{subject}: {error}"]
         problem = json.loads(response) if status >= 400 else {}

@@ -173,8 +173,8 @@ class Cluster:
 
     # Requests of the code under test
 
-    def _respond(self, method: str, path: str, body: bytes | None, content_type: str) -> tuple[int, bytes]:
-        response, awaited = self._route(method, path, body, content_type)
+    def _respond(self, method: str, path: str, body: bytes | None, headers: dict[str, str]) -> tuple[int, bytes]:
+        response, awaited = self._route(method, path, body, headers)
         if not awaited:
             return response
         # No lock is held while functions run, because they send requests too, also from other threads.
@@ -183,8 +183,8 @@ class Cluster:
             self._ledger.attempt_ended.wait_for(lambda: not self._runner.runs_in_another_thread(awaited), _WAIT_TIMEOUT_SECONDS)
         return self._response_after_wait(method, response, awaited)
 
-    async def _respond_async(self, method: str, path: str, body: bytes | None, content_type: str) -> tuple[int, bytes]:
-        response, awaited = self._route(method, path, body, content_type)
+    async def _respond_async(self, method: str, path: str, body: bytes | None, headers: dict[str, str]) -> tuple[int, bytes]:
+        response, awaited = self._route(method, path, body, headers)
         if not awaited:
             return response
         with self._runner.waiting():
@@ -195,12 +195,12 @@ class Cluster:
                 await self.arun()
         return self._response_after_wait(method, response, awaited)
 
-    def _route(self, method: str, path: str, body: bytes | None, content_type: str) -> tuple[tuple[int, bytes], Task | None]:
+    def _route(self, method: str, path: str, body: bytes | None, headers: dict[str, str]) -> tuple[tuple[int, bytes], Task | None]:
         """Returns the immediate response, and the task whose end the request waits for."""
         with self._ledger.lock:
             self._declare()
             self._routes.awaited = None
-            return self._routes.respond(method, path, body, content_type), self._routes.awaited
+            return self._routes.respond(method, path, body, headers), self._routes.awaited
 
     def _response_after_wait(self, method: str, immediate: tuple[int, bytes], task: Task) -> tuple[int, bytes]:
         with self._ledger.lock:

@@ -183,6 +183,8 @@ class Ledger:
         task = self.tasks.get(id)
         if task and task.is_purged:
             return None
+        if task and task.owner:
+            return task if self.find(task.owner) else None
         if task and task.finished_at is not None:
             age = _DEAD_LETTER_RETENTION if task.status == "failed" else task.spec.result_ttl
             return task if task.finished_at + age > self.now else None

@@ -20,6 +20,7 @@ _KINDS = {
     "already-finished": (409, "Task already finished"),
     "wrong-state": (409, "Not allowed in the current state"),
     "result-expired": (410, "Result expired"),
+    "lease-lost": (410, "Lease lost"),
     "content-too-large": (413, "Request body too large"),
     "invalid-input": (422, "Invalid input"),
     "unknown-task-type": (422, "Unknown task type"),

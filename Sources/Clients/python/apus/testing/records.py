@@ -149,6 +149,13 @@ class Task:
     awaited: list[Awaited] = dataclasses.field(default_factory=list)
     awaits_any: bool = False
     has_met_group: bool = False
+    #: For a file that is stored and deleted with another task, the id of that task.
+    owner: str | None = None
+
+    @property
+    def lease(self) -> str | None:
+        """Identifies the running attempt."""
+        return f"{self.id}.{self.run}.{self.attempt}" if self.status == "processing" else None
 
     @property
     def worker(self) -> str | None:
@@ -218,6 +225,7 @@ class Task:
             "attempt": self.attempt,
             "token": f"{self.run}.1.{self.attempt}",
             "timeout": spec.timeout / 1000,
+            "delivery": spec.delivery,
             "metadata": spec.metadata,
             "created_at": rfc3339(self.created_at),
             "submitted_by": spec.submitted_by,

@@ -31,8 +31,8 @@ class RouteBase:
         self.subscriptions: dict[str, JSON] = {}
         #: The task whose end the current request waits for.
         self.awaited: Task | None = None
-        #: The content type of the current request.
-        self.content_type = ""
+        #: The headers of the current request.
+        self.headers: dict[str, str] = {}
 
     def defaults(self, kind: str, name: str) -> JSON:
         """The defaults for omitted task fields: from the code for `types`, and from the settings for `queues`."""

@@ -17,14 +17,14 @@ from .waiting_routes import WaitingRoutes
 
 
 class Routes(TaskRoutes, SearchRoutes, SettingRoutes, TopicRoutes, WaitingRoutes):
-    def respond(self, method: str, target: str, body: bytes | None, content_type: str = "") -> tuple[int, bytes]:
+    def respond(self, method: str, target: str, body: bytes | None, headers: dict[str, str]) -> tuple[int, bytes]:
         """Returns the status and the body."""
         path, _, text = target.partition("?")
         parts = [urllib.parse.unquote(part) for part in path.strip("/").split("/")]
         try:
             query = dict(urllib.parse.parse_qsl(text, keep_blank_values=True))
             route, parameters = self._find(method, parts[parts[0] == "api" :], path)
-            self.content_type = content_type or "application/json"
+            self.headers = headers
             status, document = route(*parameters, query, (body or b"") if route == self.POST_files else json.loads(body) if body else None)
         except Problem as problem:
             status, document = problem.status, problem.document

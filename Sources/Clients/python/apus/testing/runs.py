@@ -56,7 +56,7 @@ class _Lease:
         self.task = task
         self.ledger = ledger
         self.stop = stop
-        self.attempt = task.run, task.attempt
+        self.id = task.lease
 
     def progress(self, fraction: float, note: str | None) -> None:
         self.task.progress = {"fraction": round(min(max(float(fraction), 0), 1), 3), "note": note, "at": rfc3339(self.ledger.now)}
@@ -67,7 +67,7 @@ class _Lease:
     def save(self, checkpoint: typing.Any) -> bool:
         """Like a node, rejects the checkpoint of an attempt that has ended, timed out or been cancelled."""
         task = self.task
-        is_valid = task.status == "processing" and (task.run, task.attempt) == self.attempt and not self.stop.is_set()
+        is_valid = task.lease == self.id and not self.stop.is_set()
         if is_valid:
             task.checkpoint = json.dumps(checkpoint)
         return is_valid

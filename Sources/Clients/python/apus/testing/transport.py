@@ -12,9 +12,9 @@ import unittest.mock
 from apus import batches, operations, workflows
 from apus.transport import blocking, nodes, streams
 
-#: Both take the method, path, body and content type, and return the status and body.
-Responder = collections.abc.Callable[[str, str, "bytes | None", str], tuple[int, bytes]]
-AsyncResponder = collections.abc.Callable[[str, str, "bytes | None", str], collections.abc.Awaitable[tuple[int, bytes]]]
+#: Both take the method, path, body and headers, and return the status and body.
+Responder = collections.abc.Callable[[str, str, "bytes | None", dict[str, str]], tuple[int, bytes]]
+AsyncResponder = collections.abc.Callable[[str, str, "bytes | None", dict[str, str]], collections.abc.Awaitable[tuple[int, bytes]]]
 URL = "http://memory.invalid"
 
 
@@ -65,7 +65,7 @@ class Transport:
         ) -> typing.Any:
             if is_of_worker(nodes, path):
                 return once_there(nodes, method, path, body, timeout, required=required, headers=headers)
-            return read(nodes, path, respond(method, path, body, (headers or {}).get("Content-Type", "")), required)
+            return read(nodes, path, respond(method, path, body, headers or {}), required)
 
         async def once_async(
             nodes: typing.Any,
@@ -77,7 +77,7 @@ class Transport:
             required: dict[str, type] | None = None,
             headers: dict[str, str] | None = None,
         ) -> typing.Any:
-            return read(nodes, path, await respond_async(method, path, body, (headers or {}).get("Content-Type", "")), required)
+            return read(nodes, path, await respond_async(method, path, body, headers or {}), required)
 
         reason_there = operations.Operations._reason
 

@@ -66,14 +66,21 @@ class WaitingRoutes(RouteBase):
             raise Problem.at("?name", f"must be 1 to {KEY_BYTES} bytes long, got {len(name.encode())}")
         if len(content) > _FILE_BYTES:
             raise Problem("content-too-large", f"the request body must be at most {_FILE_BYTES} bytes")
-        task = self.ledger.accept(Spec(WAIT, queue="files", result_ttl=seconds * 1000, metadata={"name": name} if name else {}))
-        self.ledger.resolve(task, written({"name": name, "content_type": self.content_type, "base64": base64.b64encode(content).decode()}))
-        return 201, {
-            "id": task.id,
-            "bytes": len(content),
-            "content_type": self.content_type,
-            "expires_at": rfc3339(self.ledger.now + task.spec.result_ttl),
-        }
+        owner, content_type = self._leased_task(), self.headers.get("Content-Type") or "application/json"
+        task = self.ledger.accept(Spec(WAIT, queue="files", result_ttl=seconds * 1000, metadata={"name": name} if name else {}), owner=owner)
+        self.ledger.resolve(task, written({"name": name, "content_type": content_type, "base64": base64.b64encode(content).decode()}))
+        lifetime = {"expires_at": None, "task": owner} if owner else {"expires_at": rfc3339(self.ledger.now + task.spec.result_ttl)}
+        return 201, {"id": task.id, "bytes": len(content), "content_type": content_type} | lifetime
+
+    def _leased_task(self) -> str | None:
+        """The id of the task whose lease is in the header `Apus-Lease`."""
+        lease = self.headers.get("Apus-Lease")
+        if lease is None:
+            return None
+        task = self.ledger.tasks.get(lease.partition(".")[0])
+        if not task or task.lease != lease:
+            raise Problem("lease-lost", "the lease is no longer valid, so the file was not stored")
+        return task.id
 
     def GET_files_x(self, id: str, query: Query, _: typing.Any) -> Response:
         self.check(query)
