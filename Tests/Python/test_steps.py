@@ -234,7 +234,7 @@ def test_concurrent_steps_have_their_own_keys_and_each_runs_once(cluster):
 
 
 def test_the_loop_keeps_running_while_a_step_is_saved(cluster, monkeypatch):
-    upload, uploading, released = apus.Client.upload, threading.Event(), threading.Event()
+    upload, uploading, released = apus.Client._upload_file, threading.Event(), threading.Event()
 
     def slow_upload(*arguments, **named):
         uploading.set()
@@ -248,7 +248,7 @@ def test_the_loop_keeps_running_while_a_step_is_saved(cluster, monkeypatch):
     async def body():
         await asyncio.gather(apus.astep("large", async_effect, "large", "x" * 5000), release())
 
-    monkeypatch.setattr(apus.Client, "upload", slow_upload)
+    monkeypatch.setattr(apus.Client, "_upload_file", slow_upload)
     assert (run(cluster, body)["status"], observed) == ("completed", [True])
 
 
@@ -414,7 +414,7 @@ def test_a_result_that_cannot_be_saved_fails_the_task_without_a_retry(cluster, f
 
 
 def test_an_outage_while_saving_is_retried(cluster, monkeypatch):
-    upload = apus.Client.upload
+    upload = apus.Client._upload_file
 
     def unavailable_once(*arguments, **named):
         if apus.current.attempt == 1:
@@ -425,7 +425,7 @@ def test_an_outage_while_saving_is_retried(cluster, monkeypatch):
         apus.step("small", effect, "small")
         apus.step("large", effect, "large", "x" * 5000)
 
-    monkeypatch.setattr(apus.Client, "upload", unavailable_once)
+    monkeypatch.setattr(apus.Client, "_upload_file", unavailable_once)
     monkeypatch.setattr(steps_run.definition, "final", (Exception,))
     assert (run(cluster, body)["status"], effects) == ("completed", {"small": 1, "large": 2})
 

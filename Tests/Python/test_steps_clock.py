@@ -7,6 +7,7 @@ import datetime
 import apus
 import pytest
 from apus.testing import Cluster
+from apus.testing.waiting_routes import WaitingRoutes
 
 WEEK = datetime.timedelta(weeks=1)
 LARGE = "x" * 5000
@@ -16,6 +17,12 @@ LARGE = "x" * 5000
 def cluster():
     with Cluster(now=datetime.datetime(2030, 1, 1, tzinfo=datetime.timezone.utc)) as cluster:
         yield cluster
+
+
+@pytest.fixture
+def older_node(monkeypatch):
+    """Ignores the lease of an upload, as nodes of version 1.3 do."""
+    monkeypatch.setattr(WaitingRoutes, "_leased_task", lambda _: None)
 
 
 def start(cluster, function, **options):
@@ -82,7 +89,7 @@ def test_concurrent_sleeps_end_at_their_own_times(cluster):
     assert woke == {2: 3, 5: 6}
 
 
-@pytest.mark.parametrize(
+each_long_pause = pytest.mark.parametrize(
     "pause, most_files",
     [
         (lambda: apus.sleep("long", datetime.timedelta(days=100)), 2),
@@ -93,7 +100,19 @@ def test_concurrent_sleeps_end_at_their_own_times(cluster):
         (lambda: apus.current.attempt == 1 and throw(apus.Later(datetime.timedelta(days=100))), 2),
     ],
 )
-def test_files_outlive_long_suspensions(cluster, pause, most_files):
+
+
+@each_long_pause
+def test_files_of_the_task_are_uploaded_once(cluster, pause, most_files):
+    assert count_files_after(cluster, pause) == 1
+
+
+@each_long_pause
+def test_expiring_files_outlive_long_suspensions(cluster, older_node, pause, most_files):
+    assert 2 <= count_files_after(cluster, pause) <= most_files
+
+
+def count_files_after(cluster, pause):
     effects = collections.Counter()
 
     def job(_):
@@ -106,14 +125,48 @@ def test_files_outlive_long_suspensions(cluster, pause, most_files):
     cluster.client.signal("after 400 days")
     cluster.advance(days=400)
     assert (cluster.failures, effects) == ([], {"large": 1, LARGE: 1})
-    assert 2 <= len(files(cluster)) <= most_files
+    return len(files(cluster))
+
+
+def test_a_chain_with_an_expiring_file_is_uploaded_again_once_after_an_upgrade(cluster, monkeypatch):
+    def job(_):
+        with monkeypatch.context() as patch:
+            patch.setattr(WaitingRoutes, "_leased_task", lambda _: None)
+            first = apus.step("before the upgrade", lambda: LARGE)
+        second = apus.step("after the upgrade", lambda: LARGE)
+        for n in range(3):
+            apus.sleep(f"pause {n}", datetime.timedelta(days=100))
+        return len(first + second)
+
+    id = start(cluster, job)
+    cluster.advance(days=300)
+    assert (cluster.client.result(id), len(files(cluster))) == (10_000, 3)
+
+
+def test_files_are_deleted_with_their_task(cluster):
+    start(cluster, lambda _: len(apus.step("large", lambda: LARGE)), result_ttl=60)
+    (file,) = files(cluster)
+    assert cluster.client.download(file["id"])
+    cluster.advance(seconds=60)
+    with pytest.raises(apus.Refused):
+        cluster.client.download(file["id"])
+
+
+def test_an_upload_with_a_lost_lease_stops_the_attempt_without_failing_the_task(cluster):
+    def large():
+        if apus.current.attempt == 1:
+            apus.current._lease.id += "0"
+        return LARGE
+
+    id = start(cluster, lambda _: len(apus.step("large", large)))
+    assert (cluster.client.result(id), cluster.failures, len(files(cluster))) == (5000, [], 1)
 
 
 def throw(error):
     raise error
 
 
-def test_an_expired_file_fails_the_task_without_a_retry(cluster):
+def test_an_expired_file_fails_the_task_without_a_retry(cluster, older_node):
     effects = []
 
     def job(_):
@@ -127,7 +180,7 @@ def test_an_expired_file_fails_the_task_without_a_retry(cluster):
     assert "step 'charge'" in task["error"]["message"]
 
 
-def test_results_that_exceed_one_file_are_renewed_in_several(cluster):
+def test_results_that_exceed_one_file_are_renewed_in_several(cluster, older_node):
     def job(_):
         sizes = [len(apus.step(f"{n}", lambda: "x" * 5_000_000)) for n in range(3)]
         apus.sleep("pause", datetime.timedelta(days=60))

@@ -46,15 +46,53 @@ TASKS = """
         apus.current.wait(signal=f"continue {apus.current.id}")
         return len(first + await apus.astep("second", count, url, 1))
 
+    def wait_for_shutdown(url: str) -> None:
+        count(url, 0)
+        while not apus.current.is_stopping:
+            time.sleep(0.01)
+
     @apus.task
     def until_shutdown(url: str) -> None:
-        def first():
-            count(url, 0)
-            while not apus.current.is_stopping:
+        apus.step("first", wait_for_shutdown, url)
+        apus.step("second", count, url, 0)
+
+    @apus.task
+    async def async_until_shutdown(url: str) -> None:
+        await apus.astep("first", wait_for_shutdown, url)
+        await apus.astep("second", count, url, 0)
+
+    @apus.task
+    def loop_until_shutdown(url: str) -> None:
+        for name in apus.resume(["first", "second"]):
+            urllib.request.urlopen(f"{url}/{name}").close()
+            while name == "first" and not apus.current.is_stopping:
                 time.sleep(0.01)
 
-        apus.step("first", first)
-        apus.step("second", count, url, 0)
+    @apus.task
+    def dies_in_the_fallback(url: str, size: int) -> str:
+        class Declined(Exception):
+            pass
+
+        def card():
+            count(url, 0)
+            if apus.current.attempt == 1:
+                raise Declined("x" * size)
+
+        try:
+            apus.step("card", card)
+        except Declined as error:
+            apus.step("invoice", lambda: count(url, 0) or apus.current.attempt == 1 and os._exit(9))
+            return f"invoice after {len(f'{error}')}"
+        return "card"
+
+    @apus.task
+    def caught_failure(size: int) -> str:
+        try:
+            apus.step("card", {}.__getitem__, "x" * size)
+        except KeyError:
+            apus.sleep("pause", 0.1)
+            return "invoice"
+        return "card"
 
     @apus.task
     def one_step(url: str, size: int) -> int:
@@ -142,6 +180,23 @@ def test_a_stopping_worker_hands_the_task_over_between_two_steps(start_worker, n
     assert (node.wait_for_task(id)["status"], counter.counts) == ("completed", {"first": 1, "second": 1})
 
 
+@pytest.mark.parametrize("task_type", ["until_shutdown", "async_until_shutdown", "loop_until_shutdown"])
+def test_a_stopping_worker_finishes_an_at_most_once_task(start_worker, node, counter, task_type):
+    worker = start_worker(TASKS, "--slots", "1")
+    id = node.submit(task_type, {"url": counter.url}, delivery="at_most_once")
+    until(lambda: counter.counts, "the first part runs")
+    worker.process.send_signal(signal.SIGTERM)
+    assert (worker.wait_for_exit(), counter.counts) == (0, {"first": 1, "second": 1})
+    assert node.wait_for_task(id)["status"] == "completed"
+
+
+@pytest.mark.parametrize("size", [10, 100_000])
+def test_a_crash_inside_a_fallback_step_does_not_repeat_the_failed_step(start_worker, node, counter, size):
+    start_worker(TASKS, "--slots", "1")
+    task = node.wait_for_task(node.submit("dies_in_the_fallback", {"url": counter.url, "size": size}, retry={"base": 0.01}))
+    assert (task["result"], counter.counts) == (f"invoice after {size}", {"card": 1, "invoice": 2})
+
+
 def test_steps_and_their_files_are_restored_into_another_cluster(start_worker, node, counter, tmp_path):
     worker = start_worker(TASKS, "--slots", "1")
     id = node.submit("sleeper", {"url": counter.url, "size": 100_000})
@@ -159,6 +214,8 @@ def test_steps_and_their_files_are_restored_into_another_cluster(start_worker, n
 def test_a_restricted_token_can_save_only_small_step_results(start_worker, node, counter, token):
     worker = start_worker(TASKS, "--slots", "1", "--queues", "shop", before=("env", f"APUS_TOKEN={token}"))
     small, large = (node.wait_for_task(node.submit("one_step", {"url": counter.url, "size": size}, queue="shop")) for size in (2000, 5000))
+    caught = node.wait_for_task(node.submit("caught_failure", {"size": 5000}, queue="shop"))
     worker.kill()
+    assert caught["result"] == "invoice"
     assert (small["result"], large["status"], large["attempt"], large["error"]["type"]) == (2000, "failed", 1, "step_storage_refused")
     assert "step 'only'" in large["error"]["message"] and "token that is not restricted" in large["error"]["message"]

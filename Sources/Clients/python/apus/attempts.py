@@ -9,7 +9,7 @@ import decimal
 import inspect
 import typing
 
-from apus.context import Context, attempt_scope
+from apus.context import AsyncStepStorage, Context, attempt_scope
 from apus.definition import Definition, ResultWriter
 from apus.sentry import sentry_isolation_scope
 
@@ -29,18 +29,18 @@ def run_attempt(definition: Definition, task: dict[str, typing.Any], context: Co
     context._decode()
     if definition.is_async:
         return run_async_attempt(definition, task["payload"], context)
-    with attempt_scope(context), definition.around.enter(), _CaptureVariables():
+    with attempt_scope(context, definition.final), definition.around.enter(), _CaptureVariables():
         arguments, named, write_result = definition.prepare(task["payload"], context)
         result = definition.function(*arguments, **named)
         if result is None or not inspect.isawaitable(result):
             return write_result(result)
         pending = await_result(definition, result, write_result)
-        return wait(pending) if wait else _in_attempt_scope(pending, context)
+        return wait(pending) if wait else _in_attempt_scope(definition, pending, context)
 
 
 async def run_async_attempt(definition: Definition, payload: typing.Any, context: Context) -> typing.Any:
     with attempt_scope(context):
-        async with definition.around.enter_async():
+        async with AsyncStepStorage(context, definition.final), definition.around.enter_async():
             with _CaptureVariables():
                 arguments, named, write_result = definition.prepare(payload, context)
                 return write_result(await definition.function(*arguments, **named))
@@ -51,9 +51,10 @@ async def await_result(definition: Definition, result: collections.abc.Awaitable
         return write_result(await result)
 
 
-async def _in_attempt_scope(pending: collections.abc.Awaitable[typing.Any], context: Context) -> typing.Any:
+async def _in_attempt_scope(definition: Definition, pending: collections.abc.Awaitable[typing.Any], context: Context) -> typing.Any:
     with attempt_scope(context):
-        return await pending
+        async with AsyncStepStorage(context, definition.final):
+            return await pending
 
 
 class _CaptureVariables:

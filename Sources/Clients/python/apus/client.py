@@ -102,6 +102,7 @@ class Client:
     fail = blocking(ClientOperations.fail)
     signal = blocking(ClientOperations.signal)
     upload = blocking(ClientOperations.upload)
+    _upload_file = blocking(ClientOperations._upload_file)
     download = blocking(ClientOperations.download)
     submit_workflow = blocking(ClientOperations.submit_workflow)
     retry = blocking(ClientOperations.retry)

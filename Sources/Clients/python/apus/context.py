@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import collections
 import collections.abc
 import contextlib
@@ -17,16 +18,19 @@ import typing
 
 from apus.aliases import Duration
 from apus.attempt_client import AttemptClient
+from apus.attempt_steps import AttemptSteps
 from apus.checkpoints import STEPS_MEMBER, WaitCounter, detach_wait_counts, wait_key
 from apus.codec import current_codec
 from apus.encoding import to_json
-from apus.errors import Stopped, TaskFailed, leaf_exceptions
+from apus.errors import Failure, Stopped, TaskFailed, leaf_exceptions
 from apus.gathering import resubmit_items
 from apus.limits import MAX_AWAITED, MAX_CHECKPOINT_BYTES, MAX_SIGNAL_NAME_BYTES, MAX_WAIT_SECONDS
+from apus.logs import log
 from apus.options import TaskId, TaskReference, as_list, option_to_json
 from apus.process_state import active_task_id
 from apus.progress import LeaseHandle
 from apus.serialization import AttemptScoped
+from apus.step_failures import FollowedBy
 from apus.step_store import STEP_FILE_SECONDS, StepStore
 from apus.tracing import trace_span
 
@@ -53,6 +57,8 @@ class Later(BaseException):
         self._wait: dict[str, typing.Any] = {"signals": signals, "tasks": tasks, "any": any}
         #: Changes to the `WaitCounter` that apply only if this exception ends the attempt.
         self._wait_counts: dict[str, int] = {}
+        #: The library raised it, for a wait, a sleep or a shutdown.
+        self._is_from_library = False
         if seconds is not None:
             self._wait["seconds"] = max(0, option_to_json(seconds))
         to_json(self._wait, "apus.Later")
@@ -68,6 +74,8 @@ class Later(BaseException):
 @dataclasses.dataclass(frozen=True)
 class RunningStep:
     key: str
+    #: The names of the enclosing steps, followed by its own.
+    path: tuple[str, ...]
     #: The keys of the waits inside the step.
     waits: list[str] = dataclasses.field(default_factory=list)
 
@@ -89,8 +97,12 @@ class AttemptState:
     suspension: Later | None = None
     #: The task is suspended even if the function catches `suspension` and returns.
     is_suspension_binding: bool = False
-    steps: StepStore | None = None
-    #: Guards `steps` and its names, because steps may start in several threads.
+    #: The task's `delivery`. Nodes of version 1.3 do not send it with a lease.
+    delivery: str | None = None
+    #: If this attempt fails, the task is not retried automatically.
+    is_last_attempt: bool = False
+    steps: AttemptSteps | None = None
+    #: Guards `steps`, because steps may start in several threads.
     lock: threading.Lock = dataclasses.field(default_factory=threading.Lock)
     #: The `sums` of each `resume` loop so far.
     sums: list[dict[str, typing.Any]] = dataclasses.field(default_factory=list)
@@ -156,13 +168,18 @@ class Context(AttemptScoped):
             # A chunk has no id, and must not expose the state of one of its tasks.
             awaited=task.get("awaited", []) if task["id"] else [],
             _has_pages=bool(task["id"] and task.get("paged_parents")),
+            _state=AttemptState(
+                # Every attempt of an `at_most_once` task is its last.
+                delivery=task.get("delivery") or ("at_least_once" if task.get("last_attempt") is False else None),
+                is_last_attempt=bool(task.get("last_attempt")),
+            ),
             **private_fields,
         )
 
     @property
     def is_stopping(self) -> bool:
         """Whether the worker is shutting down. A long-running function should save a checkpoint and raise `Stopped`, so that another worker resumes
-        it.
+        it. A task with `at_most_once` delivery cannot be resumed, and should finish instead.
         """
         return self._is_stopping()
 
@@ -252,9 +269,11 @@ class Context(AttemptScoped):
         missing = [key for key in dict.fromkeys(keys) if key not in outcomes]
         is_satisfied = len(missing) < len(set(keys)) if any else not missing
         state = self._state
+        if state.steps:
+            state.steps.failures.follow(FollowedBy.STEP)
         if not is_satisfied and (seconds is None or not state.waits.is_replay(missing)):
             # A wait without a timeout can be repeated, so the task wakes up in time to renew the files of its steps.
-            limit = STEP_FILE_SECONDS if seconds is None and state.steps and state.steps.has_files else seconds
+            limit = STEP_FILE_SECONDS if seconds is None and state.steps and state.steps.store.has_expiring_files else seconds
             later = Later(
                 limit,
                 signal=[name for name, key in zip(signals, signal_keys) if key in missing],
@@ -320,6 +339,15 @@ class Context(AttemptScoped):
             self._end("lost")
             self.check()
 
+    def _should_hand_over(self) -> bool:
+        """Whether the worker is stopping, and another one may continue the task. The first call during a shutdown may send a request."""
+        if not self.is_stopping:
+            return False
+        if self._state.delivery is None and self._lease:
+            # In doubt the task continues: that risks repeating one step, while a handover would fail an `at_most_once` task.
+            self._state.delivery = self._lease.look_up_delivery(self.id) or "at_most_once"
+        return self._state.delivery != "at_most_once"
+
     def _end(self, reason: str) -> None:
         self._reason.append(reason)
         self._stop.set()
@@ -344,11 +372,12 @@ class Context(AttemptScoped):
         checkpoint, counts = detach_wait_counts(self.checkpoint)
         state.waits = WaitCounter((_awaited_key(entry) for entry in self.awaited if not entry.get("status")), counts)
         if isinstance(checkpoint, dict) and STEPS_MEMBER in checkpoint:
-            state.steps, checkpoint = StepStore(self, checkpoint), None
+            state.steps, checkpoint = AttemptSteps(StepStore(self, checkpoint)), None
         state.saved = copy.deepcopy(checkpoint)
         object.__setattr__(self, "checkpoint", checkpoint)
 
     def _suspend(self, later: Later, *, is_binding: bool = False) -> Later:
+        later._is_from_library = True
         self._state.suspension = later
         self._state.is_suspension_binding |= is_binding
         return later
@@ -357,7 +386,7 @@ class Context(AttemptScoped):
         """The node stores this checkpoint atomically with the suspension."""
         state = self._state
         if state.steps:
-            checkpoint = state.steps.checkpoint_for_suspension(later._wait.get("seconds", MAX_WAIT_SECONDS))
+            checkpoint = state.steps.store.checkpoint_for_suspension(later._wait.get("seconds", MAX_WAIT_SECONDS))
         elif state.loop_checkpoint:
             checkpoint = state.loop_checkpoint()
         elif state.waits.was_stored or state.waits.attach(None, later._wait_counts):
@@ -365,6 +394,36 @@ class Context(AttemptScoped):
         else:
             return
         later._wait["checkpoint"] = self._encode_within_limit(checkpoint, later._wait_counts)
+
+    def _abort(self, error: BaseException, final: tuple[type[BaseException], ...]) -> bool:
+        """Ends the attempt with `error`. Returns whether `_save_step_failures` must be called."""
+        state = self._state
+        was_aborted, state.is_aborted = state.is_aborted, True
+        if was_aborted or not state.steps or self.stopped or isinstance(error, GeneratorExit):
+            return False
+        leaves, failures = leaf_exceptions(error), state.steps.failures
+        errors = [leaf for leaf in leaves if not isinstance(leaf, (Later, Stopped))]
+        laters = [leaf for leaf in leaves if isinstance(leaf, Later)]
+        if errors:
+            is_final = any(not leaf.retryable if isinstance(leaf, Failure) else isinstance(leaf, final) for leaf in errors)
+            failures.settle(error, is_final=is_final or state.is_last_attempt)
+        elif all(later._is_from_library or later._wait["tasks"] for later in laters):
+            if not all(later._is_from_library for later in laters):
+                failures.follow(FollowedBy.STEP)
+            failures.keep_all()
+        else:
+            # `except RateLimited: raise Later(60)` asks for another call of the step.
+            failures.settle(error)
+        # A suspension carries the checkpoint itself.
+        return state.steps.store.has_unsaved_failures and (bool(errors) or not laters)
+
+    def _save_step_failures(self) -> None:
+        assert self._state.steps
+        try:
+            self._state.steps.store.save("the failures of the steps")
+        except (Failure, Stopped) as error:
+            # The attempt keeps its own error. A failure that could not be removed is replayed once more, and removed then.
+            log.warning("could not update the checkpoint of task %s: %s", self.id, error)
 
 
 def _awaited_key(entry: dict[str, typing.Any]) -> str:
@@ -377,8 +436,11 @@ active_context: contextvars.ContextVar[Context] = contextvars.ContextVar("apus",
 
 
 @contextlib.contextmanager
-def attempt_scope(context: Context) -> collections.abc.Iterator[None]:
-    """Makes `context` the current attempt, and adds the checkpoint to a `Later` that ends it. The context must already be decoded."""
+def attempt_scope(context: Context, final: tuple[type[BaseException], ...] = ()) -> collections.abc.Iterator[None]:
+    """Makes `context` the current attempt, and updates the checkpoint if an exception ends it. The context must already be decoded.
+
+    `final`: the exceptions that are not retried.
+    """
     context._restore()
     state = context._state
     # Under `apus.testing`, a task can run inside a step of another task that waits for its result.
@@ -391,7 +453,8 @@ def attempt_scope(context: Context) -> collections.abc.Iterator[None]:
                 # `gather(return_exceptions=True)` or a bare `except` has swallowed it, and the task must not complete early.
                 raise state.suspension
     except BaseException as error:
-        state.is_aborted = True
+        if context._abort(error, final):
+            context._save_step_failures()
         for leaf in leaf_exceptions(error):
             if isinstance(leaf, Later):
                 context._attach_checkpoint(leaf)
@@ -400,6 +463,26 @@ def attempt_scope(context: Context) -> collections.abc.Iterator[None]:
         active_step.reset(step_token)
         active_task_id.reset(id_token)
         active_context.reset(context_token)
+
+
+class AsyncStepStorage:
+    """For use inside `attempt_scope`: sends the requests for steps at the start and end of an attempt without blocking the event loop."""
+
+    def __init__(self, context: Context, final: tuple[type[BaseException], ...]) -> None:
+        self.context = context
+        self.final = final
+
+    async def __aenter__(self) -> None:
+        """A replayed step must not wait for a download, during which a timeout or task group could cancel it."""
+        steps = self.context._state.steps
+        if steps and not steps.store.is_loaded:
+            # The first step tries again, and reports the error.
+            with contextlib.suppress(Failure):
+                await asyncio.to_thread(steps.store.load, "")
+
+    async def __aexit__(self, _: object, error: BaseException | None, __: object) -> None:
+        if error is not None and self.context._abort(error, self.final):
+            await asyncio.to_thread(self.context._save_step_failures)
 
 
 class CurrentContext:

@@ -34,7 +34,7 @@ def resume(rows: typing.Any, sums: dict[str, typing.Any] | None = None) -> typin
     the position.
 
     A function may have several such loops in sequence. They use the checkpoint, so they cannot be combined with `save` or steps. When the
-    worker shuts down, the loop stops and the task continues on another worker.
+    worker shuts down, the loop stops and the task continues on another worker, unless it has `at_most_once` delivery.
     """
     context = active_context.get()
     # All calls outside a task share one context, which must stay unchanged.
@@ -104,7 +104,7 @@ class LoopPosition:
         if state.loop_waits:
             state.waits.forget(state.loop_waits)
             state.loop_waits.clear()
-        if context.is_stopping:
+        if context._should_hand_over():
             with contextlib.suppress(Unavailable):
                 context._save(self.checkpoint())
             raise Stopped("shutdown")

@@ -191,13 +191,20 @@ class Operations:
         if not isinstance(file, (bytes, bytearray, memoryview)):
             with open(file, "rb") as opened:  # noqa: ASYNC230  The size is limited.
                 name, file = name or os.path.basename(file), opened.read(MAX_FILE_BYTES + 1)
+        return str((await self._upload_file(file, name=name, content_type=content_type, ttl=ttl))["id"])
+
+    async def _upload_file(
+        self, file: bytes, *, name: str | None, ttl: Duration | None, content_type: str | None = None, lease: str | None = None
+    ) -> dict[str, typing.Any]:
+        """With a `lease`, the file belongs to the leased task if the response has `task`. Otherwise `ttl` applies."""
         if len(content := RawBody(file)) > MAX_FILE_BYTES:
             raise Refused(413, {"status": 413, "detail": f"the file exceeds the limit of {MAX_FILE_BYTES} bytes"})
         query = {"name": name, "ttl": None if ttl is None else math.ceil(option_to_json(ttl))}
         path = "/api/files?" + urllib.parse.urlencode({key: value for key, value in query.items() if value is not None}, quote_via=urllib.parse.quote)
         guessed_type, encoding = mimetypes.guess_type(name or "")
         headers = {"Content-Type": content_type or (None if encoding else guessed_type) or "application/octet-stream"}
-        return str((await self._request("POST", path.rstrip("?"), content, headers=headers, wait=FILE_TRANSFER_SECONDS, required={"id": str}))["id"])
+        headers |= {"Apus-Lease": lease} if lease else {}
+        return dict(await self._request("POST", path.rstrip("?"), content, headers=headers, wait=FILE_TRANSFER_SECONDS, required={"id": str}))
 
     async def download(self, id: str) -> bytes:
         """Returns the content of a file that `upload` stored."""

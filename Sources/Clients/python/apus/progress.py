@@ -14,6 +14,9 @@ from apus.forks import ProcessLocal, fork_guard
 from apus.logs import log
 from apus.transport.blocking import Transport
 
+#: A lookup during a shutdown must leave the task most of the time that the worker waits for it.
+_LOOKUP_SECONDS = 2
+
 
 class ProgressSink(typing.Protocol):
     transport: Transport
@@ -74,6 +77,14 @@ class LeaseHandle:
         self.sink.update(
             self.id, {"progress": 0 if math.isnan(fraction) else min(max(fraction, 0), 1), "note": None if note is None else safe_text(note)}
         )
+
+    def look_up_delivery(self, task_id: str) -> str | None:
+        """The task's `delivery`, or None if no node tells in time."""
+        try:
+            return str(self.sink.transport.request("GET", f"/api/tasks/{task_id}", timeout=_LOOKUP_SECONDS, required={"delivery": str})["delivery"])
+        except (Refused, Unavailable) as error:
+            log.warning("could not look up the delivery of task %s, so it continues on this worker: %s", task_id, error)
+            return None
 
     def keep(self, checkpoint: typing.Any) -> None:
         """Like `save`, but without blocking: the latest checkpoint is sent within a second."""

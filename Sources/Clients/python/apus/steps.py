@@ -17,18 +17,23 @@ import typing
 import uuid
 
 from apus.aliases import Duration, Handler, P, R
+from apus.attempt_steps import AttemptSteps
 from apus.codec import current_codec
 from apus.context import Context, Later, RunningStep, active_context, active_step
 from apus.encoding import is_valid_unicode, to_json
-from apus.errors import Failure, NotJSON, Stopped
+from apus.errors import Failure, NotJSON, Stopped, leaf_exceptions
 from apus.options import option_to_json
+from apus.saved_exceptions import dump_exception, load_exception
 from apus.serialization import Serializer, SerializerFactory
+from apus.step_failures import FollowedBy
 from apus.step_store import MAX_STEP_BYTES, StepStore
 
 _MAX_STEP_NAME_LENGTH = 200
 #: A longer sleep is split, because a wait and the `ttl` of a file are limited to a year.
 _MAX_SLEEP_SECONDS = 300 * 86_400
 _STEP_POLL_SECONDS = 0.01
+#: How much later than in the original attempt the cancellation of a replayed step may arrive.
+_CANCELLATION_GRACE_SECONDS = 2
 
 
 class StepFramework:
@@ -48,24 +53,30 @@ step_framework = contextvars.ContextVar("apus.step_framework", default=StepFrame
 def step(name: str, function: collections.abc.Callable[P, R], /, *arguments: P.args, **named: P.kwargs) -> R:
     """Calls `function` and saves its result. Later attempts of the task get the saved result without a call.
 
-    The result is converted according to the function's return annotation, in the first attempt too. If the function raises, nothing is
-    saved. If the worker dies before the result is saved, the function runs again: see `Context.step_key`.
+    The result is converted according to the function's return annotation, in the first attempt too. If the worker dies before the result
+    is saved, the function runs again: see `Context.step_key`.
+
+    If the function raises, and the task catches the exception and goes on to another step, sleep or wait, later attempts get a copy of
+    the exception without a call. If the exception ends the attempt, also through `raise ... from`, the retry calls the function again.
 
     `name` must be unique within the task. Outside a task, this is a plain call.
     """
     call = _StepCall(name, function)
-    if call.store:
-        call.store.load(name)
-    if call.is_saved:
-        return typing.cast(R, call.replay())
-    with call.running():
+    if call.steps:
+        call.steps.store.load(name)
+        if call.reach():
+            return typing.cast(R, call.replay())
+        call.check_start()
+    with call:
+        if call.steps and call.steps.store.has_unsaved_failures:
+            call.save_earlier_failures()
         result = function(*arguments, **named)
         if inspect.iscoroutine(result):
             result.close()
             raise TypeError(f"step {name!r}: the function is async: use `await apus.astep(...)`")
-        if call.store:
+        if call.steps:
             result = call.record(result)
-            call.store.save(name)
+            call.steps.store.save(call.place)
         return result
 
 
@@ -78,19 +89,29 @@ async def astep(name: str, function: collections.abc.Callable[P, R], /, *argumen
 async def astep(name: str, function: Handler, /, *arguments: typing.Any, **named: typing.Any) -> typing.Any:
     """`step` for async tasks. Steps may run concurrently. A function that is not async runs in a thread."""
     call = _StepCall(name, function)
-    if call.store and not call.store.is_loaded:
-        with call.store.marked_running(name):
-            await asyncio.to_thread(call.store.load, name)
-    if call.is_saved:
-        return call.replay()
-    with call.running():
+    if steps := call.steps:
+        if not steps.store.is_loaded:
+            with steps.marked_running(name):
+                await asyncio.to_thread(steps.store.load, name)
+        is_saved = call.reach()
+        await call.replay_cancellation()
+        await call.wait_for_earlier_failure()
+        if is_saved:
+            return call.replay()
+        if call.context.is_stopping and call.context._state.delivery is None:
+            with steps.marked_running(name):
+                await asyncio.to_thread(call.context._should_hand_over)
+        call.check_start()
+    with call:
+        if steps and steps.store.has_unsaved_failures:
+            await asyncio.to_thread(call.save_earlier_failures)
         is_async = inspect.iscoroutinefunction(function)
         bound = functools.partial(function, *arguments, **named)
         result = bound() if is_async else await call.framework.run_in_thread(bound)
         result = await result if inspect.isawaitable(result) else result
-        if call.store:
+        if steps:
             result = call.record(result)
-            await _save_despite_cancellation(call.store, name, call.context)
+            await _save_despite_cancellation(steps.store, call.place, call.context)
         return result
 
 
@@ -102,32 +123,37 @@ def sleep(name: str, seconds: Duration) -> None:
     `name` must be unique among the task's steps and sleeps. Outside a task, this is `time.sleep`.
     """
     duration, context = _sleep_duration(name, seconds), active_context.get()
-    store = _claim_step_name(context, name)
-    if not store:
-        time.sleep(duration)
-    elif _start_sleep(context, store, name, duration):
-        raise _suspend_for_sleep(context, store)
+    steps = _claim_step_name(context, name)
+    if not steps:
+        return time.sleep(duration)
+    steps.failures.follow(FollowedBy.SLEEP)
+    if _start_sleep(context, steps, name, duration):
+        raise _suspend_for_sleep(context, steps)
 
 
 async def asleep(name: str, seconds: Duration) -> None:
     """`sleep` for async tasks. Steps that are running concurrently finish before the task is suspended."""
     duration, context = _sleep_duration(name, seconds), active_context.get()
-    store = _claim_step_name(context, name)
-    if not store:
+    steps = _claim_step_name(context, name)
+    if not steps:
         return await asyncio.sleep(duration)
-    with store.marked_running(name):
-        is_ahead = await asyncio.to_thread(_start_sleep, context, store, name, duration)
+    steps.failures.follow(FollowedBy.SLEEP)
+    with steps.marked_running(name):
+        is_ahead = await asyncio.to_thread(_start_sleep, context, steps, name, duration)
     if is_ahead:
         # Lets sibling coroutines reach their first step: the thread above may have finished without a turn of the loop.
         await asyncio.sleep(_STEP_POLL_SECONDS)
         # A sleep inside a step would wait for that step.
-        while store.running and not active_step.get():  # noqa: ASYNC110  Steps also run in other threads.
+        while steps.running and not active_step.get():  # noqa: ASYNC110  Steps also run in other threads.
             await asyncio.sleep(_STEP_POLL_SECONDS)
-        raise _suspend_for_sleep(context, store)
+        raise _suspend_for_sleep(context, steps)
 
 
 class _StepCall:
-    """The parts that `step` and `astep` share."""
+    """The parts that `step` and `astep` share. The function runs inside its `with` block.
+
+    It is not a `contextlib.contextmanager`, which assigns to the exception, and so fails for a frozen dataclass.
+    """
 
     def __init__(self, name: str, function: Handler) -> None:
         if not callable(function):
@@ -135,46 +161,129 @@ class _StepCall:
         self.name = name
         self.framework = step_framework.get()
         self.context = active_context.get()
-        self.store = _claim_step_name(self.context, name)
+        self.steps = _claim_step_name(self.context, name)
         self.place = f"the result of step {name!r}"
         # Without a task there is no retry, so each call is a new operation for the other system.
-        self.scope = RunningStep(f"{self.context.id or uuid.uuid4()}/{name}")
-        if self.store:
+        self.scope = RunningStep(f"{self.context.id or uuid.uuid4()}/{name}", (*_enclosing_steps(), name))
+        self.failure: dict[str, typing.Any] = {}
+        if self.steps:
             # An unsupported annotation is reported before the function has had any effect.
             with self._permanent_errors():
                 self.serializer = _result_serializer(function, self.place)
 
-    @property
-    def is_saved(self) -> bool:
-        return self.store is not None and self.store.get(self.name) is not None
+    def reach(self) -> bool:
+        """Returns whether the step has a saved result or exception. The store must be loaded."""
+        assert self.steps
+        self.steps.names.place(self.name, self.scope.path[:-1])
+        self.steps.failures.follow(FollowedBy.STEP)
+        self.failure = self.steps.store.failure(self.name) or {}
+        return "exception" in self.failure or self.steps.store.get(self.name) is not None
+
+    async def replay_cancellation(self) -> None:
+        """If a timeout or task group cancelled the step in an earlier attempt, lets it do so again.
+
+        Raising `CancelledError` here would not do: a timeout raises `TimeoutError` only for its own cancellation.
+        """
+        assert self.steps
+        if "cancelled_after" not in self.failure:
+            return
+        try:
+            await asyncio.sleep(min(self.failure["cancelled_after"] + _CANCELLATION_GRACE_SECONDS, 0.9 * self.context.seconds_left))
+        except asyncio.CancelledError as error:
+            self.steps.names.claim_inner(self.name)
+            self._replay_failure(error)
+            raise
+        self.steps.store.set_failure(self.name, None)
+
+    async def wait_for_earlier_failure(self) -> None:
+        assert self.steps
+        try:
+            if "after" in self.failure:
+                await self.steps.failures.wait_for_replay(self.failure["after"])
+        except asyncio.CancelledError:
+            # A task group cancels its members at the first failure, but originally this step had already failed too.
+            if self.context.stopped:
+                raise
 
     def replay(self) -> typing.Any:
-        assert self.store
+        assert self.steps
+        self.steps.failures.mark_replayed([self.name, *self.steps.names.claim_inner(self.name)])
+        if "exception" in self.failure:
+            raise self._replay_failure(load_exception(self.failure["exception"]))
         try:
-            return self.serializer.load(json.loads(self.store.get(self.name) or b""), self.place)
+            return self.serializer.load(json.loads(self.steps.store.get(self.name) or b""), self.place)
         except TypeError as error:
             # Retryable, because during a deploy another worker may have the code that saved it.
             raise Failure(
                 f"the saved result of step {self.name!r} does not match the annotation: {current_codec().redact(error)}", type="invalid_step_result"
             ) from None
 
-    @contextlib.contextmanager
-    def running(self) -> collections.abc.Iterator[None]:
-        if self.store:
-            _check_attempt_continues(self.context)
-            if self.context.is_stopping and not self.store.running:
-                # Moving to another worker now is safe, while being killed inside the step would repeat it.
-                raise self.context._suspend(Later(0), is_binding=True)
-        token = active_step.set(self.scope)
-        try:
-            with self.store.marked_running(self.name) if self.store else contextlib.nullcontext():
-                yield
-        finally:
-            active_step.reset(token)
+    def _replay_failure(self, error: BaseException) -> BaseException:
+        self.context._state.waits.reached.update(self.failure.get("waits", []))
+        self._add_failure(error, self.failure)
+        return error
+
+    def check_start(self) -> None:
+        assert self.steps
+        _check_attempt_continues(self.context)
+        if not self.steps.running and self.context._should_hand_over():
+            # Moving to another worker now is safe, while being killed inside the step would repeat it.
+            raise self.context._suspend(Later(0), is_binding=True)
+
+    def save_earlier_failures(self) -> None:
+        """This step may replace one that failed, which must not run again even if the worker dies inside this one."""
+        assert self.steps
+        self.steps.store.save(f"the failures before step {self.name!r}")
+        _check_attempt_continues(self.context)
+
+    def __enter__(self) -> None:
+        self.token = active_step.set(self.scope)
+        if self.steps:
+            self.steps.running.add(self.name)
+
+    def __exit__(self, _: object, error: BaseException | None, __: object) -> None:
+        active_step.reset(self.token)
+        if self.steps:
+            try:
+                if error is not None and self._is_failure(error):
+                    self._record_failure(error)
+            finally:
+                self.steps.running.discard(self.name)
+
+    def _is_failure(self, error: BaseException) -> bool:
+        """False for what interrupts the step, as opposed to being its outcome."""
+        state = self.context._state
+        if self.context.stopped or state.is_aborted or state.suspension and isinstance(error, asyncio.CancelledError):
+            return False
+        return not any(isinstance(leaf, (Later, Stopped, KeyboardInterrupt, GeneratorExit)) for leaf in leaf_exceptions(error))
+
+    def _record_failure(self, error: BaseException) -> None:
+        assert self.steps
+        self.steps.failures.settle(error, inside=self.name)
+        failure: dict[str, typing.Any]
+        if isinstance(error, asyncio.CancelledError):
+            # A timeout may also cover earlier steps, which take no time in a replay.
+            failure = {"cancelled_after": round(time.monotonic() - self.steps.started_at, 3)}
+        else:
+            failure = {"exception": dump_exception(error)}
+            earlier = self.steps.failures.predecessor()
+            if earlier and earlier not in self.steps.store.inner_names(self.name):
+                failure["after"] = earlier
+        if self.steps.store.get(self.name) is not None:
+            failure["has_result"] = True
+        elif self.scope.waits:
+            failure["waits"] = list(self.scope.waits)
+        self._add_failure(error, failure)
+
+    def _add_failure(self, error: BaseException, failure: dict[str, typing.Any]) -> None:
+        assert self.steps
+        self.steps.failures.add(self.name, error, failure)
+        if enclosing := active_step.get():
+            enclosing.waits.extend(failure.get("waits", []))
 
     def record(self, result: typing.Any) -> typing.Any:
         """Adds the result to the store, and returns what a replay will return."""
-        assert self.store
+        assert self.steps
         with self._permanent_errors():
             # As with tasks, a stray return value of a `-> None` function is no reason to fail.
             text = to_json(None if self.serializer.json_kinds == {"null"} else self.serializer.dump(result, self.place), "result")
@@ -186,7 +295,8 @@ class _StepCall:
                 retryable=False,
             )
         self.context._state.waits.forget(self.scope.waits)
-        self.store.add(self.name, text)
+        self.steps.failures.settle(None, inside=self.name)
+        self.steps.store.add(self.name, text)
         return result
 
     @contextlib.contextmanager
@@ -200,7 +310,7 @@ class _StepCall:
             ) from None
 
 
-def _claim_step_name(context: Context, name: str) -> StepStore | None:
+def _claim_step_name(context: Context, name: str) -> AttemptSteps | None:
     """Checks that a step or sleep is allowed here. Returns None outside a task."""
     if not isinstance(name, str) or not 1 <= len(name) <= _MAX_STEP_NAME_LENGTH or not is_valid_unicode(name):
         raise TypeError(f"the first argument of a step or sleep is its name, a str of 1 to {_MAX_STEP_NAME_LENGTH} characters, got {name!r:.80}")
@@ -213,11 +323,14 @@ def _claim_step_name(context: Context, name: str) -> StepStore | None:
     if state.sums or state.saved is not None:
         raise RuntimeError(f"step {name!r} cannot be combined with apus.current.save or apus.resume, which use the task's checkpoint")
     with state.lock:
-        store = state.steps = state.steps or StepStore(context, {})
-        if name in store.used:
-            raise RuntimeError(f"the step name {name!r} is used twice in this attempt: in a loop, add the index or an id to the name")
-        store.used.add(name)
-    return store
+        steps = state.steps = state.steps or AttemptSteps(StepStore(context, {}))
+    steps.names.claim(name)
+    return steps
+
+
+def _enclosing_steps() -> tuple[str, ...]:
+    running = active_step.get()
+    return running.path if running else ()
 
 
 def _check_attempt_continues(context: Context) -> None:
@@ -229,9 +342,9 @@ def _check_attempt_continues(context: Context) -> None:
         raise Stopped("lost")
 
 
-async def _save_despite_cancellation(store: StepStore, name: str, context: Context) -> None:
+async def _save_despite_cancellation(store: StepStore, subject: str, context: Context) -> None:
     """A task group cancels its members when one fails, but the retry must not repeat a step that had already finished."""
-    saving = asyncio.ensure_future(asyncio.to_thread(store.save, name))
+    saving = asyncio.ensure_future(asyncio.to_thread(store.save, subject))
     saving.add_done_callback(lambda done: done.cancelled() or done.exception())
     try:
         await asyncio.shield(saving)
@@ -276,9 +389,11 @@ def _sleep_duration(name: str, seconds: Duration) -> float:
     return max(0, duration)
 
 
-def _start_sleep(context: Context, store: StepStore, name: str, duration: float) -> bool:
+def _start_sleep(context: Context, steps: AttemptSteps, name: str, duration: float) -> bool:
     """Saves the end of a new sleep. Returns whether the end is still ahead."""
+    store = steps.store
     store.load(name)
+    steps.names.place(name, _enclosing_steps())
     saved = store.get(name)
     end = json.loads(saved) if saved else round((context._now() + duration) * 1000)
     if type(end) is not int:
@@ -286,16 +401,16 @@ def _start_sleep(context: Context, store: StepStore, name: str, duration: float)
     if not saved:
         _check_attempt_continues(context)
         store.add(name, to_json(end))
-        store.save(name)
+        store.save(f"the end of sleep {name!r}")
     remaining = (end - round(context._now() * 1000)) / 1000
     if remaining > 0:
-        store.sleep_ends.append(end)
+        steps.sleep_ends.append(end)
         # Renews the files now, because the end of an async attempt runs on the event loop.
         store.checkpoint_for_suspension(min(remaining, _MAX_SLEEP_SECONDS))
     return remaining > 0
 
 
-def _suspend_for_sleep(context: Context, store: StepStore) -> Later:
+def _suspend_for_sleep(context: Context, steps: AttemptSteps) -> Later:
     """Of several concurrent sleeps, the one that ends first wakes the task."""
-    remaining = (min(store.sleep_ends) - round(context._now() * 1000)) / 1000
+    remaining = (min(steps.sleep_ends) - round(context._now() * 1000)) / 1000
     return context._suspend(Later(min(remaining, _MAX_SLEEP_SECONDS)), is_binding=True)

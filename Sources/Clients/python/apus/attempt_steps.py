@@ -1,0 +1,33 @@
+"""What an attempt knows about its steps and sleeps."""
+
+from __future__ import annotations
+
+import collections.abc
+import contextlib
+import time
+
+from apus.step_failures import StepFailures
+from apus.step_names import StepNames
+from apus.step_store import StepStore
+
+
+class AttemptSteps:
+    """Exists once an attempt has reached a step or sleep, or has received a checkpoint with steps."""
+
+    def __init__(self, store: StepStore) -> None:
+        self.store = store
+        self.names = StepNames(store)
+        self.failures = StepFailures(store)
+        self.started_at = time.monotonic()
+        #: The names of the steps that are running.
+        self.running: set[str] = set()
+        #: When the sleeps that this attempt has reached will end, in Unix milliseconds.
+        self.sleep_ends: list[int] = []
+
+    @contextlib.contextmanager
+    def marked_running(self, name: str) -> collections.abc.Iterator[None]:
+        try:
+            self.running.add(name)
+            yield
+        finally:
+            self.running.discard(name)
