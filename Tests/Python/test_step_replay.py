@@ -218,7 +218,7 @@ def test_a_wait_inside_a_replayed_failure_is_counted(cluster):
         with contextlib.suppress(Flaky):
             apus.step("first", approve)
         apus.current.wait("approval", 60)
-        apus.sleep("pause", 60)
+        apus.current.wait("approval", 60)
 
     assert (run(cluster, job)["attempt"], calls) == (4, {"no answer": 1})
 
@@ -307,6 +307,18 @@ def test_a_step_that_timed_out_times_out_again(cluster):
         return "invoice"
 
     assert (run(cluster, job)["result"], calls) == ("invoice", {"card": 1, "invoice": 1})
+
+
+def test_a_replayed_step_does_not_wait_for_a_download_during_which_it_could_time_out(cluster):
+    async def job(_):
+        replay = asyncio.ensure_future(apus.astep("large", lambda: "x" * 5000))
+        await asyncio.sleep(0)
+        was_immediate = replay.done()
+        await replay
+        await apus.asleep("pause", 60)
+        return was_immediate
+
+    assert run(cluster, job)["result"] is True
 
 
 def test_steps_whose_timeout_ends_the_attempt_run_again(cluster):

@@ -193,6 +193,23 @@ def test_a_result_of_1_mb_survives_a_sleep(cluster):
     assert (task["result"], effects, len(step_file_sizes(cluster, task))) == (["ä" * 10 + "x", 1_000_010], {"large": 1, "small": 1}, 1)
 
 
+def test_a_file_belongs_to_the_task_whose_lease_uploaded_it(cluster):
+    def upload(lease):
+        return cluster.client._upload_file(b"a", name=None, ttl=1, lease=lease)
+
+    def body():
+        apus.step("large", effect, "large", "x" * 5000)
+        observed.extend([apus.current._lease.id, apus.current._state.steps.store.has_expiring_files])
+        return upload(apus.current._lease.id).get("task")
+
+    task = run(cluster, body)
+    lease, has_expiring_files = observed
+    assert (task["result"], has_expiring_files) == (task["id"], False)
+    with pytest.raises(apus.Refused) as raised:
+        upload(lease)
+    assert raised.value.status == 410
+
+
 def test_steps_sleeps_and_signals_mix_without_using_retries(cluster):
     signal = f"{uuid.uuid4()}"
 
