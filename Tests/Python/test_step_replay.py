@@ -60,7 +60,7 @@ def step(name, failures=0, error=None):
 async def astep(name, failures=0, error=None, *, after=None):
     async def function():
         if after:
-            await after.wait()
+            await asyncio.wait_for(after.wait(), 20)
         return call(name, failures, error)
 
     return await apus.astep(name, function)
@@ -296,7 +296,7 @@ def test_gather_raises_the_same_one_of_several_failures(cluster):
 def test_a_step_that_timed_out_times_out_again(cluster):
     async def card():
         if call("card") and calls["card"] == 1:
-            await asyncio.Event().wait()
+            await asyncio.sleep(20)
 
     async def job(_):
         try:
