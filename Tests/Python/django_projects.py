@@ -2,6 +2,8 @@
 
 import contextlib
 import os
+import pathlib
+import shutil
 import signal
 import subprocess
 import sys
@@ -9,7 +11,7 @@ import textwrap
 import urllib.parse
 
 import pytest
-from harness import BINARY, LIBRARY, start_session
+from harness import BINARY, LIBRARY, PROJECT, start_session
 
 SQLITE = {"ENGINE": "django.db.backends.sqlite3", "NAME": "db.sqlite3"}
 FILES = {
@@ -125,3 +127,55 @@ def postgres_fixture():
 
     with Postgres() as server:
         yield server
+
+
+@pytest.fixture(name="django_6_python", scope="module")
+def django_6_python_fixture(tmp_path_factory):
+    """Yields an interpreter with Django 6 or later, which needs Python 3.12."""
+    import django
+
+    if django.VERSION >= (6, 0):
+        yield sys.executable
+        return
+    candidates = [
+        sys.executable,
+        *filter(None, map(shutil.which, ("python3.13", "python3.12"))),
+        *pathlib.Path.home().glob(".pyenv/versions/3.1[2-9]*/bin/python"),
+    ]
+    is_new = "import sys; sys.exit(sys.version_info < (3, 12))"
+    found = next((path for path in candidates if subprocess.run([path, "-c", is_new], capture_output=True, check=False).returncode == 0), None)
+    if not found:
+        pytest.skip("needs an installed interpreter of Python 3.12 or later")
+    directory = tmp_path_factory.mktemp("django")
+    subprocess.run([found, "-m", "venv", "--without-pip", directory], check=True)
+    subprocess.run(
+        [
+            sys.executable,
+            "-m",
+            "pip",
+            "--quiet",
+            "--disable-pip-version-check",
+            "--python",
+            directory / "bin/python",
+            "install",
+            "--no-compile",
+            "django>=6",
+            "pytest",
+        ],
+        check=True,
+        timeout=100,
+    )
+    yield directory / "bin/python"
+    shutil.rmtree(directory)
+
+
+@pytest.fixture(name="library_1_3", scope="module")
+def library_1_3_fixture(tmp_path_factory):
+    """A directory with the library of release 1.3."""
+    directory = tmp_path_factory.mktemp("library")
+    archive = subprocess.run(["git", "archive", f"894fbe90:{LIBRARY.relative_to(PROJECT)}"], cwd=PROJECT, capture_output=True, check=False)
+    if archive.returncode != 0 and (PROJECT / ".git/shallow").exists():
+        pytest.skip("needs the history that a shallow clone lacks")
+    assert archive.returncode == 0, archive.stderr
+    subprocess.run(["tar", "-x", "-C", directory], input=archive.stdout, check=True)
+    return directory

@@ -1,13 +1,10 @@
 """A project that uses only the task backend, without the app: on Django 6, and on Django 5.2 with the backport."""
 
-import pathlib
-import shutil
-import subprocess
 import sys
 
 import pytest
 from django_projects import FILES as PROJECT_FILES
-from django_projects import project_fixture  # noqa: F401
+from django_projects import django_6_python_fixture, project_fixture  # noqa: F401
 from harness import until
 
 pytestmark = pytest.mark.second_tier
@@ -79,7 +76,7 @@ FILES = {
         def test_in_memory(apus_cluster):
             tasks.greet.enqueue("Bob")
             (document,) = apus_cluster.tasks
-            assert [document[field] for field in ("task_type", "queue", "priority", "status")] == ["shop.tasks.greet", "mail", 7, "pending"]
+            assert [document[field] for field in ("task_type", "queue", "priority", "status")] == ["shop.tasks.greet", "mail", 8, "pending"]
             check(lambda: apus_cluster.advance(seconds=1))
 
         def test_with_a_worker():
@@ -112,41 +109,8 @@ FILES = {
 
 
 @pytest.fixture(scope="module", params=["installed", "Django 6"])
-def python(request, tmp_path_factory):
-    """Yields this interpreter, or one with Django 6, which needs Python 3.12."""
-    if request.param == "installed":
-        yield sys.executable
-        return
-    candidates = [
-        sys.executable,
-        *filter(None, map(shutil.which, ("python3.13", "python3.12"))),
-        *pathlib.Path.home().glob(".pyenv/versions/3.1[2-9]*/bin/python"),
-    ]
-    is_new = "import sys; sys.exit(sys.version_info < (3, 12))"
-    found = next((path for path in candidates if subprocess.run([path, "-c", is_new], capture_output=True, check=False).returncode == 0), None)
-    if not found:
-        pytest.skip("needs an installed interpreter of Python 3.12 or later")
-    directory = tmp_path_factory.mktemp("django")
-    subprocess.run([found, "-m", "venv", "--without-pip", directory], check=True)
-    subprocess.run(
-        [
-            sys.executable,
-            "-m",
-            "pip",
-            "--quiet",
-            "--disable-pip-version-check",
-            "--python",
-            directory / "bin/python",
-            "install",
-            "--no-compile",
-            "django>=6",
-            "pytest",
-        ],
-        check=True,
-        timeout=100,
-    )
-    yield directory / "bin/python"
-    shutil.rmtree(directory)
+def python(request):
+    return sys.executable if request.param == "installed" else request.getfixturevalue("django_6_python")
 
 
 def test_the_backend_works_without_the_django_app(python, node, project):

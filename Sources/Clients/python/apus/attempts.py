@@ -27,6 +27,7 @@ def run_attempt(definition: Definition, task: dict[str, typing.Any], context: Co
     If a plain function returns an awaitable, as an `async` one behind a decorator does, `wait` runs it while the hooks are still open.
     """
     context._decode()
+    context._known["leased"] = task
     if definition.is_async:
         return run_async_attempt(definition, task["payload"], context)
     with attempt_scope(context, definition.final), definition.around.enter(), _CaptureVariables():

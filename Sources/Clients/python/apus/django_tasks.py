@@ -9,13 +9,14 @@ import django
 from django.apps import apps
 from django.utils.module_loading import autodiscover_modules
 
-from apus.django.apps import install
+from apus.django.apps import install, serve_tasks_of_other_backends
 from apus.django.conf import read_settings
 
 # This comes first so that the connection cleanup wraps the project's own hooks.
 install()
 if not apps.ready:
     django.setup()
+serve_tasks_of_other_backends()
 autodiscover_modules("tasks")
 for _module in read_settings().get("MODULES", ()):
     importlib.import_module(_module)

@@ -16,6 +16,24 @@ def sentry_isolation_scope() -> contextlib.AbstractContextManager[typing.Any]:
 
 
 @contextlib.contextmanager
+def hidden_from_sentry(logger_name: str) -> collections.abc.Iterator[None]:
+    """Keeps the records of one logger from becoming events within the block, for a failure that the worker reports itself."""
+    sdk: typing.Any = sys.modules.get("sentry_sdk")
+    if not sdk:
+        yield
+        return
+
+    def drop(event: dict[str, typing.Any], _: object) -> dict[str, typing.Any] | None:
+        return None if event.get("logger") == logger_name else event
+
+    with (getattr(sdk, "new_scope", None) or sdk.push_scope)() as scope:
+        # Error processors run before the SDK remembers the exception, after which it would drop the worker's event as a duplicate.
+        scope.add_error_processor(drop)
+        scope.add_event_processor(drop)
+        yield
+
+
+@contextlib.contextmanager
 def reporting_to_sentry(record: logging.LogRecord) -> collections.abc.Iterator[None]:
     """Wraps the logging of a record. Before version 3 the SDK turns an ERROR record into an event by itself; later only if configured to."""
     sdk: typing.Any = sys.modules.get("sentry_sdk")

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import functools
+import importlib
 import typing
 
 from django.apps import AppConfig
@@ -23,6 +24,15 @@ class ApusConfig(AppConfig):  # type: ignore[misc]
         super().__init__(*arguments)
         # `ready` would be too late: other apps may submit tasks there, or register hooks that must run inside ours.
         install()
+
+    def ready(self) -> None:
+        serve_tasks_of_other_backends()
+
+
+def serve_tasks_of_other_backends() -> None:
+    """The import is conditional because the rest of the app works without Django's task framework."""
+    if conf.has_mixed_backends():
+        importlib.import_module("apus.django.discovery").serve_all_tasks()
 
 
 def install() -> None:

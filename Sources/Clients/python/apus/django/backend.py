@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import datetime
 import json
+import time
 import typing
 import urllib.parse
 
@@ -11,13 +13,16 @@ from django.db import connections
 
 import apus
 from apus.codec import current_codec
-from apus.django import handlers, results, testing
+from apus.django import enqueued, handlers, priorities, results, testing
 from apus.django.apps import install
-from apus.django.framework import BaseTaskBackend, exceptions, normalize_json, signals
+from apus.django.framework import BaseTaskBackend, base, exceptions, normalize_json, signals
 from apus.django.task_options import submission_options
+from apus.limits import KEY_CONFLICT
 
 #: A task in the outbox has no id yet, so its result id is this prefix followed by its idempotency key.
 _OUTBOX_PREFIX = "outbox-"
+
+_Submitter: typing.TypeAlias = "apus.Task[..., typing.Any, ..., typing.Any]"
 
 
 class Backend(BaseTaskBackend):  # type: ignore[misc]
@@ -31,6 +36,8 @@ class Backend(BaseTaskBackend):  # type: ignore[misc]
         self.outbox: str | None = params.get("OUTBOX")
         if self.outbox and self.outbox not in connections:
             raise ImproperlyConfigured(f"TASKS[{alias!r}]['OUTBOX'] must be a key of DATABASES, such as 'default', got {self.outbox!r}")
+        #: The Apus priority of a task that has Django's default priority.
+        self.default_priority = priorities.level_of(self.options.get("priority"))
         install()
 
     def validate_task(self, task: typing.Any) -> None:
@@ -39,27 +46,49 @@ class Backend(BaseTaskBackend):  # type: ignore[misc]
         handlers.register(task, self)
 
     def default_options(self, task: typing.Any) -> dict[str, typing.Any]:
-        """Django's priorities -100, 0 and 100 map to 1, 5 and 10."""
-        priority = 5 + int(task.priority * (5 if task.priority > 0 else 4) / 100)
-        return {"priority": priority, "queue": task.queue_name, **self.options}
+        """The priority and the queue in `OPTIONS` apply only to tasks that have Django's defaults."""
+        priority = priorities.to_apus(task.priority, self.default_priority) if task.priority else self.options.get("priority", priorities.NORMAL)
+        return {**self.options, "priority": priority, "queue": self.queue_of(task.queue_name)}
+
+    def queue_of(self, queue_name: str) -> str:
+        """The Apus queue for one of Django's queue names."""
+        return typing.cast(str, self.options.get("queue", queue_name)) if queue_name == base.DEFAULT_TASK_QUEUE_NAME else queue_name
 
     def enqueue(self, task: typing.Any, args: typing.Any, kwargs: typing.Any) -> typing.Any:
         self.validate_task(task)
+        handler = handlers.register(task, self)
         payload = normalize_json({"task": task.module_path, "args": args, "kwargs": kwargs})
         options = self.default_options(task) | submission_options(task, args, kwargs)
+        # The other computed options are evaluated by `submit`, but these are needed now.
+        options |= {name: options[name](payload) for name in ("metadata", "queue") if callable(options.get(name))}
         if task.run_after:
             options.pop("delay", None)
             options["run_at"] = task.run_after
-        submitter: apus.Task[..., typing.Any, ..., typing.Any] = apus.Task(handlers.register(task, self).definition, options)
+        submitter: _Submitter = apus.Task(handler.definition, enqueued.with_record(options, task, handler.task, self))
         if self.outbox and not connections[self.outbox].get_autocommit():
             with connections[self.outbox].cursor() as cursor:
-                result_id = _OUTBOX_PREFIX + submitter.submit_in(cursor, payload)
+                result_id, created_at = _OUTBOX_PREFIX + submitter.submit_in(cursor, payload), time.time()
         else:
-            result_id = submitter.submit(payload).id
-        document = {"id": result_id, "status": "pending", "payload": payload, "created_at": results.now().isoformat()}
-        result = results.to_result(task, self.alias, document)
+            result_id = self._submit(submitter, payload, options | self._options_in_release_1_3(task))
+            created_at = results.creation_time(result_id)
+        document = {"id": result_id, "status": "pending", "payload": payload, "created_at": results.format_time(created_at)}
+        result = results.to_result(enqueued.copy_task(task, backend=self.alias), document)
         signals.task_enqueued.send(type(self), task_result=result)
         return result
+
+    def _options_in_release_1_3(self, task: typing.Any) -> dict[str, typing.Any]:
+        priority = priorities.to_apus_in_release_1_3(task.priority)
+        return {"priority": self.options.get("priority", priority), "queue": self.options.get("queue", task.queue_name)}
+
+    def _submit(self, submitter: _Submitter, payload: typing.Any, earlier_options: dict[str, typing.Any]) -> str:
+        """If release 1.3 has used the idempotency key, only a request with that release's options counts as a repetition."""
+        try:
+            return submitter.submit(payload).id
+        except apus.Refused as error:
+            if not str(error.problem.get("type")).endswith(KEY_CONFLICT) or earlier_options == submitter.options:
+                raise
+        earlier: _Submitter = apus.Task(submitter.definition, earlier_options)
+        return earlier.submit(payload).id
 
     def get_result(self, result_id: str) -> typing.Any:
         try:
@@ -76,26 +105,38 @@ class Backend(BaseTaskBackend):  # type: ignore[misc]
             document = None
         if not document or not (task := handlers.find_task(document)):
             raise exceptions.TaskResultDoesNotExist(result_id)
+        if document["status"] == "completed" and document["result"] is None and (document.get("result_bytes") or 0) > len("null"):
+            # The document omits a large result.
+            document["result"] = apus.Client().result(document["id"])
+        task, _ = enqueued.restore(task, document, self)
         try:
-            return results.to_result(task, self.alias, document | {"id": result_id})
+            return results.to_result(task, document | {"id": result_id})
         except ValueError as error:
             raise exceptions.TaskResultDoesNotExist(result_id) from error
 
     def _find_in_outbox(self, key: str) -> results.Document | None:
         with connections[self.outbox].cursor() as cursor:
             # A key that the application chose is stored in the task, not in the column.
-            cursor.execute("SELECT key, task, is_refused, problem FROM apus_outbox WHERE key = %s OR task LIKE %s", [key, '%"idempotency_key"%'])
+            query = "SELECT key, task, is_refused, problem, created_at FROM apus_outbox WHERE key = %s OR task LIKE %s"
+            cursor.execute(query, [key, '%"idempotency_key"%'])
             rows = cursor.fetchall()
-        for row_key, text, is_refused, problem in rows:
+        for row_key, text, is_refused, problem, created_at in rows:
             body = json.loads(text)
             if body.get("idempotency_key", row_key) == key:
                 return {
-                    "task_type": body["task_type"],
+                    **{name: body.get(name) for name in ("task_type", "queue", "priority", "metadata")},
+                    "created_at": _format_column_time(created_at, connections[self.outbox].vendor),
                     "payload": current_codec().decoded(body.get("payload"), "payload"),
                     "status": "failed" if is_refused else "pending",
                     "error": {"type": "apus.Refused", "message": problem} if is_refused else None,
                 }
         return None
+
+
+def _format_column_time(value: datetime.datetime | str, vendor: str) -> str:
+    """A value without an offset is in UTC on SQLite. On PostgreSQL it is local time, because `USE_TZ` is off."""
+    parsed = datetime.datetime.fromisoformat(value.replace("Z", "+00:00")) if isinstance(value, str) else value
+    return (parsed.replace(tzinfo=datetime.timezone.utc) if vendor == "sqlite" and not parsed.tzinfo else parsed).isoformat()
 
 
 def _find_in_cluster(key: str) -> results.Document | None:

@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+import functools
 import os
 import typing
 
 from django.conf import settings
 from django.core.exceptions import ImproperlyConfigured
+from django.utils.module_loading import import_string
 
 #: For each key, the accepted types and their description.
 _KEYS: dict[str, tuple[tuple[type, ...], str]] = {
@@ -51,6 +53,26 @@ def export_settings() -> None:
             os.environ[variable] = _exported[variable] = text
         elif _exported.pop(variable, None):
             os.environ.pop(variable, None)
+
+
+def backend_aliases() -> list[str]:
+    """The keys of `TASKS` whose backend is `apus.django.Backend` or a subclass."""
+    return [alias for alias, backend in getattr(settings, "TASKS", {}).items() if _is_apus_backend(backend.get("BACKEND", ""))]
+
+
+@functools.lru_cache(maxsize=64)
+def _is_apus_backend(path: str) -> bool:
+    try:
+        return any(kind.__module__ == "apus.django.backend" for kind in getattr(import_string(path), "__mro__", ()))
+    except ImportError:
+        # Django reports this when the backend is used.
+        return False
+
+
+def has_mixed_backends() -> bool:
+    """Whether `TASKS` has both an Apus backend and another one."""
+    count = len(getattr(settings, "TASKS", {}))
+    return count > 1 and 0 < len(backend_aliases()) < count
 
 
 def outbox_alias() -> str:

@@ -17,5 +17,6 @@ else:
 base = importlib.import_module(f"{_package}.base")
 exceptions = importlib.import_module(f"{_package}.exceptions")
 signals = importlib.import_module(f"{_package}.signals")
+task_backends = importlib.import_module(_package).task_backends
 BaseTaskBackend = importlib.import_module(f"{_package}.backends.base").BaseTaskBackend
 normalize_json = importlib.import_module(_json_module).normalize_json

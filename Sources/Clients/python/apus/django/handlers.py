@@ -1,28 +1,25 @@
-"""Runs Django's tasks in a worker.
+"""Registers Django's tasks with the worker.
 
 The task type alone selects the function. A token may be restricted to certain types, but it can send any payload.
 """
 
 from __future__ import annotations
 
-import asyncio
+import collections.abc
 import contextlib
-import contextvars
 import hashlib
 import inspect
-import traceback
+import sys
 import typing
 
-from asgiref.sync import sync_to_async
 from django.utils.module_loading import import_string
 
 import apus
-from apus.django import results
-from apus.django.framework import base, normalize_json, signals
-from apus.django.isolation import attempt_thread
+from apus.django import failure_reports, results
+from apus.django.framework import base, normalize_json
+from apus.django.runs import Run
 from apus.django.task_options import HANDLER_OPTIONS, options_of
-from apus.encoding import safe_text
-from apus.errors import RenamedFailure
+from apus.registry import default_registry
 
 _MAX_TYPE_LENGTH = 63
 
@@ -39,13 +36,43 @@ def register(task: typing.Any, backend: typing.Any) -> TaskHandler:
     """Makes workers serve a task. Django also validates every copy that `using()` makes, so repeated calls are normal."""
     task_type = task_type_of(task.module_path)
     handler = _handlers.get(task_type)
-    if not handler:
-        handler = TaskHandler(task_type, task, backend)
-        _handlers.update(dict.fromkeys((task_type, *handler.definition.former), handler))
-    elif handler.task.func is not task.func:
+    if not handler or handler.is_foreign:
+        for name in _former_types(task):
+            if name in _handlers and _handlers[name].is_foreign:
+                del _handlers[name], default_registry.handlers[name], default_registry.definitions[name]
+        return _add(TaskHandler(task_type, task, backend, is_foreign=False))
+    if handler.task.func is not task.func:
         # The module was reloaded.
         handler.task = task
     return handler
+
+
+def register_foreign(task: typing.Any, backend: typing.Any) -> None:
+    """Makes workers serve a task of another backend, unless a function that was declared for Apus has its task type."""
+    task_type = task_type_of(task.module_path)
+    if handler := _handlers.get(task_type):
+        if handler.task.func is not task.func and handler.task.module_path == task.module_path:
+            handler.task = task
+    elif not default_registry.handlers.keys() & {task_type, *_former_types(task)} and "<" not in task.module_path:
+        _add(TaskHandler(task_type, task, backend, is_foreign=True))
+
+
+def _add(handler: TaskHandler) -> TaskHandler:
+    task_types = (handler.definition.name, *handler.definition.former)
+    _handlers.update(dict.fromkeys(task_types, handler))
+    failure_reports.watch(task_types)
+    return handler
+
+
+def _former_types(task: typing.Any) -> collections.abc.Sequence[str]:
+    former = options_of(task.func).get("former", ())
+    return [former] if isinstance(former, str) else list(former)
+
+
+def _declared(task: typing.Any) -> typing.Any:
+    """The task that the decorator returned, if this one is a copy from `using()`."""
+    declared: typing.Any = getattr(sys.modules.get(task.func.__module__), task.func.__qualname__, None)
+    return declared if isinstance(declared, base.Task) and declared.func is task.func else task
 
 
 def find_task(document: results.Document) -> typing.Any:
@@ -63,12 +90,18 @@ def find_task(document: results.Document) -> typing.Any:
 
 
 class TaskHandler:
-    """Registers one Django task as an Apus task, and sends Django's signals around each attempt."""
+    """Registers one Django task as an Apus task."""
 
-    def __init__(self, task_type: str, task: typing.Any, backend: typing.Any) -> None:
-        self.task = task
-        self.backend_class, self.backend_alias = type(backend), backend.alias
+    def __init__(self, task_type: str, task: typing.Any, backend: typing.Any, *, is_foreign: bool) -> None:
+        self.task = _declared(task)
+        #: For tasks that do not name their backend.
+        self.backend = backend
+        #: The task belongs to another backend, and this process has not used it with Apus.
+        self.is_foreign = is_foreign
         policy = {name: value for name, value in options_of(task.func).items() if name in HANDLER_OPTIONS or not callable(value)}
+        if is_foreign:
+            # The other backend ignores the schedule, and adding an Apus backend to the settings must not start it.
+            policy.pop("schedule", None)
         if "schedule" in policy:
             # A scheduled task does not pass through `enqueue`, which would add these options.
             policy = {name: value for name, value in backend.default_options(task).items() if name in apus.Options.__annotations__} | policy
@@ -76,71 +109,14 @@ class TaskHandler:
 
         # With a `context` parameter, `apus.work` would not cancel the async function.
         def run(payload: typing.Any) -> typing.Any:
-            return self._run(payload)
+            return Run(self.task, self.backend, self.definition, payload).execute()
 
         async def run_async(payload: typing.Any) -> typing.Any:
-            return await self._run_async(payload)
+            return await Run(self.task, self.backend, self.definition, payload).execute_async()
 
         function: typing.Any = run_async if inspect.iscoroutinefunction(task.func) else run
         function.__module__, function.__qualname__ = task.func.__module__, task.func.__qualname__
         self.definition: apus.Definition = apus.task(task_type, **policy)(function).definition
-
-    def _run(self, payload: typing.Any) -> typing.Any:
-        result = self._start(payload)
-        try:
-            value = normalize_json(self._call(result))
-        except apus.Later:
-            raise
-        except BaseException as error:  # noqa: BLE001  Timeouts and cancellations also end the attempt.
-            self._finish(result, error=error)
-            self._reraise(error)
-        self._finish(result, value)
-        return value
-
-    async def _run_async(self, payload: typing.Any) -> typing.Any:
-        """Signal receivers run in the attempt's thread, where they may use the ORM."""
-        result = await sync_to_async(self._start)(payload)
-        try:
-            value = normalize_json(await self._call(result))
-        except apus.Later:
-            raise
-        except asyncio.CancelledError as error:
-            # The thread may still be running a query, and a cancelled attempt does not wait for it.
-            attempt_thread.get().submit(contextvars.copy_context().run, self._finish, result, None, error)
-            raise
-        except (Exception, SystemExit, apus.Stopped) as error:  # noqa: BLE001  It is raised again.
-            await sync_to_async(self._finish)(result, error=error)
-            self._reraise(error)
-        await sync_to_async(self._finish)(result, value)
-        return value
-
-    def _start(self, payload: typing.Any) -> typing.Any:
-        now = results.now().isoformat()
-        document = {"id": apus.current.id, "status": "processing", "payload": payload, "attempt": apus.current.attempt, "worker": "this"}
-        try:
-            result = results.to_result(self.task, self.backend_alias, document | {"created_at": now, "started_at": now})
-        except ValueError as error:
-            raise apus.Failure(str(error), type="invalid_payload", retryable=False) from None
-        signals.task_started.send(self.backend_class, task_result=result)
-        return result
-
-    def _call(self, result: typing.Any) -> typing.Any:
-        context = [base.TaskContext(task_result=result)] if self.task.takes_context else []
-        return self.task.func(*context, *result.args, **result.kwargs)
-
-    def _finish(self, result: typing.Any, value: typing.Any = None, error: BaseException | None = None) -> None:
-        status = base.TaskResultStatus.SUCCESSFUL if error is None else base.TaskResultStatus.FAILED
-        results.update(result, status=status, finished_at=results.now(), _return_value=value)
-        if error is not None:
-            result.errors.append(base.TaskError(exception_class_path=_class_path(error), traceback="".join(traceback.format_exception(error))))
-        signals.task_finished.send(self.backend_class, task_result=result)
-
-    def _reraise(self, error: BaseException) -> typing.NoReturn:
-        """Reports an exception under its full path, from which `TaskError.exception_class` imports it."""
-        # The worker looks for final exceptions inside a group, which it can do only with the original.
-        if isinstance(error, (apus.Failure, apus.Stopped)) or not isinstance(error, Exception) or _class_path(error) == results.EXCEPTION_GROUP:
-            raise error
-        raise RenamedFailure(safe_text(error), type=_class_path(error), retryable=not isinstance(error, self.definition.final)) from error
 
 
 def _with_payload(schedule: typing.Any, task: typing.Any) -> typing.Any:
@@ -151,7 +127,3 @@ def _with_payload(schedule: typing.Any, task: typing.Any) -> typing.Any:
         return schedule
     payload = normalize_json({"task": task.module_path, "args": schedule.get("args", []), "kwargs": schedule.get("kwargs", {})})
     return schedule | {"args": [payload], "kwargs": {}}
-
-
-def _class_path(error: BaseException) -> str:
-    return f"{type(error).__module__}.{type(error).__qualname__}"

@@ -2,8 +2,11 @@
 
 from __future__ import annotations
 
+import builtins
 import datetime
 import typing
+
+from django.conf import settings
 
 from apus.django.framework import base
 from apus.errors import Failure
@@ -14,8 +17,19 @@ EXCEPTION_GROUP = "builtins.ExceptionGroup"
 _STATUSES = {"completed": "SUCCESSFUL", "processing": "RUNNING"} | dict.fromkeys(("failed", "cancelled", "expired"), "FAILED")
 
 
-def now() -> datetime.datetime:
-    return datetime.datetime.now(datetime.timezone.utc)
+def to_project_time(time: datetime.datetime) -> datetime.datetime:
+    """Makes an aware time comparable with `timezone.now()`, which without `USE_TZ` is naive local time."""
+    return time.astimezone(datetime.timezone.utc) if settings.USE_TZ else time.astimezone().replace(tzinfo=None)
+
+
+def format_time(seconds: float) -> str:
+    """Converts Unix time to the format of a document."""
+    return datetime.datetime.fromtimestamp(seconds, datetime.timezone.utc).isoformat()
+
+
+def creation_time(task_id: str) -> float:
+    """A task's `created_at` as Unix time. Its id is a version 7 UUID, which starts with that time in milliseconds."""
+    return int(task_id.replace("-", "")[:12], 16) / 1000
 
 
 def read_arguments(payload: typing.Any) -> tuple[list[typing.Any], dict[str, typing.Any]]:
@@ -28,8 +42,8 @@ def read_arguments(payload: typing.Any) -> tuple[list[typing.Any], dict[str, typ
     raise ValueError('the payload of a Django task must have the form {"args": [...], "kwargs": {...}}')
 
 
-def to_result(task: typing.Any, backend: str, document: Document) -> typing.Any:
-    """`document` has the format of `GET /api/tasks/ID`."""
+def to_result(task: typing.Any, document: Document) -> typing.Any:
+    """`task` has the options that it was enqueued with, and `document` has the format of `GET /api/tasks/ID`."""
     args, kwargs = read_arguments(document.get("payload"))
     enqueued_at, started_at, finished_at = (_parse_time(document.get(name)) for name in ("created_at", "started_at", "finished_at"))
     error = document.get("error")
@@ -43,8 +57,8 @@ def to_result(task: typing.Any, backend: str, document: Document) -> typing.Any:
         started_at=started_at,
         last_attempted_at=started_at,
         finished_at=finished_at,
-        backend=backend,
-        errors=[_task_error(error)] if error else [],
+        backend=task.backend,
+        errors=[to_task_error(error)] if error else [],
         worker_ids=[document.get("worker") or ""] * (document.get("attempt") or 0),
     )
     update(result, _return_value=document.get("result"))
@@ -59,7 +73,7 @@ def update(result: typing.Any, **fields: typing.Any) -> None:
 
 def _parse_time(text: str | None) -> datetime.datetime | None:
     # Python 3.10 does not parse the suffix Z.
-    return datetime.datetime.fromisoformat(text.replace("Z", "+00:00")) if text else None
+    return to_project_time(datetime.datetime.fromisoformat(text.replace("Z", "+00:00"))) if text else None
 
 
 class _TaskError(base.TaskError):  # type: ignore[misc, name-defined, unused-ignore]
@@ -70,8 +84,11 @@ class _TaskError(base.TaskError):  # type: ignore[misc, name-defined, unused-ign
         return TimeoutError if self.exception_class_path == "timeout" else Failure
 
 
-def _task_error(error: Document) -> typing.Any:
-    path = EXCEPTION_GROUP if error["type"] == "ExceptionGroup" else error["type"]
+def to_task_error(error: Document) -> typing.Any:
+    # Groups, and exceptions such as `SystemExit` that are not an `Exception`, are reported under their bare names.
+    builtin = getattr(builtins, error["type"], None)
+    is_exit = isinstance(builtin, type) and issubclass(builtin, BaseException) and not issubclass(builtin, Exception)
+    path = f"builtins.{error['type']}" if is_exit or error["type"] == "ExceptionGroup" else error["type"]
     return (base.TaskError if "." in path else _TaskError)(exception_class_path=path, traceback=_traceback(error["message"]))
 
 
