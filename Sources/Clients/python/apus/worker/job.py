@@ -35,6 +35,13 @@ def timeout_error(task: dict[str, typing.Any]) -> dict[str, typing.Any]:
     return error_document("timeout", f"the attempt exceeded its timeout of {task['timeout']:g} s")
 
 
+def interruption_error(reason: str) -> dict[str, typing.Any]:
+    """For an at-most-once attempt whose function has started, and was stopped for `reason`."""
+    cause = {"shutdown": "its worker shut down", "lost": "its lease was lost", "cancelled": "it was cancelled"}.get(reason)
+    message = f"this at-most-once task was interrupted after it had started{f', because {cause}' if cause else ''}"
+    return error_document("interrupted", message, retryable=False)
+
+
 def chunk_task(tasks: list[dict[str, typing.Any]]) -> dict[str, typing.Any]:
     """The tasks of a chunk as one, without what belongs to a single task."""
     return tasks[0] | {
@@ -66,7 +73,10 @@ class Job:
         self.pid = os.getpid()
         #: The thread in which a plain function is running.
         self.thread: int | None = None
+        self.has_started = False
         self.has_logged_timeout = False
+        #: The leases whose interruption is not logged yet. The function's thread and the session may both report one.
+        self._unlogged_interruptions = dict.fromkeys(self.tasks, True)
 
     @property
     def name(self) -> str:
@@ -79,6 +89,7 @@ class Job:
                     # From here on, a signal handler may raise at any point.
                     self.thread = threading.get_ident()
                     self.context.check()
+                    self.has_started = True
                     result = run_attempt(self.definition, self.task, self.context, wait)
                 finally:
                     self.thread = None
@@ -90,6 +101,7 @@ class Job:
         with isolate_shared_variables():
             try:
                 self.context.check()
+                self.has_started = True
                 result = await run_attempt(self.definition, self.task, self.context)
             except BaseException as error:  # noqa: BLE001  Even `SystemExit`, which would stop the loop for all other jobs.
                 return self._raised(error)
@@ -103,6 +115,13 @@ class Job:
             # An error tracker names the event after the exception, and `CancelledError` would hide the cause.
             timeout = None if error is None else TimeoutError(document["message"]).with_traceback(error.__traceback__)
             FailedAttempt.of(self.task, document).write(timeout, stack)
+
+    def interrupted(self, lease: str, reason: str, error: BaseException | None = None) -> Outcome:
+        """Fails an at-most-once task instead of releasing it, and logs that once."""
+        document = interruption_error(reason)
+        if self._unlogged_interruptions.pop(lease, False):
+            FailedAttempt.of(self.tasks[lease], document).write(error)
+        return Outcome.failed(lease, document)
 
     def _returned(self, result: typing.Any) -> list[Outcome]:
         self._exit_forked_copy(None)
@@ -123,15 +142,22 @@ class Job:
         if self.context.stopped == "timeout" and not self.definition.chunk:
             self.log_timeout(error)
             return [Outcome.failed(lease, timeout_error(self.task)) for lease in self.tasks]
-        if self.context.stopped:
-            # Whatever a library made of the interruption, it is not a failure of the task.
+        if self.context.stopped and not self.has_started:
+            return [Outcome.unstarted(lease, task) for lease, task in self.tasks.items()]
+        if self.context.stopped in ("cancelled", "timeout"):
+            # The tasks of a chunk may have been stopped for different reasons, which only the session knows.
             return [Outcome.released(lease) for lease in self.tasks]
+        if self.context.stopped:
+            # Whatever a library made of the interruption, it is not an error of the function.
+            return [self._logged(Outcome.released(lease), error) for lease in self.tasks]
         shared = Outcome.raised("", error, self.definition.final, self.app)
         # One traceback is enough for a chunk: it goes with a task that is not retried, if there is one.
         main = max(self.tasks, key=lambda lease: bool(self.tasks[lease].get("last_attempt")))
         return [self._logged(dataclasses.replace(shared, lease=lease), error if lease == main else None) for lease in self.tasks]
 
     def _logged(self, outcome: Outcome, error: BaseException | None = None) -> Outcome:
+        if outcome.would_repeat(self.tasks[outcome.lease]):
+            return self.interrupted(outcome.lease, self.context.stopped or "", error)
         if outcome.kind == "error":
             FailedAttempt.of(self.tasks[outcome.lease], json.loads(outcome.text)["error"]).write(error)
         return outcome

@@ -14,6 +14,13 @@ from apus.limits import MAX_ERROR_BYTES, MAX_NAME_BYTES, MAX_RESULT_BYTES, MAX_R
 from apus.logs import log
 from apus.worker.tracebacks import format_error
 
+_UNSTARTED_RELEASE = b'"release":true,"started":false'
+
+
+def is_at_most_once(task: dict[str, typing.Any]) -> bool:
+    """Nodes that run Apus 1.3 do not send a task's delivery mode."""
+    return task.get("delivery") == "at_most_once"
+
 
 def error_document(type: typing.Any, message: typing.Any, retryable: typing.Any = True, retry_after: typing.Any = None) -> dict[str, typing.Any]:
     """Fits any input to what nodes accept, so that the text of a failure never decides the fate of its task."""
@@ -43,6 +50,8 @@ class Outcome:
     is_retryable: bool = False
     #: It replaces an outcome that a node rejected.
     is_replacement: bool = False
+    #: Whether lease requests list the lease until this outcome is acknowledged. A node counts a listed lease as started.
+    is_listed: bool = True
 
     @property
     def text(self) -> bytes:
@@ -56,6 +65,23 @@ class Outcome:
     @staticmethod
     def released(lease: str) -> Outcome:
         return Outcome(lease, b'"release":true')
+
+    @staticmethod
+    def unstarted(lease: str, task: dict[str, typing.Any]) -> Outcome:
+        """Releases a task whose function was never called. A node needs that assurance to run an at-most-once task elsewhere."""
+        return Outcome(lease, _UNSTARTED_RELEASE) if is_at_most_once(task) else Outcome.released(lease)
+
+    @property
+    def has_started_field(self) -> bool:
+        return self.member == _UNSTARTED_RELEASE
+
+    def without_started_field(self) -> Outcome:
+        """For nodes that run Apus 1.3, which reject that field."""
+        return dataclasses.replace(self, member=Outcome.released(self.lease).member) if self.has_started_field else self
+
+    def would_repeat(self, task: dict[str, typing.Any]) -> bool:
+        """Whether this outcome of a started attempt would let an at-most-once task start again."""
+        return is_at_most_once(task) and self.kind == "release" and not self.has_started_field
 
     @staticmethod
     def failed(lease: str, error: dict[str, typing.Any], *, is_replacement: bool = False) -> Outcome:
@@ -91,6 +117,8 @@ class Outcome:
 
     def replacement(self, rejection: Refused) -> Outcome:
         """What to report after a node rejected this outcome, since the attempt must end anyway."""
+        if self.has_started_field:
+            return self.without_started_field()
         return Outcome.failed(self.lease, error_document("result_refused", rejection, self.is_retryable), is_replacement=True)
 
 

@@ -81,7 +81,7 @@ class ProcessSession(LeaseSession):
         for process in list(self.processes):
             self.retire(process)
         self.dispatch()
-        self._wake_request()
+        self._end_request()
 
     def retire(self, process: Process) -> None:
         """The process takes no more tasks, and exits once it has none."""
@@ -94,6 +94,14 @@ class ProcessSession(LeaseSession):
                 self.processes.discard(process)
                 self.table.all.discard(process)
                 process.claims.close()
+
+    def end_attempts(self) -> None:
+        # A process may have sent outcomes just before it was killed, or may not have reached some tasks of its batch.
+        for process in list(self.processes):
+            while process.channel.read():
+                pass
+        self.rebalance(list(self.attempts.values()))
+        super().end_attempts()
 
     def dispatch(self) -> None:
         # A response may have crossed the deactivation, and a draining session starts processes only for attempts that need one.

@@ -41,7 +41,7 @@ class Reporter:
         self.queued: collections.deque[Outcome] = collections.deque()
         #: From a rejected batch. They are sent one by one, to find the outcome that caused the rejection.
         self.suspects: collections.deque[Outcome] = collections.deque()
-        self.in_flight: set[str] = set()
+        self.in_flight: dict[str, Outcome] = {}
         #: From when on queued outcomes use the second connection.
         self.send_at = 0.0
         self.wakeup = asyncio.Event()
@@ -51,7 +51,11 @@ class Reporter:
     @property
     def leases(self) -> list[str]:
         """They stay held until their outcomes are acknowledged."""
-        return [*self.in_flight, *(outcome.lease for outcome in (*self.suspects, *self.queued))]
+        return [outcome.lease for outcome in (*self.in_flight.values(), *self.suspects, *self.queued) if outcome.is_listed]
+
+    @property
+    def is_idle(self) -> bool:
+        return not (self.in_flight or self.suspects or self.queued)
 
     def add(self, outcome: Outcome) -> None:
         self.queued.append(outcome)
@@ -84,6 +88,9 @@ class Reporter:
         return not unrecorded
 
     def handle_rejection(self, batch: list[Outcome], error: Refused) -> None:
+        if error.status == 422 and "/started" in f"{error}" and any(outcome.has_started_field for outcome in batch):
+            self.requeue([outcome.without_started_field() for outcome in batch])
+            return self.wakeup.set()
         log.error("the cluster rejected task results: %s", error)
         if len(batch) == 1:
             batch = [] if batch[0].is_replacement else [batch[0].replacement(error)]
@@ -98,15 +105,15 @@ class Reporter:
             while not self.is_closed and (self.suspects or self.queued and self.send_at < math.inf):
                 if (delay := self.send_at - time.monotonic()) > 0 and not self.suspects:
                     await asyncio.sleep(delay)
-                elif await self.send([self.suspects.popleft()] if self.suspects else self.take_batch()):
+                elif await self.send_next():
                     backoff.reset()
                 else:
                     await asyncio.sleep(backoff.next_delay())
 
-    async def send(self, batch: list[Outcome]) -> bool:
-        """Returns False if the outcomes must be sent again later."""
-        leases = {outcome.lease for outcome in batch}
-        self.in_flight |= leases
+    async def send_next(self) -> bool:
+        """Sends one request. Returns False if its outcomes must be sent again later."""
+        batch = [self.suspects.popleft()] if self.suspects else self.take_batch()
+        self.in_flight = {outcome.lease: outcome for outcome in batch}
         try:
             body = b"[" + b",".join(outcome.text for outcome in batch) + b"]"
             return self.handle_verdicts(batch, await self.link.post("/api/leases/outcomes", body, 30, parse_verdicts))
@@ -121,11 +128,11 @@ class Reporter:
             self.requeue(batch)
             raise
         finally:
-            self.in_flight -= leases
+            self.in_flight = {}
 
     async def flush(self) -> None:
         """Waits until `run` has had every outcome acknowledged."""
-        while self.leases:
+        while not self.is_idle:
             self.send_at = 0
             self.wakeup.set()
             await asyncio.sleep(0.01)

@@ -17,18 +17,23 @@ from apus.encoding import to_json
 from apus.errors import Refused, Unavailable
 from apus.logs import log
 from apus.transport.http import quote_header
-from apus.transport.link import Abandoned, Link
+from apus.transport.link import Abandoned
 from apus.transport.nodes import NodeList
 from apus.version import __version__
 from apus.worker.failure_log import FailedAttempt
-from apus.worker.job import timeout_error
+from apus.worker.job import interruption_error, timeout_error
 from apus.worker.outcomes import Outcome
+from apus.worker.poller import Poller
 from apus.worker.prefetch import PREFETCH_HOLD_SECONDS, PrefetchWindow
 from apus.worker.reporter import Backoff, Reporter
 from apus.worker.responses import LeaseResponse
 
 #: How long the next lease request waits for attempts that just started. Most end at once, and their outcomes then go with that request.
 LINGER_SECONDS = 0.002
+#: How long a drained session waits for its last outcomes to be acknowledged before it renews their leases.
+_RENEWAL_DELAY_SECONDS = 0.5
+#: The most and the least time that a node has to respond once the `wait` of a lease request is over.
+_MAX_RESPONSE_SECONDS, _MIN_RESPONSE_SECONDS = 10, 3
 
 
 @dataclasses.dataclass(frozen=True)
@@ -54,6 +59,8 @@ class Attempt:
     deadline: float
     #: It was leased beyond the free slots, and must start or be released before the next lease request.
     is_prefetched: bool = False
+    #: Which of the session's lease requests received it. Every later request lists it.
+    request_number: int = 0
     #: What runs it: a job or a process. None while it is waiting.
     executor: typing.Any = None
     #: Why its result is no longer needed: `cancelled`, `timeout`, `lost` or `shutdown`.
@@ -77,8 +84,9 @@ class LeaseSession(abc.ABC):
     A lease is *waiting* (for a process, or for its chunk to fill), then *running*, then *finished*, until a node acknowledges its outcome.
     Every request lists the leases in these states that are not lost; the cluster gives any other to another worker.
 
-    Invariants: each attempt finishes once, an attempt that is stopped while waiting never runs, no task is twice in one chunk, and
-    no request lists a prefetched attempt that has not started.
+    Invariants: each attempt finishes once, an attempt that is stopped while waiting never runs, no task is twice in one chunk, no
+    request lists a prefetched attempt that has not started or a lease that arrived during the drain, and an at-most-once attempt that
+    may have started is never released.
     All methods run on one event loop.
     """
 
@@ -92,7 +100,7 @@ class LeaseSession(abc.ABC):
         self.attempts: dict[str, Attempt] = {}
         self.waiting: list[Attempt] = []
         self.stuck_count = 0
-        self.link = Link(nodes, self._headers())
+        self.poller = Poller(nodes, self._headers())
         self.reporter = Reporter(nodes)
         self.is_draining = False
         self.last_response_at = -math.inf
@@ -107,8 +115,9 @@ class LeaseSession(abc.ABC):
         self._prefetch = PrefetchWindow()
         self._prefetched: list[Attempt] = []
         self._wakeup = asyncio.Event()
-        #: The waiting request cannot be granted a task, so abandoning it loses none.
-        self._is_polling_without_capacity = False
+        self._request_count = 0
+        #: The leases that the latest request listed, if it asked for more than none. The node offers their slots once they have ended.
+        self._refillable: frozenset[str] = frozenset()
         self._chunk_timer: asyncio.TimerHandle | None = None
         self._chunk_due = math.inf
 
@@ -137,6 +146,12 @@ class LeaseSession(abc.ABC):
         """For a failure that no job has logged."""
         failure.write()
 
+    def fail_as_interrupted(self, attempt: Attempt) -> Outcome:
+        """Logs and returns the outcome of an at-most-once attempt that was stopped after it may have started."""
+        error = interruption_error(attempt.stop_reason)
+        self.log_failure(FailedAttempt.of(attempt.task, error))
+        return Outcome.failed(attempt.lease, error)
+
     # Requests
 
     async def run(self) -> None:
@@ -152,35 +167,44 @@ class LeaseSession(abc.ABC):
             await asyncio.wait(tasks)
 
     async def _poll(self) -> None:
+        await self._request_until(lambda: self._is_drained)
+        # The leases must be renewed until a node has acknowledged their outcomes.
+        flushed = asyncio.create_task(self.reporter.flush())
+        flushed.add_done_callback(lambda _: self._end_request())
+        try:
+            await asyncio.wait([flushed], timeout=_RENEWAL_DELAY_SECONDS)
+            await self._request_until(flushed.done)
+        finally:
+            flushed.cancel()
+
+    async def _request_until(self, is_done: typing.Callable[[], bool]) -> None:
         backoff = Backoff()
-        while not self.reporter.is_closed and not self._is_drained:
+        while not self.reporter.is_closed and not is_done():
             await self._linger()
-            if not (self.capacity > 0 or self._held_leases()):
+            if not (self._offered_capacity or self._held_leases() or self.reporter.queued and not self._is_drained):
                 # A request for no tasks without any lease would deregister the worker.
                 await self._sleep(1)
             elif await self._request_leases():
                 backoff.reset()
             else:
                 await self._sleep(backoff.next_delay())
-        await self.reporter.flush()
 
     async def _request_leases(self) -> bool:
         """Returns False if no node responded."""
-        outcomes = self.reporter.take_batch()
-        capacity = 0 if self.is_draining else max(0, self.capacity)
-        # Abandoning a request may cancel the recording of its outcomes, so one that offers no capacity returns at once instead.
-        is_immediate = self.last_response_at < 0 or bool(outcomes) and not capacity
-        wait = 0 if is_immediate else 1 if outcomes or self.is_draining else 20 if capacity else 5
-        holding = self._held_leases()
+        outcomes = [] if self._is_drained else self.reporter.take_batch()
+        capacity, holding = self._offered_capacity, self._held_leases()
+        wait, timeout = self._request_times(capacity, holding, outcomes)
         body = self._request_body(0 if self.is_draining else min(len(holding) + capacity, 1000), holding, wait)
         if outcomes:
             body = body[:-1] + b',"outcomes":[' + b",".join(outcome.text for outcome in outcomes) + b"]}"
         prefetch = min(self._prefetch.size(self.seconds_per_task), 1000 - len(holding) - capacity) if capacity else 0
         headers = {"Apus-Prefetch": f"{prefetch}"} if prefetch > 0 else None
         self.reporter.hold(time.monotonic())
-        self._is_polling_without_capacity = not (capacity or self.is_draining or outcomes or self.reporter.leases)
+        self._request_count += 1
+        self._refillable = frozenset(() if self.is_draining or capacity else holding)
+        may_be_granted = not self.is_draining and bool(capacity or outcomes or not self.reporter.is_idle)
         try:
-            response = await self.link.post("/api/leases", body, wait + 10, LeaseResponse.parse, headers)
+            response = await self.poller.request(body, timeout, headers, may_be_granted=may_be_granted)
         except Refused as error:
             if not outcomes:
                 raise
@@ -193,10 +217,23 @@ class LeaseSession(abc.ABC):
             if isinstance(error, Unavailable):
                 self._handle_unavailable(error)
             return isinstance(error, Abandoned)
-        finally:
-            self._is_polling_without_capacity = False
         self._handle_response(response, outcomes)
         return True
+
+    def _request_times(self, capacity: int, holding: list[str], outcomes: list[Outcome]) -> tuple[float, float]:
+        """The `wait` and the timeout of a lease request, in seconds."""
+        # Abandoning a request may cancel the recording of its outcomes, so one that offers no capacity returns at once instead.
+        is_immediate = self.last_response_at < 0 or bool(outcomes) and not capacity
+        wait: float = 0 if is_immediate else 1 if outcomes or self.is_draining else 20 if capacity else 5
+        if outcomes or not holding:
+            return wait, wait + _MAX_RESPONSE_SECONDS
+        # If the node freezes, time must be left to renew the leases at another node.
+        third = self.config.lease_seconds / 3
+        return min(wait, third), min(wait, third) + min(_MAX_RESPONSE_SECONDS, max(_MIN_RESPONSE_SECONDS, third))
+
+    @property
+    def _offered_capacity(self) -> int:
+        return 0 if self.is_draining else max(0, self.capacity)
 
     @property
     def _is_drained(self) -> bool:
@@ -205,7 +242,8 @@ class LeaseSession(abc.ABC):
     def _held_leases(self) -> list[str]:
         return [lease for lease, attempt in self.attempts.items() if not attempt.is_lost] + self.reporter.leases
 
-    def _request_body(self, most: int, holding: list[str], wait: float) -> bytes:
+    def _request_body(self, most: int, holding: list[str] | None, wait: float) -> bytes:
+        """Without `holding`, the request says nothing about the worker's leases."""
         config = self.config
         return to_json(
             {
@@ -214,9 +252,9 @@ class LeaseSession(abc.ABC):
                 "queues": config.queues,
                 "lease_seconds": config.lease_seconds,
                 "max": most,
-                "holding": holding,
                 "wait": wait,
             }
+            | ({} if holding is None else {"holding": holding})
         )
 
     def _headers(self) -> dict[str, str]:
@@ -243,7 +281,10 @@ class LeaseSession(abc.ABC):
                 self.stop(attempt, stopped["reason"])
         for leased, text in response.leases:
             deadline = self.last_response_at + leased["task"]["timeout"]
-            self._accept(Attempt(leased["lease"], leased["task"], text, deadline, leased.get("prefetched", False)))
+            attempt = Attempt(leased["lease"], leased["task"], text, deadline, leased.get("prefetched", False), self._request_count)
+            self._accept(attempt)
+            if self.is_draining:
+                self.stop(attempt, "shutdown")
         if response.leases:
             self.on_leases()
         self.dispatch()
@@ -305,8 +346,8 @@ class LeaseSession(abc.ABC):
     def handle_new_capacity(self) -> None:
         """For capacity that a node cannot infer from an outcome, such as a new process. A waiting request is replaced to offer it."""
         self.dispatch()
-        if self._is_polling_without_capacity and self.capacity > 0:
-            self.link.abandon()
+        if self.poller.is_waiting and not self.poller.may_be_granted and self._offered_capacity:
+            self.poller.link.abandon()
         elif not self._newest and not self.last_error:
             self._wakeup.set()
 
@@ -341,71 +382,89 @@ class LeaseSession(abc.ABC):
         if attempt.executor is None:
             self.waiting.remove(attempt)
             self._chunk_due = self._chunk_due if self.waiting else math.inf
-        if outcome.kind == "release" and attempt.stop_reason == "timeout":
-            outcome = Outcome.failed(attempt.lease, error := timeout_error(attempt.task))
-            self.log_failure(FailedAttempt.of(attempt.task, error))
+        if outcome.kind == "release":
+            outcome = self._stopped_outcome(attempt, outcome)
         self.outcome_counts[attempt.task["task_type"], outcome.kind] += 1
         self.reporter.add(outcome)
         if attempt.is_lost:
             self._wakeup.set()
-        else:
-            # The node will offer this slot to the waiting request.
-            self._is_polling_without_capacity = False
+        if self.poller.is_waiting and attempt.lease in self._refillable:
+            self.poller.may_be_granted = True
         if attempt.lease in self._newest:
             self._newest.remove(attempt.lease)
             if not self._newest:
                 self._wakeup.set()
         if self._is_drained:
-            self._wake_request()
+            self._end_request()
+
+    def _stopped_outcome(self, attempt: Attempt, release: Outcome) -> Outcome:
+        """What to report for an attempt that ended without a result. Every release passes through here."""
+        if attempt.stop_reason == "timeout":
+            self.log_failure(FailedAttempt.of(attempt.task, error := timeout_error(attempt.task)))
+            return Outcome.failed(attempt.lease, error)
+        if attempt.executor is None:
+            return dataclasses.replace(Outcome.unstarted(attempt.lease, attempt.task), is_listed=attempt.request_number < self._request_count)
+        if not release.would_repeat(attempt.task):
+            return release
+        if attempt.stop_reason == "cancelled":
+            # The cluster records this as the cancellation, so there is no failure to log.
+            return Outcome.failed(attempt.lease, interruption_error(attempt.stop_reason))
+        return self.fail_as_interrupted(attempt)
 
     def reconfigure(self, config: SessionConfig) -> None:
         """Applies the task types of reloaded code."""
         self.config = config
-        self.link.set_headers(self._headers())
+        self.poller.link.set_headers(self._headers())
 
     def set_stuck_count(self, count: int) -> None:
         if count != self.stuck_count:
             self.stuck_count = count
-            self.link.set_headers(self._headers())
+            self.poller.link.set_headers(self._headers())
 
     # Shutdown
 
     def drain(self) -> None:
-        """Takes no more tasks. Those in a response that is in transit go to other workers, since the next request does not list them."""
+        """Takes no more tasks. Those in a response that is still in transit are released when it arrives."""
         self.is_draining = True
         self.dispatch()
-        self._wake_request()
+        self._end_request()
 
-    def _wake_request(self) -> None:
-        self.link.abandon()
+    def _end_request(self) -> None:
+        self.poller.end_request(self._request_body(0, None, 0))
         self._wakeup.set()
 
-    async def leave(self) -> None:
-        """After `run` has ended: releases all attempts, tries each node once with the remaining outcomes, and deregisters the worker."""
-        if self._chunk_timer:
-            self._chunk_timer.cancel()
+    def end_attempts(self) -> None:
+        """Gives every attempt an outcome now, without waiting for its function."""
         if unfinished := sum(not attempt.is_lost for attempt in self.attempts.values()):
-            log.warning("the worker stopped with unfinished tasks (%d), which will run elsewhere", unfinished)
-        for lease in list(self.attempts):
-            self.finish(Outcome.released(lease))
+            log.warning("the worker stopped with unfinished tasks (%d); only those that are safe to repeat will run elsewhere", unfinished)
+        for attempt in list(self.attempts.values()):
+            attempt.stop_reason = attempt.stop_reason or "shutdown"
+            self.finish(Outcome.released(attempt.lease))
+
+    async def close(self, running: asyncio.Task[None], poll_seconds: float) -> None:
+        """Ends all attempts and `running`, the task of `run`. Then tries each node once with the last outcomes, and deregisters the worker.
+
+        A request that may be granted tasks has `poll_seconds` to return.
+        """
+        self.is_draining = True
+        self.end_attempts()
+        self.drain()
+        if self.poller.may_be_granted:
+            await asyncio.wait([running], timeout=poll_seconds)
+        running.cancel()
+        await asyncio.wait([running])
         try:
             tries = len(self.nodes.addresses)
-            while tries and (batch := self.reporter.take_batch()):
-                tries -= not await self.reporter.send(batch)
+            while tries and not self.reporter.is_idle:
+                tries -= not await self.reporter.send_next()
             with contextlib.suppress(Refused, Unavailable):
                 await self.reporter.link.post("/api/leases", self._request_body(0, [], 0), 5, LeaseResponse.parse)
         finally:
-            self.link.close()
+            self.poller.close()
             self.reporter.link.close()
 
 
 async def close_sessions(running: dict[typing.Any, asyncio.Task[None]], timeout: float) -> None:
-    """Cancels the `run` task of each session, and lets the session leave the cluster."""
-
-    async def close(session: LeaseSession, task: asyncio.Task[None]) -> None:
-        task.cancel()
-        await asyncio.wait([task])
-        await session.leave()
-
+    """`running` has the `run` task of each session."""
     if running:
-        await asyncio.wait([asyncio.create_task(close(session, task)) for session, task in running.items()], timeout=timeout)
+        await asyncio.wait([asyncio.create_task(session.close(task, timeout / 2)) for session, task in running.items()], timeout=timeout)

@@ -208,7 +208,7 @@ class Supervisor:
 
     def _handle_signal(self, number: int) -> None:
         if self.stop_at < math.inf:
-            # `_shut_down` releases the leases meanwhile.
+            # `_shut_down` ends the attempts meanwhile.
             self._exit(128 + number)
             self.stop_at = time.monotonic()
             asyncio.get_running_loop().call_later(FINAL_REQUEST_SECONDS, self._abort, 128 + number)

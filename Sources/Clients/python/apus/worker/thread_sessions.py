@@ -67,8 +67,12 @@ class ThreadSession(LeaseSession):
         takes_context = job.definition.has_payload and len(job.definition.signature.parameters) > 1
         self.runner.stop(job, attempt.stop_reason, cancels=not takes_context)
 
+    def fail_as_interrupted(self, attempt: Attempt) -> Outcome:
+        job: Job = attempt.executor
+        return job.interrupted(attempt.lease, attempt.stop_reason)
+
     def _complete_from_thread(self, outcomes: list[Outcome]) -> None:
-        # The loop is closed if the worker has stopped, and then it has released the lease.
+        # The loop is closed if the worker has stopped, and then it has ended the attempt.
         with contextlib.suppress(RuntimeError):
             self.loop.call_soon_threadsafe(self._complete, outcomes)
 
