@@ -26,13 +26,16 @@ def test_an_event_loop_that_ends_is_replaced(start, node):
     worker = start("""
     import apus, asyncio, sys
 
-    async def command():
-        sys.exit(2)
+    @apus.lifespan
+    async def remember_task():
+        global hook_task
+        hook_task = asyncio.current_task()
+        yield
 
     @apus.task("exits")
     async def exits(is_exiting):
         if is_exiting:
-            await asyncio.gather(command())
+            hook_task.cancel()
     """)
     node.wait_for_task(node.submit("exits", True, max_retries=0))
     worker.wait_for_output("the event loop for async tasks has failed")

@@ -20,6 +20,39 @@ from apus.worker.tracebacks import format_thread_stack
 _BLOCKED_LOOP_SECONDS = 1
 
 
+def _run_until_done(main: collections.abc.Coroutine[typing.Any, typing.Any, None]) -> None:
+    """Like `asyncio.run`, except that only the end of `main` ends the loop, because all `async` functions of the process share it."""
+    loop = asyncio.new_event_loop()
+    asyncio.set_event_loop(loop)
+    try:
+        _wait_on_loop(loop, loop.create_task(main)).result()
+    finally:
+        try:
+            remaining = asyncio.all_tasks(loop)
+            for task in remaining:
+                task.cancel()
+            if remaining:
+                _wait_on_loop(loop, asyncio.gather(*remaining, return_exceptions=True))
+            _wait_on_loop(loop, loop.create_task(loop.shutdown_asyncgens()))
+            _wait_on_loop(loop, loop.create_task(loop.shutdown_default_executor()))
+        finally:
+            asyncio.set_event_loop(None)
+            loop.close()
+
+
+def _wait_on_loop(loop: asyncio.AbstractEventLoop, future: asyncio.Future[typing.Any]) -> asyncio.Future[typing.Any]:
+    """Runs the loop until `future` is done, even if other code calls `loop.stop` or exits."""
+    future.add_done_callback(lambda _: loop.stop())
+    while not future.done():
+        try:
+            loop.run_forever()
+        except (SystemExit, KeyboardInterrupt) as error:
+            # asyncio lets these two escape from any task or callback. Whoever awaits that task still gets the exception.
+            if not future.done():
+                log.warning("a task or callback on the event loop raised %r; the loop keeps running", error, exc_info=True)
+    return future
+
+
 class HandlerLoop(threading.Thread):
     """An event loop in its own thread, inside the `async` lifespan hooks. The constructor raises if one of them does."""
 
@@ -29,7 +62,7 @@ class HandlerLoop(threading.Thread):
         #: What each call starts with: the worker's context variables, and those that the hooks set.
         self.variables = variables
         self.is_blocked = False
-        #: A failing hook, or `sys.exit` in a background task, ends the loop early.
+        #: A hook that fails or is cancelled ends the loop early.
         self.has_ended = False
         self.silent_ticks = 0
         #: Also keeps them alive, since the loop references its tasks only weakly.
@@ -43,7 +76,7 @@ class HandlerLoop(threading.Thread):
 
     def run(self) -> None:
         try:
-            self.variables.copy().run(asyncio.run, self._serve())
+            self.variables.copy().run(_run_until_done, self._serve())
         except BaseException as error:  # noqa: BLE001  The constructor raises it.
             self.startup.put(error)
             log.exception("the event loop for async tasks has failed")
