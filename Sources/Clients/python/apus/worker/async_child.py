@@ -19,6 +19,8 @@ from apus.worker.timing import EXIT_SECONDS
 
 
 class AsyncChild(Child):
+    has_completed_job = False
+
     def prepare(self, stack: contextlib.ExitStack) -> None:
         self.environment = self.job_environment(ProgressSender(Transport(self.settings.nodes)))
         #: By lease.
@@ -45,7 +47,10 @@ class AsyncChild(Child):
     def _complete(self, outcomes: list[Outcome]) -> None:
         for outcome in outcomes:
             del self.jobs[outcome.lease]
+        is_first, self.has_completed_job = not self.has_completed_job, True
         kind = frames.LAST_OUTCOMES if self.exceeds_memory_limit() else frames.OUTCOMES
+        if kind == frames.LAST_OUTCOMES:
+            self.report_replacement("memory", is_after_first_task=is_first)
         self.channel.send(kind, b"".join(frames.TimedOutcome(outcome, 0).encode() for outcome in outcomes))
 
     def _publish_loop_state(self, is_blocked: bool) -> None:

@@ -60,7 +60,7 @@ def main(role: str, channel_descriptor: int, page: int, claims: int, supervisor_
                     log.exception("an earlier lifespan hook has failed to clean up")
                 # A normal exit would wait for the threads that the hook has started.
                 exit_now(1, atexit_deadline=time.monotonic() + EXIT_SECONDS)
-        channel.send(frames.READY, str(os.getpid()).encode())
+        child.report_ready()
         child.serve()
 
 

@@ -120,13 +120,12 @@ class SyncChild(Child):
 
     def _must_be_replaced(self) -> bool:
         """Processes that a function left running are killed together with this one."""
-        return (
-            self.was_interrupted
-            or 0 < self.settings.max_tasks <= self.task_count
-            or self.exceeds_memory_limit()
-            or not self.had_children
-            and _has_children()
-        )
+        if self.was_interrupted or 0 < self.settings.max_tasks <= self.task_count:
+            return True
+        cause = "memory" if self.exceeds_memory_limit() else "children" if not self.had_children and _has_children() else ""
+        if cause:
+            self.report_replacement(cause, is_after_first_task=self.job_count == 1)
+        return bool(cause)
 
 
 def _has_children() -> bool:

@@ -19,6 +19,7 @@ from apus.worker import frames
 from apus.worker.claims import Claims
 from apus.worker.failure_log import FailedAttempt
 from apus.worker.job import JobEnvironment
+from apus.worker.replacement_log import Replacement
 from apus.worker.settings import Settings
 from apus.worker.shared_page import SharedPage
 
@@ -31,6 +32,8 @@ class Child(ProcessLocal, abc.ABC):
         self.settings = settings
         self.supervisor_pid = supervisor_pid
         self.pid = os.getpid()
+        self._start_bytes = 0
+        self._has_reported_replacement = False
         super().__init__()
 
     def _reset(self) -> None:
@@ -46,6 +49,17 @@ class Child(ProcessLocal, abc.ABC):
     @abc.abstractmethod
     def serve(self) -> None:
         """Runs jobs until the supervisor closes the channel, or the process must be replaced."""
+
+    def report_ready(self) -> None:
+        self._start_bytes = _resident_bytes()
+        self.channel.send(frames.READY, str(self.pid).encode())
+
+    def report_replacement(self, cause: str, *, is_after_first_task: bool) -> None:
+        """Only the first call counts, because the async process may finish more tasks before it exits."""
+        if not self._has_reported_replacement:
+            self._has_reported_replacement = True
+            replacement = Replacement(cause, is_after_first_task, self._start_bytes, _resident_bytes())
+            self.channel.send(frames.REPLACEMENT, json.dumps(replacement).encode())
 
     def handle_signal(self, *_: typing.Any) -> None:
         if os.getppid() != self.supervisor_pid:

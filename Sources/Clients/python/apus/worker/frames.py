@@ -35,6 +35,8 @@ IMPORTED = b"i"
 IMPORT_FAILED = b"x"
 #: Text: the process id. The process now takes tasks.
 READY = b"r"
+#: JSON: a `Replacement`. It precedes `LAST_OUTCOMES`.
+REPLACEMENT = b"m"
 #: `TimedOutcome`s. The process can take more tasks.
 OUTCOMES = b"o"
 #: The same, while the process is still working through its batch.

@@ -19,6 +19,7 @@ from apus.worker.failure_log import FailedAttempt
 from apus.worker.outcomes import Outcome, error_document
 from apus.worker.prefetch import PREFETCH_HOLD_SECONDS
 from apus.worker.processes import Process, ProcessTable
+from apus.worker.replacement_log import Replacement
 from apus.worker.session import LINGER_SECONDS, Attempt, LeaseSession, SessionConfig
 from apus.worker.settings import ASYNC, SYNC
 from apus.worker.timing import TICK_SECONDS
@@ -114,6 +115,8 @@ class ProcessSession(LeaseSession):
     def handle_frame(self, process: Process, kind: bytes, body: bytes) -> None:
         if kind == frames.IMPORT_FAILED:
             self.on_import_failure(body.decode())
+        elif kind == frames.REPLACEMENT:
+            self.table.replacements.record(Replacement(*json.loads(body)))
         elif kind != frames.READY:
             self.handle_outcomes(process, kind, frames.TimedOutcome.decode_all(body))
         elif process.is_retiring:

@@ -19,6 +19,7 @@ import typing
 
 from apus.worker import frames
 from apus.worker.claims import Claims
+from apus.worker.replacement_log import ReplacementLog
 from apus.worker.settings import TEMPLATE, Settings
 from apus.worker.shared_page import SharedPage
 
@@ -139,6 +140,7 @@ class ProcessTable:
         #: None if each child imports the application itself.
         self.template: Process | None = None
         self.started_count = 0
+        self.replacements = ReplacementLog(settings.max_memory_bytes)
         self._exited = asyncio.Event()
         self._oom_kills = _oom_kill_count()
         #: Forks of the template are grandchildren, whose exit status this process only gets if it adopts them.
