@@ -247,6 +247,10 @@ let package = Package(
             name: "ApusMutator", dependencies: ["ApusPrimitives"], path: "Tests/Support/Mutator", swiftSettings: strict),
         // Test support: waits for values from callbacks.
         .target(name: "ApusValueCollector", path: "Tests/Support/ValueCollector", swiftSettings: strict),
+        // Test support: the Swift worker of Tests/Python/test_worker_conformance.py.
+        .executableTarget(
+            name: "ConformanceWorker", dependencies: ["Apus"], path: "Tests/Support/ConformanceWorker",
+            swiftSettings: strict),
         tests("PrimitivesTests", ["ApusPrimitives", "ApusMutator"]),
         tests("DigestsTests", ["ApusDigests"]),
         tests("SecurityTests", ["ApusPrimitives", "ApusEventLoop", "ApusSecurity"]),

@@ -19,6 +19,7 @@ PYTHON = str(pathlib.Path(".build/venv/bin/python").absolute())
 RELEASE_BINARY = pathlib.Path(".build/release-build/release/apus").absolute()
 PREVIOUS_BINARY = pathlib.Path(".build/previous-release").absolute()
 VALKEY_PREFIX = pathlib.Path(".build/valkey").absolute()
+WORKER_CONFORMANCE = "Tests/Python/test_worker_conformance.py"
 
 #: The names of steps that others depend on.
 DEBUG_BUILD = "debug build of apus"
@@ -111,7 +112,14 @@ class Plan:
         markers = "not second_tier and not thorough"
         if tier is Tier.SECOND:
             markers = "second_tier or thorough" if self.is_thorough else "second_tier and not thorough"
-        return self._pytest_step(f"Python, {tier.name.lower()} tier", ["-m", markers, "Tests/Python", "Tests/Scripts"], tier, jobs=4)
+        arguments = ["-m", markers, f"--ignore={WORKER_CONFORMANCE}", "Tests/Python", "Tests/Scripts"]
+        return self._pytest_step(f"Python, {tier.name.lower()} tier", arguments, tier, jobs=4)
+
+    def worker_conformance(self) -> Step:
+        """A step of its own, because it needs the Swift worker, which is built with the tests, and runs its cells concurrently."""
+        step = self._pytest_step("Python, worker conformance", [WORKER_CONFORMANCE])
+        environment = {"APUS_TEST_SWIFT_WORKER": str(self.scratch.absolute() / "debug/ConformanceWorker")}
+        return dataclasses.replace(step, after=(*step.after, self._label(TEST_BUILD)), environment=step.environment | environment)
 
     def python_versions(self) -> list[Step]:
         """The library's tests under the oldest and the newest Python that it supports."""

@@ -1,0 +1,61 @@
+"""The commands that start the polling workers."""
+
+import asyncio
+import compileall
+import functools
+import os
+import re
+import subprocess
+import sys
+
+from harness import LIBRARY, PROJECT, program_environment
+
+from .cluster import PROGRAMS
+from .kinds import Program
+
+SWIFT_WORKER = os.path.abspath(os.environ.get("APUS_TEST_SWIFT_WORKER", PROJECT / ".build/debug/ConformanceWorker"))
+PREVIOUS_RELEASE = (PROJECT / "Tests/Support/previous-release").read_text().split()[1]
+
+
+@functools.cache
+def lacks_history():
+    found = subprocess.run(["git", "cat-file", "-e", PREVIOUS_RELEASE], cwd=PROJECT, capture_output=True, check=False)
+    return found.returncode != 0 and (PROJECT / ".git/shallow").exists()
+
+
+class Launcher:
+    def __init__(self, directory):
+        self.directory = directory
+        #: Starting a worker takes most of its CPU time. A limit keeps the other workers and the nodes responsive.
+        self.starts = asyncio.Semaphore(4)
+
+    def command(self, program, stop_seconds, url):
+        """Returns the arguments and the environment."""
+        environment = program_environment(self._released_library if program.is_released else LIBRARY) | {"APUS_URL": url}
+        if program is Program.SWIFT:
+            return [SWIFT_WORKER, f"{stop_seconds}"], environment
+        if program is Program.JAVASCRIPT:
+            return ["node", self._write_javascript_worker(stop_seconds), url], environment
+        if not program.has_child_processes:
+            return [sys.executable, "-B", PROGRAMS / "tasks.py", f"{stop_seconds}"], environment
+        environment["PYTHONPATH"] += f"{os.pathsep}{PROGRAMS}"
+        return [sys.executable, "-B", "-m", "apus", "worker", "tasks", "--slots", "2", "--stop-seconds", f"{stop_seconds}"], environment
+
+    @functools.cached_property
+    def _released_library(self):
+        directory = self.directory / "released"
+        directory.mkdir()
+        tree = f"{PREVIOUS_RELEASE}:{LIBRARY.relative_to(PROJECT)}"
+        archive = subprocess.run(["git", "archive", tree], cwd=PROJECT, capture_output=True, check=True)
+        subprocess.run(["tar", "-x", "-C", directory], input=archive.stdout, check=True)
+        assert compileall.compile_dir(directory / "apus", quiet=1)
+        return directory
+
+    def _write_javascript_worker(self, stop_seconds):
+        path = self.directory / f"worker-{stop_seconds}.mjs"
+        if not path.exists():
+            page = (PROJECT / "Sources/Apus/Documentation.docc/Workers.md").read_text()
+            source = re.search(r"```js\n(// worker\.mjs.*?)```", page, re.DOTALL)[1]
+            source = source.replace("const handlers = {\n", "const handlers = {\n" + (PROGRAMS / "handler.mjs.txt").read_text())
+            path.write_text(source.replace("const stopSeconds = 25;", f"const stopSeconds = {stop_seconds};"))
+        return path

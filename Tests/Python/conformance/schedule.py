@@ -1,0 +1,66 @@
+"""Runs the trials of the selected cells concurrently, on as few clusters as their events allow."""
+
+import asyncio
+import contextlib
+
+from .cluster import Cluster, Outage
+from .kinds import Program
+from .launcher import Launcher
+from .node_trials import EndpointTrial, SlotTrial
+from .polling_trial import PollingTrial
+from .scenarios import Event
+
+#: For each cluster, what happens to its node `a`, in order. None is for the trials that stop no node.
+CLUSTER_EVENTS = [(None,), (Event.SIGKILL, Event.SIGTERM), (Event.SECOND_SIGNAL, Event.DEADLINE)]
+#: Limits the memory of the trials that stop no node. They spend most of their time waiting.
+MAX_INDEPENDENT_TRIALS = 32
+
+
+async def run_cells(cells, directory):
+    """Returns the finished trial of each cell."""
+    launcher, groups = Launcher(directory), {}
+    for cell in cells:
+        groups.setdefault(f"{cell.program.value}-{cell.scenario.name}", []).append(cell)
+    trials = [_make_trial(group, directory / name, launcher) for name, group in groups.items()]
+    async with contextlib.AsyncExitStack() as stack:
+        sequences = []
+        for index, events in enumerate(CLUSTER_EVENTS):
+            if batches := {event: batch for event in events if (batch := [trial for trial in trials if trial.node_event is event])}:
+                cluster = Cluster(directory / f"cluster-{index}")
+                stack.push_async_callback(cluster.close)
+                sequences.append(_run_batches(cluster, batches))
+        await asyncio.gather(*sequences)
+    return {cell: trial for trial in trials for cell in trial.cells}
+
+
+def _make_trial(cells, directory, launcher):
+    kind = {Program.ENDPOINT: EndpointTrial, Program.NODE_SLOT: SlotTrial}.get(cells[0].program)
+    return kind(cells, directory) if kind else PollingTrial(cells, directory, launcher)
+
+
+async def _run_batches(cluster, batches):
+    await cluster.start()
+    for event, trials in batches.items():
+        for trial in trials:
+            trial.cluster = cluster
+        await (_run_during_outage(cluster, event, trials) if event else _run_independently(trials))
+
+
+async def _run_independently(trials):
+    limit = asyncio.Semaphore(MAX_INDEPENDENT_TRIALS)
+
+    async def run(trial):
+        async with limit:
+            await trial.run()
+
+    # Those of a node's own workers take longest.
+    await asyncio.gather(*map(run, sorted(trials, key=lambda trial: not trial.program.is_in_node)))
+
+
+async def _run_during_outage(cluster, event, trials):
+    await asyncio.to_thread(cluster.nodes.wait_until_healthy)
+    cluster.contact_port = cluster.nodes.http["a"]
+    outage = Outage(cluster, event, trials)
+    for trial in trials:
+        trial.outage = outage
+    await asyncio.gather(outage.run(), *(trial.run() for trial in trials))
