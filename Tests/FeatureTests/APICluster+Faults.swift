@@ -14,7 +14,9 @@ final class PendingResult<Value: Sendable>: Sendable {
 }
 
 extension APICluster {
-    func startCall<Value: Sendable>(at node: Int, _ body: @escaping @Sendable (any ClusterService) async -> Value) -> PendingResult<Value> {
+    func startCall<Value: Sendable>(at node: Int, _ body: @escaping @Sendable (any ClusterService) async -> Value)
+        -> PendingResult<Value>
+    {
         let result = PendingResult<Value>()
         world.nodes[node].callService(body) { value in result.stored.withLock { $0 = value } }
         return result

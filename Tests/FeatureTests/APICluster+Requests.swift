@@ -91,7 +91,9 @@ extension APICluster {
 
     /// Creates a queue that moves a message to `deadLetters` after one receive.
     func createQueue(_ name: String, deadLetters: String) throws {
-        try createQueue(name, ["RedrivePolicy": #"{"deadLetterTargetArn": "arn:aws:sqs:r:0:\#(deadLetters)", "maxReceiveCount": 1}"#])
+        try createQueue(
+            name,
+            ["RedrivePolicy": #"{"deadLetterTargetArn": "arn:aws:sqs:r:0:\#(deadLetters)", "maxReceiveCount": 1}"#])
     }
 
     /// Receives without deleting, until all messages are in the dead-letter queue.

@@ -13,12 +13,18 @@ import Testing
         try cluster.post("/api/tasks", #"{"task_type": "apus.wait", "result_ttl": \#(ttl)}"#, at: 0)
     }
 
-    private func hasResult(_ id: String, in cluster: APICluster) throws -> Bool { try cluster.get(id)["result"] == Self.large }
+    private func hasResult(_ id: String, in cluster: APICluster) throws -> Bool {
+        try cluster.get(id)["result"] == Self.large
+    }
 
     enum Event: CaseIterable { case nothing, parentFailover, dependentFailover, restore, deadLetter, manyOutcomes }
 
-    @Test(arguments: Event.allCases, [false, true]) func resultOutlivesItsTTLUntilTheDependentCompletes(event: Event, hasRedis: Bool) throws {
-        let cluster = try APICluster(nodes: 3) { ($0.hasRedis, $0.retention.cachedOutcomes, $0.retention.outcomesWithoutRegistry) = (hasRedis, 5, 5) }
+    @Test(arguments: Event.allCases, [false, true]) func resultOutlivesItsTTLUntilTheDependentCompletes(
+        event: Event, hasRedis: Bool
+    ) throws {
+        let cluster = try APICluster(nodes: 3) {
+            ($0.hasRedis, $0.retention.cachedOutcomes, $0.retention.outcomesWithoutRegistry) = (hasRedis, 5, 5)
+        }
         let parent = try submitParent(in: cluster)
         let child = try cluster.submit(#""depends_on": ["\#(parent)"]"#, at: 1)
         try cluster.post("/api/tasks/\(parent)/complete", #"{"result": "\#(Self.large)"}"#)
@@ -52,7 +58,8 @@ import Testing
     @Test func awaitedSignalIsKept() throws {
         let cluster = try APICluster(nodes: 3)
         try cluster.submit()
-        try cluster.reportOutcome(try #require(try cluster.leaseReadyTasks().first).lease, .suspended(Suspension(signals: ["s"])))
+        try cluster.reportOutcome(
+            try #require(try cluster.leaseReadyTasks().first).lease, .suspended(Suspension(signals: ["s"])))
         try cluster.post("/api/signals/s?ttl=1", #""\#(Self.large)""#)
         cluster.world.run(for: .seconds(60))
         let signal = try #require(try cluster.leaseReadyTasks().first?.awaited.first)
@@ -69,9 +76,15 @@ import Testing
         try cluster.request("GET", "/api/files/\(file)").text == "content"
     }
 
-    @Test(arguments: [false, true], [Event.nothing, .parentFailover, .restore]) func fileLivesAsLongAsItsTask(isStep: Bool, event: Event) throws {
+    @Test(arguments: [false, true], [Event.nothing, .parentFailover, .restore]) func fileLivesAsLongAsItsTask(
+        isStep: Bool, event: Event
+    ) throws {
         let cluster = try APICluster(nodes: 3)
-        if isStep { try cluster.submitWorkflow(["a": #""result_ttl": 3"#]) } else { try cluster.submit(#""result_ttl": 3"#) }
+        if isStep {
+            try cluster.submitWorkflow(["a": #""result_ttl": 3"#])
+        } else {
+            try cluster.submit(#""result_ttl": 3"#)
+        }
         let lease = try #require(try cluster.leaseReadyTasks().first).lease
         let response = try upload(for: lease, in: cluster)
         #expect(response["task"] == "\(lease.attempt.id)")

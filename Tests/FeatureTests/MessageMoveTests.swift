@@ -19,19 +19,27 @@ import Testing
     }
 
     @discardableResult
-    private func start(_ source: String = "dead", to destination: String? = nil, rate: Int? = nil) throws -> APICluster.Response {
+    private func start(_ source: String = "dead", to destination: String? = nil, rate: Int? = nil) throws
+        -> APICluster.Response
+    {
         let fields =
-            #""SourceArn": "arn:aws:sqs:r:0:\#(source)""# + (destination.map { #", "DestinationArn": "arn:aws:sqs:r:0:\#($0)""# } ?? "")
+            #""SourceArn": "arn:aws:sqs:r:0:\#(source)""#
+            + (destination.map { #", "DestinationArn": "arn:aws:sqs:r:0:\#($0)""# } ?? "")
             + (rate.map { #", "MaxNumberOfMessagesPerSecond": \#($0)"# } ?? "")
         return try cluster.sqs("StartMessageMoveTask", source, fields)
     }
 
     private func list(_ source: String = "dead", count: Int = 1) throws -> APICluster.Response {
-        try cluster.sqs("ListMessageMoveTasks", source, #""SourceArn": "arn:aws:sqs:r:0:\#(source)", "MaxResults": \#(count)"#)
+        try cluster.sqs(
+            "ListMessageMoveTasks", source, #""SourceArn": "arn:aws:sqs:r:0:\#(source)", "MaxResults": \#(count)"#)
     }
 
-    @discardableResult private func waitForMove(of source: String = "dead", toBe status: String) throws -> APICluster.Response {
-        try cluster.wait(for: "a move that is \(status)", upTo: .seconds(60)) { try list(source)["Results.0.Status"] == status }
+    @discardableResult private func waitForMove(of source: String = "dead", toBe status: String) throws
+        -> APICluster.Response
+    {
+        try cluster.wait(for: "a move that is \(status)", upTo: .seconds(60)) {
+            try list(source)["Results.0.Status"] == status
+        }
         return try list(source)
     }
 
@@ -40,9 +48,12 @@ import Testing
         try fail(["c"], in: "bills")
         try start()
         let move = try waitForMove(toBe: "COMPLETED")
-        #expect(move["Results.0.ApproximateNumberOfMessagesMoved"] == "3" && move["Results.0.ApproximateNumberOfMessagesToMove"] == "3")
+        #expect(
+            move["Results.0.ApproximateNumberOfMessagesMoved"] == "3"
+                && move["Results.0.ApproximateNumberOfMessagesToMove"] == "3")
         #expect(move["Results.0.TaskHandle"] == nil)
-        #expect(try cluster.takeAllMessages(of: "Mail").map { "\($0.body) \($0.receiveCount)" }.sorted() == ["a 1", "b 1"])
+        #expect(
+            try cluster.takeAllMessages(of: "Mail").map { "\($0.body) \($0.receiveCount)" }.sorted() == ["a 1", "b 1"])
         #expect(try cluster.takeAllMessages(of: "bills").map(\.body) == ["c"])
         #expect(try cluster.takeAllMessages(of: "dead").isEmpty)
     }
@@ -56,11 +67,13 @@ import Testing
         #expect(try cluster.takeAllMessages(of: "q.fifo").map(\.body) == bodies)
     }
 
-    @Test(arguments: [
-        ("other", nil, nil, "InvalidParameterValue"), ("missing", nil, nil, "ResourceNotFoundException"),
-        ("dead", "missing", nil, "ResourceNotFoundException"), ("dead", "dead", nil, "InvalidParameterValue"),
-        ("dead", "dead.fifo", nil, "InvalidParameterValue"), ("dead", nil, 501, "InvalidParameterValue"), ("dead", nil, 500, nil),
-    ] as [(String, String?, Int?, String?)])
+    @Test(
+        arguments: [
+            ("other", nil, nil, "InvalidParameterValue"), ("missing", nil, nil, "ResourceNotFoundException"),
+            ("dead", "missing", nil, "ResourceNotFoundException"), ("dead", "dead", nil, "InvalidParameterValue"),
+            ("dead", "dead.fifo", nil, "InvalidParameterValue"), ("dead", nil, 501, "InvalidParameterValue"),
+            ("dead", nil, 500, nil),
+        ] as [(String, String?, Int?, String?)])
     func requestIsValidated(source: String, destination: String?, rate: Int?, error: String?) throws {
         #expect(try start(source, to: destination, rate: rate).sqsError == error)
     }

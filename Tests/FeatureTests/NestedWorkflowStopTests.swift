@@ -7,7 +7,8 @@ import Testing
 
 /// An `apus.workflow` task has stopped only when its workflow has.
 @Suite struct NestedWorkflowStopTests {
-    private static let nested = #""task_type": "apus.workflow", "payload": {"chain": [{"task_type": "work"}, {"task_type": "work"}]}"#
+    private static let nested =
+        #""task_type": "apus.workflow", "payload": {"chain": [{"task_type": "work"}, {"task_type": "work"}]}"#
     private let cluster: APICluster
 
     init() throws { cluster = try APICluster(nodes: 3) }
@@ -22,7 +23,10 @@ import Testing
     @Test(arguments: ["", #", "group": "g""#], [false, true])
     func compensationWaitsForTheNestedStep(group: String, failsOver: Bool) throws {
         let workflow = try cluster.submitWorkflow(
-            ["lock": #""compensate": {"task_type": "work"}"#, "inner": Self.nested + group + #", "depends_on": ["lock"]"#],
+            [
+                "lock": #""compensate": {"task_type": "work"}"#,
+                "inner": Self.nested + group + #", "depends_on": ["lock"]"#,
+            ],
             #""always": {"task_type": "work"}"#)
         try cluster.reportOutcome(leaseOnlyTask(), .completed([0x31]))
         let step = try leaseOnlyTask()
@@ -49,7 +53,8 @@ import Testing
     }
 
     @Test func workflowThatCompletesDespiteTheCancellationIsCompensated() throws {
-        let inner = #""task_type": "apus.workflow", "payload": {"chain": [{"task_type": "work"}]}, "compensate": {"task_type": "work"}"#
+        let inner =
+            #""task_type": "apus.workflow", "payload": {"chain": [{"task_type": "work"}]}, "compensate": {"task_type": "work"}"#
         let workflow = try cluster.submitWorkflow(["inner": inner, "next": #""depends_on": ["inner"]"#])
         let step = try leaseOnlyTask()
         _ = try cluster.request("DELETE", "/api/workflows/\(workflow)")
@@ -59,7 +64,10 @@ import Testing
     }
 
     @Test func runsOfAScheduleDoNotOverlap() throws {
-        #expect(try cluster.request("PUT", "/api/schedules/s", #"{"interval": 2, "overlap": "replace", "task": {\#(Self.nested)}}"#).status < 300)
+        #expect(
+            try cluster.request(
+                "PUT", "/api/schedules/s", #"{"interval": 2, "overlap": "replace", "task": {\#(Self.nested)}}"#
+            ).status < 300)
         var held: [LeasedTask] = []
         for _ in 0..<10 {
             cluster.world.run(for: .seconds(1))

@@ -22,7 +22,9 @@ import Testing
         try cluster.createQueue("q", deadLetters: "dead")
         let id = try cluster.send("m", to: "q")
         let response = try cluster.killOwnerBeforeCommit(of: id) { node in
-            cluster.startSQSCall("ReceiveMessage", #""QueueUrl": "q", "VisibilityTimeout": \#(visibility), "WaitTimeSeconds": 1"#, at: node)
+            cluster.startSQSCall(
+                "ReceiveMessage", #""QueueUrl": "q", "VisibilityTimeout": \#(visibility), "WaitTimeSeconds": 1"#,
+                at: node)
         }
         #expect(response.messages.isEmpty)
         #expect(try cluster.receive(from: "q", wait: 10).map(\.receiveCount) == [1])
@@ -92,7 +94,8 @@ import Testing
         try cluster.failAllMessages(of: "q.fifo")
         let response = try cluster.sqs("ReceiveMessage", "dead.fifo", #""AttributeNames": ["All"]"#)
         #expect(response["Messages.0.Attributes.MessageDeduplicationId"] == id)
-        let policy = try cluster.sqs("GetQueueAttributes", "q.fifo", #""AttributeNames": ["RedrivePolicy"]"#)["Attributes.RedrivePolicy"]
+        let policy = try cluster.sqs("GetQueueAttributes", "q.fifo", #""AttributeNames": ["RedrivePolicy"]"#)[
+            "Attributes.RedrivePolicy"]
         #expect(policy?.contains(" ") == false)
     }
 
@@ -115,13 +118,16 @@ import Testing
         for name in ["Shop", "Shop-Mail"] { try cluster.createQueue(name) }
         let settings = try #require(try cluster.callService { $0.settings.lastSeen })
         let stored = { (name: String) in settings.queues.first { $0.sqs?.name == name }?.name ?? "" }
-        for (pattern, allowed) in [("shop-*", ["Shop-Mail"]), ("shop*", ["Shop", "Shop-Mail"]), (stored("Shop"), ["Shop"])] {
+        for (pattern, allowed) in [
+            ("shop-*", ["Shop-Mail"]), ("shop*", ["Shop", "Shop-Mail"]), (stored("Shop"), ["Shop"]),
+        ] {
             var token = APITokenSettings(name: "t", digest: [], scopes: .work, createdAt: Timestamp(milliseconds: 0))
             (token.queues, token.types) = ([pattern], ["sqs." + pattern])
             let access = TokenAccess(token, in: settings)
             #expect(["Shop", "Shop-Mail"].filter { access.allowsAccess(toQueue: stored($0)) } == allowed)
             #expect(["Shop", "Shop-Mail"].filter { access.allowsAccess(toTaskType: "sqs." + stored($0)) } == allowed)
-            #expect(["Shop", "Shop-Mail"].filter { access.allowsAccess(toSQSQueue: $0, storedAs: stored($0)) } == allowed)
+            #expect(
+                ["Shop", "Shop-Mail"].filter { access.allowsAccess(toSQSQueue: $0, storedAs: stored($0)) } == allowed)
         }
     }
 }

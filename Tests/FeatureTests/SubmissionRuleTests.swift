@@ -16,10 +16,15 @@ import Testing
     }
 
     @Test func nullMeansOmitted() throws {
-        try declare(#"{"queue": "q", "priority": 8, "delivery": "at_most_once", "result_ttl": 60, "retry": {"backoff": "linear"}}"#)
+        try declare(
+            #"{"queue": "q", "priority": 8, "delivery": "at_most_once", "result_ttl": 60, "retry": {"backoff": "linear"}}"#
+        )
         #expect(try cluster.request("PATCH", "/api/queues/q", #"{"max_retries": 9, "timeout": 7}"#).status == 200)
-        let nulls = ["queue", "priority", "delivery", "result_ttl", "retry", "max_retries", "timeout", "delay", "expires_in", "on_dependency_failure"]
-            .map { #""\#($0)": null"# }.joined(separator: ", ")
+        let nulls = [
+            "queue", "priority", "delivery", "result_ttl", "retry", "max_retries", "timeout", "delay", "expires_in",
+            "on_dependency_failure",
+        ]
+        .map { #""\#($0)": null"# }.joined(separator: ", ")
         try cluster.submit()
         try cluster.submit(nulls + #", "run_at": "2000-01-01T00:00:00Z""#)
         let specs = try cluster.leaseReadyTasks().map(\.spec)
@@ -50,7 +55,8 @@ import Testing
             ], #""more": true"#)
         func add(_ steps: String) throws -> APICluster.Response {
             let tasks = steps.replacing("WORKFLOW", with: workflow).replacing("{", with: #"{"task_type": "work", "#)
-            return try cluster.request("POST", "/api/workflows/\(workflow)/tasks", #"{"last": true, "tasks": [\#(tasks)]}"#)
+            return try cluster.request(
+                "POST", "/api/workflows/\(workflow)/tasks", #"{"last": true, "tasks": [\#(tasks)]}"#)
         }
         let response = try add(steps)
         #expect(response.status == 422 && response.text.contains("cycle"), "\(response.text)")
@@ -60,10 +66,19 @@ import Testing
 
     @Test(arguments: [
         ("/api/tasks", #"{"task_type": "work", "idempotency_key": "k", "depends_on": ["PARENT"]}"#),
-        ("/api/tasks/batch", #"[{"task_type": "work", "idempotency_key": "k", "ordering_key": "o", "depends_on": ["PARENT"]}]"#),
-        ("/api/workflows", #"{"idempotency_key": "k", "tasks": [{"ref": "a", "task_type": "work", "depends_on": ["PARENT"]}]}"#),
+        (
+            "/api/tasks/batch",
+            #"[{"task_type": "work", "idempotency_key": "k", "ordering_key": "o", "depends_on": ["PARENT"]}]"#
+        ),
+        (
+            "/api/workflows",
+            #"{"idempotency_key": "k", "tasks": [{"ref": "a", "task_type": "work", "depends_on": ["PARENT"]}]}"#
+        ),
         ("/api/workflows", #"{"idempotency_key": "k", "chain": [{"task_type": "work", "expires_at": "SOON"}]}"#),
-        ("/api/tasks", #"{"task_type": "apus.workflow", "idempotency_key": "k", "payload": {"chain": [{"task_type": "work", "expires_at": "SOON"}]}}"#),
+        (
+            "/api/tasks",
+            #"{"task_type": "apus.workflow", "idempotency_key": "k", "payload": {"chain": [{"task_type": "work", "expires_at": "SOON"}]}}"#
+        ),
     ])
     func repeatIsRecognizedAfterItBecameInvalid(path: String, template: String) throws {
         let parent = try cluster.post("/api/tasks", #"{"task_type": "run_number", "result_ttl": 1}"#)
@@ -78,7 +93,8 @@ import Testing
         #expect(other[idPath] == nil && other.text.contains("invalid-input"), "\(other.text)")
     }
 
-    @Test(arguments: [("/api/subscriptions", #""topic": "t""#), ("/api/schedules", #""interval": 60"#)], [false, true])
+    @Test(
+        arguments: [("/api/subscriptions", #""topic": "t""#), ("/api/schedules", #""interval": 60"#)], [false, true])
     func limitPerKeyThatWouldBreakATaskSourceIsRefused(source: (path: String, fields: String), isNested: Bool) throws {
         try declare(#"{"queue": "q"}"#)
         let keyed = #"{"task_type": "work", "fairness_key": "a"}"#

@@ -38,6 +38,10 @@ final class CancellableRequest: Sendable {
                     guard let data, let response else { return finish(.failure(error ?? URLError(.unknown))) }
                     finish(.success((data, response)))
                 }
+                #if canImport(FoundationNetworking)
+                task.delegate = ResendDetector { [weak self] in self?.finish(.failure(URLError(.networkConnectionLost)))
+                }
+                #endif
                 let shouldStart = state.withLock { state in
                     if state.result == nil { state.task = task }
                     return state.result == nil
@@ -63,3 +67,22 @@ final class CancellableRequest: Sendable {
         if case .failure = result { task?.cancel() }
     }
 }
+
+#if canImport(FoundationNetworking)
+/// Detects that libcurl is resending a request, which it does if a reused connection closes before the response. Foundation
+/// cannot rewind the body, so the resent request would have none, and would hang until it timed out.
+private final class ResendDetector: NSObject, URLSessionTaskDelegate {
+    private let onResend: @Sendable () -> Void
+
+    init(onResend: @escaping @Sendable () -> Void) { self.onResend = onResend }
+
+    func urlSession(
+        _ session: URLSession, task: URLSessionTask,
+        needNewBodyStream completionHandler: @escaping @Sendable (InputStream?) -> Void
+    ) {
+        // Supplying a stream crashes Foundation, and so does cancelling the task on this queue.
+        completionHandler(nil)
+        DispatchQueue.global().async(execute: onResend)
+    }
+}
+#endif

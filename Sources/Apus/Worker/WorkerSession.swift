@@ -59,6 +59,8 @@ actor WorkerSession {
     private var leaseRequest: Task<Data, any Error>?
     /// Whether the response to `leaseRequest` can have new tasks.
     private var mayBeGrantedTasks = false
+    /// Whether the last lease request got a response, so that its connection is probably still open.
+    private var isConnected = false
     private var outcomeRequest: Task<Data, any Error>?
 
     init(of worker: Worker) {
@@ -151,12 +153,15 @@ actor WorkerSession {
         }
         // The worker can long-poll even while all its slots are busy. When a task finishes, the worker reports the
         // outcome in a separate request, from which the node learns that a slot is free.
+        // On Linux, `URLSession` occupies a core while the first request of a connection is waiting, so that one must not.
+        let wait = !isConnected ? 0 : shutdownDeadline != nil || !batch.isEmpty ? 1 : holding.count >= capacity ? 5 : 20
         let request = try startLeaseRequest(
-            heldLeases: holding, capacity: capacity, outcomes: batch,
-            longPollSeconds: shutdownDeadline != nil || !batch.isEmpty ? 1 : holding.count >= capacity ? 5 : 20)
+            heldLeases: holding, capacity: capacity, outcomes: batch, longPollSeconds: wait)
+        isConnected = false
         (leaseRequest, mayBeGrantedTasks) = (request, capacity > 0)
         do {
             let response = try LeaseResponseBody(try await request.value, for: worker.handlers)
+            isConnected = true
             acknowledged = Set((response.outcomes ?? []).filter { $0.error == nil }.map(\.lease))
             return response
         } catch is Refused where !batch.isEmpty {

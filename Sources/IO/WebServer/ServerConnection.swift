@@ -209,7 +209,6 @@ final class ServerConnection: ByteStreamDelegate, @unchecked Sendable {
         // Clear the state so that `body` is the only reference to its buffer. Otherwise each append would copy the
         // whole buffer.
         state = .closed
-        watcher = nil
         do throws(RequestFault) {
             try body.parse(&input)
         } catch {
@@ -446,6 +445,7 @@ final class ServerConnection: ByteStreamDelegate, @unchecked Sendable {
     private func close() {
         let last = state
         state = .closed
+        watcher = nil
         input = []
         timer?.cancel()
         timer = nil

@@ -46,7 +46,8 @@ private struct LeasedTaskDocument: JSONWritable {
     let task: LeasedTask
 
     private enum CodingKeys: String, CodingKey {
-        case id, queue, priority, payload, run, attempt, token, timeout, metadata, parents, checkpoint, awaited, delivery
+        case id, queue, priority, payload, run, attempt, token, timeout, metadata, parents, checkpoint, awaited,
+            delivery
         case hasPagedParents = "paged_parents"
         case isLastAttempt = "last_attempt"
         case taskType = "task_type"

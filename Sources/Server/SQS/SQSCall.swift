@@ -72,7 +72,8 @@ struct SQSCall: Sendable {
 
     func messageCounts(of queue: SQSQueue) async throws(SQSError) -> MessageCounts {
         guard let counts = await service.monitoring.messageCounts(ofQueue: queue.settings.name) else {
-            throw .unavailable("the messages cannot be counted, because a node that stores some is unreachable; try again")
+            throw .unavailable(
+                "the messages cannot be counted, because a node that stores some is unreachable; try again")
         }
         return counts
     }

@@ -29,7 +29,10 @@ async def run_cells(cells, directory):
                 cluster = Cluster(directory / f"cluster-{index}")
                 stack.push_async_callback(cluster.close)
                 sequences.append(_run_batches(cluster, batches))
-        await asyncio.gather(*sequences)
+        # Every sequence must have ended before the clusters close, or it could still restart a node.
+        for outcome in await asyncio.gather(*sequences, return_exceptions=True):
+            if isinstance(outcome, BaseException):
+                raise outcome
     return {cell: trial for trial in trials for cell in trial.cells}
 
 

@@ -354,7 +354,7 @@ extension LedgerSimulation {
             flushJournal(node)
             nodes[node].replicas[copy.id] = Replica(copy)
             nodes[node].offers.insert(copy.id)
-        case .cancelWorkflow: Issue.record("this simulation submits no nested workflows")
+        case .cancelWorkflow: preconditionFailure("this simulation submits no nested workflows")
         case .drained(let ledger, let term, let view):
             authority.drained.insert(.init(ledger: ledger, term: term, replica: nodes[node].replica, view: view))
         }

@@ -27,7 +27,8 @@ public enum BackupEntry: Hashable, Sendable {
         case .key(let binding): .key(binding.name.shard, binding.name)
         case .task(let record): record.spec.owningTask.map { .task($0.id, step: record.id) } ?? .afterTask(record.id)
         case .workflowHeader(let record): .task(record.id, step: TaskID(high: 0, low: 0))
-        case .step(let record): .task(record.spec.workflow?.workflow ?? record.spec.owningTask?.workflow ?? record.id, step: record.id)
+        case .step(let record):
+            .task(record.spec.workflow?.workflow ?? record.spec.owningTask?.workflow ?? record.id, step: record.id)
         case .workflowTrailer(let id, _): .afterTask(id)
         }
     }

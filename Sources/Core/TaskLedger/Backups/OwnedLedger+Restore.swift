@@ -40,7 +40,8 @@ extension OwnedLedger {
         guard let name = task.spec.keyName, let window = task.spec.idempotency?.window,
             let bound = primary.state.keys[name], bound.task != task.id
         else { return nil }
-        let end = task.id.createdAt + .milliseconds(Int64(clamping: (task.spec.isFIFOMessage ? 0 : task.spec.delay) + window))
+        let end =
+            task.id.createdAt + .milliseconds(Int64(clamping: (task.spec.isFIFOMessage ? 0 : task.spec.delay) + window))
         return bound.task.createdAt < end && task.id.createdAt < timestamp + (bound.expiresAt - now) ? bound.task : nil
     }
 

@@ -144,11 +144,15 @@ private struct ExportPartBuilder {
     }
 
     /// Adds a task's files and then the task. Returns false if they do not all fit.
-    private mutating func addTaskWhileItFits(_ task: TaskRecord, withFilesAfter file: TaskID?, in ledger: OwnedLedger) -> Bool {
+    private mutating func addTaskWhileItFits(_ task: TaskRecord, withFilesAfter file: TaskID?, in ledger: OwnedLedger)
+        -> Bool
+    {
         var last = file
         while let files = ledger.taskFiles[task.id], let id = files.position(after: last).map({ files[$0] }) {
             last = id
-            guard addEntryIfItFits(ledger.primary.state[id].map { .task($0) }, at: .task(task.id, step: id)) else { return false }
+            guard addEntryIfItFits(ledger.primary.state[id].map { .task($0) }, at: .task(task.id, step: id)) else {
+                return false
+            }
         }
         return addEntryIfItFits(.task(exportedRecord(task)))
     }

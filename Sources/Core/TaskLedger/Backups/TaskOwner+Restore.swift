@@ -176,7 +176,9 @@ extension TaskRecord {
     public func replacingIdempotencyKey(with key: String) -> (record: TaskRecord, binding: KeyBinding)? {
         var record = self
         record.spec.idempotency?.key = key
-        return Acceptance(id: id, spec: record.spec, enqueuedAt: enqueuedAt, due: due, expires: nil).binding.map { (record, $0) }
+        return Acceptance(id: id, spec: record.spec, enqueuedAt: enqueuedAt, due: due, expires: nil).binding.map {
+            (record, $0)
+        }
     }
 
     /// Whether this record is a workflow that is being restored from a backup, and whose last backup entry (the

@@ -122,7 +122,8 @@ struct SortedChunks<Element: Ordered>: Sendable {
 
     /// Returns the number of elements whose key is greater than `key`.
     func count(after key: Element.Key) -> Int {
-        position(after: key).map { first in chunks[first.chunk...].reduce(-first.offset) { $0 + $1.elements.count } } ?? 0
+        position(after: key).map { first in chunks[first.chunk...].reduce(-first.offset) { $0 + $1.elements.count } }
+            ?? 0
     }
 
     private func firstValidPosition(atOrAfter position: Position) -> Position? {

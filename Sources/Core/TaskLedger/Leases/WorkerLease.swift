@@ -53,6 +53,9 @@ public struct WorkerLeaseRequest: Hashable, Sendable {
     /// Whether `held` lists every lease that the worker holds. If true, a lease of this worker that is missing from
     /// `held` either never reached the worker or was abandoned by it.
     public var listsAllLeases: Bool
+    /// The ledgers for which `listsAllLeases` holds. The sender selects `held` by its own view, in which the receiver may
+    /// own fewer ledgers than it does. Nil if an earlier release sent the request.
+    public var listedLedgers: [LedgerID]?
     /// Whether the node that forwards the worker's requests has lost its connection to the worker. The worker may have
     /// exited.
     public var isDisconnected: Bool
@@ -125,8 +128,14 @@ public struct WorkerGrant: Hashable, Sendable {
     /// The ready tasks that the owner would lease next. Nil if the worker's request did not require this list, or if
     /// the owner runs an older release that cannot provide it.
     public var offers: Offers?
+    /// Whether some of the listed leases were not renewed, because the node does not serve their ledger.
+    public var hasUnknownLeases: Bool
 
-    public init(holder: NodeID, assignments: [Assignment], stopped: [StoppedLease], offers: Offers? = nil) {
+    public init(
+        holder: NodeID, assignments: [Assignment], stopped: [StoppedLease], offers: Offers? = nil,
+        hasUnknownLeases: Bool = false
+    ) {
+        self.hasUnknownLeases = hasUnknownLeases
         self.holder = holder
         self.assignments = assignments
         self.stopped = stopped

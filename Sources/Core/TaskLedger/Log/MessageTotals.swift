@@ -77,12 +77,15 @@ struct MessageTotals: Sendable {
 extension TaskSpec {
     /// Whether the task has the type of its queue's SQS messages, `sqs.QUEUE`.
     fileprivate var isMessage: Bool {
-        type.utf8.count == queue.utf8.count + 4 && type.utf8.starts(with: "sqs.".utf8) && type.utf8.dropFirst(4).elementsEqual(queue.utf8)
+        type.utf8.count == queue.utf8.count + 4 && type.utf8.starts(with: "sqs.".utf8)
+            && type.utf8.dropFirst(4).elementsEqual(queue.utf8)
     }
 }
 
 extension TaskOwner {
     public func messageCounts(ofQueue queue: String, at now: Instant) -> MessageCounts {
-        ledgers.indices.reduce(into: MessageCounts()) { $0.add(ledgers[$1].primary.state.queues.messages.counts(ofQueue: queue, at: now)) }
+        ledgers.indices.reduce(into: MessageCounts()) {
+            $0.add(ledgers[$1].primary.state.queues.messages.counts(ofQueue: queue, at: now))
+        }
     }
 }

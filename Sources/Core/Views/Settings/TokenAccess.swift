@@ -23,17 +23,21 @@ public struct TokenAccess: Sendable {
         let prefix = SQSQueueSettings.typePrefix
         return types.isEmpty
             || Self.matches(
-                type, hasHash: type.utf8.starts(with: prefix.utf8) && hasHash(queue: String(type.dropFirst(prefix.count))),
+                type,
+                hasHash: type.utf8.starts(with: prefix.utf8) && hasHash(queue: String(type.dropFirst(prefix.count))),
                 patterns: types)
     }
 
     /// Returns whether the token may use an SQS queue, which need not exist.
     public func allowsAccess(toSQSQueue name: String, storedAs queue: String) -> Bool {
         (queues.isEmpty || Self.matches(queue, hasHash: name != queue, patterns: queues))
-            && (types.isEmpty || Self.matches(SQSQueueSettings.typePrefix + queue, hasHash: name != queue, patterns: types))
+            && (types.isEmpty
+                || Self.matches(SQSQueueSettings.typePrefix + queue, hasHash: name != queue, patterns: types))
     }
 
-    private func hasHash(queue: String) -> Bool { settings?.queueSettings(named: queue).sqs.map { $0.name != queue } ?? false }
+    private func hasHash(queue: String) -> Bool {
+        settings?.queueSettings(named: queue).sqs.map { $0.name != queue } ?? false
+    }
 
     /// Compares bytes, so canonically equivalent Unicode names do not match.
     private static func matches(_ name: String, hasHash: Bool, patterns: [String]) -> Bool {

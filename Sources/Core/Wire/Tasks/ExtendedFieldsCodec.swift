@@ -148,7 +148,8 @@ extension ByteReader {
         case 24: spec.signalParents = try readSignalParents()
         case 25: spec.isRoutedByFairnessKey = try readBool()
         case 26:
-            spec.owningTask = OwningTask(id: try readTaskID(), workflow: try readOptionalTaskID(), shard: KeyShard(rawValue: try readUInt8()))
+            spec.owningTask = OwningTask(
+                id: try readTaskID(), workflow: try readOptionalTaskID(), shard: KeyShard(rawValue: try readUInt8()))
         default: return false
         }
         return true

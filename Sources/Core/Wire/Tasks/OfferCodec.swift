@@ -17,6 +17,7 @@ extension ByteWriter {
         if request.isFixed { writeField(5, isEssential: true) { $0.writeBool(true) } }
         writeField(6, request.generation) { $0.writeUInt64($1.rawValue) }
         writeField(7, request.revokedLedgers, unlessEqualTo: []) { $0.writeArray($1) { $0.writeLedgerID($1) } }
+        writeField(8, request.listedLedgers) { $0.writeArray($1) { $0.writeLedgerID($1) } }
     }
 
     public mutating func writeWorkerGrantFields(_ grant: WorkerGrant) {
@@ -25,6 +26,7 @@ extension ByteWriter {
             writer.writeArray(offers.tasks) { $0.writeOffer($1) }
         }
         writeField(2, grant.offers?.isSubscribed == true, unlessEqualTo: false) { $0.writeBool($1) }
+        writeField(3, grant.hasUnknownLeases, unlessEqualTo: false) { $0.writeBool($1) }
     }
 
     private mutating func writeOffer(_ offer: Offer) {
@@ -51,10 +53,8 @@ extension ByteReader {
                 fields.prefetch = UInt32(min(try reader.readVarint(), UInt64(Limits.prefetchTasks)))  // Holds: clamped.
             case 5: fields.isFixed = try reader.readBool()
             case 6: fields.generation = Generation(try reader.readUInt64())
-            case 7:
-                fields.revokedLedgers = try reader.readArray(upTo: Limits.ledgers, "ledgers") { reader throws(WireError) in
-                    try reader.readLedgerID()
-                }
+            case 7: fields.revokedLedgers = try reader.readLedgerIDs(upTo: Limits.ledgers, "ledgers")
+            case 8: fields.listedLedgers = try reader.readLedgerIDs(upTo: Limits.ledgers, "ledgers")
             default: return false
             }
             return true
@@ -64,17 +64,20 @@ extension ByteReader {
 
     public mutating func readWorkerGrantFields(into grant: inout WorkerGrant) throws(WireError) {
         var found: Offers?
+        var hasUnknownLeases = false
         try readFields(untilEndOfInput: true) { reader, number throws(WireError) in
             switch number {
             case 1: found = try reader.readOffers()
             case 2:
                 let isSubscribed = try reader.readBool()
                 found?.isSubscribed = isSubscribed
+            case 3: hasUnknownLeases = try reader.readBool()
             default: return false
             }
             return true
         }
         grant.offers = found
+        grant.hasUnknownLeases = hasUnknownLeases
     }
 
     private mutating func readOffers() throws(WireError) -> Offers {

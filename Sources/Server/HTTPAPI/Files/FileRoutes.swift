@@ -78,7 +78,8 @@ extension API {
     }
 
     /// Creates the file's task if the request names a lease. Returns nil if the file must be stored on its own.
-    private func createTaskFile(_ file: StoredFile, lifetime: UInt64, forLeaseIn headers: HTTPFields) async throws(Problem)
+    private func createTaskFile(_ file: StoredFile, lifetime: UInt64, forLeaseIn headers: HTTPFields)
+        async throws(Problem)
         -> (file: TaskID, task: TaskID)?
     {
         guard let text = headers[.apusLease] else { return nil }
@@ -89,7 +90,8 @@ extension API {
         switch await service.workers.createFile(spec, for: lease) {
         case .decided(.created(let id)): return (id, lease.attempt.id)
         case .decided(.stop(let reason)): throw .leaseNoLongerValid(lease, reason: reason)
-        case .decided(.full): throw .unavailable("the owner of task \(lease.attempt.id) has no capacity for a file; try again")
+        case .decided(.full):
+            throw .unavailable("the owner of task \(lease.attempt.id) has no capacity for a file; try again")
         case .unavailable: throw .unavailable("the owner of task \(lease.attempt.id) is unreachable; try again")
         case .unsupported: return nil
         }

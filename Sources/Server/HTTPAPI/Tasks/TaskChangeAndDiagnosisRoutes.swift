@@ -89,7 +89,8 @@ extension API {
     /// restricted to certain queues or task types could start any workflow.
     private func requireReplaceablePayload(of id: TaskID) async throws(Problem) {
         switch await service.tasks.task(id, wait: nil) {
-        case .found(let task) where task.spec.isDelivery || [TaskSpec.backupType, TaskSpec.messageMoveType].contains(task.spec.type):
+        case .found(let task)
+        where task.spec.isDelivery || [TaskSpec.backupType, TaskSpec.messageMoveType].contains(task.spec.type):
             throw Problem.invalid(
                 at: "/payload", "cannot be changed for a task of type \(task.spec.type); retry without a payload")
         case .found(let task) where task.spec.isWorkflow:

@@ -166,7 +166,8 @@ extension API {
     {
         let operation =
             authenticator?.hasRootToken == true
-            ? change : .unlessLockingOut(change, at: clock(), areTokensAlwaysRequired: authenticator?.isAlwaysRequired == true)
+            ? change
+            : .unlessLockingOut(change, at: clock(), areTokensAlwaysRequired: authenticator?.isAlwaysRequired == true)
         let lockout = Problem(.notPossible, "\(lockoutMessage); nothing was changed")
         do throws(SettingsRejection) { _ = try current.applying(operation, forViewNumber: 0) } catch { throw lockout }
         try await requireClusterTokenSupport()

@@ -56,7 +56,9 @@ enum LeaseRoutes {
             .suspended(try LeaseParser.parseSuspension(body))
         },
         makeOutcomeRoute(
-            action: "release", summary: "Return a leased task to its queue without using a retry. A started at-most-once task fails instead.",
+            action: "release",
+            summary:
+                "Return a leased task to its queue without using a retry. A started at-most-once task fails instead.",
             bodySchemaName: nil
         ) { _ in
             .released

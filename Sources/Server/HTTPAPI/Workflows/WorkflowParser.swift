@@ -434,7 +434,9 @@ struct WorkflowParser {
         guard spec == plain else {
             reportError(
                 atJSONPointer: pointer,
-                detail: "can only set task_type, payload, queue, priority, max_retries, retry, timeout, delivery and result_ttl")
+                detail:
+                    "can only set task_type, payload, queue, priority, max_retries, retry, timeout, delivery and result_ttl"
+            )
             return nil
         }
         var followUp = FollowUp(

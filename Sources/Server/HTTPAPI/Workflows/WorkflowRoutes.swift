@@ -103,9 +103,12 @@ extension API {
         var parser = try WorkflowParser(
             request.body, now: clock(), idempotencyKey: key, settings: service.settings.lastSeen, isExtension: false)
         var draft: WorkflowDraft
-        do throws(Problem) { draft = try parser.validatedDraft(requestBody: request.body, existingStepIDs: [:]) } catch {
+        do throws(Problem) { draft = try parser.validatedDraft(requestBody: request.body, existingStepIDs: [:]) } catch
+        {
             // The same request may have been valid earlier, for example before a step's `expires_at`.
-            guard let id = await service.submission.workflow(acceptedWith: parser.idempotency(requestBody: request.body)) else {
+            guard
+                let id = await service.submission.workflow(acceptedWith: parser.idempotency(requestBody: request.body))
+            else {
                 throw error
             }
             return try await replayedSubmissionResponse(forWorkflow: id)

@@ -65,8 +65,9 @@ struct BackupSetting: Sendable {
     ///
     /// - Parameter generationOfDeletedQueue: Set if this cluster made the backup. A deleted queue needs a new generation,
     ///   because the cluster still has the deduplication IDs of the messages that were deleted with it.
-    func operationForRestore(into current: ClusterSettings?, generationOfDeletedQueue: UInt64? = nil, pausingQueue: Bool, at now: Timestamp) -> SettingsOperation
-    {
+    func operationForRestore(
+        into current: ClusterSettings?, generationOfDeletedQueue: UInt64? = nil, pausingQueue: Bool, at now: Timestamp
+    ) -> SettingsOperation {
         func scheduleStartingNow(_ schedule: ScheduleSettings) -> ScheduleSettings {
             var schedule = schedule
             schedule.since = now
@@ -83,7 +84,9 @@ struct BackupSetting: Sendable {
                 fields.map { field in
                     if pausingQueue, field == .isPaused(false) { return .isPaused(true) }
                     guard case .sqs(.replace(var sqs?)) = field else { return field }
-                    sqs.generation = current?.queueSettings(named: name).sqs?.generation ?? generationOfDeletedQueue ?? sqs.generation
+                    sqs.generation =
+                        current?.queueSettings(named: name).sqs?.generation ?? generationOfDeletedQueue
+                        ?? sqs.generation
                     return .sqs(.replace(sqs))
                 })
         default: return operation

@@ -44,10 +44,13 @@ extension NodeBackupService {
             $0.resumesQueue && node.view?.settings.queueSettings(named: $0.name).isPaused == true
         }
         .map(\.name)
-        let newGeneration = lines.cluster == node.view?.cluster.description ? await node.components.queue.makeLeaseGeneration().rawValue : nil
+        let newGeneration =
+            lines.cluster == node.view?.cluster.description
+            ? await node.components.queue.makeLeaseGeneration().rawValue : nil
         func operationToRestore(_ setting: BackupSetting) -> SettingsOperation {
             setting.operationForRestore(
-                into: node.settings, generationOfDeletedQueue: newGeneration, pausingQueue: options.pausesQueues || stillPaused.contains(setting.name), at: now)
+                into: node.settings, generationOfDeletedQueue: newGeneration,
+                pausingQueue: options.pausesQueues || stillPaused.contains(setting.name), at: now)
         }
         var changed: [SettingsOperation] = []
         for setting in settings where setting.kind == "app" {
@@ -116,7 +119,8 @@ extension NodeBackupService {
         // A queue that existed before the restore, or was deleted since the backup, has another generation.
         var keys: [TaskID: KeyBinding] = [:]
         for index in items.indices {
-            guard case .task(let record) = items[index].entry, let key = view.settings.newIdempotencyKey(forRestoredMessage: record.spec),
+            guard case .task(let record) = items[index].entry,
+                let key = view.settings.newIdempotencyKey(forRestoredMessage: record.spec),
                 let (message, binding) = record.replacingIdempotencyKey(with: key)
             else { continue }
             (items[index].entry, keys[message.id]) = (.task(message), binding)
@@ -221,7 +225,9 @@ extension BackupEntry {
     fileprivate var restoredID: TaskID? { if case .workflowTrailer = self { nil } else { record?.id } }
 
     fileprivate var requiredFeatureLevel: UInt64 {
-        if case .key(let binding) = self, binding.name.orderingKey.map(TaskSpec.isFIFOKey) == true { return Limits.sqsFeatureLevel }
+        if case .key(let binding) = self, binding.name.orderingKey.map(TaskSpec.isFIFOKey) == true {
+            return Limits.sqsFeatureLevel
+        }
         guard let spec = record?.spec else { return Limits.waitsFeatureLevel }
         if spec.owningTask != nil { return Limits.taskFilesFeatureLevel }
         return spec.isFIFOMessage || spec.isRoutedByFairnessKey ? Limits.sqsFeatureLevel : Limits.waitsFeatureLevel

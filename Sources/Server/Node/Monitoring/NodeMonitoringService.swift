@@ -24,7 +24,9 @@ struct NodeMonitoringService: MonitoringService {
 
     func queueSummaries() async -> [QueueSummary] { reportBuilder.queueSummaries(from: await fanOut.collectStatuses()) }
 
-    func messageCounts(ofQueue queue: String) async -> MessageCounts? { await MessageCounter(node: node).count(queue: queue) }
+    func messageCounts(ofQueue queue: String) async -> MessageCounts? {
+        await MessageCounter(node: node).count(queue: queue)
+    }
 
     func scalingReport(at now: Timestamp) async -> ScalingReport {
         let statuses = await fanOut.collectStatuses(within: Limits.scalingStatusTimeout)

@@ -26,10 +26,14 @@ struct MessageCounter: Sendable {
 
     private func tryCount(queue: String) async -> MessageCounts? {
         guard let view = node.view else { return nil }
-        let parts = await concurrentMap(Set(view.ledgers.map(\.primary.name)).sorted()) { await part(of: $0, queue: queue) }
+        let parts = await concurrentMap(Set(view.ledgers.map(\.primary.name)).sorted()) {
+            await part(of: $0, queue: queue)
+        }
         let counted = parts.flatMap { $0?.ledgers ?? [] }
         // An outdated view may lack ledgers.
-        guard counted.sorted() == view.ledgers.map(\.id).sorted(), await node.components.queue.isAuthoritative else { return nil }
+        guard counted.sorted() == view.ledgers.map(\.id).sorted(), await node.components.queue.isAuthoritative else {
+            return nil
+        }
         return parts.compactMap { $0?.counts }.reduce(into: MessageCounts()) { $0.add($1) }
     }
 
@@ -38,9 +42,11 @@ struct MessageCounter: Sendable {
         if owner != node.name, await !node.rpc.peerSupports(owner, featureLevel: Limits.taskFilesFeatureLevel) {
             // An earlier release reports only the queue's tasks by status.
             let response = await node.rpc.call(.status, (), at: owner, within: Limits.statusTimeout)
-            guard let status = node.valueOrLogError(response, at: .request, effect: effect), status.featureLevel < Limits.taskFilesFeatureLevel
+            guard let status = node.valueOrLogError(response, at: .request, effect: effect),
+                status.featureLevel < Limits.taskFilesFeatureLevel
             else { return nil }
-            let tasks = Dictionary(uniqueKeysWithValues: zip(TaskStatus.allCases, status.queues.first { $0.name == queue }?.counts ?? []))
+            let tasks = Dictionary(
+                uniqueKeysWithValues: zip(TaskStatus.allCases, status.queues.first { $0.name == queue }?.counts ?? []))
             var counts = MessageCounts()
             counts.visible = Int(clamping: tasks[.pending, default: 0] &+ tasks[.blocked, default: 0])
             counts.inFlight = Int(clamping: tasks[.processing, default: 0])

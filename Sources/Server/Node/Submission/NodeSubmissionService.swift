@@ -56,7 +56,9 @@ struct NodeSubmissionService: SubmissionService {
 
     func workflow(acceptedWith idempotency: TaskSpec.Idempotency?) async -> TaskID? {
         guard let idempotency,
-            case .accepted(let task)? = await earlierOutcomes(of: [TaskSpec(type: WorkflowDraft.taskType, idempotency: idempotency)])[0]
+            case .accepted(let task)? = await earlierOutcomes(of: [
+                TaskSpec(type: WorkflowDraft.taskType, idempotency: idempotency)
+            ])[0]
         else { return nil }
         return task.id
     }
@@ -67,7 +69,8 @@ struct NodeSubmissionService: SubmissionService {
         let probes = specs.map { spec in
             // A key's home recognizes a repeat before it rejects a task that has already expired.
             var probe = TaskSpec(
-                type: spec.type, queue: spec.queue, expiry: 0, idempotency: spec.idempotency, orderingKey: spec.orderingKey,
+                type: spec.type, queue: spec.queue, expiry: 0, idempotency: spec.idempotency,
+                orderingKey: spec.orderingKey,
                 fairnessKey: spec.fairnessKey)
             probe.isRoutedByFairnessKey = spec.isRoutedByFairnessKey
             return probe
@@ -114,7 +117,9 @@ struct NodeSubmissionService: SubmissionService {
             if let nearest = nearest[spec.type] { return .unknownTaskType(nearest: nearest) }
             for type in types { if let nearest = nearest[type] { return .unknownNestedType(type, nearest: nearest) } }
             if conflictsWithKeyLimits(spec) { return .keyLimitConflict(queue: spec.queue) }
-            if let queue = node.settings?.queueWithKeyLimits(amongStepsOf: spec) { return .keyLimitConflict(queue: queue) }
+            if let queue = node.settings?.queueWithKeyLimits(amongStepsOf: spec) {
+                return .keyLimitConflict(queue: queue)
+            }
             // Reject a task with a callback URL if this node cannot sign webhooks, because webhooks are never sent
             // unsigned.
             return spec.callbackURL != nil && !node.configuration.signsCallbacks ? .callbackUnsigned : nil
@@ -265,7 +270,8 @@ extension SubmissionOutcome {
     /// Whether the submission failed a check whose result depends on time or on the cluster's state.
     fileprivate var isValidationFailure: Bool {
         switch self {
-        case .rejected(.unknownTaskType), .rejected(.unknownNestedType), .rejected(.unknownParents), .rejected(.callbackUnsigned),
+        case .rejected(.unknownTaskType), .rejected(.unknownNestedType), .rejected(.unknownParents),
+            .rejected(.callbackUnsigned),
             .rejected(.olderMember), .rejected(.keyLimitConflict):
             true
         case .accepted, .rejected: false

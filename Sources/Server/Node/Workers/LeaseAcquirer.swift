@@ -23,6 +23,8 @@ struct LeaseAcquirer: Sendable {
         var stopped: [StoppedLease] = []
         /// Whether some selected tasks were no longer available, or did not fit in their owner's response.
         var isShort = false
+        /// Whether an owner did not respond to a renewal, or does not serve a lease's ledger yet.
+        var isRenewalIncomplete = false
 
         init(_ request: LeaseRequest, heldLeases held: [WorkerLease], isFullReport: Bool, view: View) {
             self.request = request
@@ -46,6 +48,13 @@ struct LeaseAcquirer: Sendable {
                 offerLimit: selection.offerLimit)
             ownerRequest.prefetch = UInt32(clamping: selection.prefetch)
             ownerRequest.isFixed = request.isFixed
+            if ownerRequest.listsAllLeases {
+                ownerRequest.listedLedgers = view.ledgers.filter { $0.primary.name == selection.owner }.map(\.id)
+                if request.isShutdownNotice {
+                    ownerRequest.isDisconnected = true
+                    ownerRequest.leaseMilliseconds = UInt32(Limits.workerReconnectGracePeriod.milliseconds)
+                }
+            }
             return ownerRequest
         }
 
@@ -77,12 +86,13 @@ struct LeaseAcquirer: Sendable {
     ///   - renewsLeases: whether to renew the worker's held leases at their owners.
     ///   - listsAllHeldLeases: whether the held leases are all of the worker's leases. If so, every owner is contacted,
     ///     so that it can revoke the others.
-    /// - Returns: the new leases, with the prefetched ones last, and the leases that the worker should stop.
+    /// - Returns: the new leases, with the prefetched ones last, the leases that the worker should stop, and whether the
+    ///   renewal must be repeated.
     func leaseTasksFromOwners(
         _ request: LeaseRequest, for interest: OfferInterest, heldLeases held: [WorkerLease], wantedCount: Int,
         renewsLeases: Bool = false, listsAllHeldLeases: Bool = false
-    ) async -> (tasks: [LeasedTask], stopped: [StoppedLease]) {
-        guard let view = node.view else { return ([], []) }
+    ) async -> (tasks: [LeasedTask], stopped: [StoppedLease], isRenewalIncomplete: Bool) {
+        guard let view = node.view else { return ([], [], true) }
         var round = LeaseRound(request, heldLeases: held, isFullReport: listsAllHeldLeases, view: view)
         var ownersToContact = Set(
             listsAllHeldLeases
@@ -116,7 +126,7 @@ struct LeaseAcquirer: Sendable {
                 owner: owner, wanted: wantedCount - round.tasks.count, offerLimit: Limits.offers.lowerBound)
             await requestLeases([selection], for: interest, renewingAtOwners: [], into: &round)
         }
-        return (round.tasks + round.prefetched, round.stopped)
+        return (round.tasks + round.prefetched, round.stopped, round.isRenewalIncomplete)
     }
 
     /// Leases tasks after fetching each owner's best ready task, instead of using this node's cache. A poll therefore
@@ -176,7 +186,8 @@ struct LeaseAcquirer: Sendable {
             return grant
         }
         round.isShort = false
-        for (selection, grant) in zip(selections, grants) {
+        for ((selection, ownerRequest), grant) in zip(requests, grants) {
+            if !ownerRequest.held.isEmpty, grant?.hasUnknownLeases != false { round.isRenewalIncomplete = true }
             if let grant { round.add(grant, wanted: selection.wanted) }
             round.isShort = round.isShort || grant?.assignments.count ?? 0 < selection.preferredTasks.count
         }

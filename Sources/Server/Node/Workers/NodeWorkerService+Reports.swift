@@ -143,7 +143,8 @@ extension NodeWorkerService {
             stopped += routes.deleted.map { StoppedLease($0, .lost) }
             let grants = await concurrentMap(routes.byOwner) { [node] owner, held in
                 let renewal = WorkerLeaseRequest(
-                    worker: held[0].holder.name, leaseMilliseconds: UInt32(clamping: leaseDuration.milliseconds), held: held)
+                    worker: held[0].holder.name, leaseMilliseconds: UInt32(clamping: leaseDuration.milliseconds),
+                    held: held)
                 let response = await node.rpc.call(.acquireLeases, renewal, at: owner, within: Limits.ownerLeaseTimeout)
                 return node.valueOrLogError(response, at: .request, effect: "the lease extension is delayed")
             }

@@ -29,13 +29,16 @@ struct NodeWorkerService: WorkerService {
     private func handleLeaseRequest(_ request: LeaseRequest) async -> LeaseResponse {
         if request.endsEarlierPoll { await components.workerRequests.endPollsOnAllNodes(of: request.worker) }
         // A worker that wants tasks should move to another node, but a draining node can still relay renewals.
-        let blocker = request.limit > 0 ? await healthService.notReadyReason() : await components.queue.notAuthoritativeReason
+        let blocker =
+            request.limit > 0 ? await healthService.notReadyReason() : await components.queue.notAuthoritativeReason
         if let blocker { return .unavailable(blocker) }
         var request = request
         let known = await components.workerRequests.registerServedTypes(
             request.taskTypes, renewingTimestamps: !request.isForEndpoints)
         if known.isEmpty, !request.taskTypes.isEmpty { return .tooManyTypes }
         request.taskTypes = known
+        // This request says nothing about the worker's leases, so it must not count as its return after a disconnect.
+        guard !request.endsEarlierPoll else { return .tasks([], stopped: []) }
         guard let poll = await components.workerRequests.beginPoll(for: request.worker) else {
             return .unavailable("too many workers are polling this node; use another node")
         }
@@ -76,7 +79,7 @@ struct NodeWorkerService: WorkerService {
         let interest = OfferInterest(types: request.taskTypes, queues: request.queues)
         while true {
             let wanted = max(0, request.limit - held.count)
-            var (tasks, stopped) = await leaseAcquirer.leaseTasksFromOwners(
+            var (tasks, stopped, isRenewalIncomplete) = await leaseAcquirer.leaseTasksFromOwners(
                 request, for: interest, heldLeases: held, wantedCount: wanted, renewsLeases: mustContactOwners,
                 listsAllHeldLeases: isFullReport)
             // If a poll with a short wait time got too few tasks, query the owners directly, because this node's cache
@@ -93,7 +96,8 @@ struct NodeWorkerService: WorkerService {
             }
             if request.heldLeases != nil {
                 await components.workerRequests.cacheLeases(
-                    for: poll, heldLeases: held, granting: tasks, wereJustRenewed: mustContactOwners)
+                    for: poll, heldLeases: held, granting: tasks,
+                    wereJustRenewed: mustContactOwners && !isRenewalIncomplete)
             }
             isFullReport = false
             misses += 1
@@ -106,7 +110,8 @@ struct NodeWorkerService: WorkerService {
             }
             let entry = WaitingWorkers.Entry(
                 worker: poll.worker, interest: interest, wanted: wanted, isIdle: held.isEmpty)
-            needsRenewal = needsRenewal && !mustContactOwners
+            // A lease that an owner has missed may have been shortened by a disconnect, so it cannot wait for the next renewal.
+            needsRenewal = mustContactOwners ? isRenewalIncomplete : needsRenewal
             let renewalInterval = request.isFixed ? remaining : request.leaseDuration / 3
             let timeout = min(remaining, renewalInterval, needsRenewal ? Limits.leaseCacheTTL : remaining)
             await components.workerRequests.waitForWakeup(poll, as: entry, atMost: timeout, misses: misses)
@@ -140,7 +145,8 @@ struct NodeWorkerService: WorkerService {
     func recordDisconnect(after request: LeaseRequest, holding leases: [WorkerLease]) {
         node.scheduler.execute { [components] in
             components.workerRequests.onLoop {
-                $0.recordDisconnect(betweenPollsOf: request.worker, heldLeases: leases, leaseDuration: request.leaseDuration)
+                $0.recordDisconnect(
+                    betweenPollsOf: request.worker, heldLeases: leases, leaseDuration: request.leaseDuration)
             }
         }
     }

@@ -16,7 +16,8 @@ extension NodeWorkerService {
             let routes = LedgerRoutes([lease], in: node.view, ledger: \.attempt.ledger)
             if let owner = routes.byOwner.first?.owner {
                 let result = await node.rpc.call(
-                    .createTaskFile, TaskFileRequest(lease: lease, spec: spec), at: owner, within: Limits.commitDeadline + .seconds(1))
+                    .createTaskFile, TaskFileRequest(lease: lease, spec: spec), at: owner,
+                    within: Limits.commitDeadline + .seconds(1))
                 decision = node.valueOrLogError(result, at: .request, effect: "the upload is delayed")
             } else if !routes.deleted.isEmpty {
                 decision = .stop(.lost)

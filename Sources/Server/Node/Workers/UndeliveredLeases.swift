@@ -17,7 +17,8 @@ struct UndeliveredLeases: Sendable {
     func release(_ leases: [WorkerLease]) async {
         guard !leases.isEmpty else { return }
         // The caller is cancelled if its client has disconnected. A new Swift task does not inherit that.
-        let remaining = await Task(executorPreference: node.scheduler.taskExecutor) { await unsettled(of: leases) }.value
+        let remaining = await Task(executorPreference: node.scheduler.taskExecutor) { await unsettled(of: leases) }
+            .value
         retryInBackground(remaining, with: unsettled)
     }
 
@@ -30,7 +31,9 @@ struct UndeliveredLeases: Sendable {
 
     @Sendable private func unsettled(of leases: [WorkerLease]) async -> [WorkerLease] {
         let verdicts = await NodeWorkerService(node: node).reportOutcomes(leases.map { ($0, .unstarted) })
-        return zip(leases, verdicts).compactMap { lease, verdict in if case .unavailable = verdict { lease } else { nil } }
+        return zip(leases, verdicts).compactMap { lease, verdict in
+            if case .unavailable = verdict { lease } else { nil }
+        }
     }
 
     private func unconfirmed(of ledgers: [LedgerID], revoking holder: NodeID) async -> [LedgerID] {
@@ -46,7 +49,9 @@ struct UndeliveredLeases: Sendable {
     }
 
     /// Repeats `attempt` with the items that it returns, until none are left.
-    private func retryInBackground<Item: Sendable>(_ items: [Item], with attempt: @escaping @Sendable ([Item]) async -> [Item]) {
+    private func retryInBackground<Item: Sendable>(
+        _ items: [Item], with attempt: @escaping @Sendable ([Item]) async -> [Item]
+    ) {
         guard !items.isEmpty else { return }
         let requests = node.components.workerRequests
         let deadline = node.now + max(duration, Limits.minimumRevocationPeriod)

@@ -42,7 +42,8 @@ final class WorkerLeaseServer: @unchecked Sendable {
         queue.scheduleTurn()
         // A response confirms an extension. After a restart or a failover, the view may name this node as the owner of a
         // ledger that it does not serve.
-        if leaseRequest.wanted == 0, !queue.owner.knowsLeases(leaseRequest.held) { return reply(nil) }
+        let hasUnknownLeases = !queue.owner.knowsLeases(leaseRequest.held)
+        if leaseRequest.wanted == 0, hasUnknownLeases { return reply(nil) }
         let extended = queue.owner.ledgersWithUncommittedDurationChanges(of: leaseRequest.held)
         // A fixed lease whose deadline was moved to now must have ended by the time that its holder gets the response.
         if !extended.isEmpty, leaseRequest.leaseMilliseconds == 0 {
@@ -52,7 +53,8 @@ final class WorkerLeaseServer: @unchecked Sendable {
             return reply(
                 WorkerGrant(
                     holder: holder, assignments: [], stopped: stopped,
-                    offers: readyTaskOffers(for: leaseRequest, from: workerNode, on: queue)))
+                    offers: readyTaskOffers(for: leaseRequest, from: workerNode, on: queue),
+                    hasUnknownLeases: hasUnknownLeases))
         }
         whenAllCommitted(extended.union(tasks.map(\.ledger)).sorted(), on: queue) { [self] isCommitted in
             guard isCommitted else {
@@ -65,7 +67,10 @@ final class WorkerLeaseServer: @unchecked Sendable {
                 $0.failovers.recordTaskStarts(in: tasks.lazy.map(\.ledger), at: $0.node.timestamp)
                 return self.readyTaskOffers(for: leaseRequest, from: workerNode, grantedCount: tasks.count, on: $0)
             }
-            reply(WorkerGrant(holder: holder, assignments: tasks, stopped: stopped, offers: offers))
+            reply(
+                WorkerGrant(
+                    holder: holder, assignments: tasks, stopped: stopped, offers: offers,
+                    hasUnknownLeases: hasUnknownLeases))
         }
         if !tasks.isEmpty { notifier.quickWorkers.recordGrant(for: leaseRequest, via: workerNode.name, on: queue) }
     }
@@ -74,12 +79,14 @@ final class WorkerLeaseServer: @unchecked Sendable {
 
     /// Revokes the leases of a grant that did not reach the worker's node, and replies once that is committed.
     private func revokeGrant(
-        _ request: WorkerLeaseRequest, on queue: isolated OwnedQueue, _ reply: @escaping @Sendable (WorkerGrant?) -> Void
+        _ request: WorkerLeaseRequest, on queue: isolated OwnedQueue,
+        _ reply: @escaping @Sendable (WorkerGrant?) -> Void
     ) {
         guard let generation = request.generation else { return reply(nil) }
         let holder = NodeID(name: request.worker, generation: generation)
         defer { queue.scheduleTurn() }
-        guard queue.owner.revokeUndeliveredGrant(to: holder, in: request.revokedLedgers, timestamp: node.timestamp) else {
+        guard queue.owner.revokeUndeliveredGrant(to: holder, in: request.revokedLedgers, timestamp: node.timestamp)
+        else {
             return reply(nil)
         }
         whenAllCommitted(request.revokedLedgers, on: queue) {

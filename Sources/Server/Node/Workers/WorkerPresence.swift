@@ -121,7 +121,7 @@ final class WorkerPresence: Sendable {
 
 extension LeaseRequest {
     /// Whether the worker holds no leases and requests none, which means that it is shutting down.
-    fileprivate var isShutdownNotice: Bool { limit == 0 && heldLeases?.isEmpty == true }
+    var isShutdownNotice: Bool { limit == 0 && heldLeases?.isEmpty == true }
 }
 
 extension WorkerSnapshot {

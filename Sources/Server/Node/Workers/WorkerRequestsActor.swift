@@ -121,7 +121,8 @@ actor WorkerRequests {
     /// Returns false if too many revocations are pending. The leases then stay until they expire.
     func beginRevocation() -> Bool {
         guard pendingRevocations < Limits.workers else {
-            node.ignore("too many revocations are pending", at: .request, effect: "undelivered leases stay until they expire")
+            node.ignore(
+                "too many revocations are pending", at: .request, effect: "undelivered leases stay until they expire")
             return false
         }
         pendingRevocations += 1

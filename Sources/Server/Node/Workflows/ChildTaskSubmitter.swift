@@ -63,7 +63,8 @@ struct ChildTaskSubmitter: Sendable {
             case .closed: throw Self.workflowClosedError(workflowID: workflow)
             case .cycle:
                 throw HandlerError(
-                    type: "invalid_payload", message: "the added tasks \(WorkflowDraft.cycleMessage)", isRetryable: false)
+                    type: "invalid_payload", message: "the added tasks \(WorkflowDraft.cycleMessage)",
+                    isRetryable: false)
             case .tooLarge:
                 throw HandlerError(
                     type: "added_tasks_refused", message: WorkflowDraft.sizeLimitMessage, isRetryable: false)

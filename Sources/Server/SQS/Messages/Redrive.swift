@@ -33,7 +33,8 @@ enum Redrive {
         }
         _ = await service.workers.reportOutcomes(copied.map { ($0, .deleted) })
         return (
-            tasks.filter { !copied.contains($0.lease) && !failed.contains($0.lease) }, tasks.filter { failed.contains($0.lease) }
+            tasks.filter { !copied.contains($0.lease) && !failed.contains($0.lease) },
+            tasks.filter { failed.contains($0.lease) }
         )
     }
 
@@ -50,7 +51,9 @@ enum Redrive {
     }
 
     /// Returns a copy of a leased message for another queue. Submitting it again for the same purpose stores no second copy.
-    static func copy(of task: LeasedTask, with content: MessageContent, in target: SQSQueue, purpose: String) -> TaskSpec {
+    static func copy(of task: LeasedTask, with content: MessageContent, in target: SQSQueue, purpose: String)
+        -> TaskSpec
+    {
         var spec = content.taskSpec(
             in: target, group: target.isFIFO && !task.spec.isFIFOMessage ? nil : task.spec.fairnessKey,
             sender: task.spec.submittedBy)

@@ -44,7 +44,8 @@ struct MessageMove: Sendable {
     /// Returns the task that performs the move. Its unique key admits one unfinished move per source.
     func taskSpec(from queue: SQSQueue, submittedBy: String?) -> TaskSpec {
         let payload = SQSValue([
-            "source": .text(source), "source_created_at": .number(sourceCreatedAt), "destination": destination.map(SQSValue.text),
+            "source": .text(source), "source_created_at": .number(sourceCreatedAt),
+            "destination": destination.map(SQSValue.text),
             "rate": rate.map(SQSValue.number), "total": .number(total),
         ])
         let label = Self.label(of: queue)
@@ -62,7 +63,8 @@ struct MessageMove: Sendable {
     static func progress(moved: Int) -> [UInt8] { SQSValue(["moved": .number(moved)]).json }
 
     static func movedCount(in progress: [UInt8]) -> Int {
-        JSONPullParser.rawValue(atPath: ["moved"], in: progress).flatMap { Int(String(decoding: $0, as: UTF8.self)) } ?? 0
+        JSONPullParser.rawValue(atPath: ["moved"], in: progress).flatMap { Int(String(decoding: $0, as: UTF8.self)) }
+            ?? 0
     }
 }
 

@@ -21,17 +21,24 @@ package final class MessageMoveHandler: TaskHandler {
     package init() {}
 
     /// Connects the handler to its node, which needs its handlers before its service exists.
-    package func connect(to service: any ClusterService, scheduler: any Scheduler) { node.withLock { $0 = (service, scheduler) } }
+    package func connect(to service: any ClusterService, scheduler: any Scheduler) {
+        node.withLock { $0 = (service, scheduler) }
+    }
 
     /// Breaks the reference cycle between a node and this handler.
     package func disconnect() { node.withLock { $0 = nil } }
 
     package func run(_ attempt: TaskAttempt) async throws -> [UInt8] {
-        guard let move = MessageMove(payload: attempt.payload) else { throw MoveRound.failure("the task's payload is not a move") }
-        guard let (service, scheduler) = node.withLock({ $0 }), let settings = await service.settings.currentSettings() else {
+        guard let move = MessageMove(payload: attempt.payload) else {
+            throw MoveRound.failure("the task's payload is not a move")
+        }
+        guard let (service, scheduler) = node.withLock({ $0 }), let settings = await service.settings.currentSettings()
+        else {
             throw AttemptSuspended(Suspension(delay: 1000))
         }
-        guard let source = SQSQueue(named: move.source, in: settings), source.sqs.createdAt.milliseconds == move.sourceCreatedAt else {
+        guard let source = SQSQueue(named: move.source, in: settings),
+            source.sqs.createdAt.milliseconds == move.sourceCreatedAt
+        else {
             throw MoveRound.failure("the source queue \(move.source) no longer exists")
         }
         let start = scheduler.now
@@ -59,12 +66,15 @@ private struct MoveRound {
 
     private static let workerName = "message-move"
 
-    static func failure(_ message: String) -> HandlerError { HandlerError(type: "move_failed", message: message, isRetryable: false) }
+    static func failure(_ message: String) -> HandlerError {
+        HandlerError(type: "move_failed", message: message, isRetryable: false)
+    }
 
     /// Moves messages up to the rate. Returns the error with which the move must fail, if any.
     mutating func moveMessages(while hasTime: () -> Bool) async -> HandlerError? {
         var request = LeaseRequest(
-            worker: NodeName(Self.workerName) ?? service.nodeName, taskTypes: [source.taskType], queues: [source.settings.name],
+            worker: NodeName(Self.workerName) ?? service.nodeName, taskTypes: [source.taskType],
+            queues: [source.settings.name],
             leaseDuration: Limits.sqsMoveLeaseDuration)
         request.isFixed = true
         // Messages that stay are held until the end, so that the next lease reaches the messages behind them.
@@ -78,7 +88,11 @@ private struct MoveRound {
             var copies: [(original: LeasedTask, copy: TaskSpec)] = []
             for task in leased {
                 do throws(HandlerError) {
-                    if task.lease.attempt.id < id { copies.append((task, try copy(of: task))) } else { staying.append(task) }
+                    if task.lease.attempt.id < id {
+                        copies.append((task, try copy(of: task)))
+                    } else {
+                        staying.append(task)
+                    }
                 } catch {
                     problem = error
                     staying.append(task)
@@ -95,7 +109,9 @@ private struct MoveRound {
     private func copy(of task: LeasedTask) throws(HandlerError) -> TaskSpec {
         var content = MessageContent(payload: task.spec.payload)
         guard let name = move.destination ?? content.origin?.queue else {
-            throw Self.failure("message \(task.lease.attempt.id) was sent directly to \(move.source), so the move needs a DestinationArn")
+            throw Self.failure(
+                "message \(task.lease.attempt.id) was sent directly to \(move.source), so the move needs a DestinationArn"
+            )
         }
         guard let destination = SQSQueue(named: name, in: settings) else {
             throw Self.failure("the destination queue \(name) does not exist; create it, or set another DestinationArn")
@@ -111,15 +127,20 @@ private struct MoveRound {
             if case .accepted = outcome { stored.append(entry.original.lease) } else { unmoved.append(entry.original) }
         }
         // A message whose deletion fails is leased again, and counted then.
-        for case .settled(true, _, _) in await service.workers.reportOutcomes(stored.map { ($0, .deleted) }) { moved += 1 }
+        for case .settled(true, _, _) in await service.workers.reportOutcomes(stored.map { ($0, .deleted) }) {
+            moved += 1
+        }
         return unmoved
     }
 
     /// Returns whether no message is left to move. An empty lease does not show that, because an owner may be unreachable,
     /// or an interrupted attempt may still hold messages. Messages that a consumer holds are not waited for.
     func isSourceDrained() async -> Bool {
-        var query = TaskQuery(statuses: [.processing], queue: source.settings.name, taskType: source.taskType, limit: 500, before: id)
-        guard await service.tasks.allTasks(matching: query)?.contains(where: { $0.worker?.rawValue == Self.workerName }) == false
+        var query = TaskQuery(
+            statuses: [.processing], queue: source.settings.name, taskType: source.taskType, limit: 500, before: id)
+        guard
+            await service.tasks.allTasks(matching: query)?.contains(where: { $0.worker?.rawValue == Self.workerName })
+                == false
         else { return false }
         (query.statuses, query.limit) = ([.pending], 1)
         return await service.tasks.allTasks(matching: query)?.isEmpty == true

@@ -12,19 +12,25 @@ enum MoveActions {
         guard queues.contains(where: { $0.redrivePolicy?.targetName == source.sqs.name }) else {
             throw .invalid("Source queue must be configured as a Dead Letter Queue.")
         }
-        let destination = try call.parameters.text("DestinationArn")?.isEmpty == false ? try queue(in: "DestinationArn", of: call) : nil
+        let destination =
+            try call.parameters.text("DestinationArn")?.isEmpty == false
+            ? try queue(in: "DestinationArn", of: call) : nil
         if let destination, destination.isFIFO != source.isFIFO || destination.sqs.name == source.sqs.name {
             throw .invalid("The destination must be another queue of the same type as the source, FIFO or standard.")
         }
         let rate = try call.parameters.integer("MaxNumberOfMessagesPerSecond", in: 1...Limits.sqsMoveRate)
         let move = MessageMove(
-            source: source, destination: destination?.sqs.name, rate: rate, total: try await call.messageCounts(of: source).visible)
+            source: source, destination: destination?.sqs.name, rate: rate,
+            total: try await call.messageCounts(of: source).visible)
         var spec = move.taskSpec(from: source, submittedBy: call.token?.name)
         // The key lets the node resend the submission after a failover, without finding its own move in the way.
-        spec.idempotency = TaskSpec.Idempotency(key: String(call.endpoint.randomNumber()), seconds: Limits.sqsDeduplicationSeconds)
+        spec.idempotency = TaskSpec.Idempotency(
+            key: String(call.endpoint.randomNumber()), seconds: Limits.sqsDeduplicationSeconds)
         switch await call.service.submission.submit([spec]).first {
         case .accepted(let task)? where task.isCoalesced:
-            throw .invalid("There is already a task running. Only one active task is allowed for a source queue arn at a given time.")
+            throw .invalid(
+                "There is already a task running. Only one active task is allowed for a source queue arn at a given time."
+            )
         case .accepted(let task)?: return SQSValue(["TaskHandle": .text(task.id.description)])
         case .rejected(let rejection)?: throw SQSError(rejection)
         case nil: throw .unavailable("the move could not be routed to a node; try again")
@@ -42,13 +48,16 @@ enum MoveActions {
         }
         var results: [SQSValue] = []
         for summary in summaries {
-            if let (task, move) = try await move(summary.id, for: call) { results.append(entry(of: task, move, for: call)) }
+            if let (task, move) = try await move(summary.id, for: call) {
+                results.append(entry(of: task, move, for: call))
+            }
         }
         return SQSValue(["Results": .list(results)])
     }
 
     static func cancel(_ call: SQSCall) async throws(SQSError) -> SQSValue? {
-        guard let id = TaskID(try call.parameters.requiredText("TaskHandle")), try await move(id, for: call) != nil else {
+        guard let id = TaskID(try call.parameters.requiredText("TaskHandle")), try await move(id, for: call) != nil
+        else {
             throw notFound("Task does not exist.")
         }
         let outcome: CancelOutcome
@@ -102,7 +111,9 @@ enum MoveActions {
         ])
     }
 
-    private static func notFound(_ message: String) -> SQSError { SQSError("ResourceNotFoundException", status: .notFound, message) }
+    private static func notFound(_ message: String) -> SQSError {
+        SQSError("ResourceNotFoundException", status: .notFound, message)
+    }
 }
 
 extension TaskService {

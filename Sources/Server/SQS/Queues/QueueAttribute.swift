@@ -34,7 +34,8 @@ struct QueueAttribute: Sendable {
         name: "ContentBasedDeduplication", format: .choice(["true", "false"]), defaultValue: "false",
         isOnlyForFIFO: true)
     static let deduplicationScope = QueueAttribute(
-        name: SQSQueueSettings.deduplicationScopeAttribute, format: .choice(["queue", "messageGroup"]), defaultValue: "queue",
+        name: SQSQueueSettings.deduplicationScopeAttribute, format: .choice(["queue", "messageGroup"]),
+        defaultValue: "queue",
         isOnlyForFIFO: true)
 
     static let all = [

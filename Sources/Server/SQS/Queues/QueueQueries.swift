@@ -38,7 +38,8 @@ enum QueueQueries {
         let limit = try call.parameters.integer("MaxResults", in: 1...1000) ?? Limits.configuredQueues
         let previous = try call.parameters.text("NextToken") ?? ""
         let queues = try call.settings().queues.compactMap(SQSQueue.init).filter {
-            $0.settings.name > previous && call.mayAccess(queueNamed: $0.sqs.name, storedAs: $0.settings.name) && isIncluded($0)
+            $0.settings.name > previous && call.mayAccess(queueNamed: $0.sqs.name, storedAs: $0.settings.name)
+                && isIncluded($0)
         }
         return (queues.prefix(limit).map(call.url), queues.count > limit ? .text(queues[limit - 1].settings.name) : nil)
     }
@@ -59,7 +60,9 @@ enum QueueQueries {
         // Counting queries every node, so it is done only on request.
         if wantsAll || names.contains(where: countNames.contains) {
             let counts = try await call.messageCounts(of: queue)
-            for (name, count) in zip(countNames, [counts.visible, counts.inFlight, counts.delayed]) { values[name] = String(count) }
+            for (name, count) in zip(countNames, [counts.visible, counts.inFlight, counts.delayed]) {
+                values[name] = String(count)
+            }
         }
         if let unknown = names.first(where: { $0 != "All" && values[$0] == nil }) { throw .unknownAttribute(unknown) }
         return SQSValue([

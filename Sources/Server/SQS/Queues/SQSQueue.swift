@@ -34,8 +34,10 @@ struct SQSQueue: Sendable {
     static func apusName(for name: String) -> String {
         let longest = Limits.nameBytes - SQSQueueSettings.typePrefix.utf8.count
         if name.utf8.count <= longest, NodeName.isValid(name) { return name }
-        let stem = String(name.lowercased().drop { $0 == "-" || $0 == "_" }.prefix(longest - 1 - SQSQueueSettings.nameHashDigits))
-        return (stem.isEmpty ? "" : stem + "-") + Hex.encode(SHA256.digest(of: Array(name.utf8)).prefix(SQSQueueSettings.nameHashDigits / 2))
+        let stem = String(
+            name.lowercased().drop { $0 == "-" || $0 == "_" }.prefix(longest - 1 - SQSQueueSettings.nameHashDigits))
+        return (stem.isEmpty ? "" : stem + "-")
+            + Hex.encode(SHA256.digest(of: Array(name.utf8)).prefix(SQSQueueSettings.nameHashDigits / 2))
     }
 
     // MARK: Receipt handles

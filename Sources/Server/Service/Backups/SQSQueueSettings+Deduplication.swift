@@ -30,7 +30,9 @@ extension ClusterSettings {
         else { return nil }
         var parser = JSONPullParser(Array(json))
         // Dropped: the error for a value that is not a string, which no SQS client can have sent.
-        let key = (try? parser.readString()).map { queue.idempotencyKey(forDeduplicationID: $0, group: spec.fairnessKey) }
+        let key = (try? parser.readString()).map {
+            queue.idempotencyKey(forDeduplicationID: $0, group: spec.fairnessKey)
+        }
         return key == old ? nil : key
     }
 }

@@ -175,7 +175,8 @@ extension StoredFile {
     /// Returns the task whose result will be this file.
     public func taskSpec(retentionMilliseconds milliseconds: UInt64, submittedBy: String?) -> TaskSpec {
         var spec = TaskSpec(
-            type: TaskSpec.waitType, queue: Self.queue, expiry: Limits.uploadTimeoutMilliseconds, resultTTL: milliseconds,
+            type: TaskSpec.waitType, queue: Self.queue, expiry: Limits.uploadTimeoutMilliseconds,
+            resultTTL: milliseconds,
             metadata: name.map { [TaskSpec.Label(key: "name", value: $0)] } ?? [])
         spec.submittedBy = submittedBy
         return spec

@@ -23,10 +23,14 @@ extension ClusterSettings {
     }
 
     /// For an `apus.workflow` task, returns a queue whose limits per key would apply to one of its steps.
-    public func queueWithKeyLimits(amongStepsOf spec: TaskSpec) -> String? { queueWithKeyLimits(among: spec.nestedTasks) }
+    public func queueWithKeyLimits(amongStepsOf spec: TaskSpec) -> String? {
+        queueWithKeyLimits(among: spec.nestedTasks)
+    }
 
     /// Returns a queue whose limits per key would apply to the task in this submission body, or to one of its steps.
-    public func queueWithKeyLimits(inSubmission json: [UInt8]) -> String? { queueWithKeyLimits(among: TaskJSON(json).withNestedTasks) }
+    public func queueWithKeyLimits(inSubmission json: [UInt8]) -> String? {
+        queueWithKeyLimits(among: TaskJSON(json).withNestedTasks)
+    }
 
     private func queueWithKeyLimits(among tasks: [TaskJSON]) -> String? {
         tasks.filter { $0.string("fairness_key") != nil }
@@ -63,7 +67,9 @@ private struct TaskJSON {
         return try? parser.readString()  // Dropped: the error for a missing value or null.
     }
 
-    private func member(_ name: String) -> [UInt8]? { JSONPullParser.rawValue(atPath: [name[...]], in: json).map(Array.init) }
+    private func member(_ name: String) -> [UInt8]? {
+        JSONPullParser.rawValue(atPath: [name[...]], in: json).map(Array.init)
+    }
 
     private static func jsonElements(of json: [UInt8]) -> [[UInt8]] {
         var (parser, isFirst, elements) = (JSONPullParser(json), true, [[UInt8]]())

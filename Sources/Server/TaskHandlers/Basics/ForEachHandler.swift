@@ -48,7 +48,8 @@ struct ForEachHandler: TaskHandler {
         // failed.
         if let place = tasks.firstIndex(where: { $0.payload.count > Limits.payloadBytes }) {
             throw HandlerError.invalidPayload(
-                "item \(place) is \(tasks[place].payload.count) bytes, which exceeds the payload limit of \(Limits.payloadBytes)")
+                "item \(place) is \(tasks[place].payload.count) bytes, which exceeds the payload limit of \(Limits.payloadBytes)"
+            )
         }
         // The groups to try, where nil means none. The next is tried if the tasks do not fit.
         var groups: [String?] = [workflow.ref]
@@ -56,11 +57,13 @@ struct ForEachHandler: TaskHandler {
             groups = [chosen]
         } else if then == nil || tasks.count <= Limits.dependencies {
             groups =
-                tasks.count < Limits.workflowTasks ? [nil, Self.sharedGroup, workflow.ref] : [workflow.ref, Self.sharedGroup]
+                tasks.count < Limits.workflowTasks
+                ? [nil, Self.sharedGroup, workflow.ref] : [workflow.ref, Self.sharedGroup]
         }
         while true {
             do {
-                let ids = try await add(tasks, then: then, toGroup: groups.removeFirst(), of: workflow, attempt: attempt)
+                let ids = try await add(
+                    tasks, then: then, toGroup: groups.removeFirst(), of: workflow, attempt: attempt)
                 return OrderedJSON.object([.init("added", .array(ids.map { .string("\($0)") }))]).bytes
             } catch let error as HandlerError where error.type == "added_tasks_refused" && !groups.isEmpty {
                 continue
@@ -69,7 +72,8 @@ struct ForEachHandler: TaskHandler {
     }
 
     private func add(
-        _ tasks: [ChildTask], then: ChildTask?, toGroup group: String?, of workflow: WorkflowAccess, attempt: TaskAttempt
+        _ tasks: [ChildTask], then: ChildTask?, toGroup group: String?, of workflow: WorkflowAccess,
+        attempt: TaskAttempt
     ) async throws -> [TaskID] {
         var (tasks, then) = (tasks, then)
         if group == nil || group == Self.sharedGroup, var last = then.take() {
@@ -86,7 +90,8 @@ struct ForEachHandler: TaskHandler {
             : tasks.splitIntoBatches(within: Self.batchBound, byteSize: { $0.payload.count + Self.taskOverheadBytes })
         for batch in batches {
             ids += try await addBatch(Array(batch), to: workflow)
-            attempt.reportProgress(Double(ids.count) / Double(tasks.count), "\(ids.count) of \(tasks.count) tasks added")
+            attempt.reportProgress(
+                Double(ids.count) / Double(tasks.count), "\(ids.count) of \(tasks.count) tasks added")
         }
         // Add the `then` task only after all batches. It waits for the tasks of the group, so if it were added earlier, it
         // could start before the later batches had joined the group.

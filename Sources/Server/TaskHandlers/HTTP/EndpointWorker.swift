@@ -167,7 +167,8 @@ public actor EndpointWorker {
         guard let timeout = held.values.map(\.timeout).max() else { return }
         for worker in Set(held.keys.map(\.holder.name)) {
             guard await service.workers.extendLeases(leases(ofWorker: worker), by: timeout) == nil else { continue }
-            return logger.warning("tasks that endpoints have accepted may be posted again, because their owner is unreachable")
+            return logger.warning(
+                "tasks that endpoints have accepted may be posted again, because their owner is unreachable")
         }
     }
 

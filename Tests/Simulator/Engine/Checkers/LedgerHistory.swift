@@ -301,7 +301,8 @@ struct LedgerHistory {
                 )
             }
             return recordTaskOutcome(in: &history, of: id, token: token, statusName: "failed")
-        case .rescheduled(_, let token, _, _, _), .interrupted(_, let token, _, _, _), .suspended(_, let token, _, _, _):
+        case .rescheduled(_, let token, _, _, _), .interrupted(_, let token, _, _, _),
+            .suspended(_, let token, _, _, _):
             guard history.lease == token && history.end == nil || isLeaseUnknown(for: id, history: history) else {
                 return (
                     .staleFailure,

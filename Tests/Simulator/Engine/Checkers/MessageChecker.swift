@@ -125,7 +125,9 @@ final class MessageChecker: @unchecked Sendable {
             deadline: requestedAt + visibility * 0.98, count: (earlier?.count ?? 0) + 1,
             isDeleteRequested: earlier?.isDeleteRequested == true)
         if message.receiveCount <= earlier?.count ?? 0 {
-            report(.changeLost, "\(message.body) has a receive count of \(message.receiveCount), but was delivered more often")
+            report(
+                .changeLost,
+                "\(message.body) has a receive count of \(message.receiveCount), but was delivered more often")
         }
         switch queue {
         case .plain: break

@@ -114,9 +114,12 @@ package final class APICluster: @unchecked Sendable {
             let (node, slot) = (world.runningNodes[position % world.runningNodes.count], ResultBox<Response>())
             guard let api = node.api else { throw Failure("the node is down") }
             node.callService { _ in
-                let (status, body) = await api.sendRequest(method: request.method, path: request.path, body: [], headers: [:])
+                let (status, body) = await api.sendRequest(
+                    method: request.method, path: request.path, body: [], headers: [:])
                 return Response(status: status, body: body)
-            } _: { slot.value = $0 }
+            } _: {
+                slot.value = $0
+            }
             return slot
         }
         guard world.run(until: { slots.allSatisfy { $0.value != nil } }, atMost: .seconds(20)) else {
@@ -184,9 +187,12 @@ package final class APICluster: @unchecked Sendable {
 
     /// Takes a backup, replaces the simulated cluster with a new, empty cluster, and restores the backup into the new
     /// cluster.
-    package func replaceByRestoredBackup(nodes: Int = 1) throws { try replace(byRestoring: try exportBackup(), nodes: nodes) }
+    package func replaceByRestoredBackup(nodes: Int = 1) throws {
+        try replace(byRestoring: try exportBackup(), nodes: nodes)
+    }
 
-    package func replace(byRestoring lines: [UInt8], nodes: Int, afterPreparing prepare: () throws -> Void = {}) throws {
+    package func replace(byRestoring lines: [UInt8], nodes: Int, afterPreparing prepare: () throws -> Void = {}) throws
+    {
         var settings = world.settings
         settings.seed &+= 1 << 32
         settings.nodes = nodes

@@ -186,7 +186,8 @@ package final class ModelRun {
 
     /// Tries to add a step to a group that depends on the step that waits for the group.
     private func addCycleIfPossible() throws -> Bool {
-        guard let join = pickRandomTask(where: { $0.afterGroup != nil && $0.status == .waiting }), let workflow = join.workflow,
+        guard let join = pickRandomTask(where: { $0.afterGroup != nil && $0.status == .waiting }),
+            let workflow = join.workflow,
             workflow.acceptsSteps
         else { return false }
         let body = #"{"tasks": [{"ref": "cycle", "task_type": "work", "group": "g", "depends_on": ["\#(join.name)"]}]}"#

@@ -214,7 +214,8 @@ final class ReferenceModel {
     private func applyNextTransition(to workflow: ModelWorkflow) -> Bool {
         guard !workflow.status.isFinal else { return false }
         if workflow.policy == .stop, workflow.hasFailure { workflow.isFailing = true }
-        if !workflow.acceptsSteps, workflow.steps.contains(where: { $0.status == .waiting && stop($0, as: .cancelled) }) {
+        if !workflow.acceptsSteps, workflow.steps.contains(where: { $0.status == .waiting && stop($0, as: .cancelled) })
+        {
             return true
         }
         guard (workflow.steps + workflow.compensations).allSatisfy(\.status.isFinal) else { return false }

@@ -20,15 +20,21 @@ final class StandingPromises {
 
     var hasDependent: Bool { dependent != nil }
 
-    @discardableResult private func send(_ method: String, _ path: String, _ body: String = "") throws -> APICluster.Response {
+    @discardableResult private func send(_ method: String, _ path: String, _ body: String = "") throws
+        -> APICluster.Response
+    {
         let response = try cluster.request(method, path, body)
-        guard response.status < 300 else { throw APICluster.Failure("\(method) \(path) returned \(response.text.prefix(400))") }
+        guard response.status < 300 else {
+            throw APICluster.Failure("\(method) \(path) returned \(response.text.prefix(400))")
+        }
         return response
     }
 
     func createDependent() throws {
-        let parent = try send("POST", "/api/tasks", #"{"task_type": "apus.wait", "queue": "kept", "result_ttl": 1}"#)["id"] ?? ""
-        let body = #"{"task_type": "apus.wait", "queue": "kept", "depends_on": ["\#(parent)"], "idempotency_key": "\#(parent)"}"#
+        let parent =
+            try send("POST", "/api/tasks", #"{"task_type": "apus.wait", "queue": "kept", "result_ttl": 1}"#)["id"] ?? ""
+        let body =
+            #"{"task_type": "apus.wait", "queue": "kept", "depends_on": ["\#(parent)"], "idempotency_key": "\#(parent)"}"#
         dependent = Dependent(id: try send("POST", "/api/tasks", body)["id"] ?? "", body: body, parent: parent)
         try send("POST", "/api/tasks/\(parent)/complete", #"{"result": "\#(Self.result)"}"#)
         cluster.world.run(for: .seconds(2))

@@ -199,7 +199,8 @@ final class SQSClients: @unchecked Sendable {
                 after(milliseconds: 1...(isHealed ? 100 : 3000)) { [self] in process(message, from: queue) }
             }
             // The consumer of dead letters is slow, so that moves find some.
-            let pause = queue == .deadLetters && !isHealed ? 2000...15_000 : response?.status == 200 ? 1...100 : 200...2000
+            let pause =
+                queue == .deadLetters && !isHealed ? 2000...15_000 : response?.status == 200 ? 1...100 : 200...2000
             after(milliseconds: pause) { [self] in receive(from: queue) }
         }
     }

@@ -274,7 +274,8 @@ package final class SimulatedNode: @unchecked Sendable {
         nested.attach(to: api)
         moves.connect(to: core.service, scheduler: platform.scheduler)
         running = RunningNode(
-            core: core, process: process, api: api, sqs: sqs, links: links, nestedHandler: nested, moveHandler: moves, volume: volume,
+            core: core, process: process, api: api, sqs: sqs, links: links, nestedHandler: nested, moveHandler: moves,
+            volume: volume,
             results: results, registry: registry)
         state = .starting
         Task.detached(executorPreference: process.poolExecutor) { await self.runUntilExit(core, in: process) }

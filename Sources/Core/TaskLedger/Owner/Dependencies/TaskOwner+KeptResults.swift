@@ -14,7 +14,9 @@ public import ApusPrimitives
 extension TaskOwner {
     mutating func trackResultsToFetch(of record: TaskRecord) {
         guard !record.parents.isEmpty || record.hasRareFields else { return }
-        for parent in record.parentsWithResultsToFetch { resultsToFetch.addChildren(CollectionOfOne(record.id), of: parent) }
+        for parent in record.parentsWithResultsToFetch {
+            resultsToFetch.addChildren(CollectionOfOne(record.id), of: parent)
+        }
     }
 
     /// Returns whether `takeResultsToKeep` has work to do.

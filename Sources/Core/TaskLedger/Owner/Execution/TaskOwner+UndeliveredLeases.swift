@@ -23,7 +23,8 @@ extension TaskOwner {
         return ids.allSatisfy { ledgerIndex(of: $0).map { !ledgers[$0].recovery.isScanning } ?? false }
     }
 
-    mutating func revokeUnstartedLease(of record: TaskRecord, lease: Lease, inLedgerAt index: Int, timestamp: Timestamp) {
+    mutating func revokeUnstartedLease(of record: TaskRecord, lease: Lease, inLedgerAt index: Int, timestamp: Timestamp)
+    {
         guard !record.isCancellationDue else {
             return interruptAttempt(
                 of: record, lease: lease, countsAgainstTask: false, inLedgerAt: index, timestamp: timestamp)

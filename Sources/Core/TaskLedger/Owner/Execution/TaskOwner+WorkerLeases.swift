@@ -241,12 +241,16 @@ extension TaskOwner {
             }
             if record.isCancelRequested { stopped.append(StoppedLease(lease, .cancelled)) }
         }
-        if leaseRequest.listsAllLeases { revokeLeasesNotListed(in: leaseRequest, timestamp: timestamp) }
+        if leaseRequest.listsAllLeases {
+            revokeLeasesNotListed(in: leaseRequest, via: contactNode, at: now, timestamp: timestamp)
+        }
         return stopped
     }
 
     /// Returns whether this node can tell if these leases are valid.
-    public func knowsLeases(_ held: [WorkerLease]) -> Bool { held.allSatisfy { ledgerIndex(knowing: $0.attempt) != nil } }
+    public func knowsLeases(_ held: [WorkerLease]) -> Bool {
+        held.allSatisfy { ledgerIndex(knowing: $0.attempt) != nil }
+    }
 
     /// Returns the index of the attempt's ledger, or nil if this node does not own the ledger. Also nil for an attempt of
     /// a later term, which a successor has granted: this node would report that valid lease as lost.
@@ -280,17 +284,28 @@ extension TaskOwner {
         return record.lease == nil && record.failure?.type == Self.timeoutType ? .timeout : .lost
     }
 
-    private mutating func revokeLeasesNotListed(in leaseRequest: WorkerLeaseRequest, timestamp: Timestamp) {
+    private mutating func revokeLeasesNotListed(
+        in leaseRequest: WorkerLeaseRequest, via contactNode: NodeName, at now: Instant, timestamp: Timestamp
+    ) {
         let held = Set(leaseRequest.held.map(\.attempt))
         for id in leases.workers.tasks(of: leaseRequest.worker) {
             guard let tracked = leases.workers[id], !held.contains(tracked.lease.attempt),
+                leaseRequest.listedLedgers?.contains(tracked.lease.attempt.ledger) != false,
                 let index = ledgerIndex(of: tracked.lease.attempt.ledger),
                 let record = ledgers[index].primary.state[id],
                 let lease = record.lease, lease.token == tracked.lease.attempt.token
             else { continue }
             // The worker did not list this lease, but may still receive it or may have received it after sending the
             // list. An at-most-once task must not run twice, so leave its lease in place until it expires.
-            if record.spec.delivery == .atMostOnce { continue }
+            // That is soon if the worker has said that it is exiting.
+            if record.spec.delivery == .atMostOnce {
+                guard leaseRequest.isDisconnected else { continue }
+                let duration = Duration.milliseconds(Int64(leaseRequest.leaseMilliseconds))
+                leases.workers.shortenLease(
+                    of: id, to: duration, at: now, contactNode: tracked.contactNode ?? contactNode)
+                updateLeaseTimer(for: tracked.lease.attempt)
+                continue
+            }
             stopTrackingLease(of: id, inLedgerAt: index)
             if lease.isStarted {
                 interruptAttempt(

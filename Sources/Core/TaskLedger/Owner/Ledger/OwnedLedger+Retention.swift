@@ -28,10 +28,14 @@ extension OwnedLedger {
 
     /// Makes the results evictable again that no dependent task has asked for lately.
     mutating func releaseKeptResults(by time: Timestamp, upTo limit: Int) {
-        if retention.keptResults.inheritedUntil == nil { retention.keptResults.inheritedUntil = time + Limits.keptResultPeriod }
+        if retention.keptResults.inheritedUntil == nil {
+            retention.keptResults.inheritedUntil = time + Limits.keptResultPeriod
+        }
         for _ in 0..<limit {
             guard let id = retention.keptResults.popReleasedTask(by: time) else { break }
-            if retention.keptResults.setAside.remove(id) != nil, let record = primary.state[id] { retention.markEvictable(record) }
+            if retention.keptResults.setAside.remove(id) != nil, let record = primary.state[id] {
+                retention.markEvictable(record)
+            }
         }
     }
 

@@ -32,7 +32,8 @@ extension TaskOwner {
         guard prefixLengthWithinCapacity(of: [spec]) == 1, !ledgers[index].primary.isCongested else { return .full }
         var spec = spec
         spec.owningTask = OwningTask(
-            id: task.id, workflow: task.spec.workflow?.workflow, shard: OrphanedCopy.adoptingShard(for: task.id, spec: task.spec))
+            id: task.id, workflow: task.spec.workflow?.workflow,
+            shard: OrphanedCopy.adoptingShard(for: task.id, spec: task.spec))
         let id = ids.nextID(for: attempt.ledger, microsecondsSinceEpoch: microsecondsSinceEpoch)
         appendEvent(.accepted(Acceptance(id: id, spec: spec, at: now)), inLedgerAt: index)
         ledgers[index].primary.whenCommitted(.accepted(request: requestID))

@@ -14,7 +14,9 @@ import ApusPrimitives
 /// | its workflow has completed nevertheless | the task completes too, so that an outer workflow can compensate it |
 extension TaskOwner {
     /// Starts to stop a task for which `awaitsNestedWorkflow` is true.
-    mutating func stopNestedWorkflow(of task: TaskRecord, as reason: Termination, inLedgerAt index: Int, timestamp: Timestamp) {
+    mutating func stopNestedWorkflow(
+        of task: TaskRecord, as reason: Termination, inLedgerAt index: Int, timestamp: Timestamp
+    ) {
         if reason == .cancelled {
             guard !task.isCancelRequested else { return }
             appendEvent(.cancelRequested(task.id, at: timestamp), inLedgerAt: index)
@@ -29,7 +31,8 @@ extension TaskOwner {
     mutating func cancelIfAbandoned(workflow: TaskID, awaitedBy children: Set<TaskID>, at now: Instant) {
         for child in children {
             let found = ledgers.findTask(child) {
-                $0.awaitsNestedWorkflow && $0.isSuspended && ($0.isCancelRequested || $0.expires.map { $0 <= now } == true)
+                $0.awaitsNestedWorkflow && $0.isSuspended
+                    && ($0.isCancelRequested || $0.expires.map { $0 <= now } == true)
             }
             if let found, found.value { return ledgers[found.index].primary.whenCommitted(.cancelWorkflow(workflow)) }
         }

@@ -61,7 +61,9 @@ extension TaskOwner {
             {
                 return rejection
             }
-            guard !createsCycle(Array(zip(ids, specs)), inWorkflow: workflowID, inLedgerAt: index) else { return .cycle }
+            guard !createsCycle(Array(zip(ids, specs)), inWorkflow: workflowID, inLedgerAt: index) else {
+                return .cycle
+            }
             let saga = members.compactMap(\.spec.saga).max { $0.rawValue < $1.rawValue }
             let acceptances = zip(ids, specs).map { id, spec in
                 var spec = spec
@@ -90,7 +92,9 @@ extension TaskOwner {
     ///
     /// No existing step depends on a new one directly, so every new cycle passes from a group to one of its new steps. The
     /// search therefore starts at the groups that grow, and follows what they wait for.
-    private func createsCycle(_ steps: [(id: TaskID, spec: TaskSpec)], inWorkflow root: TaskID, inLedgerAt index: Int) -> Bool {
+    private func createsCycle(_ steps: [(id: TaskID, spec: TaskSpec)], inWorkflow root: TaskID, inLedgerAt index: Int)
+        -> Bool
+    {
         enum Node: Hashable {
             case step(TaskID)
             case group(String)
@@ -104,7 +108,9 @@ extension TaskOwner {
         func awaitedNodes(of node: Node) -> [Node] {
             switch node {
             case .step(let id):
-                added[id].map(awaitedNodes) ?? ledgers[index].primary.state.tasks.withRecord(id) { awaitedNodes(of: $0.spec) } ?? []
+                added[id].map(awaitedNodes) ?? ledgers[index].primary.state.tasks.withRecord(id) {
+                    awaitedNodes(of: $0.spec)
+                } ?? []
             case .group(let name):
                 // The existing steps of a group are summarized by their parents, because there may be 100,000.
                 (ledgers[index].workflows[root]?.groups.first { $0.name == name }?.parents.map(Node.step) ?? [])

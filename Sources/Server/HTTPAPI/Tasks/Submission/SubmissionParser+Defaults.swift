@@ -37,7 +37,8 @@ extension SubmissionParser {
             try reader.parser.beginObject()
             var isFirst = true
             while let key = try reader.parser.readNextKey(isFirst: &isFirst) {
-                guard let field = TaskField(key), !hasNonNullValue(field), try reader.parser.peekValueKind() != .null else {
+                guard let field = TaskField(key), !hasNonNullValue(field), try reader.parser.peekValueKind() != .null
+                else {
                     try reader.parser.skipValue()
                     continue
                 }

@@ -241,7 +241,9 @@ struct SubmissionParser {
                 )
             }
             let errors = WorkflowParser.validationErrors(inNestedWorkflow: spec.payload, now: now, settings: settings)
-            if idempotencyFields.hasKey, !errors.isEmpty, errors.allSatisfy({ $0.detail == Self.timeMustBeInFutureMessage(now: now) }) {
+            if idempotencyFields.hasKey, !errors.isEmpty,
+                errors.allSatisfy({ $0.detail == Self.timeMustBeInFutureMessage(now: now) })
+            {
                 // This may be a repeat, as with the task's own `expires_at` in `validateFieldCombinations`.
                 spec.expiry = 0
                 return
@@ -256,7 +258,9 @@ struct SubmissionParser {
             reader.reportError(at: "/task_type", "is required")
         }
         validateDependencies(hasFailurePolicy: hasNonNullValue(.onDependencyFailure))
-        if hasNonNullValue(.delay), runAt != nil { reader.reportError(at: "/run_at", "cannot be combined with \"delay\"") }
+        if hasNonNullValue(.delay), runAt != nil {
+            reader.reportError(at: "/run_at", "cannot be combined with \"delay\"")
+        }
         if hasNonNullValue(.expiresIn), expiresAt != nil {
             reader.reportError(at: "/expires_at", "cannot be combined with \"expires_in\"")
         }

@@ -51,7 +51,9 @@ enum TaskField: String, CaseIterable {
 
     func isAllowed(in context: Context) -> Bool {
         switch self {
-        case .taskType, .payload, .priority, .queue, .maxRetries, .retry, .timeout, .fairnessKey, .callbackURL, .delivery, .resultTTL: true
+        case .taskType, .payload, .priority, .queue, .maxRetries, .retry, .timeout, .fairnessKey, .callbackURL,
+            .delivery, .resultTTL:
+            true
         case .expiresIn, .metadata, .submittedBy: context != .followUp
         case .delay: context == .subscription || context == .workflow
         case .runAt, .expiresAt, .dependsOn, .onDependencyFailure: context == .workflow
