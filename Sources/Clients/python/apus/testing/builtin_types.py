@@ -8,13 +8,16 @@ import typing
 
 import apus
 
+from .graphs import CYCLE_RULE, GROUP_RULE
 from .problems import JSON, Problem
-from .records import NESTED
+from .records import NESTED, Spec
 from .routes import Routes
 from .workflow_retries import retry_workflow
 
 _LONGEST_SLEEP = 86_400
 _STEPS, _PARENTS = 1000, 100
+#: The group of the added steps that do not fit among a workflow's ungrouped steps.
+_SHARED_GROUP = "(for_each)"
 #: Adds tasks to a workflow, and returns the ids of all its steps by ref.
 Add = collections.abc.Callable[[list[JSON]], JSON]
 
@@ -87,7 +90,7 @@ def registry(workflow_of: collections.abc.Callable[[str], tuple[str, Add] | None
         workflow = workflow_of(context.id)
         if not workflow:
             raise _wrong('a "for_each" task must be submitted as a step of a workflow', "not_in_workflow")
-        return _add_each(payload, context, *workflow)
+        return _add_each(payload, context, routes, *workflow)
 
     return made
 
@@ -119,7 +122,7 @@ def _run_workflow(context: apus.Context, routes: Routes) -> JSON:
     }
 
 
-def _add_each(payload: typing.Any, context: apus.Context, ref: str, add: Add) -> JSON:
+def _add_each(payload: typing.Any, context: apus.Context, routes: Routes, ref: str, add: Add) -> JSON:
     members = _members(payload, "task_type", "items", "from", "then", "group")
     if not isinstance(members.get("task_type"), str):
         raise _wrong("payload.task_type is required; set it to the type of the tasks to create")
@@ -132,13 +135,49 @@ def _add_each(payload: typing.Any, context: apus.Context, ref: str, add: Add) ->
             items = items.get(members["from"]) if isinstance(items, dict) else None
     if not isinstance(items, list):
         raise _wrong("the items to iterate over must be an array")
-    tasks: list[JSON] = [{"ref": f"{ref}-{index}", "task_type": members["task_type"], "payload": item} for index, item in enumerate(items)]
-    group = members.get("group") or (ref if len(tasks) >= _STEPS or members.get("then") and len(tasks) > _PARENTS else None)
-    before = {"after_group": group} if group else {"depends_on": [task["ref"] for task in tasks]}
-    tasks = [task | {"group": group} for task in tasks]
-    if members.get("then"):
-        tasks.append({"ref": f"{ref}-then", "task_type": members["then"]} | before)
+    spec = routes.ledger.tasks[context.id].spec
+    options = _inherited_options(spec, members["task_type"], routes)
+    tasks: list[JSON] = [{"ref": f"{ref}-{index}", "payload": item} | options for index, item in enumerate(items)]
+    then = {"ref": f"{ref}-then"} | _inherited_options(spec, members["then"], routes) if members.get("then") else None
+    # The groups to try, where None means no group. The next one is tried if the tasks do not fit.
+    groups: list[str | None] = [None, _SHARED_GROUP, ref] if len(tasks) < _STEPS else [ref, _SHARED_GROUP]
+    if members.get("group") or then and len(tasks) > _PARENTS:
+        groups = [members.get("group") or ref]
+    for group in groups:
+        try:
+            return {"added": _add_to_group(tasks, then, group, add)}
+        except Problem as problem:
+            if CYCLE_RULE in f"{problem}":
+                raise _wrong(f"the added tasks {CYCLE_RULE}") from None
+            if GROUP_RULE not in f"{problem}":
+                raise
+    raise _wrong(GROUP_RULE, "added_tasks_refused")
+
+
+def _inherited_options(spec: Spec, task_type: str, routes: Routes) -> JSON:
+    """An added step has the options of the `for_each` step. Of its type's defaults, only `at_most_once` applies."""
+    is_at_most_once = routes.defaults("types", task_type).get("delivery") == "at_most_once"
+    return {
+        "task_type": task_type,
+        "queue": spec.queue,
+        "priority": spec.priority,
+        "max_retries": spec.max_retries,
+        "retry": spec.retry.document,
+        "timeout": spec.timeout / 1000,
+        "delivery": "at_most_once" if is_at_most_once else spec.delivery,
+        "result_ttl": spec.result_ttl / 1000,
+        "fairness_key": spec.fairness_key,
+    }
+
+
+def _add_to_group(items: list[JSON], then: JSON | None, group: str | None, add: Add) -> list[str]:
+    tasks: list[JSON] = [task | {"group": group} for task in items]
+    if then and group in (None, _SHARED_GROUP):
+        # The shared group also has the steps of other `for_each` steps, for which `then` must not wait.
+        tasks.append(then | {"group": group, "depends_on": [task["ref"] for task in items], "on_dependency_failure": "fail" if items else None})
+    elif then:
+        tasks.append(then | {"after_group": group, "on_dependency_failure": "fail"})
     ids: JSON = {}
     for first in range(0, len(tasks), _STEPS):
         ids |= add(tasks[first : first + _STEPS])
-    return {"added": [ids[task["ref"]] for task in tasks]}
+    return [ids[task["ref"]] for task in tasks]

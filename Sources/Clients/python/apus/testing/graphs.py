@@ -17,6 +17,7 @@ _TASKS = 1000
 _DEPENDENCIES = 100
 GROUPS, GROUPED_STEPS = 32, 100_000
 GROUP_RULE = f"a workflow can have at most 1000 ungrouped steps, and at most {GROUPS} groups with {GROUPED_STEPS} steps in total"
+CYCLE_RULE = "would create a dependency cycle: a step must not depend on its workflow, or on a step that waits for its group"
 _MEMBERS = (
     "name",
     "tasks",
@@ -32,6 +33,8 @@ _MEMBERS = (
     "more",
 )
 OCCASIONS = ("on_success", "on_failure", "always")
+#: The fields that a compensation or callback can set.
+_FOLLOW_UP_FIELDS = ("task_type", "payload", "queue", "priority", "max_retries", "retry", "timeout", "delivery", "result_ttl")
 #: Fields that only workflow steps have, or that mean something else for them.
 _OWN = ("ref", "depends_on", "on_dependency_failure", "compensate", "gather", "policy", "group", "after_group", "wait_at_most")
 
@@ -212,12 +215,9 @@ class Graph:
         if spec.task_type == WAIT:
             self.reader.report(f"{place}/task_type", "cannot be apus.wait in a compensation or an on_success, on_failure or always task")
             return None
-        plain = Spec(
-            spec.task_type, spec.payload, spec.priority, spec.queue, spec.max_retries, spec.retry, spec.timeout, fingerprint=spec.fingerprint
-        )
-        if spec == plain:
+        if spec == Spec(**{name: getattr(spec, name) for name in (*_FOLLOW_UP_FIELDS, "fingerprint", "nested_types")}):
             return spec
-        self.reader.report(place, "can only set task_type, payload, queue, priority, max_retries, retry and timeout")
+        self.reader.report(place, f"can only set {', '.join(_FOLLOW_UP_FIELDS[:-1])} and {_FOLLOW_UP_FIELDS[-1]}")
         return None
 
     def _connect(self, body: JSON, last: Step | None) -> None:

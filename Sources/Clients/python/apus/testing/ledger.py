@@ -6,6 +6,7 @@ import collections
 import collections.abc
 import heapq
 import itertools
+import math
 import threading
 import typing
 
@@ -16,6 +17,8 @@ from .submissions import must_be_later
 #: Waiting for 30 s is worth one priority level.
 _AGING = 30_000
 _DEAD_LETTER_RETENTION = 30 * 86_400_000
+#: How long a result stays after the last task that had to fetch it has completed or was deleted.
+_KEPT_RESULT_PERIOD = 20_000
 _MAX_RETRY_DELAY = 86_400_000
 
 
@@ -54,6 +57,8 @@ class Ledger:
         self.children: collections.defaultdict[str, list[str]] = collections.defaultdict(list)
         #: Called with each ended task, after its dependents have been notified.
         self.on_ended: collections.abc.Callable[[Task], None] = lambda _: None
+        #: Cancels the workflow that an `apus.workflow` task waits for.
+        self.cancel_nested_workflow: collections.abc.Callable[[Task], None] = lambda _: None
         self._numbers = itertools.count(1)
         self._ready: list[tuple[int, int, int, str]] = []
         self._alarms: list[tuple[int, str]] = []
@@ -103,7 +108,6 @@ class Ledger:
 
     def submit(self, spec: Spec) -> tuple[Task, bool]:
         """Returns the task, and whether the request was a duplicate."""
-        self.check([spec])
         name = (spec.key or "", spec.ordering_key)
         if known := self.bound(name):
             fingerprint, id, _ = known
@@ -117,6 +121,8 @@ class Ledger:
                     id=id,
                 )
             return self.tasks[id], True
+        # A repeat is recognized first, because it succeeds even if the request is no longer valid.
+        self.check([spec])
         if spec.expiry == 0:
             raise Problem.at("/expires_at", must_be_later(self.now))
         if not (task := self.merge(spec)):
@@ -185,10 +191,23 @@ class Ledger:
             return None
         if task and task.owner:
             return task if self.find(task.owner) else None
-        if task and task.finished_at is not None:
-            age = _DEAD_LETTER_RETENTION if task.status == "failed" else task.spec.result_ttl
-            return task if task.finished_at + age > self.now else None
-        return task
+        return task if task and (self._retention_end(task) > self.now or self._is_needed(task)) else None
+
+    def _retention_end(self, task: Task) -> float:
+        # The `result_ttl` of a step starts when its workflow finishes.
+        root = self.tasks[task.workflow] if task.workflow else task
+        if task.finished_at is None or root.finished_at is None:
+            return math.inf
+        return max(task.finished_at, root.finished_at) + (_DEAD_LETTER_RETENTION if task.status == "failed" else task.spec.result_ttl)
+
+    def _is_needed(self, task: Task) -> bool:
+        """Whether the task is kept beyond its retention for a dependent task that must fetch its result."""
+        for child in (self.tasks[id] for id in self.children.get(task.id, ())):
+            if not child.is_purged and child.must_fetch_result(task.id):
+                needed_until = (child.finished_at or 0) if child.status == "completed" else self._retention_end(child)
+                if needed_until + _KEPT_RESULT_PERIOD > self.now:
+                    return True
+        return False
 
     # Waiting
 
@@ -249,7 +268,10 @@ class Ledger:
             task = self.tasks[heapq.heappop(self._alarms)[1]]
             if task.status not in ("scheduled", "pending", "blocked"):
                 continue
-            if task.expires is not None and task.expires <= self.now:
+            has_expired = task.expires is not None and task.expires <= self.now
+            if has_expired and task.awaits_nested_workflow:
+                self.cancel_nested_workflow(task)
+            elif has_expired:
                 self.end(task, "expired")
             elif task.status == "scheduled" and task.due is not None and task.due <= self.now:
                 task.status, task.due = "pending", None
@@ -282,7 +304,7 @@ class Ledger:
     def _record_parent(self, task: Task, parent: Task) -> None:
         if task.status != "blocked" or parent.id in task.parents:
             return
-        task.parents[parent.id] = parent.outcome
+        task.record_parent(parent)
         match self._verdict(task):
             case "runs":
                 if not task.is_behind and task.spec.task_type != WAIT and not task.awaits_group:
@@ -341,8 +363,14 @@ class Ledger:
 
     def cancel_together(self, tasks: list[Task]) -> None:
         """Marks all tasks before notifying any, so that none of them fails because of another."""
+        nested = [task for task in tasks if task.awaits_nested_workflow]
         for task in tasks:
-            self._mark(task, "cancelled")
+            if task.awaits_nested_workflow:
+                self._request_cancellation(task)
+            else:
+                self._mark(task, "cancelled")
+        for task in nested:
+            self.cancel_nested_workflow(task)
         self._notify_all()
 
     def _mark(self, task: Task, status: str, *, of_attempt: bool = False) -> None:
@@ -375,14 +403,18 @@ class Ledger:
         self.on_ended(task)
 
     def cancel(self, task: Task) -> bool:
-        """Returns False if the task is running, in which case its cancellation is only requested."""
-        if task.status != "processing":
-            self.end(task, "cancelled")
-            return True
+        """Returns False if the task or its nested workflow is running, in which case its cancellation is only requested."""
+        if task.status == "processing":
+            self._request_cancellation(task)
+            return False
+        is_immediate = not task.awaits_nested_workflow
+        self.cancel_together([task])
+        return is_immediate
+
+    def _request_cancellation(self, task: Task) -> None:
         if not task.is_cancel_requested:
             task.is_cancel_requested = True
             task.note("cancel_requested", self.now)
-        return False
 
     def change(self, task: Task, priority: int | None, due: int | None) -> None:
         """A `due` of None keeps the start time, and 0 starts the task immediately."""

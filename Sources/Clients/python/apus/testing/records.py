@@ -22,6 +22,8 @@ SIGNAL = "\0"
 GATE = "(more)"
 #: The largest result that is passed to dependents inline. They must request a larger one.
 _INLINE_RESULT_BYTES = 64 << 10
+#: The total size of the inline results that one task receives from its dependencies.
+_INLINE_RESULTS_BYTES = 256 << 10
 UNKNOWN_END: JSON = {"status": None, "result_bytes": 0, "error": None}
 _PLACE = re.compile(r"  at (.+:\d+ in [^,\n]+)(?:, (.+))?(?:\n|$)")
 
@@ -167,6 +169,14 @@ class Task:
         return self.status == "blocked" and any(each.is_open for each in self.awaited)
 
     @property
+    def awaits_nested_workflow(self) -> bool:
+        """Whether it has started a workflow that is running or has completed. A cancellation or expiry cannot end it then."""
+        if self.spec.task_type != NESTED or not (self.is_open and self.attempt and self.awaited):
+            return False
+        outcome = self.awaited[-1].outcome
+        return outcome is None or outcome["status"] == "completed"
+
+    @property
     def awaits_group(self) -> bool:
         return self.status == "blocked" and self.spec.after_group is not None and not self.has_met_group
 
@@ -207,6 +217,17 @@ class Task:
         if self.result and size <= _INLINE_RESULT_BYTES:
             outcome["result"] = Raw(self.result)
         return outcome | {"error": explained(self.error) if self.status == "failed" else None}
+
+    def record_parent(self, parent: Task) -> None:
+        outcome = parent.outcome
+        if outcome["result_bytes"] + sum(each["result_bytes"] for each in self.parents.values() if "result" in each) > _INLINE_RESULTS_BYTES:
+            outcome.pop("result", None)
+        self.parents[parent.id] = outcome
+
+    def must_fetch_result(self, id: str) -> bool:
+        """Whether the result of that dependency or awaited task was too large to be passed inline."""
+        outcomes = [self.parents.get(id), *(each.outcome for each in self.awaited if each.id == id)]
+        return any(outcome and outcome["result_bytes"] and "result" not in outcome for outcome in outcomes)
 
     def _parents(self) -> list[JSON]:
         return [self.parents.get(id, {"id": id} | UNKNOWN_END) for id in self.spec.depends_on]

@@ -6,7 +6,7 @@ import collections.abc
 import typing
 
 from .problems import JSON, Problem, hint, quoted
-from .records import Task
+from .records import NESTED, Task
 from .schedules import Schedules
 from .submissions import is_id
 from .waiting import WaitingLedger
@@ -74,12 +74,12 @@ class RouteBase:
             self.awaited = task
 
     def cancel(self, task: Task) -> bool:
-        """Returns False if the task is running, in which case its cancellation is only requested."""
+        """Returns False if the task or its workflow is running, in which case its cancellation is only requested."""
         if task.role == "root":
             self.workflows.cancel(self.workflows.all[task.id])
             return False
         is_over = self.ledger.cancel(task)
-        if not is_over:
+        if task.status == "processing" and task.spec.task_type != NESTED:
             self.stop(task)
         return is_over
 

@@ -112,7 +112,7 @@ class SearchRoutes(RouteBase):
         if over:
             raise Problem.at("?status", f"cannot include {over}, because only unfinished tasks can be cancelled")
         tasks = [task for task in self._filtered(query) if task.is_open and not task.is_cancel_requested]
-        running = sum(task.status == "processing" for task in tasks)
+        running = sum(task.status == "processing" or task.awaits_nested_workflow for task in tasks)
         if "dry_run" not in query:
             self.ledger.cancel_together([task for task in tasks[::-1] if task.status != "processing"])
             for task in tasks:

@@ -7,7 +7,7 @@ import typing
 from .explanations import REASONS, waiting
 from .fields import DAY, NAME, NAME_RULE, RETRIES, Reader, RetryPolicy, kind
 from .graphs import Graph, read_submission
-from .problems import JSON, NotInMemory, Problem, quoted
+from .problems import JSON, NotInMemory, Problem, quoted, written
 from .records import NODE, STATUSES
 from .route_base import Query, Response, RouteBase
 from .schedules import Schedule
@@ -177,9 +177,10 @@ class SettingRoutes(RouteBase):
 
     def POST_workflows(self, query: Query, body: typing.Any) -> Response:
         self.check(query)
-        workflow, is_repeated = self.workflows.submit(Graph(body, self.ledger.now, self.defaults))
-        if is_repeated:
-            return 200, workflow.document()
+        key = body.get("idempotency_key") if isinstance(body, dict) else None
+        if isinstance(key, str) and (earlier := self.workflows.accepted_earlier(key, written(body))):
+            return 200, earlier.document()
+        workflow, _ = self.workflows.submit(Graph(body, self.ledger.now, self.defaults))
         return 202, {
             "id": workflow.root.id,
             "status": "running",

@@ -98,16 +98,19 @@ class Submission:
             return
         for name, value in body.items():
             self._read(name, value, is_scheduled)
+        # A null field counts as omitted.
+        self.met = {field: name for field, name in self.met.items() if body[name] is not None}
         self._take(defaults("types", self.spec.task_type))
         self._take(defaults("queues", self.spec.queue))
         named = {name for name, value in body.items() if value is not None}
         self._check_together()
         if self.unique:
             self.unique.settle(self.spec, named, now)
+        # The fingerprint comes first, because the result of checking a nested workflow depends on the time.
+        self.spec.fingerprint = self._fingerprint(body)
         self._check_own_type(named, defaults, read_nested, is_scheduled)
         if self.window is not None and self.spec.key is None:
             self.reader.report("/idempotency_window", NO_KEY)
-        self.spec.fingerprint = self._fingerprint(body)
 
     def _fingerprint(self, body: JSON) -> str:
         """Equal for equivalent requests, regardless of member order and explicit defaults."""
@@ -240,7 +243,12 @@ class Submission:
                 reader.report(
                     "/delivery", ("cannot be at_most_once for a nested workflow, whose task runs once to start it and again to collect the results")
                 )
-            for error in read_nested(spec, self.now, defaults):
+            errors = read_nested(spec, self.now, defaults)
+            if spec.key and errors and all(error["detail"] == must_be_later(self.now) for error in errors):
+                # It may be a retry of an earlier request, as with the task's own `expires_at`.
+                spec.expiry = 0
+                return
+            for error in errors:
                 reader.report("/payload" + error["pointer"], error["detail"])
 
     def _read_idempotency_window(self, value: typing.Any, place: str) -> None:

@@ -7,7 +7,7 @@ import dataclasses
 from .fields import DAY, HORIZON
 from .ledger import Ledger
 from .problems import JSON, Problem, written
-from .records import PAYLOAD_BYTES, SIGNAL, WAIT, Awaited, Spec, Task, Unique
+from .records import NESTED, PAYLOAD_BYTES, SIGNAL, WAIT, Awaited, Spec, Task, Unique
 
 _AWAITED = 100
 _YEAR = HORIZON * 1000
@@ -128,7 +128,7 @@ class WaitingLedger(Ledger):
     def apply_outcome(self, task: Task, outcome: JSON, result: str | None) -> None:
         if "wait" not in outcome or not task.is_open:
             return super().apply_outcome(task, outcome, result)
-        if task.is_cancel_requested:
+        if task.is_cancel_requested and task.spec.task_type != NESTED:
             return self.end(task, "cancelled", of_attempt=True)
         wait = outcome["wait"]
         delay = int(wait["seconds"] * 1000 + 0.5) if "seconds" in wait else None
@@ -158,6 +158,8 @@ class WaitingLedger(Ledger):
             other = self.find(each.id)
             if not other or not other.is_open:
                 self._record_awaited(task, other.outcome if other else {"id": each.id, "status": "lost", "result_bytes": 0, "error": None})
+        if task.is_cancel_requested and task.awaits_nested_workflow:
+            self.cancel_nested_workflow(task)
 
     def _record_parent(self, task: Task, parent: Task) -> None:
         if task.is_suspended:
@@ -169,7 +171,9 @@ class WaitingLedger(Ledger):
         for each in task.awaited if task.is_suspended else ():
             if each.is_open and each.id == outcome["id"]:
                 each.outcome, each.is_open = outcome, False
-                if task.awaits_any or not task.is_suspended:
+                if task.is_cancel_requested and not task.awaits_nested_workflow:
+                    self.end(task, "cancelled")
+                elif task.awaits_any or not task.is_suspended:
                     self.wake(task)
 
     def wake(self, task: Task) -> None:

@@ -69,8 +69,8 @@ class WaitingRoutes(RouteBase):
         owner, content_type = self._leased_task(), self.headers.get("Content-Type") or "application/json"
         task = self.ledger.accept(Spec(WAIT, queue="files", result_ttl=seconds * 1000, metadata={"name": name} if name else {}), owner=owner)
         self.ledger.resolve(task, written({"name": name, "content_type": content_type, "base64": base64.b64encode(content).decode()}))
-        lifetime = {"expires_at": None, "task": owner} if owner else {"expires_at": rfc3339(self.ledger.now + task.spec.result_ttl)}
-        return 201, {"id": task.id, "bytes": len(content), "content_type": content_type} | lifetime
+        expires_at = None if owner else rfc3339(self.ledger.now + task.spec.result_ttl)
+        return 201, {"id": task.id, "bytes": len(content), "content_type": content_type, "expires_at": expires_at, "task": owner}
 
     def _leased_task(self) -> str | None:
         """The id of the task whose lease is in the header `Apus-Lease`."""

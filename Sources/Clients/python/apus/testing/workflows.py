@@ -6,9 +6,9 @@ import collections
 import dataclasses
 
 from .fields import rfc3339
-from .graphs import GROUP_RULE, GROUPED_STEPS, GROUPS, Graph, Step
+from .graphs import CYCLE_RULE, GROUP_RULE, GROUPED_STEPS, GROUPS, Graph, Step
 from .problems import JSON, Problem, unknown_types
-from .records import GATE, NESTED, NODE, UNKNOWN_END, Spec, Task, explained
+from .records import GATE, NODE, UNKNOWN_END, Spec, Task, explained
 from .waiting import WaitingLedger
 
 _LEAVES = 100
@@ -138,23 +138,25 @@ class Workflows:
         #: The workflow that an `apus.workflow` task has started and not yet completed, by its id and payload.
         self.nested: dict[tuple[str, str], Workflow] = {}
         ledger.on_ended = self._follow_end
+        ledger.cancel_nested_workflow = self._cancel_nested
+
+    def accepted_earlier(self, key: str | None, fingerprint: str) -> Workflow | None:
+        """The workflow of an identical request. A repeat succeeds even if the request is no longer valid."""
+        known = self.ledger.bound((key or "", None))
+        return self.all.get(known[1]) if known and known[0] == fingerprint else None
 
     def submit(self, graph: Graph) -> tuple[Workflow, bool]:
         """Returns the workflow, and whether the request was a duplicate."""
+        if earlier := self.accepted_earlier(graph.key, graph.fingerprint):
+            return earlier, True
         self._check(graph.steps, graph.callbacks)
-        known = self.ledger.bound((graph.key or "", None))
-        if known:
-            fingerprint, id, _ = known
-            if fingerprint != graph.fingerprint or id not in self.all:
-                raise Problem(
-                    "key-conflict",
-                    (
-                        f"this idempotency key was already used for a different request (task {id}); use a new key for a new task; nothing was "
-                        "accepted"
-                    ),
-                    id=id,
-                )
-            return self.all[id], True
+        if known := self.ledger.bound((graph.key or "", None)):
+            id = known[1]
+            raise Problem(
+                "key-conflict",
+                f"this idempotency key was already used for a different request (task {id}); use a new key for a new task; nothing was accepted",
+                id=id,
+            )
         id = self.ledger.new_id()
         metadata = {} if graph.name is None else {"name": graph.name}
         ttl = max((step.spec.result_ttl for step in graph.steps), default=Spec().result_ttl)
@@ -169,6 +171,8 @@ class Workflows:
         self._check(graph.steps, {})
         if graph.steps:
             self._check_capacity(workflow, graph.steps)
+            if self._creates_cycle(workflow, graph.steps):
+                raise Problem.at("/tasks", f"{CYCLE_RULE}; nothing was added")
             count = len(workflow.tasks)
             self._add(workflow, graph.steps)
             if graph.added_by:
@@ -185,6 +189,30 @@ class Workflows:
         groups = [spec.group for spec in (*(task.spec for task in workflow.tasks), *(step.spec for step in steps))]
         if groups.count(None) > _TASKS or len(groups) - groups.count(None) > GROUPED_STEPS or len(set(groups) - {None}) > GROUPS:
             raise Problem.at("/tasks", f"{GROUP_RULE}; nothing was added")
+
+    def _creates_cycle(self, workflow: Workflow, steps: list[Step]) -> bool:
+        """No existing step depends on a new one directly, so every new cycle passes through the workflow or a group that grows."""
+        if any(workflow.root.id in step.spec.depends_on for step in steps):
+            return True
+        # A node of the graph is the index of a new step, the id of an existing step, or a group's name in a tuple.
+        awaited: dict[object, list[object]] = collections.defaultdict(list)
+        members: list[tuple[object, Spec]] = [(step.id, step.spec) for step in workflow.steps]
+        for place, step in enumerate(steps):
+            members.append((place, step.spec))
+            awaited[place] += step.parents
+        for node, spec in members:
+            awaited[node] += [*spec.depends_on, *([(spec.after_group,)] if spec.after_group else [])]
+            awaited[(spec.group,)].append(node)
+        for group in {step.group for step in steps if step.group}:
+            reached: set[object] = set()
+            unvisited: list[object] = [place for place, step in enumerate(steps) if step.group == group]
+            while unvisited:
+                if (node := unvisited.pop()) not in reached:
+                    reached.add(node)
+                    unvisited += awaited[node]
+            if (group,) in reached:
+                return True
+        return False
 
     def _check(self, steps: list[Step], callbacks: dict[str, Spec]) -> None:
         specs = [step.spec for step in steps] + [step.compensation for step in steps if step.compensation] + list(callbacks.values())
@@ -223,12 +251,14 @@ class Workflows:
         workflow.root.is_cancel_requested = True
         self.advance(workflow)
 
+    def _cancel_nested(self, task: Task) -> None:
+        inner = self.all[task.awaited[-1].id]
+        if inner.root.is_open:
+            self.cancel(inner)
+
     # Advancing
 
     def _follow_end(self, task: Task) -> None:
-        inner = self.all.get(task.awaited[-1].id) if task.spec.task_type == NESTED and task.awaited else None
-        if inner and inner.root.is_open:
-            self.cancel(inner)
         workflow = self.all.get(task.workflow or "")
         if not workflow or task.role == "root" or not workflow.root.is_open:
             return
@@ -251,7 +281,7 @@ class Workflows:
         if failed and workflow.on_task_failure == "stop" and not workflow.failed_by and not root.is_cancel_requested:
             workflow.failed_by = failed[0]
         if workflow.failed_by or root.is_cancel_requested:
-            waiting = [step for step in steps if step.is_open and step.status != "processing"]
+            waiting = [step for step in steps if step.is_open and step.status != "processing" and not step.is_cancel_requested]
             if waiting:
                 return self.ledger.cancel_together(waiting)
         elif self._join(workflow):
@@ -327,7 +357,9 @@ class Workflows:
 
     def _enqueue(self, workflow: Workflow, spec: Spec, role: str, ref: str, after: list[str], undoes: str | None = None) -> None:
         is_paged = role == "callback" and (bool(workflow.groups) or len(after) == _LEAVES)
-        spec = dataclasses.replace(spec, depends_on=after, on_dependency_failure="run", is_paged=is_paged)
+        # The task holds copies of the steps' results, so it is not kept longer than the workflow.
+        ttl = min(spec.result_ttl, workflow.root.spec.result_ttl)
+        spec = dataclasses.replace(spec, depends_on=after, on_dependency_failure="run", is_paged=is_paged, result_ttl=ttl)
         task = self.ledger.accept(spec, workflow=workflow.root.id, role=role, ref=ref, undoes=undoes)
         workflow.tasks.append(task)
         self.ledger.settle(task)
