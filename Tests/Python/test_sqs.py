@@ -3,11 +3,12 @@
 import concurrent.futures
 import contextlib
 import hashlib
+import json
 import threading
 
 import pytest
 from clusters import Nodes
-from harness import free_port
+from harness import free_port, until
 
 with contextlib.suppress(ModuleNotFoundError):
     import boto3
@@ -33,7 +34,7 @@ def connect(endpoint, monkeypatch):
     monkeypatch.setenv("AWS_EC2_METADATA_DISABLED", "true")
     nodes, url = endpoint
 
-    def connect(name, scopes, secret=None, **fields):
+    def connect(name, scopes, secret=None, retry_mode=None, **fields):
         key = nodes.call("POST", f"/api/tokens/{name}", {"scopes": scopes, "aws": True, **fields})
         return boto3.client(
             "sqs",
@@ -41,7 +42,7 @@ def connect(endpoint, monkeypatch):
             region_name="eu-west-1",
             aws_access_key_id=key["access_key_id"],
             aws_secret_access_key=secret or key["token"],
-            config=botocore.config.Config(retries={"max_attempts": 0}, proxies={}),
+            config=botocore.config.Config(retries={"mode": retry_mode} if retry_mode else {"max_attempts": 0}, proxies={}),
         )
 
     return connect
@@ -94,3 +95,69 @@ def test_revoking_a_key_ends_its_long_poll(endpoint, connect):
         connect("unrelated", ["work"])
         nodes.call("DELETE", "/api/tokens/consumer")
         assert poll.result(timeout=15) == "InvalidClientTokenId"
+
+
+def test_prefix_pattern_does_not_match_the_hash_in_a_queue_name(connect):
+    admin, shop = connect("namer", ["admin"]), connect("prefixed", ["submit", "work"], queues=["shop-*"])
+    denied, allowed = (admin.create_queue(QueueName=name)["QueueUrl"] for name in ("Shop", "Shop-Orders"))
+    assert error_code(shop.send_message, QueueUrl=denied, MessageBody="m") == "AccessDenied"
+    assert error_code(shop.receive_message, QueueUrl=denied) == "AccessDenied"
+    assert {denied, allowed} & set(shop.list_queues()["QueueUrls"]) == {allowed}
+
+
+def test_prefix_pattern_of_an_http_token_does_not_match_the_hash_in_a_queue_name(endpoint, connect):
+    nodes, _ = endpoint
+    admin = connect("http-namer", ["admin"])
+    token = nodes.call("POST", "/api/tokens/http-prefixed", {"scopes": ["submit"], "queues": ["shop-*"]})["token"]
+    headers = {"Content-Type": "application/json", "Authorization": f"Bearer {token}"}
+
+    def submission_status(name):
+        id = admin.send_message(QueueUrl=admin.create_queue(QueueName=name)["QueueUrl"], MessageBody="m")["MessageId"]
+        return nodes.send("POST", "/api/tasks", {"task_type": "noop", "queue": nodes.task(id)["queue"]}, headers=headers)[0]
+
+    assert (submission_status("Shop"), submission_status("Shop-Orders")) == (403, 202)
+
+
+@pytest.mark.parametrize("mode", ["legacy", "standard"])
+def test_boto3_retries_throttled_requests(connect, mode):
+    """Which of these modes is the default depends on the version of boto3."""
+    url = connect(f"throttler-{mode}", ["admin"]).create_queue(QueueName="throttled")["QueueUrl"]
+    sqs = connect(f"slow-{mode}", ["submit"], retry_mode=mode, rate=2)
+
+    def is_retried():
+        try:
+            response = sqs.send_message(QueueUrl=url, MessageBody="m")
+        except botocore.exceptions.ClientError as error:
+            # The backoff is random, so all retries can be throttled too.
+            response = error.response
+            assert response["ResponseMetadata"]["RetryAttempts"], response
+        return response["ResponseMetadata"]["RetryAttempts"]
+
+    until(is_retried, "a send is throttled and retried")
+
+
+def test_message_move_returns_dead_letters_to_their_queue(connect):
+    sqs = connect("mover", ["admin"])
+    dead = sqs.create_queue(QueueName="mail-dead")["QueueUrl"]
+    arn = sqs.get_queue_attributes(QueueUrl=dead, AttributeNames=["QueueArn"])["Attributes"]["QueueArn"]
+    policy = json.dumps({"deadLetterTargetArn": arn, "maxReceiveCount": 1})
+    url = sqs.create_queue(QueueName="mail", Attributes={"RedrivePolicy": policy})["QueueUrl"]
+    ids = {sqs.send_message(QueueUrl=url, MessageBody=body)["MessageId"] for body in "abc"}
+
+    def count(queue):
+        attributes = sqs.get_queue_attributes(QueueUrl=queue, AttributeNames=["All"])["Attributes"]
+        return int(attributes["ApproximateNumberOfMessages"])
+
+    def are_dead():
+        sqs.receive_message(QueueUrl=url, MaxNumberOfMessages=10, VisibilityTimeout=0)
+        return count(dead) == 3
+
+    until(are_dead, "all messages are dead letters")
+    handle = sqs.start_message_move_task(SourceArn=arn)["TaskHandle"]
+    [move] = until(lambda: [each for each in sqs.list_message_move_tasks(SourceArn=arn)["Results"] if each["Status"] != "RUNNING"], "the move ends")
+    assert (move["Status"], move["ApproximateNumberOfMessagesMoved"], move["ApproximateNumberOfMessagesToMove"]) == ("COMPLETED", 3, 3)
+    messages = sqs.receive_message(QueueUrl=url, MaxNumberOfMessages=10, AttributeNames=["All"])["Messages"]
+    assert sorted((each["Body"], each["Attributes"]["ApproximateReceiveCount"]) for each in messages) == [("a", "1"), ("b", "1"), ("c", "1")]
+    assert not ids & {each["MessageId"] for each in messages} and count(dead) == 0
+    assert error_code(sqs.cancel_message_move_task, TaskHandle=handle) == "ResourceNotFoundException"
+    assert error_code(connect("not-admin", ["submit", "work"]).start_message_move_task, SourceArn=arn) == "AccessDenied"
