@@ -66,6 +66,33 @@ import Testing
         #expect(try hasResult("\(signal.id)", in: cluster))
     }
 
+    @Test(arguments: [false, true]) func nestedWorkflowIsKeptUntilItsResultsAreCollected(failsOver: Bool) throws {
+        let cluster = try APICluster(nodes: 3)
+        let payload = #"{"tasks": [{"ref": "a", "task_type": "work", "result_ttl": 1}]}"#
+        let id = try cluster.post(
+            "/api/tasks", #"{"task_type": "apus.workflow", "queue": "q", "payload": \#(payload)}"#)
+        try cluster.wait(for: id, toBe: "blocked")
+        try cluster.post("/api/queues/q/pause")
+        #expect(try cluster.runReadyTasks() == ["a"])
+        if failsOver { try cluster.killOwner(of: id) }
+        cluster.world.run(for: .seconds(60))
+        try cluster.post("/api/queues/q/resume")
+        try cluster.wait(for: id, toBe: "completed")
+        #expect(try cluster.get(id)["result.results.a"] == "1")
+    }
+
+    @Test func dependencyOfANestedStepIsKeptUntilTheWorkflowIsSubmitted() throws {
+        let cluster = try APICluster(nodes: 3)
+        let parent = try submitParent(in: cluster)
+        let payload = #"{"tasks": [{"ref": "a", "task_type": "work", "depends_on": ["\#(parent)"]}]}"#
+        try cluster.post("/api/tasks", #"{"task_type": "apus.workflow", "delay": 60, "payload": \#(payload)}"#, at: 1)
+        try cluster.post("/api/tasks/\(parent)/complete", #"{"result": 1}"#)
+        cluster.world.run(for: .seconds(61))
+        #expect(try cluster.runReadyTasks() == ["a"])
+        cluster.world.run(for: Limits.keptResultPeriod + .seconds(3))
+        #expect(try cluster.get(parent).status == 410)
+    }
+
     // MARK: Files
 
     private func upload(for lease: WorkerLease, in cluster: APICluster) throws -> APICluster.Response {

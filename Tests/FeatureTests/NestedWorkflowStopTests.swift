@@ -52,6 +52,15 @@ import Testing
         #expect(try cluster.get(first)["status"] == status)
     }
 
+    @Test func dryRunOfABulkCancellationCountsTheTaskAsStopping() throws {
+        try cluster.post("/api/tasks", #"{\#(Self.nested), "queue": "q"}"#)
+        _ = try leaseOnlyTask()
+        let counts = try ["&dry_run=true", ""].map {
+            try cluster.request("DELETE", "/api/tasks?queue=q" + $0)["stopping"]
+        }
+        #expect(counts == ["1", "1"])
+    }
+
     @Test func workflowThatCompletesDespiteTheCancellationIsCompensated() throws {
         let inner =
             #""task_type": "apus.workflow", "payload": {"chain": [{"task_type": "work"}]}, "compensate": {"task_type": "work"}"#

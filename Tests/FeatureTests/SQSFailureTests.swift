@@ -23,11 +23,13 @@ import Testing
         let id = try cluster.send("m", to: "q")
         let response = try cluster.killOwnerBeforeCommit(of: id) { node in
             cluster.startSQSCall(
-                "ReceiveMessage", #""QueueUrl": "q", "VisibilityTimeout": \#(visibility), "WaitTimeSeconds": 1"#,
+                "ReceiveMessage",
+                #""QueueUrl": "q", "VisibilityTimeout": \#(visibility), "WaitTimeSeconds": 1, "AttributeNames": ["All"]"#,
                 at: node)
         }
-        #expect(response.messages.isEmpty)
-        #expect(try cluster.receive(from: "q", wait: 10).map(\.receiveCount) == [1])
+        // The failover may be complete in time for the same request.
+        let messages = response.messages.isEmpty ? try cluster.receive(from: "q", wait: 10) : response.messages
+        #expect(messages.map(\.receiveCount) == [1])
         #expect(try cluster.receive(from: "dead").isEmpty)
     }
 

@@ -64,6 +64,67 @@ import Testing
         #expect(try cluster.runReadyTasks().count == 5)
     }
 
+    /// `OUTSIDE` is a task that depends on `awaited`.
+    @Test(arguments: [
+        ("WORKFLOW", #""task_type": "work", "depends_on": ["OUTSIDE"]"#),
+        ("ALL", #""task_type": "work", "group": "g", "depends_on": ["OUTSIDE"]"#),
+        ("WORKFLOW", #""task_type": "work", "depends_on": ["OTHER"]"#),
+        (
+            "ALL",
+            #""task_type": "apus.workflow", "payload": {"tasks": [{"ref": "a", "task_type": "work", "depends_on": ["WORKFLOW"]}]}"#
+        ),
+    ])
+    func cycleThroughOtherTasksIsRefused(awaited: String, fields: String) throws {
+        let workflow = try cluster.submitWorkflow(["all": #""after_group": "g""#], #""more": true"#)
+        let parent = awaited == "ALL" ? try cluster.stepID("all", of: workflow) : workflow
+        let outside = try cluster.submit(#""depends_on": ["\#(parent)"]"#)
+        let other = try cluster.submitWorkflow(["a": #""depends_on": ["\#(outside)"]"#])
+        func add(_ fields: String) throws -> APICluster.Response {
+            let step = fields.replacing("WORKFLOW", with: workflow).replacing("OUTSIDE", with: outside)
+                .replacing("OTHER", with: other)
+            return try cluster.request(
+                "POST", "/api/workflows/\(workflow)/tasks", #"{"tasks": [{"ref": "x", \#(step)}]}"#)
+        }
+        let response = try add(fields)
+        #expect(response.status == 422 && response.text.contains("cycle"), "\(response.text)")
+        if awaited == "ALL" { #expect(try add(#""task_type": "work", "depends_on": ["OUTSIDE"]"#).status == 202) }
+    }
+
+    @Test func repeatedPartIsAcceptedAfterItBecameInvalid() throws {
+        let workflow = try cluster.submitWorkflow(["a": ""], #""more": true"#)
+        let soon = try #require(TaskID(workflow)).createdAt + .seconds(2)
+        let body = #"{"tasks": [{"ref": "b", "task_type": "run_number", "expires_at": "\#(soon.rfc3339)"}]}"#
+        let path = "/api/workflows/\(workflow)/tasks"
+        let first = try cluster.request("POST", path, body)
+        cluster.world.run(for: .seconds(5))
+        #expect(try first.status == 202 && cluster.request("POST", path, body).text == first.text)
+        let other = try cluster.request("POST", path, body.replacing(#""b""#, with: #""c""#))
+        #expect(other["errors.0.pointer"] == "/tasks/0/expires_at")
+    }
+
+    @Test func lateStepOfANestedWorkflowIsNamed() throws {
+        let step = #"{"task_type": "work", "expires_at": "2000-01-01T00:00:00Z"}"#
+        let body = #"{"task_type": "apus.workflow", "idempotency_key": "k", "payload": {"chain": [\#(step)]}}"#
+        #expect(try cluster.request("POST", "/api/tasks", body)["errors.0.pointer"] == "/payload/chain/0/expires_at")
+    }
+
+    @Test func nullIsAllowedWhereAValueIsNot() throws {
+        try cluster.submit(#""name": null, "data": null, "payload": 1"#)
+        try cluster.post("/api/tasks", #"{"name": null, "type": "work", "payload": 1, "data": null}"#)
+        let task = #"{"task_type": "work", "payload": 1, "run_at": null, "unique": null, "idempotency_key": null}"#
+        #expect(try cluster.request("PUT", "/api/subscriptions/s", #"{"topic": "t", "task": \#(task)}"#).status < 300)
+        try cluster.post("/api/topics/t", "{}")
+        #expect(try cluster.runReadyTasks() == ["1", "1", "1"])
+    }
+
+    @Test(arguments: [TaskSpec.messageMoveType, TaskSpec.backupType, TaskSpec.deliveryType])
+    func handlerCannotAddAStepOfAReservedType(type: String) throws {
+        let workflow = try #require(TaskID(try cluster.submitWorkflow(["a": ""])))
+        let draft = WorkflowDraft(steps: [WorkflowDraft.Step(ref: "b", spec: TaskSpec(type: type), parents: [])])
+        let outcome = try cluster.callService { try? await $0.workflows.extendWorkflow(workflow, with: draft) }
+        #expect(outcome == .unknownTaskTypes([type], nearest: nil))
+    }
+
     @Test(arguments: [
         ("/api/tasks", #"{"task_type": "work", "idempotency_key": "k", "depends_on": ["PARENT"]}"#),
         (
@@ -84,7 +145,7 @@ import Testing
         let parent = try cluster.post("/api/tasks", #"{"task_type": "run_number", "result_ttl": 1}"#)
         let soon = try #require(TaskID(parent)).createdAt + .seconds(2)
         let body = template.replacing("PARENT", with: parent).replacing("SOON", with: soon.rfc3339)
-        let idPath = path.hasSuffix("batch") ? "tasks.0.id" : "id"
+        let idPath = path.hasSuffix("batch") ? "results.0.id" : "id"
         let first = try #require(try cluster.request("POST", path, body)[idPath])
         cluster.world.run(for: .seconds(5))
         let repeated = try cluster.request("POST", path, body)

@@ -112,9 +112,12 @@ import Testing
         let response = try cluster.killOwnerBeforeCommit(of: id) { node in
             cluster.startCall(at: node) { await $0.workers.leaseTasks(request) }
         }
-        #expect(response == .tasks([], stopped: []))
+        // The failover may be complete in time for the same request.
+        guard case .tasks(let tasks, _) = response else { return #expect(Bool(false), "\(response)") }
+        for task in tasks { try cluster.reportOutcome(task.lease, .completed([0x31])) }
         cluster.world.run(for: .seconds(40))
-        #expect(try cluster.runReadyTasks().count == 1)
+        #expect(try cluster.runReadyTasks().count + tasks.count == 1)
+        #expect(try cluster.get(id)["attempt"] == "1")
     }
 
     @Test(arguments: [(0, 1_000), (1_000, 0)]) func leaseFromTheFutureIsNotReportedLost(

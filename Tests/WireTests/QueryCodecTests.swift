@@ -21,7 +21,7 @@ import Testing
             .historyInventory: 73, .historyAggregate: 74, .searchArchive: 75, .hidden: 76, .historyChunk: 69,
             .acquireLeases: 54, .finish: 55, .note: 59, .expect: 56, .ready: 57, .types: 58, .suspects: 64,
             .relay: 65, .tokenless: 70, .keys: 71, .underReplicatedResults: 72,
-            .errors: 79, .retried: 80, .stalledKeys: 87,
+            .errors: 79, .retried: 80, .stalledKeys: 87, .keepResults: 88, .createTaskFile: 89, .countMessages: 90,
         ]
         for tag in MessageTag.allCases { #expect(expected[tag] == tag.rawValue, "\(tag)") }
         #expect(Set(MessageTag.allCases.map(\.rawValue)).count == MessageTag.allCases.count)

@@ -23,6 +23,14 @@ struct DetachedResultTests {
         return (harness, ResultID(task: task, token: start.token))
     }
 
+    /// After a takeover, dependent tasks have one period in which to ask for an expired result again.
+    private static func expireInheritedResults(in harness: OwnerHarness) {
+        let time = Timestamp(milliseconds: Int64.max / 2)
+        harness.owner.evictExpiredOutcomes(wallClock: time)
+        #expect(harness.owner.inspector.detachedResults.count == 1)
+        harness.owner.evictExpiredOutcomes(wallClock: time + Limits.keptResultPeriod)
+    }
+
     @Test func ledgerStoresTheHoldersButNotTheResult() throws {
         let (harness, id) = try Self.makeHarnessWithCompletedTask()
         #expect(harness.status(id.task) == .completed)
@@ -77,7 +85,7 @@ struct DetachedResultTests {
         #expect(didChangeSinceLastCheck(), "becoming primary again counts as a change")
         harness.commitPendingEntries()
         #expect(!didChangeSinceLastCheck())
-        harness.owner.evictExpiredOutcomes(wallClock: Timestamp(milliseconds: Int64.max / 2))
+        Self.expireInheritedResults(in: harness)
         #expect(didChangeSinceLastCheck(), "the result is evicted")
     }
 
@@ -107,7 +115,7 @@ struct DetachedResultTests {
         harness.commitPendingEntries()
         #expect(harness.owner.resultRetentionDecision(for: id, heldBy: Self.firstHolder) == .obsolete)
 
-        harness.owner.evictExpiredOutcomes(wallClock: Timestamp(milliseconds: Int64.max / 2))
+        Self.expireInheritedResults(in: harness)
         #expect(harness.owner.task(id.task) == nil)
         #expect(harness.owner.resultRetentionDecision(for: id, heldBy: Self.thirdHolder) == .needed)
         harness.commitPendingEntries()

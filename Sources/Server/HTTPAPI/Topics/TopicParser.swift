@@ -78,8 +78,9 @@ enum TopicParser {
         try keys.beginObject()
         var isFirst = true
         while let key = try keys.readNextKey(isFirst: &isFirst) {
+            let isNull = try keys.peekValueKind() == .null
             try keys.skipValue()
-            if let field = TaskField(key), !field.isAllowed(in: .subscription) {
+            if !isNull, let field = TaskField(key), !field.isAllowed(in: .subscription) {
                 reader.reportError(at: "/task" + jsonPointerSegment(for: key), disallowedFieldMessage(for: field))
             }
         }

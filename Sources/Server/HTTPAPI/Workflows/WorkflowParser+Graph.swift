@@ -42,6 +42,7 @@ extension WorkflowParser {
         validateStepGroups()
         var stepIndices: [String: Int] = [:]
         tasks.removeAll { existingStepIDs[$0.ref] != nil }
+        for error in tasks.flatMap(\.errors) { reportError(atJSONPointer: error.pointer, detail: error.detail) }
         for (stepIndex, task) in tasks.enumerated() where !task.ref.isEmpty {
             if stepIndices[task.ref] != nil {
                 reportError(

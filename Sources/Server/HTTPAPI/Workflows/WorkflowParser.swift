@@ -25,6 +25,9 @@ struct WorkflowParser {
         var groupTimeoutMilliseconds: UInt64?
         /// The JSON pointer of the step in the request body.
         var pointer: String
+        /// The validation errors of a step that is being added. They count only if the workflow lacks the step, because a
+        /// repeated request may have become invalid, for example after its `expires_at`.
+        var errors: [ProblemDocument.Item] = []
     }
 
     /// The fields that only workflow steps have, or that have a different meaning in a step.
@@ -277,6 +280,7 @@ struct WorkflowParser {
         atJSONPointer pointer: String, defaultRef: String?, from parser: inout JSONPullParser
     ) throws(JSONError) -> UnresolvedStep {
         var step = UnresolvedStep(ref: "", pointer: pointer)
+        let earlierErrorCount = errors.count
         let taskJSON = try extractWorkflowFields(atJSONPointer: pointer, from: &parser, into: &step)
         if step.ref.isEmpty {
             if let defaultRef {
@@ -286,6 +290,10 @@ struct WorkflowParser {
             }
         }
         step.spec = try parseTaskSpec(from: taskJSON, atJSONPointer: pointer)
+        if isExtension {
+            step.errors = Array(errors[earlierErrorCount...])
+            errors.removeLast(step.errors.count)
+        }
         return step
     }
 

@@ -138,7 +138,7 @@ final class BulkCancellation {
                 return nil
             }
             if isDryRun {
-                result.countCancelDecision(record.lease == nil ? .cancelled : .requested)
+                result.countCancelDecision(record.cancelDecision)
             } else {
                 found.append(record.id)
             }

@@ -109,7 +109,8 @@ struct NodeSubmissionService: SubmissionService {
         }
         var specs = specs
         let required = specs.map(\.requiredTypes)
-        let wanted = Set(required.joined())
+        // Only the SQS endpoint can pass a message move to this method, because the submission parser refuses its type.
+        let wanted = Set(required.joined()).subtracting([TaskSpec.messageMoveType])
         let known = await typeService.submittableTypes(including: wanted)
         let unknown = wanted.subtracting(known).map { ($0, nearestName(to: $0, among: known)) }
         let nearest = Dictionary(uniqueKeysWithValues: unknown)

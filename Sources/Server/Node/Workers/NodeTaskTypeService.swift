@@ -33,7 +33,7 @@ struct NodeTaskTypeService: TaskTypeService {
     /// A type that one node has accepted must be accepted by all nodes. The peers are queried because one of them may
     /// have learned of the type only a moment ago.
     func submittableTypes(including requiredTypes: Set<String>) async -> [String] {
-        let known = names + (TaskSpec.submittableTypes + [TaskSpec.messageMoveType]).filter(requiredTypes.contains)
+        let known = names + TaskSpec.submittableTypes.filter(requiredTypes.contains)
         guard !requiredTypes.isSubset(of: known), node.typeSearch.tryAdmitLookup(at: node.now) else { return known }
         let others = await node.rpc.callPeers(.status, (), within: Limits.statusTimeout).responses.values
         let discovered = others.reduce(into: Set<String>()) { discovered, status in

@@ -90,6 +90,8 @@ struct ChildTaskSubmitter: Sendable {
         if node.settings?.declaredDefault("delivery", ofTaskType: task.taskType) == "at_most_once" {
             taskSpec.delivery = .atMostOnce
         }
+        // The task of a nested workflow always needs two attempts.
+        if task.taskType == TaskSpec.nestedType { taskSpec.delivery = .atLeastOnce }
         taskSpec.fairnessKey = spec.fairnessKey
         taskSpec.addedBy = parentAttempt.id
         taskSpec.group = task.group

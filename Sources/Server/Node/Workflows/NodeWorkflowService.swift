@@ -38,6 +38,8 @@ struct NodeWorkflowService: WorkflowService {
         if let (step, rejection) = await dependencyResolver.resolveDependencies(of: &additionalSteps) {
             return .rejected(rejection, step: step)
         }
+        var cycleFinder = DependencyCycleFinder(adding: additionalSteps, to: id, at: node)
+        if await cycleFinder.findsCycle() { return .cycle }
         let owner: NodeName
         switch await finder.findTask(id, wait: .zero) {
         case .found(let snapshot): owner = snapshot.owner ?? node.name

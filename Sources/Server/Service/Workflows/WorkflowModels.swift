@@ -183,5 +183,5 @@ extension WorkflowService {
 
 extension WorkflowDraft {
     public static let cycleMessage =
-        "would create a dependency cycle: a step must not depend on its workflow, or on a step that waits for its group"
+        "would create a dependency cycle: a step must not depend, even indirectly, on its workflow or on a step that waits for its group"
 }

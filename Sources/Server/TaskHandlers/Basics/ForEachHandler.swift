@@ -18,7 +18,7 @@ import ApusTaskLedger
 /// step. Smaller sets are grouped only if they do not fit among the workflow's ungrouped steps, because a nested workflow's
 /// result omits grouped steps.
 struct ForEachHandler: TaskHandler {
-    let taskType = "for_each"
+    let taskType = TaskSpec.forEachType
 
     func run(_ attempt: TaskAttempt) async throws -> [UInt8] {
         guard let workflow = attempt.workflow else {
@@ -76,18 +76,20 @@ struct ForEachHandler: TaskHandler {
         attempt: TaskAttempt
     ) async throws -> [TaskID] {
         var (tasks, then) = (tasks, then)
-        if group == nil || group == Self.sharedGroup, var last = then.take() {
+        for place in tasks.indices { tasks[place].group = group }
+        // The shared group also has the tasks of other steps, so `then` lists its dependencies, as positions in one batch.
+        if group == nil || group == Self.sharedGroup, var last = then {
             last.dependsOn = Array(tasks.indices)
-            tasks.append(last)
+            do throws(HandlerError) { return try await workflow.addChildTasks(tasks + [last]) } catch {
+                guard error.type == "added_tasks_refused", group != nil else { throw error }
+            }
+            last.group = group
+            return try await workflow.addChildTasks(tasks + [last])
         }
         guard let group else { return tasks.isEmpty ? [] : try await workflow.addChildTasks(tasks) }
-        for place in tasks.indices { tasks[place].group = group }
         var ids: [TaskID] = []
-        // `dependsOn` holds positions within one batch.
-        let batches =
-            tasks.last?.dependsOn.isEmpty == false
-            ? [tasks[...]]
-            : tasks.splitIntoBatches(within: Self.batchBound, byteSize: { $0.payload.count + Self.taskOverheadBytes })
+        let batches = tasks.splitIntoBatches(
+            within: Self.batchBound, byteSize: { $0.payload.count + Self.taskOverheadBytes })
         for batch in batches {
             ids += try await addBatch(Array(batch), to: workflow)
             attempt.reportProgress(

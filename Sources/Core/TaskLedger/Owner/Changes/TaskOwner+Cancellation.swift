@@ -72,8 +72,7 @@ extension TaskOwner {
             stopNestedWorkflow(of: record, as: .cancelled, inLedgerAt: index, timestamp: timestamp)
             return .requested
         }
-        // The holder of a fixed lease cannot be contacted, so there is no report to wait for.
-        guard let lease = record.lease, lease.deadline == nil else {
+        guard record.cancelDecision == .requested, let lease = record.lease else {
             cancelOrExpire(record, as: .cancelled, inLedgerAt: index, timestamp: timestamp)
             return .cancelled
         }
@@ -82,5 +81,13 @@ extension TaskOwner {
         effects.append(
             .stop(AttemptID(ledger: ledgers[index].primary.id, id: id, token: lease.token), at: lease.holder))
         return .requested
+    }
+}
+
+extension TaskRecord {
+    /// What a cancellation does to this unfinished task. The holder of a fixed lease cannot be contacted, so there is no
+    /// report to wait for.
+    public var cancelDecision: CancelDecision {
+        spec.isWorkflow || awaitsNestedWorkflow || lease.map { $0.deadline == nil } == true ? .requested : .cancelled
     }
 }

@@ -24,8 +24,8 @@ public import ApusPrimitives
 /// for results that are too large to pass on.
 ///
 /// Retrying a failed parent does not change the outcome that its child has recorded. A new run of the child polls every
-/// parent that had not completed. Cycles are impossible, because a task can depend only on tasks that were accepted
-/// before it.
+/// parent that had not completed. A task can depend only on tasks that were accepted before it, so only a step that is
+/// added to a workflow could close a cycle, and such a step is refused.
 ///
 /// A nested workflow watches the task that started it in the same way, and is cancelled if that task ends first.
 extension TaskOwner {

@@ -6,6 +6,9 @@ public import ApusPrimitives
 /// total. Its handler fetches the others from the parents. Until the task has completed or was evicted, its owner
 /// therefore asks the parents' owners every `Limits.parentPollInterval` to keep those results for `keptResultPeriod`.
 ///
+/// An `apus.workflow` task likewise needs the tasks on which its steps will depend, until it has submitted its workflow,
+/// and then that workflow, from which it collects the results.
+///
 /// Both sides hold this state in memory. A new owner of the dependent task finds the need in its record. A new owner of
 /// the parent expires no result that a dependent might need until one period has passed.
 ///
@@ -13,8 +16,9 @@ public import ApusPrimitives
 /// lifetime of its copy in the registry.
 extension TaskOwner {
     mutating func trackResultsToFetch(of record: TaskRecord) {
-        guard !record.parents.isEmpty || record.hasRareFields else { return }
-        for parent in record.parentsWithResultsToFetch {
+        guard !record.parents.isEmpty || record.hasRareFields || record.spec.type == TaskSpec.nestedType else { return }
+        let ofSteps = record.hasWorkflowToSubmit ? record.spec.nestedDependencies : []
+        for parent in record.parentsWithResultsToFetch + ofSteps {
             resultsToFetch.addChildren(CollectionOfOne(record.id), of: parent)
         }
     }
@@ -28,7 +32,7 @@ extension TaskOwner {
         var needed: [TaskID] = []
         for _ in 0..<min(settings.tasksPerStep, Limits.parentsPerPoll) {
             guard let (parent, children) = resultsToFetch.takeNextDuePoll(at: now) else { break }
-            guard children.contains(where: { task($0)?.parentsWithResultsToFetch.contains(parent) == true }) else {
+            guard children.contains(where: { task($0)?.needsResult(of: parent) == true }) else {
                 resultsToFetch.removeParentReturningChildren(parent)
                 continue
             }
@@ -73,11 +77,23 @@ struct KeptResults: Sendable {
 }
 
 extension TaskRecord {
+    fileprivate var hasWorkflowToSubmit: Bool {
+        spec.type == TaskSpec.nestedType && status != .completed && awaited.isEmpty
+    }
+
+    /// Returns whether the task still needs a result that it has needed before.
+    fileprivate func needsResult(of parent: TaskID) -> Bool {
+        hasWorkflowToSubmit || parentsWithResultsToFetch.contains(parent)
+    }
+
     /// The parents and awaited tasks whose results this record lacks, while it may still run or be retried.
     fileprivate var parentsWithResultsToFetch: [TaskID] {
         guard status != .completed else { return [] }
         let outcomes = Array(zip(spec.dependencies.parents, parents)) + awaited.map { ($0.id, $0.outcome) }
+        let workflow =
+            spec.type == TaskSpec.nestedType ? awaited.suffix(1).filter { $0.outcome?.end == .completed } : []
         return outcomes.filter { $0.1.map { $0.result == nil && $0.resultBytes > 0 } ?? false }.map(\.0)
+            + workflow.map(\.id)
     }
 }
 

@@ -20,7 +20,8 @@ extension OwnedLedger {
         if retention.keptResults.contains(record.id) { return time + .seconds(1) }
         // A smaller result is omitted from a dependent task only in the rare case that its total is nearly full.
         guard let end = retention.keptResults.inheritedUntil, time < end,
-            record.result?.byteCount ?? 0 > Limits.parentResultsBytes / Limits.dependencies,
+            record.result?.byteCount ?? 0 > Limits.parentResultsBytes / Limits.dependencies
+                || record.spec.startingTask != nil,
             record.finishedAt.map({ $0 + Limits.keptResultPeriod <= end }) == true
         else { return nil }
         return end

@@ -205,7 +205,8 @@ extension TaskOwner {
     /// once the step's own `resultTTL`, counted from the end of the workflow, has expired.
     public func isKeptOnlyForWorkflow(_ step: TaskRecord, at wallClock: Timestamp) -> Bool {
         guard step.status == .completed, let part = step.spec.workflow, part.isStep,
-            let end = ledgers.findTask(part.workflow, extracting: { $0.finishedAt })?.value
+            case let (index, end?)? = ledgers.findTask(part.workflow, extracting: { $0.finishedAt }),
+            !ledgers[index].retention.keptResults.contains(part.workflow)
         else { return false }
         return end + .milliseconds(Int64(clamping: step.spec.resultTTL)) <= wallClock
     }

@@ -144,7 +144,8 @@ extension TaskOwner {
         let grouped = specs.compactMap(\.group)
         guard groups.reduce(grouped.count, { $0 + $1.members.count }) <= Limits.groupedSteps,
             Set(grouped + groups.map(\.name)).count <= Limits.workflowGroups,
-            members.count + specs.count - grouped.count <= Limits.workflowTasks
+            members.count + specs.count - grouped.count + reservedStepCount(adding: specs, to: members)
+                <= Limits.workflowTasks
         else { return .tooLarge }
         guard prefixLengthWithinCapacity(of: specs) == specs.count, !ledgers[index].primary.isCongested else {
             return .full
@@ -152,5 +153,14 @@ extension TaskOwner {
         let refs = Set(parts.map(\.ref))
         let isFree = { (ref: String) in !refs.contains(ref) && groups.allSatisfy { $0.stepID(forRef: ref) == nil } }
         return specs.allSatisfy { $0.workflow.map { isFree($0.ref) } ?? false } ? nil : .duplicateRef
+    }
+
+    /// Returns how many ungrouped steps a `for_each` step must leave for the other `for_each` steps of its workflow. Each
+    /// of them may need one for its `then` step. Its items can join a group, but a step that waits for a group cannot.
+    private func reservedStepCount(adding specs: [TaskSpec], to members: [TaskRecord]) -> Int {
+        let fanOuts = members.filter { $0.spec.type == TaskSpec.forEachType && !$0.status.isFinal }
+        guard specs.count(where: { $0.group == nil }) > 1, fanOuts.contains(where: { $0.id == specs[0].addedBy })
+        else { return 0 }
+        return fanOuts.count - 1
     }
 }

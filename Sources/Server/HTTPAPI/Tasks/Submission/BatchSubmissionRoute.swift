@@ -82,7 +82,7 @@ extension API {
                     weakest = weakerDurability(weakest, task.durability)
                     results.append(.accepted(task.id))
                 case .rejected(let rejection):
-                    results.append(.rejected(submissionProblem(for: rejection, taskType: specs[next].type).document))
+                    results.append(.rejected(submissionProblem(for: rejection, of: specs[next]).document))
                 }
                 next += 1
             }

@@ -108,12 +108,20 @@ struct SubmissionParser {
             try reader.parser.skipValue()
             return reader.reportUnknownField(key, at: jsonPointer, knownNames: TaskField.allCases.flatMap(\.names))
         }
-        if let earlier = seenFields.first(where: { $0.field == field }) {
-            try reader.parser.skipValue()
-            return reader.reportError(
-                at: jsonPointer,
-                earlier.name == key
-                    ? "must not appear more than once" : "is an alias of \"\(earlier.name)\"; set only one of them")
+        if let earlier = seenFields.last(where: { $0.field == field }) {
+            let (isRepeat, isNull) = (
+                seenFields.contains { $0.name == key }, try reader.parser.peekValueKind() == .null
+            )
+            if isRepeat || isNull || hasNonNullValue(field) {
+                try reader.parser.skipValue()
+                guard isRepeat || !isNull else { return }
+                return reader.reportError(
+                    at: jsonPointer,
+                    isRepeat
+                        ? "must not appear more than once" : "is an alias of \"\(earlier.name)\"; set only one of them")
+            }
+            // The field's other name was null, which counts as omitted.
+            values.removeAll { $0.field == field }
         }
         seenFields.append((field, key))
         if isScheduled, !field.isAllowed(in: .schedule) {

@@ -68,7 +68,7 @@ extension API {
                     "an internal error occurred, and the task may have been accepted; check the task list before resubmitting"
                 )
             }
-            throw submissionProblem(for: rejection, taskType: spec.type)
+            throw submissionProblem(for: rejection, of: spec)
         }
         var headers: HTTPFields = [.location: "/api/tasks/\(accepted.id)"]
         headers[.apusKeyShards] = await keyShardsHeader(after: [spec])
@@ -145,6 +145,17 @@ extension API {
             throw Problem.invalid(
                 at: "Idempotency-Key", "is not allowed on a batch; set \"idempotency_key\" on each task instead")
         }
+    }
+
+    func submissionProblem(for rejection: SubmissionRejection, of spec: TaskSpec) -> Problem {
+        // The `expires_at` that has passed may belong to a step of the task's nested workflow.
+        if case .late = rejection, spec.type == TaskSpec.nestedType,
+            let error = WorkflowParser.validationErrors(inNestedWorkflow: spec.payload, now: clock(), settings: nil)
+                .first
+        {
+            return .invalid(at: "/payload" + error.pointer, error.detail)
+        }
+        return submissionProblem(for: rejection, taskType: spec.type)
     }
 
     func submissionProblem(for rejection: SubmissionRejection, taskType: String) -> Problem {
