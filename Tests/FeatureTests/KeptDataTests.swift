@@ -72,11 +72,11 @@ import Testing
         let id = try cluster.post(
             "/api/tasks", #"{"task_type": "apus.workflow", "queue": "q", "payload": \#(payload)}"#)
         try cluster.wait(for: id, toBe: "blocked")
-        try cluster.post("/api/queues/q/pause")
+        #expect(try cluster.request("PATCH", "/api/queues/q", #"{"paused": true}"#).status == 200)
         #expect(try cluster.runReadyTasks() == ["a"])
         if failsOver { try cluster.killOwner(of: id) }
         cluster.world.run(for: .seconds(60))
-        try cluster.post("/api/queues/q/resume")
+        #expect(try cluster.request("PATCH", "/api/queues/q", #"{"paused": false}"#).status == 200)
         try cluster.wait(for: id, toBe: "completed")
         #expect(try cluster.get(id)["result.results.a"] == "1")
     }

@@ -114,7 +114,7 @@ import Testing
         let task = #"{"task_type": "work", "payload": 1, "run_at": null, "unique": null, "idempotency_key": null}"#
         #expect(try cluster.request("PUT", "/api/subscriptions/s", #"{"topic": "t", "task": \#(task)}"#).status < 300)
         try cluster.post("/api/topics/t", "{}")
-        #expect(try cluster.runReadyTasks() == ["1", "1", "1"])
+        #expect(try cluster.runReadyTasks() == ["1", "1", "s"])
     }
 
     @Test(arguments: [TaskSpec.messageMoveType, TaskSpec.backupType, TaskSpec.deliveryType])

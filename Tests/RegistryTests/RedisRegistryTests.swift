@@ -60,6 +60,20 @@ struct RedisRegistryTests {
         #expect(try shards.contains { try $0.cli("get", "apus:{test}:member:a").contains("127.0.0.1:1") })
     }
 
+    @Test(arguments: [10, 900]) func keepingAResultOnlyPostponesItsExpiry(ttl: Int) async throws {
+        try await withRedis { server, fixture in
+            let (id, unknown) = (TaskID(high: 1, low: 1), TaskID(high: 1, low: 2))
+            let result = StoredResult(id: id, token: token(1, 1, 1), document: Array("{}".utf8), ttl: .seconds(ttl))
+            _ = try await fixture.call { $0.writeResult(result, $1) }
+            for id in [id, unknown] { try await fixture.call { $0.keepResult(id, forAtLeast: .seconds(300), $1) } }
+            for key in ["result", "token"] {
+                let remaining = try #require(Int(try server.cli("ttl", "apus:test:\(key):\(id)")))
+                #expect(remaining > max(ttl, 300) - 200)
+                #expect(try server.cli("exists", "apus:test:\(key):\(unknown)") == "0")
+            }
+        }
+    }
+
     @Test func rejectedWriteReportsRedisError() async throws {
         try await withRedis { server, fixture in
             try server.cli("config", "set", "maxmemory", "1")

@@ -13,8 +13,12 @@ public struct DirectAPI: Sendable {
         self.init(service: service, logger: logger, clock: currentWallClockTime)
     }
 
-    package init(service: any ClusterService, logger: Logger, clock: @escaping @Sendable () -> Timestamp) {
+    package init(
+        service: any ClusterService, logger: Logger, executor: (any TaskExecutor)? = nil,
+        clock: @escaping @Sendable () -> Timestamp
+    ) {
         api = API(service: service, clock: clock, logger: logger)
+        api.loopExecutor = executor
     }
 
     /// A copy of this API whose requests act for a step of a saga (a workflow with compensating tasks).

@@ -210,7 +210,9 @@ extension BackupEntry {
         switch self {
         case .key: true
         case .task(let record): !record.spec.isWorkflow && !record.isBeingRestored
-        case .step(let record): !record.spec.isWorkflow && !record.isBeingRestored && record.spec.workflow != nil
+        case .step(let record):
+            !record.spec.isWorkflow && !record.isBeingRestored
+                && record.spec.workflow?.workflow ?? record.spec.owningTask?.workflow != nil
         case .workflowHeader(let record): record.spec.isWorkflow
         case .workflowTrailer(let id, let record): record.map { $0.id == id && $0.spec.isWorkflow } ?? true
         }

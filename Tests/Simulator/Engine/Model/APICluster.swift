@@ -82,15 +82,16 @@ package final class APICluster: @unchecked Sendable {
         onNodeAt nodeIndex: Int? = nil, _ body: @escaping @Sendable (any ClusterService) async -> Value
     ) throws -> Value {
         let slot = ResultBox<Value>()
-        selectNode(at: nodeIndex).callService(body) { slot.value = $0 }
+        try selectNode(at: nodeIndex).callService(body) { slot.value = $0 }
         requests += 1
         world.run(until: { slot.value != nil }, atMost: .seconds(20))
         guard let value = slot.value else { throw Failure("a node did not respond") }
         return value
     }
 
-    private func selectNode(at nodeIndex: Int?) -> SimulatedNode {
-        nodeIndex.map { world.nodes[$0] } ?? world.runningNodes[requests % world.runningNodes.count]
+    private func selectNode(at nodeIndex: Int?) throws -> SimulatedNode {
+        guard !world.runningNodes.isEmpty else { throw Failure("no node is running: \(world.nodes.map(\.state))") }
+        return nodeIndex.map { world.nodes[$0] } ?? world.runningNodes[requests % world.runningNodes.count]
     }
 
     /// Sends a request to a node's HTTP API, and runs the simulation until the response arrives.
@@ -99,7 +100,7 @@ package final class APICluster: @unchecked Sendable {
         _ method: String, _ path: String, _ body: String = "", at nodeIndex: Int? = nil, token: String? = nil,
         headers: [String: String] = [:]
     ) throws -> Response {
-        guard let direct = selectNode(at: nodeIndex).api else { throw Failure("the node is down") }
+        guard let direct = try selectNode(at: nodeIndex).api else { throw Failure("the node is down") }
         let api = token == nil ? direct : direct.requiringTokens
         let headers = headers.merging(token.map { ["Authorization": "Bearer \($0)"] } ?? [:]) { given, _ in given }
         let (status, bytes) = try callService(onNodeAt: nodeIndex) { _ in
@@ -136,7 +137,7 @@ package final class APICluster: @unchecked Sendable {
     {
         let slot = ResultBox<Response>()
         let name = #""\#(action == "CreateQueue" ? "QueueName" : "QueueUrl")": "\#(queue)""#
-        selectNode(at: nodeIndex).callSQS(action, fields.isEmpty ? name : name + ", " + fields) { slot.value = $0 }
+        try selectNode(at: nodeIndex).callSQS(action, fields.isEmpty ? name : name + ", " + fields) { slot.value = $0 }
         requests += 1
         world.run(until: { slot.value != nil }, atMost: .seconds(30))
         guard let response = slot.value else { throw Failure("a node did not respond to \(action)") }

@@ -265,7 +265,7 @@ package final class SimulatedNode: @unchecked Sendable {
             NodeCore(configuration, on: platform, stored: stored, handlers: handlers, logger: logger)
         }
         let wallClock = { @Sendable [clock] in Timestamp(milliseconds: Int64(clock.microsecondsSince1970 / 1000)) }
-        let api = DirectAPI(service: core.service, logger: logger, clock: wallClock)
+        let api = DirectAPI(service: core.service, logger: logger, executor: process.poolExecutor, clock: wallClock)
         let sqs = SQSEndpoint(
             service: core.service,
             authority: TokenAuthenticator(core.service, addresses: [], isAlwaysRequired: false, clock: wallClock),
