@@ -10,6 +10,12 @@ from backends import cluster, module_node, wait_for_task  # noqa: F401
 from harness import until
 
 ECHO = {"task_type": "echo"}
+AFTER_A = {"depends_on": ["a"]}
+CYCLE_ERROR = {
+    "pointer": "/tasks",
+    "detail": "would create a dependency cycle: a step must not depend, even indirectly, on its workflow or on a step that waits for its group; "
+    "nothing was added",
+}
 
 
 @apus.task(delivery="at_most_once", result_ttl=600, priority=8, queue="refunds")
@@ -31,6 +37,10 @@ def submit(cluster, body):
 
 def workflow(cluster, id):
     return cluster.client.call("GET", f"/api/workflows/{id}")
+
+
+def add_last_part(cluster, id, *steps):
+    return cluster.client.call("POST", f"/api/workflows/{id}/tasks", {"tasks": list(steps), "last": True})
 
 
 def tasks_by_role(cluster, id):
@@ -66,6 +76,23 @@ def test_null_means_omitted(cluster):
     assert (task["max_retries"], task["timeout"]) == (9, 7)
 
 
+def test_a_null_alias_is_omitted(cluster):
+    for body in (ECHO | {"name": None, "payload": 1, "data": None}, {"task_type": None, "type": "echo", "payload": None, "data": 1}):
+        assert wait_for_task(cluster, submit(cluster, body))["result"] == 1
+
+
+@pytest.mark.parametrize("payload", [{"payload": 1}, {"payload": None, "data": 1}])
+def test_null_means_omitted_in_a_subscription(cluster, payload):
+    name = uuid.uuid4().hex
+    task = ECHO | payload | dict.fromkeys(["run_at", "unique", "depends_on", "idempotency_key"])
+    cluster.client.call("PUT", f"/api/subscriptions/{name}", {"topic": name, "task": task})
+    [delivery] = cluster.client.call("POST", f"/api/topics/{name}", {"payload": 2})["tasks"]
+    assert wait_for_task(cluster, delivery["id"])["result"] == 1
+    with pytest.raises(apus.Refused) as refused:
+        cluster.client.call("PUT", f"/api/subscriptions/{name}", {"topic": name, "task": task | {"unique": {"key": "k"}}})
+    assert refused.value.problem["errors"] == [{"pointer": "/task/unique", "detail": "is not allowed in a subscription"}]
+
+
 def test_compensations_and_callbacks_have_a_delivery_and_a_result_ttl(cluster):
     steps = [
         step("pay", result_ttl=900, compensate={"task_type": refund.definition.name, "payload": {"amount": 1}}),
@@ -99,6 +126,27 @@ def test_added_steps_have_the_options_of_for_each_and_their_declared_delivery(cl
     assert [tasks["step", "each-then"][name] for name in fields] == ["completed", "at_least_once", 3, "default", 1, "fail"]
 
 
+@pytest.mark.parametrize("field", ["task_type", "then"])
+@pytest.mark.parametrize("task_type", ["apus.move_messages", "apus.backup", "apus.callback"])
+def test_for_each_cannot_add_a_step_of_a_reserved_type(cluster, field, task_type):
+    [each] = tasks_by_role(cluster, submit(cluster, {"tasks": [for_each("each", 1, **{field: task_type})]})).values()
+    assert (each["status"], each["attempt"], each["error"]["type"]) == ("failed", 1, "unknown_task_type")
+    assert each["error"]["message"].startswith(f"no node has a handler for {task_type}")
+
+
+def test_an_at_most_once_for_each_adds_nested_workflows(cluster):
+    each = for_each("each", 0, task_type="apus.workflow", items=[{"tasks": [step("a", payload=7)]}]) | {"delivery": "at_most_once"}
+    task = tasks_by_role(cluster, submit(cluster, {"tasks": [each]}))["step", "each-0"]
+    assert (task["status"], task["delivery"]) == ("completed", "at_least_once")
+    assert task["result"]["results"] == {"a": 7}
+
+
+@pytest.mark.second_tier
+def test_a_nested_workflow_returns_the_result_of_then_when_its_items_share_a_group(cluster):
+    id = submit(cluster, nested(for_each("a", 950), for_each("b", 100, then="gather") | AFTER_A))
+    assert len(wait_for_task(cluster, id)["result"]["results"]["b-then"]["parents"]) == 100
+
+
 @pytest.mark.second_tier
 @pytest.mark.parametrize(
     ("steps", "total", "groups"),
@@ -108,7 +156,14 @@ def test_added_steps_have_the_options_of_for_each_and_their_declared_delivery(cl
         pytest.param([step("other"), for_each("each", 1000)], 1002, {"each": 1000}, id="1000"),
         pytest.param([for_each("a", 500), for_each("b", 500)], 1002, {"(for_each)": 500}, id="two of 500"),
         pytest.param([step("other"), for_each("each", 999, then="gather")], 1002, {"each": 999}, id="999 and then"),
-        pytest.param([for_each("a", 950), for_each("b", 100, then="gather") | {"depends_on": ["a"]}], 1053, {"(for_each)": 101}, id="shared then"),
+        pytest.param([for_each("a", 950), for_each("b", 100, then="gather") | AFTER_A], 1053, {"(for_each)": 100}, id="shared then"),
+        pytest.param([for_each("a", 998), for_each("b", 101, then="gather") | AFTER_A], 1102, {"(for_each)": 998, "b": 101}, id="room for then"),
+        pytest.param(
+            [for_each("a", 998), for_each("b", 2, then="gather", group="g") | AFTER_A],
+            1003,
+            {"(for_each)": 998, "g": 2},
+            id="room for then of a group",
+        ),
     ],
 )
 def test_for_each_groups_the_steps_that_do_not_fit(cluster, steps, total, groups):
@@ -176,6 +231,17 @@ def test_an_outer_compensation_waits_for_the_nested_workflow(cluster, group):
     assert statuses == {("step", "lock"): "completed", ("step", "inner"): "cancelled", ("compensation", "lock"): "completed"}
 
 
+def test_a_dry_run_counts_a_waiting_workflow_task_as_stopping(cluster):
+    held = HeldWorkflow(cluster)
+    queue = uuid.uuid4().hex
+    id = submit(cluster, held.task | {"queue": queue})
+    held.wait_until_started()
+    wait_until(cluster, lambda: cluster.client.task(id)["status"] == "blocked", "the task waits for its workflow")
+    for dry_run in ("&dry_run=true", ""):
+        counts = cluster.client.call("DELETE", f"/api/tasks?queue={queue}{dry_run}")
+        assert (counts["cancelled"], counts["stopping"]) == (0, 1)
+
+
 def test_a_cancelled_workflow_task_completes_if_its_workflow_does(cluster):
     held = HeldWorkflow(cluster)
     id = submit(cluster, nested(step("only"), on_success=ECHO | {"queue": held.queue}))
@@ -200,10 +266,51 @@ def test_a_cycle_in_a_later_part_is_refused(cluster, steps):
     id = submit(cluster, {"tasks": first, "more": True})
     with pytest.raises(apus.Refused) as refused:
         cluster.client.call("POST", f"/api/workflows/{id}/tasks", {"tasks": steps or [step("x", depends_on=[id])], "last": True})
-    detail = "would create a dependency cycle: a step must not depend on its workflow, or on a step that waits for its group; nothing was added"
-    assert refused.value.problem["errors"] == [{"pointer": "/tasks", "detail": detail}]
+    assert refused.value.problem["errors"] == [CYCLE_ERROR]
     cluster.client.call("POST", f"/api/workflows/{id}/tasks", {"tasks": [step("x", group="h", depends_on=["after"])], "last": True})
     assert wait_for_task(cluster, id)["status"] == "completed"
+
+
+@pytest.mark.parametrize("awaited", ["workflow", "group"])
+@pytest.mark.parametrize("through", ["task", "other workflow", "other group", "nested workflow", "own payload"])
+def test_a_cycle_through_tasks_outside_the_workflow_is_refused(request, cluster, awaited, through):
+    if through == "other group" and request.node.callspec.params["cluster"] == "node":
+        request.applymarker(pytest.mark.xfail(strict=True, reason="a node's cycle search does not follow the groups of other workflows"))
+    id = submit(cluster, {"tasks": [step("first", group="g"), step("all", after_group="g")], "more": True})
+    parent = id if awaited == "workflow" else next(task["id"] for task in workflow(cluster, id)["tasks"] if task["ref"] == "all")
+    child = step("child", depends_on=[parent])
+    if through == "own payload":
+        added = {"ref": "x"} | nested(child)
+    elif through == "other group":
+        other = workflow(cluster, submit(cluster, {"tasks": [child | {"group": "h"}, step("join", after_group="h")]}))
+        added = step("x", depends_on=[task["id"] for task in other["tasks"] if task["ref"] == "join"])
+    else:
+        outside = {"task": ECHO | {"depends_on": [parent]}, "other workflow": {"tasks": [child]}, "nested workflow": nested(child)}[through]
+        added = step("x", depends_on=[submit(cluster, outside)])
+    with pytest.raises(apus.Refused) as refused:
+        add_last_part(cluster, id, added | {"group": "g"})
+    assert refused.value.problem["errors"] == [CYCLE_ERROR]
+    # Outside the group, the same step closes no cycle unless it waits for the whole workflow.
+    add_last_part(cluster, id, added if awaited == "group" else step("x"))
+    assert wait_for_task(cluster, id)["status"] == "completed"
+
+
+def test_a_repeated_part_succeeds_after_its_step_has_become_invalid(cluster):
+    id = submit(cluster, {"tasks": [step("approve", task_type="apus.wait")], "more": True})
+    timer = submit(cluster, ECHO | {"delay": 1})
+    soon = cluster.client.task(timer)["run_at"]
+    first = add_last_part(cluster, id, step("a", expires_at=soon))
+    wait_until(cluster, lambda: cluster.client.task(timer)["status"] == "completed", "expires_at has passed")
+    assert add_last_part(cluster, id, step("a", expires_at=soon)) == first
+    with pytest.raises(apus.Refused) as refused:
+        add_last_part(cluster, id, step("b", expires_at=soon))
+    assert [error["pointer"] for error in refused.value.problem["errors"]] == ["/tasks/0/expires_at"]
+
+
+def test_the_error_names_the_expired_step_of_a_keyed_nested_workflow(cluster):
+    with pytest.raises(apus.Refused) as refused:
+        submit(cluster, nested(step("a", expires_at="2000-01-01T00:00:00Z")) | {"idempotency_key": uuid.uuid4().hex})
+    assert [error["pointer"] for error in refused.value.problem["errors"]] == ["/payload/tasks/0/expires_at"]
 
 
 def test_a_repeat_succeeds_after_the_request_has_become_invalid(cluster):
@@ -240,6 +347,31 @@ def test_large_results_are_kept_for_a_dependent_task(cluster, sizes):
     task = wait_for_task(cluster, child)
     assert task["status"] == "completed", task["error"]
     assert [len(parent["result"]) for parent in cluster.client.result(child)["parents"][:-1]] == sizes
+
+
+def test_the_dependency_of_a_nested_step_is_kept_until_the_workflow_starts(cluster):
+    parent, gate = submit(cluster, {"task_type": "apus.wait", "result_ttl": 1}), submit(cluster, {"task_type": "apus.wait"})
+    id = submit(cluster, nested(step("a", task_type="gather", depends_on=[parent])) | {"depends_on": [gate]})
+    cluster.client.call("POST", f"/api/tasks/{parent}/complete", {"result": 7})
+    wait_until_deleted(cluster, submit(cluster, ECHO | {"result_ttl": 1.2}))
+    cluster.client.call("POST", f"/api/tasks/{gate}/complete", {})
+    task = wait_for_task(cluster, id)
+    assert task["status"] == "completed", task["error"]
+    assert task["result"]["results"]["a"]["parents"][0]["result"] == 7
+
+
+def test_a_nested_workflow_is_kept_until_its_results_are_collected(cluster):
+    gate, queue = submit(cluster, {"task_type": "apus.wait"}), uuid.uuid4().hex
+    id = submit(cluster, nested(step("a", payload=7, result_ttl=1, depends_on=[gate])) | {"queue": queue})
+    wait_until(cluster, lambda: cluster.client.task(id)["status"] == "blocked", "the task waits for its workflow")
+    cluster.client.call("PATCH", f"/api/queues/{queue}", {"paused": True})
+    cluster.client.call("POST", f"/api/tasks/{gate}/complete", {})
+    wait_until(cluster, lambda: cluster.client.task(id)["status"] == "pending", "the workflow has completed")
+    wait_until_deleted(cluster, submit(cluster, ECHO | {"result_ttl": 1.2}))
+    cluster.client.call("PATCH", f"/api/queues/{queue}", {"paused": False})
+    task = wait_for_task(cluster, id)
+    assert task["status"] == "completed", task["error"]
+    assert task["result"]["results"] == {"a": 7}
 
 
 def test_a_step_is_kept_while_its_workflow_runs(cluster):

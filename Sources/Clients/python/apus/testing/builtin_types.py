@@ -9,7 +9,7 @@ import typing
 import apus
 
 from .graphs import CYCLE_RULE, GROUP_RULE
-from .problems import JSON, Problem
+from .problems import JSON, Problem, nearest
 from .records import NESTED, Spec
 from .routes import Routes
 from .workflow_retries import retry_workflow
@@ -139,6 +139,10 @@ def _add_each(payload: typing.Any, context: apus.Context, routes: Routes, ref: s
     options = _inherited_options(spec, members["task_type"], routes)
     tasks: list[JSON] = [{"ref": f"{ref}-{index}", "payload": item} | options for index, item in enumerate(items)]
     then = {"ref": f"{ref}-then"} | _inherited_options(spec, members["then"], routes) if members.get("then") else None
+    known = routes.ledger.known()
+    if unknown := sorted({task["task_type"] for task in (*tasks, then) if task}.difference(known)):
+        advice = f'; did you mean "{name}"?' if (name := nearest(unknown[0], known)) else ""
+        raise _wrong(f"no node has a handler for {', '.join(unknown)}{advice}", "unknown_task_type")
     # The groups to try, where None means no group. The next one is tried if the tasks do not fit.
     groups: list[str | None] = [None, _SHARED_GROUP, ref] if len(tasks) < _STEPS else [ref, _SHARED_GROUP]
     if members.get("group") or then and len(tasks) > _PARENTS:
@@ -156,7 +160,7 @@ def _add_each(payload: typing.Any, context: apus.Context, routes: Routes, ref: s
 
 def _inherited_options(spec: Spec, task_type: str, routes: Routes) -> JSON:
     """An added step has the options of the `for_each` step. Of its type's defaults, only `at_most_once` applies."""
-    is_at_most_once = routes.defaults("types", task_type).get("delivery") == "at_most_once"
+    delivery = "at_most_once" if routes.defaults("types", task_type).get("delivery") == "at_most_once" else spec.delivery
     return {
         "task_type": task_type,
         "queue": spec.queue,
@@ -164,7 +168,8 @@ def _inherited_options(spec: Spec, task_type: str, routes: Routes) -> JSON:
         "max_retries": spec.max_retries,
         "retry": spec.retry.document,
         "timeout": spec.timeout / 1000,
-        "delivery": "at_most_once" if is_at_most_once else spec.delivery,
+        # The task of a nested workflow always needs two attempts.
+        "delivery": "at_least_once" if task_type == NESTED else delivery,
         "result_ttl": spec.result_ttl / 1000,
         "fairness_key": spec.fairness_key,
     }
@@ -174,10 +179,16 @@ def _add_to_group(items: list[JSON], then: JSON | None, group: str | None, add: 
     tasks: list[JSON] = [task | {"group": group} for task in items]
     if then and group in (None, _SHARED_GROUP):
         # The shared group also has the steps of other `for_each` steps, for which `then` must not wait.
-        tasks.append(then | {"group": group, "depends_on": [task["ref"] for task in items], "on_dependency_failure": "fail" if items else None})
+        tasks.append(then | {"depends_on": [task["ref"] for task in items], "on_dependency_failure": "fail" if items else None})
     elif then:
         tasks.append(then | {"after_group": group, "on_dependency_failure": "fail"})
     ids: JSON = {}
     for first in range(0, len(tasks), _STEPS):
-        ids |= add(tasks[first : first + _STEPS])
+        try:
+            ids |= add(tasks[first : first + _STEPS])
+        except Problem as problem:
+            if not then or group != _SHARED_GROUP or GROUP_RULE not in f"{problem}":
+                raise
+            # `then` joins the group only as a last resort, because a nested workflow's result omits grouped steps.
+            ids |= add([task | {"group": group} for task in tasks])
     return [ids[task["ref"]] for task in tasks]

@@ -17,7 +17,7 @@ _TASKS = 1000
 _DEPENDENCIES = 100
 GROUPS, GROUPED_STEPS = 32, 100_000
 GROUP_RULE = f"a workflow can have at most 1000 ungrouped steps, and at most {GROUPS} groups with {GROUPED_STEPS} steps in total"
-CYCLE_RULE = "would create a dependency cycle: a step must not depend on its workflow, or on a step that waits for its group"
+CYCLE_RULE = "would create a dependency cycle: a step must not depend, even indirectly, on its workflow or on a step that waits for its group"
 _MEMBERS = (
     "name",
     "tasks",
@@ -136,7 +136,11 @@ class Graph:
             if not isinstance(value, dict):
                 self.reader.report(entry, 'must be an object with "task_type"')
                 continue
+            error_count = len(self.reader.errors)
             step = self._step(value, entry, str(position + 1) if is_chain else None)
+            if step.ref in (self.known or {}):
+                # A repeated step may have become invalid, for example after its `expires_at`.
+                del self.reader.errors[error_count:]
             if is_chain and step.needs:
                 self.reader.report(f"{entry}/depends_on", "is not allowed in a chain, where each step waits for the previous one")
             if is_chain and self.steps:
@@ -215,7 +219,7 @@ class Graph:
         if spec.task_type == WAIT:
             self.reader.report(f"{place}/task_type", "cannot be apus.wait in a compensation or an on_success, on_failure or always task")
             return None
-        if spec == Spec(**{name: getattr(spec, name) for name in (*_FOLLOW_UP_FIELDS, "fingerprint", "nested_types")}):
+        if spec == Spec(**{name: getattr(spec, name) for name in (*_FOLLOW_UP_FIELDS, "fingerprint", "nested_types", "nested_dependencies")}):
             return spec
         self.reader.report(place, f"can only set {', '.join(_FOLLOW_UP_FIELDS[:-1])} and {_FOLLOW_UP_FIELDS[-1]}")
         return None
@@ -348,13 +352,14 @@ def read_submission(body: typing.Any, now: int, defaults: Defaults, *, is_schedu
 
 
 def _read_nested(spec: Spec, now: int, defaults: Defaults) -> list[JSON]:
-    """Parses the payload of a task that starts a workflow, sets the task's `nested_types`, and returns the payload's errors."""
+    """Parses the payload of a task that starts a workflow, sets the task's `nested_*` fields, and returns the payload's errors."""
     try:
         graph = Graph(json.loads(spec.payload), now, defaults)
     except Problem as problem:
         return typing.cast(list[JSON], problem.document["errors"])
     specs = [each for step in graph.steps for each in (step.spec, step.compensation) if each] + list(graph.callbacks.values())
     spec.nested_types = [task_type for each in specs for task_type in (each.task_type, *each.nested_types)]
+    spec.nested_dependencies = [id for each in specs for id in (*each.depends_on, *each.nested_dependencies) if is_id(id)]
     detail = 'must not set "idempotency_key" or "more" in a nested workflow'
     return [{"pointer": "", "detail": detail}] if graph.key or graph.has_more else []
 

@@ -55,6 +55,8 @@ class Ledger:
         self.lanes: collections.defaultdict[str, list[str]] = collections.defaultdict(list)
         #: By task id, the ids of the tasks that wait for it.
         self.children: collections.defaultdict[str, list[str]] = collections.defaultdict(list)
+        #: By task id, the `apus.workflow` tasks whose steps will depend on it.
+        self._nested_children: collections.defaultdict[str, list[Task]] = collections.defaultdict(list)
         #: Called with each ended task, after its dependents have been notified.
         self.on_ended: collections.abc.Callable[[Task], None] = lambda _: None
         #: Cancels the workflow that an `apus.workflow` task waits for.
@@ -124,7 +126,7 @@ class Ledger:
         # A repeat is recognized first, because it succeeds even if the request is no longer valid.
         self.check([spec])
         if spec.expiry == 0:
-            raise Problem.at("/expires_at", must_be_later(self.now))
+            raise Problem.at(spec.expired_pointer, must_be_later(self.now))
         if not (task := self.merge(spec)):
             self.check_capacity(spec)
             task = self.accept(spec)
@@ -175,6 +177,8 @@ class Ledger:
                 task.is_behind, task.status = True, "blocked"
         for parent in spec.depends_on:
             self.children[parent].append(id)
+        for parent in spec.nested_dependencies:
+            self._nested_children[parent].append(task)
         self.schedule(task)
         return task
 
@@ -201,7 +205,10 @@ class Ledger:
         return max(task.finished_at, root.finished_at) + (_DEAD_LETTER_RETENTION if task.status == "failed" else task.spec.result_ttl)
 
     def _is_needed(self, task: Task) -> bool:
-        """Whether the task is kept beyond its retention for a dependent task that must fetch its result."""
+        """Whether the task is kept beyond its retention for a dependent task that must fetch its result, or for a nested workflow's step."""
+        for child in self._nested_children.get(task.id, ()):
+            if not child.awaited and not child.is_purged and self._retention_end(child) > self.now:
+                return True
         for child in (self.tasks[id] for id in self.children.get(task.id, ())):
             if not child.is_purged and child.must_fetch_result(task.id):
                 needed_until = (child.finished_at or 0) if child.status == "completed" else self._retention_end(child)

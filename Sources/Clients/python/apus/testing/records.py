@@ -101,6 +101,10 @@ class Spec:
     after_group: str | None = None
     #: For a task that starts a workflow: the types of that workflow's tasks, at any depth.
     nested_types: list[str] = dataclasses.field(default_factory=list)
+    #: For such a task, the ids of the existing tasks on which that workflow's steps will depend.
+    nested_dependencies: list[str] = dataclasses.field(default_factory=list)
+    #: With an `expiry` of 0, the JSON pointer of the `expires_at` that has passed.
+    expired_pointer: str = "/expires_at"
     #: The policy for a step of `after_group` that does not complete, and how long the task waits for the group.
     on_group_failure: str = "cancel"
     wait_timeout: int | None = None

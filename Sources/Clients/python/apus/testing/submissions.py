@@ -98,8 +98,6 @@ class Submission:
             return
         for name, value in body.items():
             self._read(name, value, is_scheduled)
-        # A null field counts as omitted.
-        self.met = {field: name for field, name in self.met.items() if body[name] is not None}
         self._take(defaults("types", self.spec.task_type))
         self._take(defaults("queues", self.spec.queue))
         named = {name for name, value in body.items() if value is not None}
@@ -123,14 +121,15 @@ class Submission:
         place = pointer(name)
         if name not in _FIELDS:
             return self.reader.report(place, "is not a known field" + hint(name, _FIELDS))
+        # A null field counts as omitted.
+        if value is None:
+            return
         field = _ALIASES.get(name, name)
         if field in self.met:
             return self.reader.report(place, f'is an alias of "{self.met[field]}"; set only one of them')
         self.met[field] = name
         if is_scheduled and field in _OF_ONE_TASK:
-            if value is not None:
-                self.reader.report(place, "is not allowed in a schedule's task")
-            return
+            return self.reader.report(place, "is not allowed in a schedule's task")
         read = getattr(self, f"_read_{field}", None)
         given = read(value, place) if read else self._value(field, value, place)
         if given is not None:
@@ -246,7 +245,7 @@ class Submission:
             errors = read_nested(spec, self.now, defaults)
             if spec.key and errors and all(error["detail"] == must_be_later(self.now) for error in errors):
                 # It may be a retry of an earlier request, as with the task's own `expires_at`.
-                spec.expiry = 0
+                spec.expiry, spec.expired_pointer = 0, "/payload" + errors[0]["pointer"]
                 return
             for error in errors:
                 reader.report("/payload" + error["pointer"], error["detail"])
@@ -266,8 +265,7 @@ class Submission:
             self.times[field] = time
 
     def _read_callback_url(self, value: typing.Any, _: str) -> None:
-        if value is not None:
-            raise NotInMemory("callback_url")
+        raise NotInMemory("callback_url")
 
     def _take(self, settings: JSON) -> None:
         for name, value in settings.items():

@@ -23,6 +23,7 @@ _LATER = {
     "ordering_key": ("is not allowed in a subscription, because the tasks of a message are accepted together"),
     "depends_on": "is not allowed in a subscription",
     "on_dependency_failure": "is not allowed in a subscription",
+    "unique": "is not allowed in a subscription",
 }
 
 
@@ -110,8 +111,8 @@ class TopicRoutes(RouteBase):
         return 201 if is_new else 200, self.subscriptions[name]
 
     def _check_task(self, task: JSON, reader: Reader) -> None:
-        for name in task:
-            if name in _LATER:
+        for name, value in task.items():
+            if name in _LATER and value is not None:
                 reader.report(f"/task{pointer(name)}", _LATER[name])
         submission = read_submission(task, self.ledger.now, lambda _, __: {})
         for error in submission.reader.errors:
@@ -156,7 +157,7 @@ class TopicRoutes(RouteBase):
 
     @staticmethod
     def _task_of(subscription: JSON, message: JSON, priority: int | None) -> JSON:
-        task = subscription["task"]
+        task = {name: value for name, value in subscription["task"].items() if value is not None}
         template = task.get("payload", task.get("data"))
         own = {name: value for name, value in task.items() if name not in ("payload", "data")}
         return (

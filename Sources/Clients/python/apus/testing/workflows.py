@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import collections
 import dataclasses
+import graphlib
 
 from .fields import rfc3339
 from .graphs import CYCLE_RULE, GROUP_RULE, GROUPED_STEPS, GROUPS, Graph, Step
@@ -170,7 +171,7 @@ class Workflows:
     def extend(self, workflow: Workflow, graph: Graph) -> None:
         self._check(graph.steps, {})
         if graph.steps:
-            self._check_capacity(workflow, graph.steps)
+            self._check_capacity(workflow, graph.steps, graph.added_by)
             if self._creates_cycle(workflow, graph.steps):
                 raise Problem.at("/tasks", f"{CYCLE_RULE}; nothing was added")
             count = len(workflow.tasks)
@@ -182,36 +183,49 @@ class Workflows:
             self.ledger.resolve(gate, "null")
 
     @staticmethod
-    def _check_capacity(workflow: Workflow, steps: list[Step]) -> None:
+    def _check_capacity(workflow: Workflow, steps: list[Step], added_by: str | None) -> None:
         id = workflow.root.id
         if not workflow.root.is_open or workflow.status != "running" or not any(task.is_open for task in workflow.tasks):
             raise Problem("wrong-state", f"cannot add tasks to workflow {id}, because it is finishing or has finished", id=id)
         groups = [spec.group for spec in (*(task.spec for task in workflow.tasks), *(step.spec for step in steps))]
-        if groups.count(None) > _TASKS or len(groups) - groups.count(None) > GROUPED_STEPS or len(set(groups) - {None}) > GROUPS:
+        # A `for_each` step leaves room for the `then` step of each other one, which cannot join a group if it waits for one.
+        fan_outs = [step.id for step in workflow.steps if step.spec.task_type == "for_each" and step.is_open and not step.spec.group]
+        reserved = len(fan_outs) - 1 if added_by in fan_outs and sum(not step.group for step in steps) > 1 else 0
+        if groups.count(None) + reserved > _TASKS or len(groups) - groups.count(None) > GROUPED_STEPS or len(set(groups) - {None}) > GROUPS:
             raise Problem.at("/tasks", f"{GROUP_RULE}; nothing was added")
 
     def _creates_cycle(self, workflow: Workflow, steps: list[Step]) -> bool:
-        """No existing step depends on a new one directly, so every new cycle passes through the workflow or a group that grows."""
-        if any(workflow.root.id in step.spec.depends_on for step in steps):
+        """Whether a new step would wait for itself, possibly through tasks outside the workflow."""
+
+        # A node of the graph is the index of a new step, the id of an existing task, or a workflow's id and a group's name.
+        def dependencies(spec: Spec, workflow_id: str | None) -> list[object]:
+            return [*spec.depends_on, *spec.nested_dependencies, *([(workflow_id, spec.after_group)] if spec.after_group else [])]
+
+        def awaited(node: object) -> list[object]:
+            if isinstance(node, int):
+                return [*steps[node].parents, *dependencies(steps[node].spec, workflow.root.id)]
+            if isinstance(node, tuple):
+                owner, group = self.all[node[0]], node[1]
+                return [*owner.open.get(group, ()), *(place for place, step in enumerate(steps) if owner is workflow and step.group == group)]
+            task = self.ledger.tasks.get(str(node))
+            if not task or not task.is_open:
+                return []
+            if task.role == "root":
+                return list(range(len(steps))) if task is workflow.root else [step.id for step in self.all[task.id].tasks]
+            if task.status != "blocked":
+                return list(task.spec.nested_dependencies)
+            return dependencies(task.spec, task.workflow) + [each.id for each in task.awaited if each.is_open]
+
+        graph: dict[object, list[object]] = {}
+        unvisited: list[object] = list(range(len(steps)))
+        while unvisited:
+            if (node := unvisited.pop()) not in graph:
+                graph[node] = awaited(node)
+                unvisited += graph[node]
+        try:
+            graphlib.TopologicalSorter(graph).prepare()
+        except graphlib.CycleError:
             return True
-        # A node of the graph is the index of a new step, the id of an existing step, or a group's name in a tuple.
-        awaited: dict[object, list[object]] = collections.defaultdict(list)
-        members: list[tuple[object, Spec]] = [(step.id, step.spec) for step in workflow.steps]
-        for place, step in enumerate(steps):
-            members.append((place, step.spec))
-            awaited[place] += step.parents
-        for node, spec in members:
-            awaited[node] += [*spec.depends_on, *([(spec.after_group,)] if spec.after_group else [])]
-            awaited[(spec.group,)].append(node)
-        for group in {step.group for step in steps if step.group}:
-            reached: set[object] = set()
-            unvisited: list[object] = [place for place, step in enumerate(steps) if step.group == group]
-            while unvisited:
-                if (node := unvisited.pop()) not in reached:
-                    reached.add(node)
-                    unvisited += awaited[node]
-            if (group,) in reached:
-                return True
         return False
 
     def _check(self, steps: list[Step], callbacks: dict[str, Spec]) -> None:
