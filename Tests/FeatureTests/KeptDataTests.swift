@@ -81,16 +81,25 @@ import Testing
         #expect(try cluster.get(id)["result.results.a"] == "1")
     }
 
-    @Test func dependencyOfANestedStepIsKeptUntilTheWorkflowIsSubmitted() throws {
+    /// `NESTED` is submitted when `first` has finished.
+    @Test(arguments: [
+        #""tasks": [FIRST}, {"ref": "b", "depends_on": ["first"], NESTED}]"#, #""tasks": [FIRST}], "always": {NESTED}"#,
+        #""tasks": [{"ref": "b", "task_type": "run_number", "compensate": {NESTED}}, FIRST, "depends_on": ["b"]}]"#,
+    ])
+    func dependencyOfANestedStepIsKeptUntilItsWorkflowIsSubmitted(members: String) throws {
         let cluster = try APICluster(nodes: 3)
         let parent = try submitParent(in: cluster)
         let payload = #"{"tasks": [{"ref": "a", "task_type": "work", "depends_on": ["\#(parent)"]}]}"#
-        try cluster.post("/api/tasks", #"{"task_type": "apus.workflow", "delay": 60, "payload": \#(payload)}"#, at: 1)
+        let body = members.replacing("FIRST", with: #"{"ref": "first", "task_type": "work""#)
+            .replacing("NESTED", with: #""task_type": "apus.workflow", "payload": \#(payload)"#)
+        try cluster.post("/api/workflows", "{\(body)}", at: 1)
         try cluster.post("/api/tasks/\(parent)/complete", #"{"result": 1}"#)
-        cluster.world.run(for: .seconds(61))
-        #expect(try cluster.runReadyTasks() == ["a"])
-        cluster.world.run(for: Limits.keptResultPeriod + .seconds(3))
-        #expect(try cluster.get(parent).status == 410)
+        cluster.world.run(for: .seconds(60))
+        let isCompensated = members.contains("compensate")
+        #expect(try cluster.runReadyTasks(failing: isCompensated ? ["first"] : []) == ["first", "a"])
+        cluster.world.run(for: Limits.keptResultPeriod + .seconds(8))
+        // A failed workflow can be retried, and may then compensate again.
+        #expect(try cluster.get(parent).status == (isCompensated ? 200 : 410))
     }
 
     // MARK: Files

@@ -113,7 +113,7 @@ import Testing
         try cluster.post("/api/tasks", #"{"name": null, "type": "work", "payload": 1, "data": null}"#)
         let task = #"{"task_type": "work", "payload": 1, "run_at": null, "unique": null, "idempotency_key": null}"#
         #expect(try cluster.request("PUT", "/api/subscriptions/s", #"{"topic": "t", "task": \#(task)}"#).status < 300)
-        try cluster.post("/api/topics/t", "{}")
+        try cluster.post("/api/topics/t", #"{"payload": 2, "data": null}"#)
         #expect(try cluster.runReadyTasks() == ["1", "1", "s"])
     }
 

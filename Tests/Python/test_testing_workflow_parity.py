@@ -157,11 +157,12 @@ def test_a_nested_workflow_returns_the_result_of_then_when_its_items_share_a_gro
         pytest.param([for_each("a", 500), for_each("b", 500)], 1002, {"(for_each)": 500}, id="two of 500"),
         pytest.param([step("other"), for_each("each", 999, then="gather")], 1002, {"each": 999}, id="999 and then"),
         pytest.param([for_each("a", 950), for_each("b", 100, then="gather") | AFTER_A], 1053, {"(for_each)": 100}, id="shared then"),
-        pytest.param([for_each("a", 998), for_each("b", 101, then="gather") | AFTER_A], 1102, {"(for_each)": 998, "b": 101}, id="room for then"),
+        pytest.param([for_each("a", 998), for_each("b", 101, then="gather") | AFTER_A], 1102, {"b": 101}, id="room for then"),
+        pytest.param([for_each("a", 999), for_each("b", 101, then="gather") | AFTER_A | {"group": "h"}], 1103, {"b": 101, "h": 1}, id="grouped"),
         pytest.param(
             [for_each("a", 998), for_each("b", 2, then="gather", group="g") | AFTER_A],
             1003,
-            {"(for_each)": 998, "g": 2},
+            {"g": 2},
             id="room for then of a group",
         ),
     ],
@@ -273,9 +274,7 @@ def test_a_cycle_in_a_later_part_is_refused(cluster, steps):
 
 @pytest.mark.parametrize("awaited", ["workflow", "group"])
 @pytest.mark.parametrize("through", ["task", "other workflow", "other group", "nested workflow", "own payload"])
-def test_a_cycle_through_tasks_outside_the_workflow_is_refused(request, cluster, awaited, through):
-    if through == "other group" and request.node.callspec.params["cluster"] == "node":
-        request.applymarker(pytest.mark.xfail(strict=True, reason="a node's cycle search does not follow the groups of other workflows"))
+def test_a_cycle_through_tasks_outside_the_workflow_is_refused(cluster, awaited, through):
     id = submit(cluster, {"tasks": [step("first", group="g"), step("all", after_group="g")], "more": True})
     parent = id if awaited == "workflow" else next(task["id"] for task in workflow(cluster, id)["tasks"] if task["ref"] == "all")
     child = step("child", depends_on=[parent])

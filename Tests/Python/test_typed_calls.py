@@ -248,7 +248,7 @@ def test_a_worker_identifies_itself_in_a_header(run):
         assert program.wait_for_exit() == 0, program.output
     first, *others = (body for _, body in stub.requests)
     # The request aborted by the stop may arrive after the final one, which uses another connection.
-    assert first["max"] == 8 and (0, [], first["worker"]) in [(body["max"], body["holding"], body["worker"]) for body in others], (
+    assert first["max"] == 8 and (0, [], first["worker"]) in [(body["max"], body.get("holding"), body["worker"]) for body in others], (
         "the worker deregisters"
     )
     assert f'pid={program.output.strip()}, slots=8, stuck=0, app="shop \\"41\\"", library="python ' in stub.workers[0]

@@ -50,7 +50,7 @@ struct HostileServerTests {
         let id = "$47\r\nrun_id:0123456789012345678901234567890123456789\r\n"
         let server = try FakeServer { round in
             switch round {
-            case 0: Array((id + String(repeating: "+x\r\n", count: 4)).utf8)
+            case 0: Array((id + String(repeating: "+x\r\n", count: RedisScript.allCases.count + 2)).utf8)
             case 1: Array("+OK\r\n$16\r\n0123456789abcdef\r\n+surplus\r\n".utf8)
             default: []
             }

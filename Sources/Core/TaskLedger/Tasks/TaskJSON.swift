@@ -7,8 +7,18 @@ extension TaskSpec {
     /// For an `apus.workflow` task, all tasks that its workflow defines, at any depth.
     package var nestedTasks: [TaskJSON] { type == Self.nestedType ? TaskJSON.tasks(inWorkflow: payload) : [] }
 
-    /// For an `apus.workflow` task, the existing tasks on which the steps of its workflow will depend.
-    package var nestedDependencies: [TaskID] { nestedTasks.flatMap(\.dependencyIDs) }
+    /// The existing tasks on which the steps of a nested workflow will depend, if this task, its compensation or one of its
+    /// callback tasks is of type `apus.workflow`.
+    package var nestedDependencies: [TaskID] {
+        (nestedTasks + nestedFollowUps.flatMap { TaskJSON.tasks(inWorkflow: $0.payload) }).flatMap(\.dependencyIDs)
+    }
+
+    var nestedFollowUps: [FollowUp] {
+        guard case .root(let plan)? = workflow?.role else {
+            return workflow?.compensation.flatMap { $0.type == Self.nestedType ? [$0] : nil } ?? []
+        }
+        return plan.callbacks.map(\.followUp).filter { $0.type == Self.nestedType }
+    }
 }
 
 /// A task definition that the submission parser has already validated, and that is stored as JSON.

@@ -47,7 +47,8 @@ extension ByteReader {
             switch number {
             case 1: fields.preferredTasks = try reader.readTaskIDs(upTo: Limits.offers.upperBound, "chosen tasks")
             case 2:
-                fields.offerLimit = Int(min(try reader.readVarint(), UInt64(Limits.offers.upperBound)))  // Holds: clamped.
+                // Holds: clamped.
+                fields.offerLimit = Int(min(try reader.readVarint(), UInt64(Limits.offers.upperBound)))
             case 3: fields.sortKeyLimit = try reader.readInstant()
             case 4:
                 fields.prefetch = UInt32(min(try reader.readVarint(), UInt64(Limits.prefetchTasks)))  // Holds: clamped.

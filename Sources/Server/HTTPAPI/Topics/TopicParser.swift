@@ -123,7 +123,9 @@ enum TopicParser {
                 case "idempotency_key": try keys.readKey(at: pointer, from: &reader)
                 case "idempotency_window": try keys.readWindow(at: pointer, from: &reader)
                 default:
+                    let isNull = try reader.parser.peekValueKind() == .null
                     let range = try reader.parser.skipValue()
+                    guard !isNull else { return }
                     if hasPayload {
                         reader.reportError(at: pointer, "must not be set twice; \"data\" is an alias of \"payload\"")
                     }

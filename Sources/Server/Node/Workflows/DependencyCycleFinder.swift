@@ -56,11 +56,13 @@ struct DependencyCycleFinder {
         case .group(let name): return steps.indices.filter { steps[$0].spec.group == name }.map(Vertex.newStep)
         case .task(let id):
             guard let task = await lookUp(id), !task.status.isFinal else { return [] }
-            if task.spec.isWorkflow { return await loadSteps(of: id).map(Vertex.task) }
+            if task.spec.isWorkflow {
+                return await loadSteps(of: id).map(Vertex.task) + Self.dependencies(of: task.spec)
+            }
             guard task.status == .blocked else { return task.spec.nestedDependencies.map(Vertex.task) }
             let group = task.spec.workflow?.workflow == workflow ? task.spec.join?.group : nil
-            return Self.dependencies(of: task.spec) + task.awaited.filter(\.isOpen).map { .task($0.id) }
-                + (group.map { [.group($0)] } ?? [])
+            let others = task.awaited.filter(\.isOpen).map(\.id) + (await groupedSteps(awaitedBy: task))
+            return Self.dependencies(of: task.spec) + others.map(Vertex.task) + (group.map { [.group($0)] } ?? [])
         }
     }
 
@@ -70,6 +72,14 @@ struct DependencyCycleFinder {
         remainingLookups -= 1
         guard case .found(let task) = await TaskFinder(node: node).findTask(id, wait: .zero) else { return nil }
         return task
+    }
+
+    /// Returns the unfinished steps in the first page of the group that a step waits for.
+    private func groupedSteps(awaitedBy step: TaskSnapshot) async -> [TaskID] {
+        guard step.spec.join?.group != nil, remainingLookups > 0 else { return [] }
+        // Dropped: the lookup error. An unreachable workflow is no evidence of a cycle.
+        let page = try? await NodeWorkflowService(node: node).parents(of: step.id, after: nil)
+        return page?.parents.filter { $0.outcome == nil }.map(\.id) ?? []
     }
 
     private mutating func loadSteps(of id: TaskID) async -> [TaskID] {

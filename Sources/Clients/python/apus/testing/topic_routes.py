@@ -134,13 +134,13 @@ class TopicRoutes(RouteBase):
         if not isinstance(body, dict):
             reader.report("", f"must be an object with any of {', '.join(names)}, got {kind(body)}")
         else:
-            if "payload" in body and "data" in body:
+            if body.get("payload") is not None and body.get("data") is not None:
                 reader.report("/data", 'must not be set twice; "data" is an alias of "payload"')
             for name, value, place in reader.members(body, names):
                 given[name] = reader.priority(value, place) if name == "priority" else value
         if reader.errors:
             raise Problem.of(reader.errors, "message", "nothing was published")
-        message = {"payload": body.get("payload", body.get("data")), "topic": topic}
+        message = {"payload": body.get("data") if body.get("payload") is None else body["payload"], "topic": topic}
         tasks = [
             self._task_of(subscription, message, given["priority"])
             for _, subscription in sorted(self.subscriptions.items())

@@ -188,10 +188,12 @@ class Workflows:
         if not workflow.root.is_open or workflow.status != "running" or not any(task.is_open for task in workflow.tasks):
             raise Problem("wrong-state", f"cannot add tasks to workflow {id}, because it is finishing or has finished", id=id)
         groups = [spec.group for spec in (*(task.spec for task in workflow.tasks), *(step.spec for step in steps))]
-        # A `for_each` step leaves room for the `then` step of each other one, which cannot join a group if it waits for one.
-        fan_outs = [step.id for step in workflow.steps if step.spec.task_type == "for_each" and step.is_open and not step.spec.group]
-        reserved = len(fan_outs) - 1 if added_by in fan_outs and sum(not step.group for step in steps) > 1 else 0
-        if groups.count(None) + reserved > _TASKS or len(groups) - groups.count(None) > GROUPED_STEPS or len(set(groups) - {None}) > GROUPS:
+        ungrouped = [step for step in steps if not step.group]
+        # The `then` step of a `for_each` step may exceed the limit, because a step that waits for a group cannot join one.
+        is_then = len(ungrouped) == 1 and any(task.id == added_by and task.spec.task_type == "for_each" for task in workflow.tasks)
+        is_then = is_then and bool(ungrouped[0].parents or ungrouped[0].spec.depends_on or ungrouped[0].spec.after_group)
+        has_room = not ungrouped or groups.count(None) <= (2 * _TASKS if is_then else _TASKS)
+        if not has_room or len(groups) - groups.count(None) > GROUPED_STEPS or len(set(groups) - {None}) > GROUPS:
             raise Problem.at("/tasks", f"{GROUP_RULE}; nothing was added")
 
     def _creates_cycle(self, workflow: Workflow, steps: list[Step]) -> bool:

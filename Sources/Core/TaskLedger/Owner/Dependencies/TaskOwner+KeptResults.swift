@@ -16,11 +16,25 @@ public import ApusPrimitives
 /// lifetime of its copy in the registry.
 extension TaskOwner {
     mutating func trackResultsToFetch(of record: TaskRecord) {
-        guard !record.parents.isEmpty || record.hasRareFields || record.spec.type == TaskSpec.nestedType else { return }
-        let ofSteps = record.hasWorkflowToSubmit ? record.spec.nestedDependencies : []
+        guard
+            !record.parents.isEmpty || record.hasRareFields || record.spec.workflow != nil
+                || record.spec.type == TaskSpec.nestedType
+        else { return }
+        let ofSteps = maySubmitNestedWorkflow(record) ? record.spec.nestedDependencies : []
         for parent in record.parentsWithResultsToFetch + ofSteps {
             resultsToFetch.addChildren(CollectionOfOne(record.id), of: parent)
         }
+    }
+
+    private func maySubmitNestedWorkflow(_ record: TaskRecord) -> Bool {
+        if record.spec.type == TaskSpec.nestedType, record.status != .completed, record.awaited.isEmpty { return true }
+        guard !record.spec.nestedFollowUps.isEmpty, let root = record.spec.workflow?.workflow else { return false }
+        return task(root)?.status != .completed
+    }
+
+    /// Returns whether a task still needs a result that it has needed before.
+    private func needsResult(of parent: TaskID, child: TaskID) -> Bool {
+        task(child).map { maySubmitNestedWorkflow($0) || $0.parentsWithResultsToFetch.contains(parent) } ?? false
     }
 
     /// Returns whether `takeResultsToKeep` has work to do.
@@ -32,7 +46,7 @@ extension TaskOwner {
         var needed: [TaskID] = []
         for _ in 0..<min(settings.tasksPerStep, Limits.parentsPerPoll) {
             guard let (parent, children) = resultsToFetch.takeNextDuePoll(at: now) else { break }
-            guard children.contains(where: { task($0)?.needsResult(of: parent) == true }) else {
+            guard children.contains(where: { needsResult(of: parent, child: $0) }) else {
                 resultsToFetch.removeParentReturningChildren(parent)
                 continue
             }
@@ -77,15 +91,6 @@ struct KeptResults: Sendable {
 }
 
 extension TaskRecord {
-    fileprivate var hasWorkflowToSubmit: Bool {
-        spec.type == TaskSpec.nestedType && status != .completed && awaited.isEmpty
-    }
-
-    /// Returns whether the task still needs a result that it has needed before.
-    fileprivate func needsResult(of parent: TaskID) -> Bool {
-        hasWorkflowToSubmit || parentsWithResultsToFetch.contains(parent)
-    }
-
     /// The parents and awaited tasks whose results this record lacks, while it may still run or be retried.
     fileprivate var parentsWithResultsToFetch: [TaskID] {
         guard status != .completed else { return [] }

@@ -144,8 +144,7 @@ extension TaskOwner {
         let grouped = specs.compactMap(\.group)
         guard groups.reduce(grouped.count, { $0 + $1.members.count }) <= Limits.groupedSteps,
             Set(grouped + groups.map(\.name)).count <= Limits.workflowGroups,
-            members.count + specs.count - grouped.count + reservedStepCount(adding: specs, to: members)
-                <= Limits.workflowTasks
+            hasRoom(forUngroupedSteps: specs.filter { $0.group == nil }, beside: members)
         else { return .tooLarge }
         guard prefixLengthWithinCapacity(of: specs) == specs.count, !ledgers[index].primary.isCongested else {
             return .full
@@ -155,12 +154,15 @@ extension TaskOwner {
         return specs.allSatisfy { $0.workflow.map { isFree($0.ref) } ?? false } ? nil : .duplicateRef
     }
 
-    /// Returns how many ungrouped steps a `for_each` step must leave for the other `for_each` steps of its workflow. Each
-    /// of them may need one for its `then` step. Its items can join a group, but a step that waits for a group cannot.
-    private func reservedStepCount(adding specs: [TaskSpec], to members: [TaskRecord]) -> Int {
-        let fanOuts = members.filter { $0.spec.type == TaskSpec.forEachType && !$0.status.isFinal }
-        guard specs.count(where: { $0.group == nil }) > 1, fanOuts.contains(where: { $0.id == specs[0].addedBy })
-        else { return 0 }
-        return fanOuts.count - 1
+    /// The `then` step of a `for_each` step may exceed the limit on ungrouped steps. The items can join a group, but a step
+    /// that waits for a group cannot. Such a step takes the room of a compensation that another step does not have, so that
+    /// the workflow stays within `Limits.reportedWorkflowRecords`.
+    private func hasRoom(forUngroupedSteps specs: [TaskSpec], beside members: [TaskRecord]) -> Bool {
+        guard let step = specs.first, members.count + specs.count > Limits.workflowTasks else { return true }
+        guard specs.count == 1, step.join != nil || !step.dependencies.isEmpty,
+            step.addedBy.flatMap({ task($0) })?.spec.type == TaskSpec.forEachType
+        else { return false }
+        let used = members.count + members.count { $0.spec.workflow?.compensation != nil }
+        return used + (step.join == nil ? Limits.workflowGroups : 0) < 2 * Limits.workflowTasks
     }
 }
