@@ -23,7 +23,7 @@ import Testing
 
     /// Returns the queue's metrics after `events`, where `record` is the resulting state of the task.
     private func queueMetrics(_ events: [LedgerEvent], _ record: TaskRecord) throws -> TaskMeter.Queue {
-        var meter = TaskMeter(maxMeteredQueues: 50)
+        var meter = TaskMeter(maxMeteredQueues: 50, at: Self.now)
         meter.countTaskEvents(in: Self.records(events), at: Self.now) { $0 == record.id ? record : nil }
         return try #require(meter.queues.first { $0.name == record.spec.queue })
     }
@@ -31,7 +31,7 @@ import Testing
     private func time(_ milliseconds: Int64) -> Timestamp { Timestamp(milliseconds: milliseconds) }
 
     @Test func queuesOverTheLimitShareTheOtherSeries() {
-        var meter = TaskMeter(maxMeteredQueues: 50)
+        var meter = TaskMeter(maxMeteredQueues: 50, at: Self.now)
         for round in 0..<2 {
             let events = (0..<1000).map { number in
                 LedgerEvent.accepted(
@@ -45,7 +45,7 @@ import Testing
     }
 
     @Test func queueIdleForADayYieldsItsSeries() {
-        var meter = TaskMeter(maxMeteredQueues: 3)
+        var meter = TaskMeter(maxMeteredQueues: 3, at: Self.now)
         func accept(_ queue: String, _ hours: Int64) {
             meter.countTaskEvents(
                 in: Self.records([.accepted(Self.acceptance(queue))]), at: Self.now + .seconds(3600 * hours)
@@ -67,8 +67,16 @@ import Testing
         #expect(meter.counterIndex(ofQueue: "b") == 2)
     }
 
+    /// The monotonic clock counts from the start of the machine, not of the process.
+    @Test func defaultQueueKeepsItsSeriesOnAMachineThatHasLongBeenUp() {
+        let start = Self.now + .seconds(30 * 86_400)
+        var meter = TaskMeter(maxMeteredQueues: 1, at: start)
+        meter.countTaskEvents(in: Self.records([.accepted(Self.acceptance("mail"))]), at: start) { _ in nil }
+        #expect(meter.queues.map(\.name) == ["other", "default"])
+    }
+
     @Test func queueNamedOtherUsesTheOverflowSeries() {
-        var meter = TaskMeter(maxMeteredQueues: 0)
+        var meter = TaskMeter(maxMeteredQueues: 0, at: Self.now)
         meter.countTaskEvents(in: Self.records([.accepted(Self.acceptance("other"))]), at: Self.now) { _ in nil }
         #expect(meter.queues.map(\.name) == ["other"])
         #expect(meter.queues[0].accepted == 1)

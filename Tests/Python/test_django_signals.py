@@ -141,12 +141,12 @@ CASES = [
     ("retry_after", {}, [READY, FAILED], 1),
     ("exit", {}, [READY, FAILED], 1),
     ("nan", {}, [FAILED], 1),
-    ("hang", {"timeout": 2}, [READY, FAILED], 1),
     ("release", {"max_retries": 0}, [READY, SUCCESSFUL], 0),
     ("later", {}, [READY, FAILED], 1),
     ("sleep", {"max_retries": 0}, [SUCCESSFUL], 0),
     ("swallowed_sleep", {"max_retries": 0}, [SUCCESSFUL], 0),
     ("return", {"metadata": {"hook": "fails"}}, [], 1),
+    ("hang", {"timeout": 2}, [READY, FAILED], 1),
 ]
 
 
@@ -204,11 +204,15 @@ def shop(project, node):
 @pytest.mark.parametrize("worker", WORKERS)
 def test_only_a_permanent_failure_is_reported_and_only_once(shop, worker):
     shop.project.start(*WORKERS[worker])
-    expected = {
-        shop.submit(function, how, **options): (f"{function} {how} {options}", (statuses, count, count))
-        for function in ("plain", "coroutine")
-        for how, options, statuses, count in CASES
-    }
+    expected = {}
+    for how, options, statuses, count in CASES:
+        if how == "hang":
+            # Rendering all the emails at once can starve the event loop, and a timeout would then kill the process with its other tasks.
+            for task_id in expected:
+                shop.node.wait_for_task(task_id)
+        for function in ("plain", "coroutine"):
+            task_id = shop.submit(function, how, **options)
+            expected[task_id] = f"{function} {how} {options}", (statuses, count, count)
     shop.check(expected)
     errors = {name: [each[2] for each in shop.records("finished", task_id)] for task_id, (name, _) in expected.items()}
     assert errors["plain raise {}"] == errors["coroutine raise {}"] == [["OSError"]] * 2

@@ -72,6 +72,39 @@ def test_a_handler_that_blocks_the_loop_is_logged_and_other_tasks_finish(run, no
     assert node.wait_for_task(blocking)["status"] == "completed"
 
 
+def test_a_slow_log_handler_does_not_block_the_loop(run, node):
+    program = run("""
+        import logging, sys, threading
+        import apus
+
+        other_has_run = threading.Event()
+
+        class Mail(logging.Handler):
+            def emit(self, record):
+                if record.getMessage().endswith("KeyError: 'missing'"):
+                    print("sending", flush=True)
+                    other_has_run.wait()
+                    print("sent from", threading.current_thread().name, "for", record.apus_task, flush=True)
+
+        apus.log.addHandler(Mail())
+
+        @apus.task("raise")
+        async def fail():
+            raise KeyError("missing")
+
+        @apus.task("other")
+        async def other():
+            other_has_run.set()
+
+        apus.work(sys.argv[1], slots=2)
+        """)
+    failing = node.submit("raise", max_retries=0)
+    program.wait_for_output("sending")
+    assert node.wait_for_task(node.submit("other"))["status"] == "completed"
+    assert node.wait_for_task(failing)["status"] == "failed"
+    program.wait_for_output(f"sent from apus-log for {failing}")
+
+
 def test_an_async_handler_that_outlives_its_attempt_is_cancelled(run, node):
     """A handler with a `Context` gets 10 s to notice the stop. Other async handlers are cancelled immediately."""
     program = run("""

@@ -2,18 +2,21 @@
 
 import collections
 import concurrent.futures
+import contextlib
 import itertools
 import sys
 import threading
 
 import apus
-import boto3
-import botocore.config
-import botocore.exceptions
 import pytest
 from clusters import FINAL_STATUSES, Nodes
 from harness import free_port, program_environment, until
 from sqs_applications import CELERY, SURVIVORS, VICTIM, Application, LoadBalancer, Processes
+
+with contextlib.suppress(ModuleNotFoundError):
+    import boto3
+    import botocore.config
+    import botocore.exceptions
 
 NAMES = [VICTIM, *SURVIVORS]
 TASKS = """
@@ -59,7 +62,7 @@ class Load:
         for number in itertools.takewhile(lambda _: not self.is_stopped.wait(0.1), itertools.count()):
             for task_type, delivery in (("once", "at_most_once"), ("steps", "at_least_once")):
                 name = f"{task_type}-{number}"
-                self.tasks[name] = self.client.submit(task_type, {"name": name}, delivery=delivery).id
+                self.tasks[name] = self.client.submit(task_type, {"name": name}, delivery=delivery)
 
     def hide_messages(self):
         """Extends each message's visibility timeout to 12 hours, so it must never be received again."""
@@ -90,7 +93,8 @@ class Deployment:
         self.balancer = LoadBalancer(processes, self.sqs_addresses)
         self.celery = Application(processes, CELERY, self.balancer.address)
         self.celery.start_worker("proxied")
-        processes.start("direct-worker", [*CELERY[1], "direct"], **self.celery.environment | {"SQS_ADDRESS": self.sqs_addresses[VICTIM]})
+        direct = {"SQS_ADDRESS": self.sqs_addresses[VICTIM], "RESTARTS_CLOSE_THE_PORT": "1"}
+        processes.start("direct-worker", [*CELERY[1], "direct"], **self.celery.environment | direct)
         self.run_celery_tasks("first")
         processes.wait_until(lambda: {"once", "steps"} <= {each["name"] for each in cluster.call("GET", "/api/task-types")["task_types"]}, "a poll")
 

@@ -58,7 +58,7 @@ final class NodeContext: Sendable {
         self.logger = logger
         links = LinkTable(clock: platform.scheduler)
         capabilities = ClusterCapabilities(clock: platform.scheduler)
-        meters = NodeMeters(maxMeteredQueues: configuration.metricsQueues)
+        meters = NodeMeters(maxMeteredQueues: configuration.metricsQueues, at: startedAt)
         ignored = IgnoredErrors(logger: logger)
         shared = Mutex(Shared(identity: identity, seeds: configuration.seeds))
     }

@@ -9,7 +9,7 @@ import Testing
 @testable import ApusHTTPAPI
 
 /// Returns the ways in which `value` violates `schema`. Supports only the JSON Schema subset that the OpenAPI document
-/// uses. If a schema lists properties, every member of the object must be among them.
+/// uses. If a schema has a type and lists properties, every member of the object must be among them.
 private func violations(_ value: JSONValue, _ schema: JSONValue, at path: String = "") -> [String] {
     if case .string(let reference) = schema["$ref"] {
         let name = String(reference.split(separator: "/").last ?? "")
@@ -39,7 +39,7 @@ private func violations(_ value: JSONValue, _ schema: JSONValue, at path: String
     guard case .object(let properties) = schema["properties"] else { return found }
     for (key, member) in members {
         guard let property = properties[key] else {
-            found.append("\(path)/\(key): is not described")
+            if schema["type"] != nil { found.append("\(path)/\(key): is not described") }
             continue
         }
         found += violations(member, property, at: "\(path)/\(key)")

@@ -28,9 +28,12 @@ extension Schemas {
                 properties[name] = described(requestSchema(for: field), "Alias of `\(field.rawValue)`.")
             }
         }
+        // Exactly one name of the task type must have a value. The others may be null, like any omitted field.
+        let typeAlternatives = TaskField.taskType.names.map { name -> JSONValue in
+            ["required": [.string(name)], "properties": .object([name: ["type": "string"]])]
+        }
         return [
-            "type": "object", "additionalProperties": false,
-            "oneOf": [["required": ["task_type"]], ["required": ["name"]], ["required": ["type"]]],
+            "type": "object", "additionalProperties": false, "oneOf": .array(typeAlternatives),
             "properties": .object(properties.merging(extraProperties) { $1 }),
         ]
     }

@@ -41,7 +41,9 @@ final class NodeMeters: Sendable {
     let forwarded = Counter()
     private let rejectionCounters = RejectionReason.allCases.map { _ in Counter() }
 
-    init(maxMeteredQueues: Int) { onLoop = LoopMeters(tasks: TaskMeter(maxMeteredQueues: maxMeteredQueues)) }
+    init(maxMeteredQueues: Int, at now: Instant) {
+        onLoop = LoopMeters(tasks: TaskMeter(maxMeteredQueues: maxMeteredQueues, at: now))
+    }
 
     var rejections: [(RejectionReason, UInt64)] {
         zip(RejectionReason.allCases, rejectionCounters).map { ($0, $1.total) }

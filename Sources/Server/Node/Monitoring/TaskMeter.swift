@@ -44,7 +44,7 @@ struct TaskMeter: Sendable {
     var historyEvents: [HistoryEvent] = []
     private var indexByName = [Self.other: 0]  // Bound: at most `limit` entries, plus one for `other`.
     private let limit: Int
-    private var now = Instant.zero
+    private var now: Instant
     /// The earliest time at which any queue could have been idle long enough for its counters to be given to another
     /// queue. Until then, there is no need to search for an idle queue.
     private var nextIdleCheck = Instant.zero
@@ -52,8 +52,9 @@ struct TaskMeter: Sendable {
     /// queue.
     private var last = (name: Self.other, place: 0)
 
-    init(maxMeteredQueues: Int) {
+    init(maxMeteredQueues: Int, at now: Instant) {
         self.limit = maxMeteredQueues
+        self.now = now
         _ = counterIndex(ofQueue: "default")
     }
 

@@ -34,6 +34,9 @@ struct LedgerHistory {
         var earlierEnds: [UInt32: FencingToken] = [:]
         var isEvicted = false
         var isCancelRequested = false
+        var startsWorkflow = false
+        /// Whether the task's nested workflow may be running, or has completed. Such a task outlives its cancellation.
+        var hasNestedWorkflow = false
         var dependencies = TaskDependencies.none
         var isFailing = false
         var isScenarioTask = false
@@ -60,6 +63,7 @@ struct LedgerHistory {
             isScenarioTask = spec.isScenarioTask
             removableRef = spec.addedBy == nil ? nil : spec.workflow?.ref
             isWorkflow = spec.isWorkflow
+            startsWorkflow = spec.type == TaskSpec.nestedType
             canFailWithoutLease = spec.isExternalWait || spec.join?.group != nil
         }
 
@@ -249,7 +253,7 @@ struct LedgerHistory {
             // may never have been committed.
             if history.end?.kind == "earlier" { history.end = nil }
             guard history.end == nil else { return (.tokenTwice, "\(id) was leased after it finished") }
-            guard !history.isCancelRequested else {
+            guard !history.isCancelRequested || history.hasNestedWorkflow else {
                 return (.cancelIgnored, "\(id) was leased under \(lease.token) despite a pending cancellation")
             }
             guard !history.leases.contains(lease.token) else {
@@ -279,6 +283,7 @@ struct LedgerHistory {
                 )
             }
         case .checkpointSaved(_, let token, _):
+            history.hasNestedWorkflow = history.startsWorkflow
             guard history.lease == token || isLeaseUnknown(for: id, history: history) else {
                 return (
                     .staleFailure,
@@ -312,6 +317,7 @@ struct LedgerHistory {
             history.lease = nil
             if case .suspended(_, _, let suspension, _, _) = entry.event {
                 history.awaited = Set(suspension.awaited.map(\.id))
+                if !history.awaited.isEmpty { history.hasNestedWorkflow = history.startsWorkflow }
             }
         case .released: history.awaited = []
         case .amended(_, let change): for parent in change.staleParents { history.parentEnds[parent] = nil }
@@ -358,6 +364,7 @@ struct LedgerHistory {
             }
             return recordTaskOutcome(in: &history, of: id, token: nil, statusName: status.name)
         case .dependencyEnded(_, let parent, let outcome, _):
+            if history.awaited.contains(parent), outcome.end != .completed { history.hasNestedWorkflow = false }
             return recordParentOutcome(in: &history, of: id, parent: parent, outcome: outcome.end)
         }
         return nil

@@ -79,6 +79,9 @@ extension ScenarioChecker {
             {
                 throw makeViolation(.falseWorkflow, "\(task) has completed, but its workflow \(id) has not")
             }
+            if let state = committedTasks[task], state.end?.kind == "cancelled", state.endedSincePause[id] == nil {
+                throw makeViolation(.falseWorkflow, "\(task) was cancelled before its workflow \(id) had finished")
+            }
         }
     }
 

@@ -2,7 +2,14 @@
 
 from __future__ import annotations
 
+import asyncio
+import collections.abc
+import concurrent.futures
+import contextlib
+import contextvars
+import functools
 import logging
+import threading
 import traceback
 import typing
 
@@ -10,6 +17,7 @@ from apus.encoding import one_line
 from apus.errors import RenamedFailure
 from apus.logs import log
 from apus.sentry import reporting_to_sentry
+from apus.worker.handler_threads import HandlerThread
 from apus.worker.tracebacks import user_traceback
 
 
@@ -54,3 +62,41 @@ class FailedAttempt(typing.NamedTuple):
                 log.handle(record)
         except Exception:  # noqa: BLE001  A faulty log handler must not cost the attempt its outcome.
             traceback.print_exc()
+
+
+class FailureLog:
+    """Keeps the failures of one job off the shared event loop, which a log handler that sends an email or an event would block."""
+
+    def __init__(self) -> None:
+        #: The thread whose records wait for `flush`.
+        self.loop_thread: int | None = None
+        self._deferred: list[collections.abc.Callable[[], None]] = []
+
+    def write(self, failure: FailedAttempt, error: BaseException | None = None, stack: str | None = None) -> None:
+        if threading.get_ident() == self.loop_thread:
+            self._deferred.append(functools.partial(contextvars.copy_context().run, failure.write, error, stack))
+        else:
+            failure.write(error, stack)
+
+    async def flush(self) -> None:
+        """Cannot be cancelled, because the function has ended, and the process may exit as soon as the job has."""
+        if not self._deferred:
+            return
+        written: concurrent.futures.Future[None] = concurrent.futures.Future()
+
+        def write_all() -> None:
+            try:
+                while self._deferred:
+                    self._deferred.pop(0)()
+            finally:
+                written.set_result(None)
+
+        try:
+            HandlerThread(write_all, "apus-log").start()
+        except RuntimeError:
+            # The interpreter is exiting, or has no threads left.
+            write_all()
+        waiter = asyncio.wrap_future(written)
+        while not waiter.done():
+            with contextlib.suppress(asyncio.CancelledError):
+                await asyncio.wait([waiter])

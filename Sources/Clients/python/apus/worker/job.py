@@ -15,7 +15,7 @@ from apus.context import Context
 from apus.progress import LeaseHandle, ProgressSink
 from apus.registry import Registry
 from apus.worker.exiting import exit_now
-from apus.worker.failure_log import FailedAttempt
+from apus.worker.failure_log import FailedAttempt, FailureLog
 from apus.worker.outcomes import Outcome, error_document
 
 
@@ -75,6 +75,7 @@ class Job:
         self.thread: int | None = None
         self.has_started = False
         self.has_logged_timeout = False
+        self._log = FailureLog()
         #: The leases whose interruption is not logged yet. The function's thread and the session may both report one.
         self._unlogged_interruptions = dict.fromkeys(self.tasks, True)
 
@@ -98,6 +99,12 @@ class Job:
             return self._returned(result)
 
     async def run_async(self) -> list[Outcome]:
+        self._log.loop_thread = threading.get_ident()
+        outcomes = await self._await_function()
+        await self._log.flush()
+        return outcomes
+
+    async def _await_function(self) -> list[Outcome]:
         with isolate_shared_variables():
             try:
                 self.context.check()
@@ -114,13 +121,13 @@ class Job:
             document = timeout_error(self.task)
             # An error tracker names the event after the exception, and `CancelledError` would hide the cause.
             timeout = None if error is None else TimeoutError(document["message"]).with_traceback(error.__traceback__)
-            FailedAttempt.of(self.task, document).write(timeout, stack)
+            self._log.write(FailedAttempt.of(self.task, document), timeout, stack)
 
     def interrupted(self, lease: str, reason: str, error: BaseException | None = None) -> Outcome:
         """Fails an at-most-once task instead of releasing it, and logs that once."""
         document = interruption_error(reason)
         if self._unlogged_interruptions.pop(lease, False):
-            FailedAttempt.of(self.tasks[lease], document).write(error)
+            self._log.write(FailedAttempt.of(self.tasks[lease], document), error)
         return Outcome.failed(lease, document)
 
     def _returned(self, result: typing.Any) -> list[Outcome]:
@@ -159,7 +166,7 @@ class Job:
         if outcome.would_repeat(self.tasks[outcome.lease]):
             return self.interrupted(outcome.lease, self.context.stopped or "", error)
         if outcome.kind == "error":
-            FailedAttempt.of(self.tasks[outcome.lease], json.loads(outcome.text)["error"]).write(error)
+            self._log.write(FailedAttempt.of(self.tasks[outcome.lease], json.loads(outcome.text)["error"]), error)
         return outcome
 
     def _exit_forked_copy(self, error: BaseException | None) -> None:

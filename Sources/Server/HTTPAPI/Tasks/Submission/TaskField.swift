@@ -69,7 +69,8 @@ extension Schemas {
     /// Returns the schema of a field in a submission request.
     static func requestSchema(for field: TaskField) -> JSONValue {
         switch field {
-        case .taskType: described(name, "The task type, which selects the handler. Aliases: `name`, `type`.")
+        case .taskType:
+            described(nullable(name), "The task type, which selects the handler. Aliases: `name`, `type`.")
         case .payload: ["description": "Any JSON value up to 1 MiB, stored byte for byte. Alias: `data`."]
         case .priority: priority.settingMember("default", to: .integer(Int64(defaultSpec.priority.rawValue)))
         case .queue:
