@@ -47,12 +47,17 @@ import Testing
 
     @Test func resultThatIsOnlyInRedisIsKept() throws {
         let cluster = try APICluster { ($0.hasRedis, $0.retention.cachedOutcomes) = (true, 5) }
-        let parent = try submitParent(in: cluster, ttl: 10)
-        try cluster.post("/api/tasks/\(parent)/complete", #"{"result": "\#(Self.large)"}"#)
+        let parent = try submitParent(in: cluster, ttl: 30)
+        try cluster.post("/api/tasks/\(parent)/complete", #"{"result": 1}"#)
         try cluster.completeUnrelatedTasks(10)
-        try cluster.submit(#""depends_on": ["\#(parent)"]"#)
+        let id = try #require(TaskID(parent))
+        try cluster.wait(for: "the eviction") {
+            try cluster.callService { if case .archived = await $0.tasks.task(id, wait: nil) { true } else { false } }
+        }
+        let payload = #"{"tasks": [{"ref": "a", "task_type": "work", "depends_on": ["\#(parent)"]}]}"#
+        try cluster.post("/api/tasks", #"{"task_type": "apus.workflow", "delay": 600, "payload": \#(payload)}"#)
         cluster.world.run(for: .seconds(60))
-        #expect(try hasResult(parent, in: cluster))
+        #expect(try cluster.get(parent)["result"] == "1")
     }
 
     @Test func awaitedSignalIsKept() throws {

@@ -48,6 +48,35 @@ import Testing
         #expect(try cluster.receive(from: "q").isEmpty)
     }
 
+    /// Receives a new message, kills its owner, and returns its receipt handle and a surviving node.
+    private func killOwnerOfMessageInFlight(visibility: Int) throws -> (handle: String, node: Int) {
+        try cluster.createQueue("q")
+        let id = try cluster.send("m", to: "q")
+        let message = try #require(try cluster.receive(from: "q", visibility: visibility).first)
+        let owner = try cluster.get(id)["node"]
+        cluster.world.nodes.first { $0.name.rawValue == owner }?.crash(.kill)
+        return (message.handle, try #require(cluster.world.nodes.firstIndex { $0.name.rawValue != owner }))
+    }
+
+    @Test func visibilityChangeThatMissesADeadOwnerIsNoSuccess() throws {
+        let (handle, node) = try killOwnerOfMessageInFlight(visibility: 40)
+        let fields = #""ReceiptHandle": "\#(handle)", "VisibilityTimeout": 3600"#
+        try cluster.wait(for: "a success") {
+            try cluster.sqs("ChangeMessageVisibility", "q", fields, at: node).status == 200
+        }
+        cluster.world.run(for: .seconds(60))
+        #expect(try cluster.receive(from: "q", at: node).isEmpty)
+    }
+
+    @Test func messageStaysHiddenForFourSecondsAfterAFailover() throws {
+        let (_, node) = try killOwnerOfMessageInFlight(visibility: 1)
+        try cluster.wait(for: "the failover") { try counts(of: "q", at: node) != [nil, nil, nil] }
+        cluster.world.run(for: .seconds(2))
+        #expect(try cluster.receive(from: "q", at: node).isEmpty)
+        cluster.world.run(for: .seconds(3))
+        #expect(try cluster.receive(from: "q", at: node).count == 1)
+    }
+
     @Test func drainingAndStartingNodesServeReceives() throws {
         try cluster.createQueue("q")
         try cluster.send("m", to: "q")

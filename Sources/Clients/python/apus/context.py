@@ -149,7 +149,7 @@ class Context(AttemptScoped):
     awaited: list[dict[str, typing.Any]] = dataclasses.field(default_factory=list)
     #: There are more parents than `parents` holds, and they must be requested page by page.
     _has_pages: bool = dataclasses.field(default=False, repr=False)
-    #: `batch`: the list that the function received, for `again`.
+    #: `batch`: the list that the function received, for `again`. `leased`: the task as its lease describes it.
     _known: dict[str, typing.Any] = dataclasses.field(default_factory=dict, repr=False)
 
     @classmethod
