@@ -87,12 +87,16 @@ def test_history_survives_a_full_restart_and_a_lost_disk(three_nodes):
         )
         assert [(row["completed"], row["waiting"]) for row in post["rows"]] == [(12, 7)] * 72
 
-    def hourly_file_count(node):
-        return len(three_nodes.files(node, "*.a.1.*"))
+    def stored_hours(node):
+        """A file is empty for a moment when it is created, and an hour has two files while it is downsampled."""
+        try:
+            return len({path.name.split(".")[0] for path in three_nodes.files(node, "*.a.1.*") if path.stat().st_size})
+        except FileNotFoundError:
+            return 0
 
     three_nodes.start("a", "b", "c")
     three_nodes.wait_until_healthy()
-    until(lambda: max(hourly_file_count("b"), hourly_file_count("c")) == 166, "the backup replica of node a has its history", 90)
+    until(lambda: max(stored_hours("b"), stored_hours("c")) == 166, "the backup replica of node a has its history", 90)
     three_nodes.kill("a", "b", "c")
     three_nodes.start("a", "b", "c")
     three_nodes.wait_until_healthy()
@@ -102,7 +106,7 @@ def test_history_survives_a_full_restart_and_a_lost_disk(three_nodes):
     check("c")
     three_nodes.start("a")
     three_nodes.wait_until_healthy()
-    until(lambda: hourly_file_count("a") == 166, "node a has recovered its history", 90)
+    until(lambda: stored_hours("a") == 166, "node a has recovered its history", 90)
     check("b")
 
 
