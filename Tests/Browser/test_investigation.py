@@ -265,7 +265,7 @@ def test_history_shows_the_task_type_that_was_slow_last_night(shop, page):
     tab_to(page, "last night")
     page.press(Keys.ENTER)
     wait_until(
-        lambda: page.rows() and re.match(r"report .* slower 12 s 1\.?0? s (\w+ )?21:\d\d", page.rows()[0].strip()),
+        lambda: any(re.match(r"report .* slower 12 s 1\.?0? s (\w+ )?21:\d\d", row.strip()) for row in page.rows()[:1]),
         "the slower task type is listed first",
     )
     page.press("j", Keys.ARROW_RIGHT, Keys.ENTER)

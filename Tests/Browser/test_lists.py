@@ -15,7 +15,7 @@ def test_a_dead_letter_is_found_and_retried_by_keyboard(cluster, page):
         if page.script("return document.activeElement.name") == "error":
             break
     page.press("such customer", Keys.ENTER)
-    wait_until(lambda: len(page.rows()) == 2 and "billing" in page.rows()[1], "the filter leaves one")
+    wait_until(lambda: len(rows := page.rows()) == 2 and "billing" in rows[1], "the filter leaves one")
     page.press(Keys.ESCAPE, "j")
     assert "such customer" in page.focused_label(), "the error comes first"
     page.press(Keys.TAB * 2)

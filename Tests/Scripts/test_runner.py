@@ -11,7 +11,8 @@ sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[2] / "scripts/te
 
 import report
 import skips
-from runner import NOT_RUN, PORTS_PER_JOB, Load, Runner, Step
+from machine import SAMPLE_SECONDS, CPUHeadroom
+from runner import CORES, NOT_RUN, PORTS_PER_JOB, Load, Runner, Step
 
 PROJECT = pathlib.Path(__file__).resolve().parents[2]
 SPIN = "while :; do :; done"
@@ -42,6 +43,25 @@ def test_follow_ups_are_listed_after_their_step_and_start_by_rank(tmp_path):
 
     runner = run(tmp_path, shell("build", f"echo 1 2 >{tmp_path}/names", follow_ups=listed), jobs=1)
     assert list(runner.results) == ["build", "2", "1"] and not runner.failed
+
+
+def test_a_busy_machine_runs_one_job_for_each_core(tmp_path):
+    running = tmp_path / "running"
+    running.mkdir()
+    steps = [shell(f"{n}", f"touch {running}/{n}; sleep 0.3; ls {running} | wc -l; rm {running}/{n}") for n in range(CORES + 2)]
+    runner = Runner(tmp_path, CORES + 2, admits_step=lambda: False)
+    runner.run(steps)
+    assert max(int(runner.results[step.name].output) for step in steps) <= CORES
+
+
+@pytest.mark.parametrize(("ticks", "has_room"), [("90 0 5 5 0 0 0 0", False), ("10 85 5 0 0 0 0 0", True), ("10 5 5 0 0 0 0 80", False)])
+def test_only_idle_and_low_priority_time_admits_a_step(tmp_path, ticks, has_room):
+    stat, now = tmp_path / "stat", [0]
+    stat.write_text("cpu 0 0 0 0 0 0 0 0")
+    headroom = CPUHeadroom(stat, lambda: now[0])
+    stat.write_text(f"cpu {ticks}")
+    now[0] = SAMPLE_SECONDS
+    assert [headroom.admits_step(), headroom.admits_step()] == [has_room, False]
 
 
 @pytest.mark.parametrize("script", ["tail -f /dev/null", SPIN, "trap 'exit 0' TERM; sleep 600 & wait"])

@@ -13,6 +13,7 @@ import typing
 import plan
 import report
 import skips
+from machine import CPUHeadroom, directory_in_memory
 from plan import Tier
 from runner import CORES, MAX_JOBS, Runner, Step
 
@@ -205,8 +206,9 @@ def main() -> int:
             steps += plan.planted_bugs() if is_thorough else []
         steps += other_steps(tests, groups)
 
-    runner = Runner(tests.scratch / "test-logs", options.jobs)
-    runner.run(steps)
+    runner = Runner(tests.scratch / "test-logs", options.jobs, CPUHeadroom().admits_step)
+    with directory_in_memory() as tests.process_test_directory:
+        runner.run(steps)
     is_strict = options.strict or is_thorough
     return 0 if report.print_summary(runner, lambda reason: not is_strict or skips.is_expected(reason, is_thorough)) else 1
 

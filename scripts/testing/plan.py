@@ -76,6 +76,8 @@ class Plan:
     is_thorough: bool
     #: The most processes in which one pytest step may run tests.
     max_jobs: int = 1
+    #: The `TMPDIR` of `Tests/ProcessTests`. The journal's tests and the Python tests keep using the disk.
+    process_test_directory: str | None = None
 
     def debug_build(self) -> Step:
         """The executable is built on its own, so that the Python tests can run while the Swift tests compile."""
@@ -102,11 +104,7 @@ class Plan:
         assert not strays, f"declare these tests in an extension of ProcessTests: {strays}"
         suites = {test.split("/")[1] for test in tests}
         assert self.pattern or suites >= FIRST_TIER_SUITES, f"these suites do not exist: {FIRST_TIER_SUITES - suites}"
-        return [
-            self._with_nodes(self._swift_step(f"ProcessTests/{suite}", rf"^ProcessTests\.ProcessTests/{suite}/", Load.WAITING), tier)
-            for suite in sorted(suites)
-            if (suite in FIRST_TIER_SUITES) == (tier is Tier.FIRST)
-        ]
+        return [self._process_step(suite, tier) for suite in sorted(suites) if (suite in FIRST_TIER_SUITES) == (tier is Tier.FIRST)]
 
     def python_tests(self, tier: Tier) -> Step:
         markers = "not second_tier and not thorough"
@@ -151,6 +149,12 @@ class Plan:
         jobs = min(jobs, self.max_jobs)
         step = test_step(name, [*pytest, "-q", "-n", str(jobs if jobs > 1 else 0), *arguments])
         return self._with_nodes(dataclasses.replace(step, after=(PYTHON_PACKAGES,), jobs=jobs, report_option="--junitxml"), tier)
+
+    def _process_step(self, suite: str, tier: Tier) -> Step:
+        step = self._swift_step(f"ProcessTests/{suite}", rf"^ProcessTests\.ProcessTests/{suite}/", Load.WAITING)
+        if self.process_test_directory:
+            step.environment["TMPDIR"] = self.process_test_directory
+        return self._with_nodes(step, tier)
 
     def _with_nodes(self, step: Step, tier: Tier) -> Step:
         """Gives the step the executables of its tier, and makes it wait for their builds."""

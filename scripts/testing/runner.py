@@ -177,8 +177,9 @@ class RunningStep:
 class Runner:
     """Starts steps by rank and then in the order given, as soon as their prerequisites have passed and their load fits."""
 
-    def __init__(self, logs: pathlib.Path, jobs: int) -> None:
-        """`jobs` limits the sum of the jobs of the WAITING steps that run at a time."""
+    def __init__(self, logs: pathlib.Path, jobs: int, admits_step: collections.abc.Callable[[], bool] = lambda: True) -> None:
+        """`jobs` limits the sum of the jobs of the WAITING steps that run at a time. Beyond one for each core, `admits_step` must agree."""
+        self._admits_step = admits_step
         self.logs = logs
         self.jobs = jobs
         self.results: dict[str, Result] = {}
@@ -224,11 +225,14 @@ class Runner:
             if step.load is Load.COMPUTE:
                 if sum(each.step.load is Load.COMPUTE for each in self._running) < CORES:
                     self._start(step, [])
-            elif not are_jobs_reserved and len(offsets := self._free_port_offsets()) >= min(step.jobs, self.jobs):
+            elif not are_jobs_reserved and len(offsets := self._free_port_offsets()) >= min(step.jobs, self.jobs) and self._has_room():
                 self._start(step, offsets[: step.jobs])
             else:
                 # Otherwise later steps would take each job as it becomes free, and a step with several jobs would run last.
                 are_jobs_reserved = True
+
+    def _has_room(self) -> bool:
+        return sum(len(each.port_offsets) for each in self._running) < CORES or self._admits_step()
 
     def _start(self, step: Step, port_offsets: list[int]) -> None:
         self._pending.remove(step)
