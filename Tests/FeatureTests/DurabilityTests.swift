@@ -232,6 +232,19 @@ import Testing
         #expect(try statuses(of: ids, at: 0) == ["pending"])
     }
 
+    @Test(arguments: [("node", 5), ("view", 8)])
+    func damagedFormatNumberIsNotTakenForALaterRelease(name: String, offset: Int) throws {
+        nodes[0].crash(.kill)
+        var bytes = try #require(nodes[0].disk.contents(ofFileNamed: name))
+        bytes[offset] ^= 4
+        for copy in [name, name + ".copy"] {
+            try nodes[0].disk.apply(.truncate(copy, to: 0))
+            try nodes[0].disk.apply(.append(copy, bytes))
+        }
+        nodes[0].start()
+        #expect("\(nodes[0].state)".contains("the file `\(name)` is damaged"))
+    }
+
     @Test func secondCopyFromBeforeARollbackIsNotRestored() throws {
         nodes[0].crash(.kill)
         try writeIdentityOfEarlierRelease(on: nodes[0])

@@ -238,9 +238,13 @@ import Testing
         }
     }
 
-    @Test func unknownVersionIsReported() {
+    @Test func unknownVersionIsReportedOnlyWithAValidChecksum() {
         var bytes = Self.records[0].encodedFileContents()
         bytes[8] = UInt8(Format.current) + 1
+        #expect(throws: VoterRecordError.wrongChecksum) { try VoterRecord(fileBytes: bytes) }
+        bytes.removeLast(8)
+        let checksum = bytes.reduce(0xCBF2_9CE4_8422_2325 as UInt64) { ($0 ^ UInt64($1)) &* 0x0000_0100_0000_01B3 }
+        bytes += withUnsafeBytes(of: checksum.bigEndian, Array.init)
         #expect(throws: VoterRecordError.unknownVersion(bytes[8])) { try VoterRecord(fileBytes: bytes) }
     }
 

@@ -51,7 +51,7 @@ extension ProcessTests {
                         try text.write(toFile: path, atomically: true, encoding: .utf8)
                     }
                 }
-                try writeIdentity(text.replacing("apus 1", with: "apus 99"))
+                try writeIdentity("apus 99\n")
                 try await expectStartupFailure(of: node, containing: "format 99", "upgrade Apus")
                 try writeIdentity(text)
 

@@ -28,7 +28,8 @@ public enum VoterRecordError: Error, Hashable, Sendable, CustomStringConvertible
 }
 
 /// Encodes the `view` file: an 8-byte magic number, a 1-byte version, a 4-byte content length, the content, and an
-/// 8-byte FNV-1a checksum of all preceding bytes.
+/// 8-byte FNV-1a checksum of all preceding bytes. Every version must keep this layout, because only the checksum
+/// distinguishes a later version from a damaged version number.
 extension VoterRecord {
     private static let magic: [UInt8] = Array("apusview".utf8)
     private static let headerBytes = 13
@@ -55,8 +56,6 @@ extension VoterRecord {
         guard bytes.count >= Self.headerBytes + Self.checksumBytes else {
             throw .torn(expectedBytes: Self.headerBytes + Self.checksumBytes, foundBytes: bytes.count)
         }
-        let format = UInt16(bytes[Self.magic.count])
-        guard (Format.first...Format.current).contains(format) else { throw .unknownVersion(bytes[Self.magic.count]) }
         let contentEnd = bytes.count - Self.checksumBytes
         let length = Self.decodeBigEndian(bytes[(Self.magic.count + 1)..<Self.headerBytes])
         let expected = Self.headerBytes + Int(truncatingIfNeeded: length) + Self.checksumBytes
@@ -64,6 +63,8 @@ extension VoterRecord {
         guard Self.decodeBigEndian(bytes[contentEnd...]) == Self.checksum(of: bytes[..<contentEnd]) else {
             throw .wrongChecksum
         }
+        let format = UInt16(bytes[Self.magic.count])
+        guard (Format.first...Format.current).contains(format) else { throw .unknownVersion(bytes[Self.magic.count]) }
         do throws(WireError) {
             var reader = ByteReader(bytes[Self.headerBytes..<contentEnd], now: .zero, format: format)
             self.init(

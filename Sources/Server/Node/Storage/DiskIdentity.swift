@@ -3,7 +3,8 @@ import ApusPrimitives
 
 /// The contents of the file `node`, with one key and value per line.
 ///
-/// The second line is a CRC-32C of the lines after it. Apus 1.3 ignores that line and does not write it.
+/// The second line is a CRC-32C of the other lines. Apus 1.3 ignores that line and does not write it. Later formats must
+/// keep it, because only the checksum distinguishes a later format from a damaged format number.
 struct DiskIdentity: Hashable, Sendable {
     static let format = 1
 
@@ -27,13 +28,12 @@ struct DiskIdentity: Hashable, Sendable {
             "name \(name)", cluster.map { "cluster \($0)" }, "disk \(disk)", "store \(store)",
             journal.map { "journal \($0)" }, isOutdated ? "set-back 1" : nil, "revision \(revision ?? 0)",
         ]
-        let body = Array(lines.compactMap(\.self).map { $0 + "\n" }.joined().utf8)
-        return Array("apus \(Self.format)\nchecksum \(Self.checksum(of: body[...]))\n".utf8) + body
+        let first = "apus \(Self.format)\n"
+        let body = lines.compactMap(\.self).map { $0 + "\n" }.joined()
+        return Array("\(first)checksum \(Self.checksum(of: Array((first + body).utf8)))\n\(body)".utf8)
     }
 
-    private static func checksum(of bytes: ArraySlice<UInt8>) -> String {
-        String(CRC32C.checksum(of: Array(bytes)), radix: 16)
-    }
+    private static func checksum(of bytes: [UInt8]) -> String { String(CRC32C.checksum(of: bytes), radix: 16) }
 
     /// Decodes the file. Returns nil if it is damaged.
     ///
@@ -44,6 +44,13 @@ struct DiskIdentity: Hashable, Sendable {
             guard let blank = line.firstIndex(of: " ") else { continue }
             values[line[..<blank]] = line[line.index(after: blank)...]
         }
+        let newline = UInt8(ascii: "\n")
+        let isCurrent = values["checksum"] != nil || values["revision"] != nil
+        if isCurrent {
+            let parts = bytes.split(separator: newline, maxSplits: 2, omittingEmptySubsequences: false)
+            guard parts.count == 3, values["checksum"] == checksum(of: Array(parts[0] + [newline] + parts[2]))[...]
+            else { return nil }
+        }
         guard let format = values["apus"].flatMap({ Int($0) }) else { return nil }
         guard format <= Self.format else {
             throw StoredNodeError(
@@ -51,11 +58,7 @@ struct DiskIdentity: Hashable, Sendable {
             )
         }
         func storeID(_ key: Substring) -> StoreID? { values[key].flatMap { UInt64($0, radix: 16) }.map { StoreID($0) } }
-        let newline = UInt8(ascii: "\n")
-        let body = bytes.split(separator: newline, maxSplits: 2, omittingEmptySubsequences: false).last ?? []
-        let isCurrent = values["checksum"] != nil || values["revision"] != nil
-        guard format == Self.format, bytes.last == newline,
-            isCurrent ? values["checksum"] == checksum(of: body)[...] : values["cluster"] != nil,
+        guard format == Self.format, bytes.last == newline, isCurrent || values["cluster"] != nil,
             let name = values["name"].flatMap({ NodeName(String($0)) }), let disk = storeID("disk"),
             let store = storeID("store")
         else { return nil }
