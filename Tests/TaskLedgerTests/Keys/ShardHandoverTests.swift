@@ -61,6 +61,18 @@ import Testing
             ])
     }
 
+    @Test(arguments: [(true, false, 2), (false, true, 2), (false, false, 1)])
+    func onlyALedgerThatNeedsNoKeysFreesThem(isHome: Bool, hasShard: Bool, keyCount: Int) throws {
+        let harness = KeyedSubmissionTests.makeHarness()
+        _ = try harness.submitKeyed(KeyedSubmissionTests.makeSpec(key: "k"), id: Sample.task(1))
+        let marker = OrphanedCopy.restoreInProgressMarkerKey(of: Sample.ledger)
+        harness.owner.ledgers[0].rebindKey(marker, to: Sample.task(1), until: harness.now + .seconds(60))
+        harness.install(view: 3, isHome: isHome, shards: hasShard ? [Self.shard] : [])
+        performMaintenance(harness)
+        let keys = harness.owner.ledgers[0].primary.state.keys
+        #expect(keys.count == keyCount && keys[marker] != nil)
+    }
+
     @Test func emptyShardIsHandedOverWithoutAShipment() {
         let harness = KeyedSubmissionTests.makeHarness()
         harness.install(view: 3, shards: KeyedSubmissionTests.allShards, moves: Self.moves)

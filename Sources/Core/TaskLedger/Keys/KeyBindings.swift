@@ -151,14 +151,30 @@ public struct KeyBindings: Sendable {
     }
 
     private mutating func adjustMemoryEstimate(for name: PackedKeyName, bindingCountChange change: Int) {
-        if case .key(let key) = name, OrphanedCopy.isMarkerKey(KeyName(key: key)) { return }
-        if case .ordered(let name) = name, OrphanedCopy.isMarkerKey(name) { return }
-        cost += change * Self.estimatedBytes(of: name)
+        if !Self.isMarker(name) { cost += change * Self.estimatedBytes(of: name) }
+    }
+
+    private static func isMarker(_ name: PackedKeyName) -> Bool {
+        switch name {
+        case .uuid, .uppercaseUUID: false
+        case .key, .ordered: OrphanedCopy.isMarkerKey(name.name)
+        }
     }
 
     /// Returns the approximate memory use of one binding in bytes, including its hash table cell, its expiry index
     /// entry and the heap storage of its name.
     static func estimatedBytes(of name: PackedKeyName) -> Int { 88 + name.cost }
+
+    /// Removes all bindings except the cluster's markers, some of which belong to the ledger and not to a shard.
+    mutating func removeAllButMarkers() {
+        var kept = KeyBindings()
+        for shard in 0..<Limits.keyShards {
+            table.forEachCell(in: KeyShard(rawValue: UInt8(shard))) { _, cell in
+                if Self.isMarker(cell.name) { kept.bind(cell.binding, at: nil) }
+            }
+        }
+        self = kept
+    }
 
     /// Removes up to `limit` bindings that expired more than `Limits.expiredKeyRetention` ago.
     mutating func removeExpired(at now: Instant, upTo limit: Int) {

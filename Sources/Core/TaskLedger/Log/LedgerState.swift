@@ -190,6 +190,8 @@ public struct LedgerState: Sendable {
 
     mutating func removeExpiredKeys(at now: Instant, upTo limit: Int) { keys.removeExpired(at: now, upTo: limit) }
 
+    mutating func removeKeysOfShards() { keys.removeAllButMarkers() }
+
     mutating func bindKey(_ binding: KeyBinding) { keys.bind(binding, at: nil) }
 
     /// Mutates a record in place, without copying it, and updates the ledger's totals.

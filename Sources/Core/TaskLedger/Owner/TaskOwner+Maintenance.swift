@@ -25,6 +25,7 @@ extension TaskOwner {
             ledgers[index].advanceShardHandover(into: &effects)
             adoptPostponedDivergedEntries(inLedgerAt: index, at: now, into: &effects)
             ledgers[index].primary.pruneExpiredKeys(at: now, limit: settings.tasksPerStep)
+            ledgers[index].removeKeysIfHandedOver()
             evictExcessOutcomes(inLedgerAt: index)
             ledgers[index].retention.resetUnwrittenCursor()
             ledgers[index].adjustBackupReplicas(

@@ -160,6 +160,8 @@ public struct LedgerPrimary<Action: Sendable>: Sendable {
 
     mutating func pruneExpiredKeys(at now: Instant, limit: Int) { copy.removeExpiredKeys(at: now, upTo: limit) }
 
+    mutating func removeKeysOfShards() { copy.removeKeysOfShards() }
+
     /// Recomputes whether a task must wait behind other tasks with the same ordering key. Used for tasks that this
     /// primary took over from an earlier term.
     mutating func repairOrderingKeyBlocking(of id: TaskID) { copy.repairOrderingKeyBlocking(of: id) }

@@ -110,6 +110,14 @@ struct OwnedLedger: Sendable {
         }
     }
 
+    /// Frees the keys of a ledger that has handed over all its shards and receives none.
+    ///
+    /// One long-lived task keeps such a ledger alive, and each restart of a node leaves another. Every later handover
+    /// would copy the keys of them all. No entry is logged: a backup replica does the same when it becomes the primary.
+    mutating func removeKeysIfHandedOver() {
+        if !isHome, shards.isEmpty, primary.state.keys.cost > 0 { primary.removeKeysOfShards() }
+    }
+
     // MARK: Fencing delay
 
     /// Queues an action until all current entries are committed. If clients or the Redis registry can observe the
