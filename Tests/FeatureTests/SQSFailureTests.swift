@@ -130,6 +130,16 @@ import Testing
         #expect(policy?.contains(" ") == false)
     }
 
+    @Test func restoreDoesNotReviveTheDeduplicationIDsOfADeletedQueue() throws {
+        try cluster.createQueue("q.fifo")
+        try cluster.send("a", to: "q.fifo", group: "g")
+        try #require(try cluster.sqs("DeleteQueue", "q.fifo").status == 200)
+        try cluster.createQueue("q.fifo")
+        try cluster.replaceByRestoredBackup()
+        try cluster.send("a", to: "q.fifo", group: "g")
+        #expect(try cluster.takeAllMessages(of: "q.fifo").map(\.body) == ["a"])
+    }
+
     @Test(arguments: [false, true]) func repeatedSendAfterARestoreIsDeliveredOnce(isNewCluster: Bool) throws {
         try cluster.createQueue("q.fifo")
         try cluster.send("a", to: "q.fifo", group: "g")

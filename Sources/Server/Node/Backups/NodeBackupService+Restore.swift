@@ -120,7 +120,7 @@ extension NodeBackupService {
         var keys: [TaskID: KeyBinding] = [:]
         for index in items.indices {
             guard case .task(let record) = items[index].entry,
-                let key = view.settings.newIdempotencyKey(forRestoredMessage: record.spec),
+                let key = view.settings.newIdempotencyKey(forRestoredMessage: record),
                 let (message, binding) = record.replacingIdempotencyKey(with: key)
             else { continue }
             (items[index].entry, keys[message.id]) = (.task(message), binding)

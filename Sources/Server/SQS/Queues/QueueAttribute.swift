@@ -108,10 +108,21 @@ struct RedrivePolicy {
 
     var targetName: String { String(targetARN.split(separator: ":").last ?? "") }
 
-    /// The stored form, which `CreateQueue` compares with that of an existing queue.
+    /// The stored form, which `CreateQueue` compares with that of an existing queue, on Apus 1.3 too.
     var json: String { json(space: " ") }
     /// The form that AWS returns, and that provisioning tools compare with their own.
     var compactJSON: String { json(space: "") }
+
+    /// A hidden attribute of the queues that return `compactJSON`. A policy that Apus 1.3 has set keeps its spaces until
+    /// it is set again, so that an upgrade changes no attribute.
+    static let compactMarker = "ApusCompactRedrivePolicy"
+
+    /// Returns the attributes to store for the normalized `attributes` of a request.
+    static func addingCompactMarker(to attributes: [String: String]) -> [String: String] {
+        var marked = attributes
+        marked[compactMarker] = attributes[QueueAttribute.redrivePolicy.name].map { $0.isEmpty ? "" : "true" }
+        return marked
+    }
 
     private func json(space: String) -> String {
         let arn = String(decoding: SQSValue.text(targetARN).json, as: UTF8.self)

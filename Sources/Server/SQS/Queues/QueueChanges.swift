@@ -26,7 +26,7 @@ enum QueueChanges {
             try call.requireScope(.admin)
             var sqs = SQSQueueSettings(
                 name: name, generation: call.endpoint.randomNumber(), createdAt: call.endpoint.clock())
-            sqs.attributes = attributes.filter { !$0.value.isEmpty }
+            sqs.attributes = RedrivePolicy.addingCompactMarker(to: attributes).filter { !$0.value.isEmpty }
             // The JSON protocol spells this one parameter in lowercase.
             sqs.tags = try validatedTags(
                 try call.parameters.textMap(call.parameters["tags"] == nil ? "Tags" : "tags"), for: sqs)
@@ -52,8 +52,8 @@ enum QueueChanges {
     static func setQueueAttributes(_ call: SQSCall) async throws(SQSError) -> SQSValue? {
         let queue = try call.queue()
         var update = emptyUpdate(of: queue, for: call)
-        update.attributes = try QueueAttribute.normalize(
-            try call.parameters.textMap("Attributes"), isFIFO: queue.isFIFO)
+        update.attributes = RedrivePolicy.addingCompactMarker(
+            to: try QueueAttribute.normalize(try call.parameters.textMap("Attributes"), isFIFO: queue.isFIFO))
         try validateRedrivePolicy(in: update.attributes, ofQueueNamed: queue.sqs.name, in: try call.settings())
         _ = try await apply(.update(update, removedTags: []), toQueue: queue.settings.name, for: call)
         return nil

@@ -56,7 +56,9 @@ enum QueueQueries {
         for attribute in QueueAttribute.all {
             values[attribute.name] = queue.isFIFO || !attribute.isOnlyForFIFO ? queue[attribute] : ""
         }
-        values[QueueAttribute.redrivePolicy.name] = queue.redrivePolicy?.compactJSON ?? ""
+        if queue.sqs.attributes[RedrivePolicy.compactMarker] != nil {
+            values[QueueAttribute.redrivePolicy.name] = queue.redrivePolicy?.compactJSON ?? ""
+        }
         // Counting queries every node, so it is done only on request.
         if wantsAll || names.contains(where: countNames.contains) {
             let counts = try await call.messageCounts(of: queue)

@@ -21,9 +21,12 @@ extension SQSQueueSettings {
 
 extension ClusterSettings {
     /// Returns the idempotency key that a restored FIFO message needs so that it deduplicates its producer's repeats. Nil
-    /// if it already has that key, or is not a message that a producer has sent.
-    public func newIdempotencyKey(forRestoredMessage spec: TaskSpec) -> String? {
+    /// if it already has that key, is not a message that a producer has sent, or was sent to an earlier queue of that name.
+    public func newIdempotencyKey(forRestoredMessage record: TaskRecord) -> String? {
+        let spec = record.spec
+        // A restore gives the queue the creation time that it has in the backup.
         guard spec.isFIFOMessage, let old = spec.idempotency?.key, let queue = queueSettings(named: spec.queue).sqs,
+            record.id.createdAt >= queue.createdAt,
             JSONPullParser.rawValue(atPath: ["origin"], in: spec.payload) == nil,
             let json = JSONPullParser.rawValue(atPath: ["deduplication_id"], in: spec.payload),
             spec.idempotency?.window == UInt64(Limits.sqsDeduplicationSeconds) * 1000
