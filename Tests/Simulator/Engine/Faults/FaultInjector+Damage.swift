@@ -132,7 +132,11 @@ extension FaultInjector {
     func repairDataDirectory(of node: SimulatedNode) {
         eventLog.record(world.now, "an operator repairs the data directory of node \(node.index)")
         do {
-            if try !node.repairDataDirectory() {
+            // Recorded now, because a view may drop the lost ledgers before the restarted node is first inspected.
+            let isRepaired = try node.repairDataDirectory {
+                groundTruth.recordStoreLoss(onNode: node.index, includingVoterState: false)
+            }
+            if !isRepaired {
                 node.loseDisk()
                 groundTruth.recordStoreLoss(onNode: node.index, includingVoterState: true)
             }

@@ -262,9 +262,11 @@ final class FaultInjector: @unchecked Sendable {
     /// This happens if the node's disk is empty, Redis has lost its data, and no member is reachable.
     ///
     /// Also returns true if the node has no view while a node of another cluster runs at a member's address, and
-    /// Redis is unreachable or may time out. The node then cannot determine which cluster to join.
+    /// Redis is unreachable, is a replica or may time out. The node then cannot determine which cluster to join.
     private func wouldCreateSecondCluster(ifStarting node: Int) -> Bool {
-        let canReadRegistry = world.redis.map { $0.isUp && $0.isReachable(from: node) && $0.latency == redisLatency }
+        let canReadRegistry = world.redis.map {
+            $0.isUp && $0.isReachable(from: node) && $0.latency == redisLatency && $0.condition != .replica
+        }
         if canReadRegistry != true, !hasStoredView(world.nodes[node]),
             foreignNodes.keys.contains(where: { $0 != node })
         {

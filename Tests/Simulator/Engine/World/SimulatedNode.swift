@@ -375,7 +375,7 @@ package final class SimulatedNode: @unchecked Sendable {
     /// Repairs the data directory of a stopped node, as `apus journal repair --yes` does.
     /// - Returns: Whether the directory was recognizable as that of a node.
     @discardableResult
-    package func repairDataDirectory() throws -> Bool {
+    package func repairDataDirectory(onJournalLoss: () -> Void = {}) throws -> Bool {
         precondition(!isUp, "the node must be stopped")
         let process = VirtualProcess(
             timeline: world.timeline, clock: clock, index: index, stepCost: .zero, seed: random.next())
@@ -389,7 +389,10 @@ package final class SimulatedNode: @unchecked Sendable {
             try repair.journalLoss() != nil
             || JournalInspection(volume, expectedOwner: repair.journalOwner).rejection != nil
         if !repair.damagedFiles.isEmpty { try repair.restoreFiles() }
-        if isJournalLost { _ = try repair.setJournalAside(at: Timestamp(milliseconds: 0)) }
+        if isJournalLost {
+            _ = try repair.setJournalAside(at: Timestamp(milliseconds: 0))
+            onJournalLoss()
+        }
         return true
     }
 
