@@ -70,6 +70,24 @@ import Testing
         #expect(try cluster.get(id)["status"] == (pollsAgain ? "processing" : "pending"))
     }
 
+    @Test func renewalThatMissedTheOwnerIsRepeatedInTime() throws {
+        let id = try cluster.submit(at: 1)
+        let lease = try #require(try poll().flatMap { WorkerLease($0) })
+        _ = try poll(holding: ["\(lease)"])
+        let request = LeaseRequest(
+            worker: lease.holder.name, taskTypes: ["work"], wait: .seconds(20), heldLeases: [lease])
+        try cluster.callService(onNodeAt: 0) { $0.workers.recordDisconnect(after: request, holding: [lease]) }
+        cluster.world.run(for: .milliseconds(100))
+        cluster.world.network.cutPath(from: 0, to: 1)
+        _ = cluster.startCall(at: 0) { await $0.workers.leaseTasks(request) }
+        cluster.world.run(for: .milliseconds(50))
+        cluster.world.network.resetConnections(between: 0, and: 1)
+        cluster.world.network.healAll()
+        cluster.world.run(for: .seconds(8))
+        let task = try cluster.get(id)
+        #expect(task["status"] == "processing" && task["attempt"] == "1", "\(task.text)")
+    }
+
     @Test func deregistrationShortensAnUnreportedAtMostOnceLease() throws {
         let id = try cluster.submit(#""delivery": "at_most_once""#, at: 1)
         _ = try poll(holding: [try #require(try poll())])
