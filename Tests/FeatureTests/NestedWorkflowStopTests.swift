@@ -52,6 +52,24 @@ import Testing
         #expect(try cluster.get(first)["status"] == status)
     }
 
+    @Test(arguments: ["failed", "cancelled"]) func retriedTaskEndsWithTheWorkflowThatWasAlreadyRetried(status: String)
+        throws
+    {
+        let failure = LeaseOutcome.failed(TaskFailure(type: "test", message: "failed", isRetryable: false))
+        let task = try cluster.post("/api/tasks", "{\(Self.nested)}")
+        let first = try leaseOnlyTask()
+        try cluster.reportOutcome(first, failure)
+        try cluster.wait(for: task, toBe: "failed")
+        for id in ["\(first.attempt.id)", task] {
+            #expect(try cluster.request("POST", "/api/tasks/\(id)/retry").status == 200)
+        }
+        let second = try leaseOnlyTask()
+        if status == "cancelled" { #expect(try cluster.request("DELETE", "/api/tasks/\(task)").status == 202) }
+        try cluster.reportOutcome(second, failure)
+        try cluster.wait(for: task, toBe: status)
+        #expect(try cluster.runReadyTasks().isEmpty)
+    }
+
     @Test func dryRunOfABulkCancellationCountsTheTaskAsStopping() throws {
         try cluster.post("/api/tasks", #"{\#(Self.nested), "queue": "q"}"#)
         _ = try leaseOnlyTask()
@@ -85,6 +103,23 @@ import Testing
         try #require(held.count == 1)
         try cluster.reportOutcome(held[0].lease, .completed([0x31]))
         try cluster.wait(for: "the next run") { try !cluster.leaseReadyTasks().isEmpty }
+    }
+
+    @Test func cancellationWaitsUntilTheWorkflowIsRestored() throws {
+        let chain = #"[{"task_type": "work", "ref": "a", "compensate": {"task_type": "work"}}, {"task_type": "work"}]"#
+        let task = try cluster.post("/api/tasks", #"{"task_type": "apus.workflow", "payload": {"chain": \#(chain)}}"#)
+        try cluster.reportOutcome(leaseOnlyTask(), .completed([0x31]))
+        _ = try leaseOnlyTask()
+        _ = try cluster.request("DELETE", "/api/tasks/\(task)")
+        let backup = try cluster.exportBackup()
+        let firstStep = try #require(backup.firstRange(of: #""task_type":"work""#.utf8)).lowerBound
+        let split = try #require(backup[..<firstStep].lastIndex(of: UInt8(ascii: "\n"))) + 1
+        try cluster.replace(byRestoring: Array(backup[..<split]), nodes: 1)
+        cluster.world.run(for: .seconds(12))
+        try cluster.restore(backup)
+        cluster.world.run(for: .seconds(6))
+        #expect(try cluster.runReadyTasks() == ["undo a"])
+        try cluster.wait(for: task, toBe: "cancelled")
     }
 
     @Test func cancellationContinuesAfterARestore() throws {

@@ -105,6 +105,14 @@ import Testing
         #expect(harness.status(root.id) == .completed && harness.status(Sample.task(2)) == nil)
     }
 
+    @Test func cancelledWorkflowThatLacksStepsDoesNotComplete() {
+        let harness = makeHarness()
+        restore([.workflowHeader(root)], into: harness)
+        _ = harness.cancel(root.id)
+        advanceWorkflows(harness)
+        #expect(harness.status(root.id) == .cancelled)
+    }
+
     @Test func workflowEvictedDuringExportIsRestoredAsCancelled() {
         let harness = makeHarness()
         restore([.workflowHeader(root), .workflowTrailer(root.id, nil)], into: harness)

@@ -35,7 +35,7 @@ public final class NestedWorkflowHandler: TaskHandler {
         /// The task's run number that is used in the workflow's idempotency key. A task's run number increases with
         /// each manual retry.
         var keyRun: UInt32
-        /// The number of the task's latest run that submitted or retried the workflow.
+        /// The number of the task's latest run that submitted or retried the workflow, or found it running.
         var run: UInt32
         var workflow: TaskID?
 
@@ -73,9 +73,10 @@ public final class NestedWorkflowHandler: TaskHandler {
         if link.run < attempt.token.run {
             switch try await sendRequest(method: "POST", path: "/api/workflows/\(id)/retry").status {
             case 202: link.run = attempt.token.run
-            // The retry was rejected because the workflow is still running or has completed. Just wait for the
-            // workflow's outcome.
-            case 409 where outcome == nil: break
+            // The workflow is still running or has completed, so its outcome is that of this run. The exception is a
+            // workflow that an earlier run is still cancelling, which is retried once it has stopped.
+            case 409 where outcome == nil:
+                if try await !fetchWorkflow(id).isCancelRequested { link.run = attempt.token.run }
             default:
                 link = fresh
                 link.workflow = try await submitWorkflow(for: attempt, savingCheckpoint: link)
@@ -105,9 +106,13 @@ public final class NestedWorkflowHandler: TaskHandler {
         return id
     }
 
-    private func collectResults(ofWorkflow id: TaskID) async throws -> [UInt8] {
+    private func fetchWorkflow(_ id: TaskID) async throws -> WorkflowDocument {
         let document = Data(try await fetchResponseBody(method: "GET", path: "/api/workflows/\(id)"))
-        let workflow = try JSONDecoder().decode(WorkflowDocument.self, from: document)
+        return try JSONDecoder().decode(WorkflowDocument.self, from: document)
+    }
+
+    private func collectResults(ofWorkflow id: TaskID) async throws -> [UInt8] {
+        let workflow = try await fetchWorkflow(id)
         let parents = Set(workflow.edges.map(\.from))
         let last = workflow.tasks.filter {
             $0.role == "step" && $0.group == nil && $0.status == "completed" && !parents.contains($0.ref)

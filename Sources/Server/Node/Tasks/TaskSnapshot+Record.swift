@@ -26,5 +26,6 @@ extension TaskSnapshot {
             checkpoint: record.checkpoint)
         awaited = record.awaited
         groups = record.groups
+        isBeingRestored = record.isBeingRestored
     }
 }

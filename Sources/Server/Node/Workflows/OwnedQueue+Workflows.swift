@@ -27,6 +27,13 @@ extension OwnedQueue {
             let deadline = node.now + period
             while node.now < deadline {
                 do throws(TaskLookupError) {
+                    // A cancellation would end the restore, and lose the remaining steps and their compensations. The
+                    // waiting task repeats the request, and a restored workflow looks up a task that has finished.
+                    switch await service.finder.findTask(workflow, wait: .zero) {
+                    case .found(let root) where !root.isBeingRestored: break
+                    case .found, .unknown, .expired, .archived: return
+                    case .unavailable(let reason): throw .unavailable(reason)
+                    }
                     _ = try await service.cancel(workflow)
                     return
                 } catch {

@@ -52,6 +52,8 @@ public struct TaskSnapshot: Sendable, Hashable {
     public var awaited: [Awaited] = []
     /// The step counts of each group, if this task is the root of a workflow. Otherwise, empty.
     public var groups: [GroupCounts] = []
+    /// Whether this is a workflow whose steps have not all arrived from a backup.
+    public var isBeingRestored = false
 
     public init(
         id: TaskID, spec: TaskSpec, status: TaskStatus, owner: NodeName?, attempt: UInt32 = 0,

@@ -38,7 +38,7 @@ final class ModelTask {
         var isCancelRequested = false
         var result: String?
         var isUndone = false
-        /// Whether the run has submitted or retried its nested workflow.
+        /// Whether the run has submitted or retried its nested workflow, or found it running.
         var hasStartedWorkflow = false
     }
 

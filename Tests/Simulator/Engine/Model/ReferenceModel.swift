@@ -200,8 +200,11 @@ final class ReferenceModel {
             (task.nestedWorkflow, task.currentRun.hasStartedWorkflow) = (nested, true)
             return true
         }
-        guard nested.status.isFinal else { return false }
-        if nested.status == .completed {
+        if !nested.status.isFinal {
+            // A retry of one of its steps has restarted the workflow before the task was retried.
+            guard !task.currentRun.hasStartedWorkflow, !nested.isCancelRequested else { return false }
+            task.currentRun.hasStartedWorkflow = true
+        } else if nested.status == .completed {
             finish(task, as: .completed)
         } else if task.currentRun.hasStartedWorkflow {
             finish(task, as: .failed)

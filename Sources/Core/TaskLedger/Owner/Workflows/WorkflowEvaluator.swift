@@ -38,7 +38,7 @@ struct WorkflowEvaluator {
         }
         let groups = owner.ledgers[index].workflows[root]?.groups ?? []
         guard steps.allSatisfy(hasEnded), groups.allSatisfy(\.isComplete) else { return }
-        let isFailed = record.failedBy != nil || !failed.isEmpty
+        let isFailed = record.failedBy != nil || !failed.isEmpty || record.isBeingRestored
         if isFailed, plan.pausesOnFailure, !record.isCancelRequested { return }
         if isFailed,
             !advanceCompensationsAndReturnIfDone(
@@ -179,10 +179,10 @@ struct WorkflowEvaluator {
         let at = owner.ledgers[index].orderedEndTime(of: record, timestamp: timestamp)
         // A failed workflow can be retried, unless it delivers a topic message to subscriptions, whose tasks are
         // independent. A cancelled workflow can be retried only if it is nested, because retrying the task that started
-        // it resumes it.
+        // it resumes it. A partly restored workflow lacks steps, so that task starts a new one.
         let isRetryable =
             status == .failed && !ungroupedTasks.contains(where: \.spec.isSubscriptionTask)
-            || status == .cancelled && record.spec.startingTask != nil
+            || status == .cancelled && record.spec.startingTask != nil && !record.isBeingRestored
         // Keep the workflow's steps if the workflow can be retried. Also keep them if a failed callback reads its
         // inputs from the steps, because a retry of that callback needs their results.
         let keepsSteps = isRetryable || ungroupedTasks.contains { $0.isDeadLetter && $0.spec.hasPagedParents }
