@@ -37,9 +37,9 @@ final class MessageChecker: @unchecked Sendable {
         var isDeleteRequested = false
     }
 
-    /// AWS deduplicates for 300 s. The rest is a margin for clock errors.
-    private static let deduplicationPeriod = Duration.seconds(250)
-
+    /// AWS deduplicates for 300 s. The rest is a margin for clock errors. A node whose clock jumps while it is down
+    /// takes the jump for elapsed time.
+    private let deduplicationPeriod: Duration
     private let allowsDataLoss: Bool
     private let groundTruth: GroundTruth
     // These dictionaries are only counted or searched for a minimum, because their order is not deterministic.
@@ -53,6 +53,8 @@ final class MessageChecker: @unchecked Sendable {
     private(set) var receiveCount = 0
 
     init(_ plan: SimulationPlan, _ groundTruth: GroundTruth) {
+        let jumps = plan.faults.filter { $0.kind == .clockJump }.map { abs(Int64($0.amount) - 10_000) }
+        deduplicationPeriod = .seconds(250 - jumps.reduce(0, +))
         allowsDataLoss = plan.allowsDataLoss
         self.groundTruth = groundTruth
     }
@@ -92,7 +94,7 @@ final class MessageChecker: @unchecked Sendable {
 
     private func checkIsNoDuplicate(_ body: String, id: String) {
         guard let message = sent[body], message.queue == .fifo, let known = message.id, known != id,
-            now - message.firstSentAt < Self.deduplicationPeriod
+            now - message.firstSentAt < deduplicationPeriod
         else { return }
         report(.messageTwice, "\(body) is stored as both \(known) and \(id)")
     }
