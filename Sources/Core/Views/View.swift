@@ -143,6 +143,9 @@ public struct View: Hashable, Sendable {
     public func shardMoves(from ledger: LedgerID) -> [ShardMove] {
         moves.filter { shards[Int($0.shard.rawValue)] == ledger }
     }
+    public func shards(movingTo ledger: LedgerID) -> Set<KeyShard> {
+        Set(moves.filter { $0.to == ledger }.map(\.shard))
+    }
     public func ledger(_ id: LedgerID) -> LedgerAssignment? { ledgers.first { $0.id == id } }
 
     /// Returns whether the ledger's primary is a member, and still has the data store that holds the ledger. If not,

@@ -47,8 +47,11 @@ import Testing
 
         // The new home receives the keys, but serves the shard only from the next view.
         let other = OwnerHarness()
-        other.install(view: 3)
         let toMine = KeyShipment(from: LedgerID(9), view: 3, to: Sample.ledger, bindings: shipment.bindings)
+        other.install(view: 2)
+        let isTakenEarly = other.owner.receive(toMine, requestID: 4)
+        #expect(!isTakenEarly)
+        other.install(view: 3, incomingShards: [Self.shard])
         let isTaken = other.owner.receive(toMine, requestID: 5)
         #expect(isTaken)
         #expect(throws: KeyedRejection.notHome) {
@@ -62,12 +65,12 @@ import Testing
     }
 
     @Test(arguments: [(true, false, 2), (false, true, 2), (false, false, 1)])
-    func onlyALedgerThatNeedsNoKeysFreesThem(isHome: Bool, hasShard: Bool, keyCount: Int) throws {
+    func ledgerKeepsOnlyTheKeysOfItsShardsAndIncomingOnes(isIncoming: Bool, hasShard: Bool, keyCount: Int) throws {
         let harness = KeyedSubmissionTests.makeHarness()
         _ = try harness.submitKeyed(KeyedSubmissionTests.makeSpec(key: "k"), id: Sample.task(1))
         let marker = OrphanedCopy.restoreInProgressMarkerKey(of: Sample.ledger)
         harness.owner.ledgers[0].rebindKey(marker, to: Sample.task(1), until: harness.now + .seconds(60))
-        harness.install(view: 3, isHome: isHome, shards: hasShard ? [Self.shard] : [])
+        harness.install(view: 3, shards: hasShard ? [Self.shard] : [], incomingShards: isIncoming ? [Self.shard] : [])
         performMaintenance(harness)
         let keys = harness.owner.ledgers[0].primary.state.keys
         #expect(keys.count == keyCount && keys[marker] != nil)

@@ -27,14 +27,16 @@ final class OwnerHarness {
         isHome: Bool = true, retainsOutcomes: Bool = false, fencedUntil: Instant? = nil,
         leasesFencedUntil: Instant? = nil,
         formerHolderDeadline: @escaping @Sendable (NodeName) -> Instant? = { _ in nil }, copy: LedgerCopy? = nil,
-        shards: Set<KeyShard> = [], moves: [ShardMove] = [], runsFirstScanStep: Bool = true
+        shards: Set<KeyShard> = [], moves: [ShardMove] = [], incomingShards: Set<KeyShard> = [],
+        runsFirstScanStep: Bool = true
     ) {
         _ = owner.install(
             viewNumber: view,
             roles: [
                 LedgerRole(
                     ledger: Sample.ledger, term: Term(term), backups: backups, isHome: isHome,
-                    retainsOutcomes: retainsOutcomes, fencedUntil: fencedUntil, shards: shards, moves: moves)
+                    retainsOutcomes: retainsOutcomes, fencedUntil: fencedUntil, shards: shards, moves: moves,
+                    incomingShards: incomingShards)
             ],
             members: Set(members), removedHolderDeadline: { _ in leasesFencedUntil },
             formerHolderDeadline: formerHolderDeadline, at: now,

@@ -74,7 +74,7 @@ public struct KeyBinding: Hashable, Sendable {
 /// memory of expired bindings, so replicas need not agree on when that happens.
 public struct KeyBindings: Sendable {
     /// An index entry with a binding's expiry time and its cell in the key table. The entry is stale if the key has
-    /// since been bound with another expiry time.
+    /// since been removed, or bound with another expiry time.
     private struct Expiry: Ordered {
         var key: Instant
         var cellIndex: UInt32
@@ -165,15 +165,18 @@ public struct KeyBindings: Sendable {
     /// entry and the heap storage of its name.
     static func estimatedBytes(of name: PackedKeyName) -> Int { 88 + name.cost }
 
-    /// Removes all bindings except the cluster's markers, some of which belong to the ledger and not to a shard.
-    mutating func removeAllButMarkers() {
-        var kept = KeyBindings()
-        for shard in 0..<Limits.keyShards {
-            table.forEachCell(in: KeyShard(rawValue: UInt8(shard))) { _, cell in
-                if Self.isMarker(cell.name) { kept.bind(cell.binding, at: nil) }
-            }
+    /// Removes up to `limit` bindings of a shard, and returns their number. Keeps the cluster's markers, some of which
+    /// belong to the ledger and not to a shard.
+    mutating func removeBindings(of shard: KeyShard, upTo limit: Int) -> Int {
+        var cellIndices: [UInt32] = []
+        table.forEachCell(in: shard) { cellIndex, cell in
+            if cellIndices.count < limit, !Self.isMarker(cell.name) { cellIndices.append(cellIndex) }
         }
-        self = kept
+        for cellIndex in cellIndices {
+            adjustMemoryEstimate(for: table[cellIndex].name, bindingCountChange: -1)
+            table.removeCell(at: cellIndex)
+        }
+        return cellIndices.count
     }
 
     /// Removes up to `limit` bindings that expired more than `Limits.expiredKeyRetention` ago.

@@ -9,9 +9,13 @@ struct LedgerShards: Sendable {
     /// The handover of shards to other ledgers, or nil if none has started. Installing a view creates a new
     /// `LedgerShards`, which cancels the handover.
     private var handover: ShardHandover?
+    private let incomingShards: Set<KeyShard>
+    /// The shards below this number have been checked for keys that the ledger no longer needs.
+    private var checkedShardCount = 0
 
     init(_ role: LedgerRole) {
         shards = role.shards
+        incomingShards = role.incomingShards
         moves = role.moves
     }
 
@@ -24,6 +28,23 @@ struct LedgerShards: Sendable {
 
     /// Returns whether the shard belongs to this ledger and is not frozen for a handover to another ledger.
     func acceptsKeys(of shard: KeyShard) -> Bool { contains(shard) && !isFrozen(shard) }
+
+    /// Removes up to `limit` keys of the shards that the ledger neither has nor is receiving.
+    ///
+    /// One long-lived task keeps a ledger alive, and each restart of a node adds a ledger. If they all kept the keys that
+    /// they have handed over, every new replica would copy each key many times. No entry is logged: a backup replica does
+    /// the same once it is the primary.
+    mutating func removeKeysOfOtherShards(from primary: inout LedgerPrimary<CommitAction>, upTo limit: Int) {
+        var remaining = limit
+        while checkedShardCount < Limits.keyShards {
+            let shard = KeyShard(rawValue: UInt8(checkedShardCount))
+            if !contains(shard), !incomingShards.contains(shard) {
+                remaining -= primary.removeKeys(of: shard, upTo: remaining)
+                guard remaining > 0 else { return }
+            }
+            checkedShardCount += 1
+        }
+    }
 
     /// Starts handing shards over to other ledgers if the view requires that, or continues the handover in progress.
     mutating func advanceHandover(primary: inout LedgerPrimary<CommitAction>, into effects: inout [OwnerEffect]) {

@@ -31,7 +31,8 @@ public struct KeyShipment: Hashable, Sendable {
 ///    new home **starts accepting** their keys.
 ///
 /// Any other view cancels the handover: the shards are unfrozen, and the handover starts again. Keys that were already
-/// shipped are still correct, and harmless because no request for them goes to that ledger.
+/// shipped are harmless, because no request for them goes to that ledger. A ledger removes the keys of every shard that it
+/// neither has nor is receiving.
 ///
 /// Two primaries therefore never accept the same key. The old primary accepts none after the freeze, and its
 /// notification is valid only in the view in which it froze the shard. The new primary accepts none before the next

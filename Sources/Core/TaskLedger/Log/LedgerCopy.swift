@@ -66,7 +66,7 @@ public struct LedgerCopy: Sendable {
     /// effect on a replica that still stores it.
     mutating func removeExpiredKeys(at now: Instant, upTo limit: Int) { state.removeExpiredKeys(at: now, upTo: limit) }
 
-    mutating func removeKeysOfShards() { state.removeKeysOfShards() }
+    mutating func removeKeys(of shard: KeyShard, upTo limit: Int) -> Int { state.removeKeys(of: shard, upTo: limit) }
 
     /// Unblocks the task if it is the first unfinished task with its ordering key, and blocks it otherwise.
     mutating func repairOrderingKeyBlocking(of id: TaskID) { state.repairOrderingKeyBlocking(of: id) }

@@ -190,7 +190,7 @@ public struct LedgerState: Sendable {
 
     mutating func removeExpiredKeys(at now: Instant, upTo limit: Int) { keys.removeExpired(at: now, upTo: limit) }
 
-    mutating func removeKeysOfShards() { keys.removeAllButMarkers() }
+    mutating func removeKeys(of shard: KeyShard, upTo limit: Int) -> Int { keys.removeBindings(of: shard, upTo: limit) }
 
     mutating func bindKey(_ binding: KeyBinding) { keys.bind(binding, at: nil) }
 

@@ -25,7 +25,7 @@ extension TaskOwner {
             ledgers[index].advanceShardHandover(into: &effects)
             adoptPostponedDivergedEntries(inLedgerAt: index, at: now, into: &effects)
             ledgers[index].primary.pruneExpiredKeys(at: now, limit: settings.tasksPerStep)
-            ledgers[index].removeKeysIfHandedOver()
+            ledgers[index].removeKeysOfOtherShards(upTo: settings.tasksPerStep)
             evictExcessOutcomes(inLedgerAt: index)
             ledgers[index].retention.resetUnwrittenCursor()
             ledgers[index].adjustBackupReplicas(
@@ -59,9 +59,12 @@ extension TaskOwner {
     /// Stores the idempotency keys of shards that are moving to one of this node's ledgers.
     ///
     /// - Parameter requestID: Identifies the `accepted` effect that is emitted once the keys are committed.
-    /// - Returns: False if this node is not the ledger's primary, or if the ledger has too many uncommitted entries.
+    /// - Returns: False if this node is not the ledger's primary, or if the ledger has too many uncommitted entries. Also
+    ///   false until the ledger is in the sender's view, because it would remove the keys of a move that it does not know.
     public mutating func receive(_ shipment: KeyShipment, requestID: UInt64) -> Bool {
-        guard let index = ledgerIndex(of: shipment.to), !ledgers[index].primary.isCongested else { return false }
+        guard let index = ledgerIndex(of: shipment.to), !ledgers[index].primary.isCongested,
+            ledgers[index].primary.viewNumber >= shipment.view
+        else { return false }
         ledgers[index].bindKeys(shipment.bindings)
         ledgers[index].primary.whenCommitted(.accepted(request: requestID))
         return true

@@ -160,7 +160,7 @@ public struct LedgerPrimary<Action: Sendable>: Sendable {
 
     mutating func pruneExpiredKeys(at now: Instant, limit: Int) { copy.removeExpiredKeys(at: now, upTo: limit) }
 
-    mutating func removeKeysOfShards() { copy.removeKeysOfShards() }
+    mutating func removeKeys(of shard: KeyShard, upTo limit: Int) -> Int { copy.removeKeys(of: shard, upTo: limit) }
 
     /// Recomputes whether a task must wait behind other tasks with the same ordering key. Used for tasks that this
     /// primary took over from an earlier term.

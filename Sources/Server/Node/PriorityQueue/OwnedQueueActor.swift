@@ -114,6 +114,7 @@ actor OwnedQueue {
                     retainsOutcomes: remembered.contains($0.id),
                     fencedUntil: node.fence.fencingDeadline(ofLedger: $0.id),
                     shards: view.shards(of: $0.id), moves: view.shardMoves(from: $0.id),
+                    incomingShards: view.shards(movingTo: $0.id),
                     // Other nodes keep unlisted replicas only while a ledger has too few. A cluster that has only ever
                     // had one ledger has only ever had one node.
                     mayLackEntries: !node.replicas.verification.isVerified($0.id) && $0.term > .first

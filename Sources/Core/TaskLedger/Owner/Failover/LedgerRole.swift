@@ -16,13 +16,16 @@ public struct LedgerRole: Hashable, Sendable {
     /// The key shards that belong to the ledger. `moves` lists the shards that will move to another ledger.
     public var shards: Set<KeyShard>  // Bound: one entry per key shard.
     public var moves: [ShardMove]
+    /// The shards that will move to this ledger.
+    public var incomingShards: Set<KeyShard>  // Bound: one entry per key shard.
     /// Whether this node's replica may have lost committed entries that an unlisted replica still has (`LedgerGap`).
     public var mayLackEntries: Bool
 
     public init(
         ledger: LedgerID, term: Term, backups: [StoreHolder], isHome: Bool, retainsOutcomes: Bool = false,
         fencedUntil: Instant? = nil,
-        shards: Set<KeyShard> = [], moves: [ShardMove] = [], mayLackEntries: Bool = false
+        shards: Set<KeyShard> = [], moves: [ShardMove] = [], incomingShards: Set<KeyShard> = [],
+        mayLackEntries: Bool = false
     ) {
         self.mayLackEntries = mayLackEntries
         self.ledger = ledger
@@ -33,5 +36,6 @@ public struct LedgerRole: Hashable, Sendable {
         self.fencedUntil = fencedUntil
         self.shards = shards
         self.moves = moves
+        self.incomingShards = incomingShards
     }
 }

@@ -110,12 +110,8 @@ struct OwnedLedger: Sendable {
         }
     }
 
-    /// Frees the keys of a ledger that has handed over all its shards and receives none.
-    ///
-    /// One long-lived task keeps such a ledger alive, and each restart of a node leaves another. Every later handover
-    /// would copy the keys of them all. No entry is logged: a backup replica does the same when it becomes the primary.
-    mutating func removeKeysIfHandedOver() {
-        if !isHome, shards.isEmpty, primary.state.keys.cost > 0 { primary.removeKeysOfShards() }
+    mutating func removeKeysOfOtherShards(upTo limit: Int) {
+        shards.removeKeysOfOtherShards(from: &primary, upTo: limit)
     }
 
     // MARK: Fencing delay
