@@ -71,6 +71,15 @@ import Testing
         #expect(shardCounts(balanced) == [64, 64, 64, 64] && balanced.moves.isEmpty)
     }
 
+    @Test func onlyTheNewestLedgerOfAMemberGetsShards() {
+        let view = makeView(
+            "ab", voters: "ab", ledgers: [ledger(1, "a", "b", term: 3), ledger(2, "b", "a"), ledger(3, "a", "b")])
+        var next = view
+        next.moves = ShardPlan(after: view, view, []).moves
+        #expect(next.shardMoves(from: LedgerID(1)).count == view.shards(of: LedgerID(1)).count)
+        #expect(movesByTarget(next) == [LedgerID(2): 42, LedgerID(3): 44])
+    }
+
     @Test func ledgerThatOwnsShardsIsNotDeleted() throws {
         let view = makeView(
             "bc", voters: "bc", ledgers: [ledger(1, "b", "c", term: 2, founder: "a"), ledger(2, "b", "c")])

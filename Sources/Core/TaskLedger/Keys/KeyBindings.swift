@@ -170,8 +170,10 @@ public struct KeyBindings: Sendable {
     mutating func removeBindings(of shard: KeyShard, upTo limit: Int) -> Int {
         var cellIndices: [UInt32] = []
         table.forEachCell(in: shard) { cellIndex, cell in
-            if cellIndices.count < limit, !Self.isMarker(cell.name) { cellIndices.append(cellIndex) }
+            if !Self.isMarker(cell.name) { cellIndices.append(cellIndex) }
         }
+        // The order of the hash chains differs between processes, which the simulator could not reproduce.
+        cellIndices = Array(cellIndices.sorted().prefix(limit))
         for cellIndex in cellIndices {
             adjustMemoryEstimate(for: table[cellIndex].name, bindingCountChange: -1)
             table.removeCell(at: cellIndex)

@@ -6,8 +6,11 @@ import ApusPrimitives
 ///   (`ShippedShards`). A shard therefore never leaves a ledger that still accepts its keys.
 /// - The shards of a ledger that is no longer listed are reassigned immediately, because their keys were lost with the
 ///   ledger.
-/// - A ledger is a **home** if its founder is its primary and is not draining. Homes get equal shares. Moves are
-///   planned for surplus shards, and for the shards of all other ledgers. If there is no home, no shard moves.
+/// - A member that is not draining has a **home**: the newest ledger of which it is both founder and primary. Homes get
+///   equal shares. Moves are planned for surplus shards, and for the shards of all other ledgers. If there is no home,
+///   no shard moves.
+/// - Older ledgers that have returned to their founder get no shards. Each completed move needs a view, which restarts
+///   all other handovers, so the work grows with the square of the number of homes.
 ///
 /// The planned moves depend only on the view, so they stay the same until the view changes.
 struct ShardPlan {
@@ -30,10 +33,9 @@ struct ShardPlan {
                 if shards[shard] == report.ledger { shards[shard] = move.to }
             }
         }
-        let homes = next.ledgers.filter { ledger in
-            guard let member = next.member(ledger.primary.name), member.replica == ledger.primary else { return false }
-            return ledger.primary == ledger.founder && !member.isDraining
-        }.map(\.id)
+        let homes = next.members.filter { !$0.isDraining }.compactMap { member in
+            next.ledgers.last { $0.founder == member.replica && $0.primary == member.replica }?.id
+        }.sorted()
         let available = next.ledgers.filter(next.isAvailable).map(\.id)
         let targets = !homes.isEmpty ? homes : !available.isEmpty ? available : next.ledgers.map(\.id)
 
