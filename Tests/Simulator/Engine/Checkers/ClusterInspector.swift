@@ -328,6 +328,15 @@ final class ClusterInspector: @unchecked Sendable {
             }
     }
 
+    /// Removes the error `result_lost` if no holder has the result. `ResultChecker` checks whether that loss is allowed.
+    func ignoringLostResult(in outcome: ReportedOutcome, of record: @autoclosure () -> TaskRecord?) -> ReportedOutcome {
+        guard outcome.failure == "result_lost", let (id, detached) = record()?.detachedResult else { return outcome }
+        let holders = detached.holders.compactMap { groundTruth.nodeIndex(named: $0.name) }
+        var outcome = outcome
+        if !holders.contains(where: { world.nodes[$0].hasIntactResult(id, detached) }) { outcome.failure = nil }
+        return outcome
+    }
+
     /// Returns the task's record and the node that has it, preferring the ledger's primary over a backup replica.
     /// `isServed` is true for the primary. Returns nil if no running node has the task.
     func findTaskRecord(of id: TaskID) -> (record: TaskRecord, node: Int, isServed: Bool)? {

@@ -72,7 +72,7 @@ final class ConnectivityTracker: @unchecked Sendable {
         var reachableVoters = 0
         var silences: [Duration] = []
         for voter in view.voters {
-            guard let other = groundTruth.nodeIndex(named: voter.name), other < nodeCount else { continue }
+            guard let other = groundTruth.nodeIndex(ofVoter: voter), other < nodeCount else { continue }
             // Compute the time since the node last had contact with this voter, directly or through a third node.
             // Indirect contact counts, because a third node that is connected to both can relay the permit to start
             // tasks.

@@ -180,13 +180,6 @@ struct FinalChecker {
         return nil
     }
 
-    private func isResultLost(_ record: TaskRecord) -> Bool {
-        guard let (id, detached) = record.detachedResult else { return false }
-        return !detached.holders.contains { holder in
-            groundTruth.nodeIndex(named: holder.name).map { world.nodes[$0].hasIntactResult(id, detached) } ?? false
-        }
-    }
-
     /// Returns whether the task's last handler run ended more than 30 s ago. Returns false for a task that never ran,
     /// because such a task may have finished just now.
     private func hasEndedLongAgo(_ id: TaskID) -> Bool {
@@ -197,9 +190,9 @@ struct FinalChecker {
         of id: TaskID, submission known: Submissions.KnownTask, record: TaskRecord?, registryDocument document: [UInt8]?
     ) -> Violation? {
         let now = world.now
-        var stored = document.flatMap { ReportedOutcome(document: $0) }
-        // `ResultChecker` checks whether the loss of a result is allowed.
-        if stored?.failure == "result_lost", record.map(isResultLost) ?? false { stored?.failure = nil }
+        let stored = document.flatMap { ReportedOutcome(document: $0) }.map {
+            inspector.ignoringLostResult(in: $0, of: record)
+        }
         let recorded = record.flatMap { ReportedOutcome($0) }
         if let stored, let recorded, stored.contradicts(recorded) {
             return Violation(.registryDiffers, "\(id) is \(recorded), but the registry has \(stored)", at: now)

@@ -416,6 +416,7 @@ final class ResponseChecker: @unchecked Sendable {
     private func checkReportedOutcome(of id: TaskID, outcome: ReportedOutcome, fromNode node: Int) -> Violation? {
         outcomeCount += 1
         if isExemptFromChecks(id) { return nil }
+        let outcome = inspector.ignoringLostResult(in: outcome, of: inspector.findTaskRecord(of: id)?.record)
         if let violation = submissions.recordAndCheckOutcome(of: id, outcome: outcome, at: world.now) {
             return violation
         }

@@ -91,6 +91,12 @@ final class GroundTruth: @unchecked Sendable {
 
     func nodeIndex(named name: NodeName) -> Int? { names[name] }
 
+    /// A replaced machine that returns is still the voter until a view has replaced it.
+    func nodeIndex(ofVoter voter: StoreHolder) -> Int? {
+        let running = world.nodes.first { $0.name == voter.name && $0.inspect { $0.profile.disk } == voter.store }
+        return running?.index ?? names[voter.name]
+    }
+
     /// Returns the index of the node that is the primary of the task's ledger in the newest view, or nil if that view
     /// has no such ledger.
     func ownerNodeIndex(of id: TaskID) -> Int? {
