@@ -76,6 +76,22 @@ import Testing
         #expect(keys.count == keyCount && keys[marker] != nil)
     }
 
+    @Test(arguments: [(4, false), (5, true)] as [(UInt64, Bool)])
+    func keysAreSentAgainOnlyAfterASkippedView(view: UInt64, isSentAgain: Bool) throws {
+        let harness = KeyedSubmissionTests.makeHarness()
+        _ = try harness.submitKeyed(KeyedSubmissionTests.makeSpec(key: "k"), id: Sample.task(1))
+        harness.install(view: 3, shards: KeyedSubmissionTests.allShards, moves: Self.moves)
+        harness.owner.finishKeyShipment(
+            try #require(takeShipments(harness).first), wasStored: true, into: &harness.effects)
+        harness.install(view: view, shards: KeyedSubmissionTests.allShards, moves: Self.moves)
+        #expect(takeShipments(harness).isEmpty != isSentAgain)
+        performMaintenance(harness)
+        let reportedViews = harness.effects.compactMap {
+            if case .shardsShipped(_, _, _, let view) = $0 { view } else { nil }
+        }
+        #expect(reportedViews == (isSentAgain ? [] : [view]))
+    }
+
     @Test func emptyShardIsHandedOverWithoutAShipment() {
         let harness = KeyedSubmissionTests.makeHarness()
         harness.install(view: 3, shards: KeyedSubmissionTests.allShards, moves: Self.moves)

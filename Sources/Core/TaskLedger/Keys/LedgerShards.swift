@@ -6,8 +6,7 @@ struct LedgerShards: Sendable {
     private let shards: Set<KeyShard>
     /// The shards that the view moves to other ledgers.
     private let moves: [ShardMove]
-    /// The handover of shards to other ledgers, or nil if none has started. Installing a view creates a new
-    /// `LedgerShards`, which cancels the handover.
+    /// The handover of shards to other ledgers, or nil if none has started.
     private var handover: ShardHandover?
     private let incomingShards: Set<KeyShard>
     /// The shards below this number have been checked for keys that the ledger no longer needs.
@@ -17,6 +16,14 @@ struct LedgerShards: Sendable {
         shards = role.shards
         incomingShards = role.incomingShards
         moves = role.moves
+    }
+
+    /// Applies a later view. The handover continues only if no view has interrupted its moves, because a destination removes
+    /// the keys that it does not expect.
+    mutating func install(_ role: LedgerRole, isNextView: Bool) {
+        let continued = isNextView && role.moves == moves ? handover : nil
+        self = LedgerShards(role)
+        handover = continued
     }
 
     var isEmpty: Bool { shards.isEmpty }
@@ -62,7 +69,7 @@ struct LedgerShards: Sendable {
             }
         case .shipped:
             guard let handover else { return }
-            effects.append(.shardsShipped(primary.id, primary.term, handover.moves, view: handover.view))
+            effects.append(.shardsShipped(primary.id, primary.term, handover.moves, view: primary.viewNumber))
         }
     }
 
@@ -73,7 +80,7 @@ struct LedgerShards: Sendable {
     }
 
     /// Records the result of sending a batch of keys, and returns whether the batch was stored so that the handover can
-    /// continue. Ignores a batch that was sent in another view.
+    /// continue. Ignores a batch of a cancelled handover.
     mutating func finishShipmentIfDelivered(wasStored: Bool, keys: KeyBindings, viewNumber: UInt64) -> Bool {
         handover?.view == viewNumber && handover?.finishShipmentIfDelivered(wasStored: wasStored, keys: keys) == true
     }

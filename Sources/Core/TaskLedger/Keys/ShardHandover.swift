@@ -30,12 +30,13 @@ public struct KeyShipment: Hashable, Sendable {
 /// 4. The old primary repeatedly notifies the voters, naming the current view. The next view moves the shards, and the
 ///    new home **starts accepting** their keys.
 ///
-/// Any other view cancels the handover: the shards are unfrozen, and the handover starts again. Keys that were already
+/// The handover continues through views that plan the same moves, since one restart causes a view for each ledger. Any
+/// other view, or a skipped one, cancels the handover: the shards are unfrozen, and the handover starts again. Keys that were already
 /// shipped are harmless, because no request for them goes to that ledger. A ledger removes the keys of every shard that it
 /// neither has nor is receiving.
 ///
 /// Two primaries therefore never accept the same key. The old primary accepts none after the freeze, and its
-/// notification is valid only in the view in which it froze the shard. The new primary accepts none before the next
+/// notification is valid only in the view that it names, in which the shard stays frozen. The new primary accepts none before the next
 /// view. If the old ledger fails over meanwhile, its term changes, which invalidates the notification.
 struct ShardHandover: Sendable {
     enum Stage: Sendable {

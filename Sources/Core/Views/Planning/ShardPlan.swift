@@ -9,8 +9,7 @@ import ApusPrimitives
 /// - A member that is not draining has a **home**: the newest ledger of which it is both founder and primary. Homes get
 ///   equal shares. Moves are planned for surplus shards, and for the shards of all other ledgers. If there is no home,
 ///   no shard moves.
-/// - Older ledgers that have returned to their founder get no shards. Each completed move needs a view, which restarts
-///   all other handovers, so the work grows with the square of the number of homes.
+/// - Older ledgers that have returned to their founder get no shards, or a restart would move shards between dozens of them.
 ///
 /// The planned moves depend only on the view, so they stay the same until the view changes.
 struct ShardPlan {

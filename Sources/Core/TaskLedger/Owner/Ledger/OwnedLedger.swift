@@ -61,12 +61,12 @@ struct OwnedLedger: Sendable {
 
     // MARK: Views and maintenance
 
-    /// Applies a later view in which the ledger keeps its term. Cancels any shard handover in progress.
+    /// Applies a later view in which the ledger keeps its term.
     mutating func install(_ role: LedgerRole, viewNumber: UInt64) {
+        shards.install(role, isNextView: viewNumber == primary.viewNumber + 1)
         primary.install(viewNumber: viewNumber, backups: role.backups)
         isHome = role.isHome
         retainsOutcomes = role.retainsOutcomes
-        shards = LedgerShards(role)
     }
 
     mutating func advanceRecoveryScan() -> RecoveryScan.Step { recovery.advanceScan(in: primary.state) }
