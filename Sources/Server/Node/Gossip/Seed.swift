@@ -46,10 +46,11 @@ extension NodeContext {
         return addresses.allSatisfy { $0.hasIPv6Host != me.hasIPv6Host || $0.host >= me.host }
     }
 
-    /// The seeds, other than this node, that gossip does not report as live members. Must be read on the event loop.
-    var missingSeeds: [Seed] {
-        let living = Set(
-            components.membership.onLoop { $0.members }.filter(\.state.isLiving).map(\.profile.gossip))
+    /// The seeds, other than this node, that have not reported their view number since `start`. A seed that is known only
+    /// from a rumor does not count, because it may belong to a cluster. Must be read on the event loop.
+    func missingSeeds(since start: Instant) -> [Seed] {
+        let heard = components.membership.onLoop { $0.members }.filter { $0.reportedAt.map { $0 >= start } ?? false }
+        let living = Set(heard.filter(\.state.isLiving).map(\.profile.gossip))
         let own = ownSeedIndex
         return seeds.indices.filter { $0 != own && living.isDisjoint(with: seeds[$0].addresses) }.map { seeds[$0] }
     }
@@ -57,7 +58,7 @@ extension NodeContext {
     /// Why the seeds have not formed a cluster yet, or nil if there are no seeds. Must be read on the event loop.
     var seedBlocker: String? {
         guard let first = seeds.first else { return nil }
-        let missing = missingSeeds.map { seed in
+        let missing = missingSeeds(since: .zero).map { seed in
             let addresses = seed.addresses.filter { $0 != seed.name }.map { "\($0)" }.joined(separator: ", ")
             return seed.addresses.isEmpty
                 ? "\(seed.name) (DNS lookup failed)"

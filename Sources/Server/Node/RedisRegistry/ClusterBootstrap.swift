@@ -57,7 +57,7 @@ final class ClusterBootstrap: @unchecked Sendable {
                 return
             }
             if node.isFirstSeed, node.now - startedAt > Limits.bootstrapDelay,
-                count - node.missingSeeds.count > count / 2
+                count - node.missingSeeds(since: startedAt).count > count / 2
             {
                 node.views.bootstrapCluster(candidate)
             }
