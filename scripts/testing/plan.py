@@ -114,10 +114,14 @@ class Plan:
         return self._pytest_step(f"Python, {tier.name.lower()} tier", arguments, tier, jobs=4)
 
     def worker_conformance(self) -> Step:
-        """A step of its own, because it needs the Swift worker, which is built with the tests, and runs its cells concurrently."""
+        """A step of its own, because it needs the Swift worker, which is built with the tests.
+
+        It runs its cells concurrently, in enough processes to stall other tests, so it runs last and takes all jobs.
+        """
         step = self._pytest_step("Python, worker conformance", [WORKER_CONFORMANCE])
         environment = {"APUS_TEST_SWIFT_WORKER": str(self.scratch.absolute() / "debug/ConformanceWorker")}
-        return dataclasses.replace(step, after=(*step.after, self._label(TEST_BUILD)), environment=step.environment | environment)
+        after = (*step.after, self._label(TEST_BUILD))
+        return dataclasses.replace(step, after=after, environment=step.environment | environment, jobs=self.max_jobs, rank=1)
 
     def python_versions(self) -> list[Step]:
         """The library's tests under the oldest and the newest Python that it supports."""
