@@ -3,7 +3,7 @@ import PackageDescription
 
 // Each target is a directory, Sources/LAYER/TARGET. A target imports only from its own layer and from the layers listed before it:
 // C and Core (no I/O), IO, Server, CLI. Module names have the prefix "Apus", because a module name must be unique among all packages
-// of a user's program. Sources/Apus/Documentation.docc/Development.md describes each target.
+// of a user's program. The manual, in Sources/Apus/Documentation.docc, describes each target.
 //
 // Only the three libraries are declared as products, because a package that depends on this one loads every target of its products.
 // `swift build --product apus` still builds the executable.
@@ -79,7 +79,7 @@ let package = Package(
             linkerSettings: [.linkedLibrary("z")]
         ),
 
-        target("Apus", module: "Apus", [logging, tracing]),
+        target("Clients/swift/Apus", module: "Apus", [logging, tracing]),
         target("Clients/swift/ApusTesting", module: "ApusTesting", ["Apus", logging]),
 
         target("Core/Primitives"),

@@ -12,7 +12,7 @@ import Testing
         "IO": ["C", "Core", "IO"],
         "Server": ["C", "Core", "IO", "Server"],
         "CLI": ["C", "Core", "IO", "Server", "CLI"],
-        "Apus": [],
+        "Clients/swift/Apus": [],
         "Clients/swift/ApusTesting": ["Apus"],
         "Clients/swift/ApusNode": ["Apus", "Core", "IO", "Server"],
     ]
@@ -32,7 +32,8 @@ import Testing
 
     @Test func everyDirectoryHasALayer() throws {
         let covered = Self.allowedImports.keys.compactMap { $0.split(separator: "/").first }.map(String.init)
-        #expect(Set(try FileManager.default.contentsOfDirectory(atPath: Self.sources.path)) == Set(covered + ["C"]))
+        let withoutSwift = ["Apus", "C"]
+        #expect(Set(try FileManager.default.contentsOfDirectory(atPath: Self.sources.path)) == Set(covered + withoutSwift))
     }
 
     private func modules(in layer: String) throws -> [String] {

@@ -12,7 +12,7 @@ from pathlib import Path
 # These targets run outside a node, or hold values only while one message is processed.
 EXEMPT = [
     Path("Sources", name)
-    for name in ("Apus", "CLI", "Clients/swift/ApusTesting", "Core/Wire", "Server/APIModel", "Server/APIReports", "Server/Service")
+    for name in ("CLI", "Clients/swift", "Core/Wire", "Server/APIModel", "Server/APIReports", "Server/Service")
 ]
 TYPE = re.compile(r'^[^"/]*\b(struct|class|actor|enum) \w')
 COMPUTED = re.compile(r"^[^=]*(\{ .*\}|\{)$")
