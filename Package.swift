@@ -34,6 +34,14 @@ let logging: Target.Dependency = .product(name: "Logging", package: "swift-log")
 let tracing: Target.Dependency = .product(name: "Tracing", package: "swift-distributed-tracing")
 let arguments: Target.Dependency = .product(name: "ArgumentParser", package: "swift-argument-parser")
 let collections: Target.Dependency = .product(name: "DequeModule", package: "swift-collections")
+let lifecycle: Target.Dependency = .product(
+    name: "ServiceLifecycle", package: "swift-service-lifecycle", condition: .when(traits: ["ServiceLifecycle"]))
+let metrics: Target.Dependency = .product(
+    name: "Metrics", package: "swift-metrics", condition: .when(traits: ["Metrics"]))
+let asyncHTTPClient: [Target.Dependency] = [
+    ("AsyncHTTPClient", "async-http-client"), ("NIOCore", "swift-nio"), ("NIOHTTP1", "swift-nio"),
+    ("NIOPosix", "swift-nio"),
+].map { .product(name: $0, package: $1, condition: .when(traits: ["AsyncHTTPClient"])) }
 
 /// Declares a Swift target in `Sources/DIRECTORY`. The module name defaults to "Apus" followed by the last path component.
 func target(
@@ -55,12 +63,22 @@ let package = Package(
         .library(name: "Apus", targets: ["Apus"]), .library(name: "ApusTesting", targets: ["ApusTesting"]),
         .library(name: "ApusNode", targets: ["ApusNode"]),
     ],
+    // All are off by default, so neither the server nor a minimal client fetches or builds their packages.
+    traits: [
+        .trait(name: "ServiceLifecycle", description: "Makes Worker and Node services of a ServiceGroup."),
+        .trait(name: "Metrics", description: "Reports attempts, slots and submissions through swift-metrics."),
+        .trait(name: "AsyncHTTPClient", description: "Sends requests with AsyncHTTPClient instead of URLSession."),
+    ],
     dependencies: [
         .package(url: "https://github.com/apple/swift-collections", from: "1.6.0"),
         .package(url: "https://github.com/apple/swift-http-types", from: "1.8.0"),
         .package(url: "https://github.com/apple/swift-log", from: "1.16.2"),
         .package(url: "https://github.com/apple/swift-distributed-tracing", from: "1.7.3"),
         .package(url: "https://github.com/apple/swift-argument-parser", from: "1.8.2"),
+        .package(url: "https://github.com/swift-server/swift-service-lifecycle", from: "2.13.0"),
+        .package(url: "https://github.com/apple/swift-metrics", from: "2.13.0"),
+        .package(url: "https://github.com/swift-server/async-http-client", from: "1.37.0"),
+        .package(url: "https://github.com/apple/swift-nio", from: "2.100.0"),
     ],
     targets: [
         .systemLibrary(name: "ApusCLibuv", path: "Sources/C/Libuv"),
@@ -79,7 +97,7 @@ let package = Package(
             linkerSettings: [.linkedLibrary("z")]
         ),
 
-        target("Clients/swift/Apus", module: "Apus", [logging, tracing]),
+        target("Clients/swift/Apus", module: "Apus", [logging, tracing, lifecycle, metrics] + asyncHTTPClient),
         target("Clients/swift/ApusTesting", module: "ApusTesting", ["Apus", logging]),
 
         target("Core/Primitives"),
@@ -192,7 +210,7 @@ let package = Package(
             [
                 "Apus", "ApusPrimitives", "ApusTaskLedger", "ApusEventLoop", "ApusRegistry", "ApusTaskExecution",
                 "ApusService",
-                "ApusAPIModel", "ApusNodeCore", "ApusHTTPAPI", "ApusSecurity", logging,
+                "ApusAPIModel", "ApusNodeCore", "ApusHTTPAPI", "ApusSecurity", logging, lifecycle,
             ]),
         target(
             "CLI/ClientCommands",
@@ -251,6 +269,11 @@ let package = Package(
         .executableTarget(
             name: "ConformanceWorker", dependencies: ["Apus"], path: "Tests/Support/ConformanceWorker",
             swiftSettings: strict),
+        // Test support: the Swift program of Tests/Python/test_swift_interop.py.
+        .executableTarget(
+            name: "InteropProgram", dependencies: ["Apus"], path: "Tests/Support/InteropProgram", swiftSettings: strict),
+        // The Swift library without a node. Tests/ProcessTests/SwiftLibrary has the tests with nodes.
+        tests("LibraryTests", ["Apus", "ApusTesting", "ApusMutator", logging]),
         tests("PrimitivesTests", ["ApusPrimitives", "ApusMutator"]),
         tests("DigestsTests", ["ApusDigests"]),
         tests("SecurityTests", ["ApusPrimitives", "ApusEventLoop", "ApusSecurity"]),

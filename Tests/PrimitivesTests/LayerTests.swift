@@ -33,7 +33,8 @@ import Testing
     @Test func everyDirectoryHasALayer() throws {
         let covered = Self.allowedImports.keys.compactMap { $0.split(separator: "/").first }.map(String.init)
         let withoutSwift = ["Apus", "C"]
-        #expect(Set(try FileManager.default.contentsOfDirectory(atPath: Self.sources.path)) == Set(covered + withoutSwift))
+        #expect(
+            Set(try FileManager.default.contentsOfDirectory(atPath: Self.sources.path)) == Set(covered + withoutSwift))
     }
 
     private func modules(in layer: String) throws -> [String] {

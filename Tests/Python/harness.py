@@ -22,6 +22,8 @@ from apus.registry import default_registry
 PROJECT = pathlib.Path(__file__).resolve().parents[2]
 #: The directory that contains the package.
 LIBRARY = PROJECT / "Sources/Clients/python"
+#: The directory of the debug build, which has the Swift programs of `Tests/Support`.
+SWIFT_PROGRAMS = pathlib.Path(os.environ.get("APUS_TEST_SWIFT_PROGRAMS", PROJECT / ".build/debug")).absolute()
 BINARY = os.path.abspath(os.environ.get("APUS_TEST_BINARY", PROJECT / ".build/debug/apus"))
 
 

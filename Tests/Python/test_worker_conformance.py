@@ -1,7 +1,7 @@
 """Every kind of worker gives a task the outcome that `conformance/scenarios.py` allows, whatever happens during the task's lease.
 
 All selected cells run concurrently before the first test. `-k` selects cells, as in `-k "swift and sigterm"`.
-`APUS_TEST_SWIFT_WORKER` names the executable of the target `ConformanceWorker`.
+`APUS_TEST_SWIFT_PROGRAMS` names the directory that has the executable of the target `ConformanceWorker`.
 """
 
 import asyncio

@@ -10,10 +10,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 # These targets run outside a node, or hold values only while one message is processed.
-EXEMPT = [
-    Path("Sources", name)
-    for name in ("CLI", "Clients/swift", "Core/Wire", "Server/APIModel", "Server/APIReports", "Server/Service")
-]
+EXEMPT = [Path("Sources", name) for name in ("CLI", "Clients/swift", "Core/Wire", "Server/APIModel", "Server/APIReports", "Server/Service")]
 TYPE = re.compile(r'^[^"/]*\b(struct|class|actor|enum) \w')
 COMPUTED = re.compile(r"^[^=]*(\{ .*\}|\{)$")
 TABLE = re.compile(r"\b(var \w+|let \w+ = Mutex<).*(\[\[?[A-Z][\w.]*\]?: |\bSet<|\bSortedChunks<)")

@@ -153,7 +153,7 @@ def other_steps(tests: plan.Plan, groups: set[str]) -> list[Step]:
         steps.append(tests.python_tests(Tier.FIRST))
     if "second processes" in groups:
         steps += [plan.packages(install=True), tests.browser_tests(), tests.python_tests(Tier.SECOND), *tests.python_versions()]
-        steps += [tests.worker_conformance(), tests.field_tests(with_long=tests.is_thorough), tests.library_headers()]
+        steps += [tests.swift_interop(), tests.worker_conformance(), tests.field_tests(with_long=tests.is_thorough), tests.library_headers()]
     if "field" in groups:
         steps += [plan.packages(install=False), tests.field_tests(with_long=True)]
     if "unit" in groups and tests.is_thorough and not tests.sanitizer:

@@ -20,6 +20,7 @@ RELEASE_BINARY = pathlib.Path(".build/release-build/release/apus").absolute()
 PREVIOUS_BINARY = pathlib.Path(".build/previous-release").absolute()
 VALKEY_PREFIX = pathlib.Path(".build/valkey").absolute()
 WORKER_CONFORMANCE = "Tests/Python/test_worker_conformance.py"
+SWIFT_INTEROP = "Tests/Python/test_swift_interop.py"
 
 #: The names of steps that others depend on.
 DEBUG_BUILD = "debug build of apus"
@@ -36,7 +37,20 @@ VALKEY = "Valkey installation"
 #: of a cold build. With `-num-threads`, the compiler writes an object for each file, which SwiftPM expects.
 WHOLE_MODULE_FLAGS = "-whole-module-optimization -no-emit-module-separately-wmo -num-threads 1 -Xfrontend -enable-single-module-llvm-emission"
 #: Unit test targets that use real sockets, files or timers. The others only compute.
-WAITING_TARGETS = {"EventLoop", "Security", "WebServer", "Journal", "Registry", "Peers", "Node", "HTTPAPI", "TaskHandlers", "Traces", "Command"}
+WAITING_TARGETS = {
+    "EventLoop",
+    "Security",
+    "WebServer",
+    "Journal",
+    "Registry",
+    "Peers",
+    "Node",
+    "HTTPAPI",
+    "TaskHandlers",
+    "Traces",
+    "Command",
+    "Library",
+}
 #: The targets that `--thorough` tests with each sanitizer. Those under `address` call C or use unsafe pointers. The other targets are
 #: not clean under `thread`, which cannot see the standard library's Mutex.
 SANITIZED_TARGETS = {
@@ -110,18 +124,21 @@ class Plan:
         markers = "not second_tier and not thorough"
         if tier is Tier.SECOND:
             markers = "second_tier or thorough" if self.is_thorough else "second_tier and not thorough"
-        arguments = ["-m", markers, f"--ignore={WORKER_CONFORMANCE}", "Tests/Python", "Tests/Scripts"]
+        arguments = ["-m", markers, f"--ignore={WORKER_CONFORMANCE}", f"--ignore={SWIFT_INTEROP}", "Tests/Python", "Tests/Scripts"]
         return self._pytest_step(f"Python, {tier.name.lower()} tier", arguments, tier, jobs=4)
 
     def worker_conformance(self) -> Step:
-        """A step of its own, because it needs the Swift worker, which is built with the tests.
+        """It runs its cells concurrently, in enough processes to stall other tests, so it runs last and takes all jobs."""
+        return dataclasses.replace(self._with_swift_programs("Python, worker conformance", WORKER_CONFORMANCE), jobs=self.max_jobs, rank=1)
 
-        It runs its cells concurrently, in enough processes to stall other tests, so it runs last and takes all jobs.
-        """
-        step = self._pytest_step("Python, worker conformance", [WORKER_CONFORMANCE])
-        environment = {"APUS_TEST_SWIFT_WORKER": str(self.scratch.absolute() / "debug/ConformanceWorker")}
-        after = (*step.after, self._label(TEST_BUILD))
-        return dataclasses.replace(step, after=after, environment=step.environment | environment, jobs=self.max_jobs, rank=1)
+    def swift_interop(self) -> Step:
+        return self._with_swift_programs("Python with Swift", SWIFT_INTEROP)
+
+    def _with_swift_programs(self, name: str, file: str) -> Step:
+        """A step of its own, because it needs Swift programs that are built with the tests."""
+        step = self._pytest_step(name, [file])
+        environment = {"APUS_TEST_SWIFT_PROGRAMS": str(self.scratch.absolute() / "debug")}
+        return dataclasses.replace(step, after=(*step.after, self._label(TEST_BUILD)), environment=step.environment | environment)
 
     def python_versions(self) -> list[Step]:
         """The library's tests under the oldest and the newest Python that it supports."""

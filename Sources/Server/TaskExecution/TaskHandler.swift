@@ -54,6 +54,10 @@ public struct TaskAttempt: Sendable {
     public let checkpoint: [UInt8]
     /// The tasks and signals that earlier attempts of this run waited for, with their outcomes. See `AttemptSuspended`.
     public var awaited: [Awaited] = []
+    /// The attempt's lease, for requests that must name it. Nil if the attempt runs in a subprocess.
+    public var lease: WorkerLease?
+    /// Whether a failure of this attempt is not retried.
+    public var isLastAttempt = false
     /// Access to the cluster, or nil if the attempt runs where the cluster is unreachable.
     public var cluster: (any ClusterAccess)?
     private let reporter: AttemptReporter

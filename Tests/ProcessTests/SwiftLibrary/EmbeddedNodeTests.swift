@@ -72,7 +72,7 @@ extension ProcessTests {
                 #expect(try await sum.result() == [8, 14, 10])
                 // No handler has ever served this type.
                 let later = try await node.client.submit(Later())
-                await #expect(throws: StillOpen.self) { try await later.result(timeout: .zero) }
+                await #expect(throws: StillOpen.self) { try await later.resultIfFinished() }
                 try await later.cancel()
                 let negative = try await node.client.submit(Double(number: -1))
                 let error = await #expect(throws: TaskFailed.self) { try await negative.result() }
@@ -83,6 +83,36 @@ extension ProcessTests {
                 try await cluster.awaitHealthy()
                 #expect(try await Client(cluster.nodes[0].url).task(Double.self, id: local.id).result() == 14)
             }
+        }
+
+        @Test func stepFilesBelongToTheirTaskAndHandlersSeeTheShutdown() async throws {
+            let directory = FileManager.default.temporaryDirectory.path + "/apus-embedded-\(UUID().uuidString)"
+            defer { try? FileManager.default.removeItem(atPath: directory) }
+            let ports = try LocalCluster.choosePorts(2)
+            var options = NodeOptions()
+            (options.http, options.peer, options.data) = ("127.0.0.1:\(ports[0])", "127.0.0.1:\(ports[1])", directory)
+            let (events, event) = AsyncStream<String>.makeStream()
+            var handlers = Handlers()
+            handlers.add(Later.self) { _, context in
+                defer { event.finish() }
+                try await context.step("large") { String(repeating: "x", count: 5000) }
+                let task = try Apus.RawJSON(
+                    validating: try await context.client.call("GET", "/api/tasks/\(context.id)"))
+                event.yield("expires \(task["checkpoint"]?["apus:file"]?["expires"] ?? .null)")
+                while !context.isStopping { try await Task.sleep(for: .milliseconds(10)) }
+                event.yield("stopping")
+            }
+            let node = try ApusNode.Node(options, handlers: handlers)
+            let running = Task { try await node.run() }
+            defer { running.cancel() }
+            try await node.client.submit(Later())
+            var seen: [String] = []
+            for await event in events {
+                seen.append(event)
+                running.cancel()
+            }
+            try await running.value
+            #expect(seen == ["expires 253402300799", "stopping"])
         }
 
         @Test func invalidOptionErrorNamesTheOption() throws {

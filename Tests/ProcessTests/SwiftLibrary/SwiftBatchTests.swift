@@ -96,17 +96,8 @@ extension ProcessTests {
 
             init(responses: [String]) { self.responses = Mutex(responses) }
 
-            func sendOnce(
-                _ method: String, _ path: String, _ body: Data?, headers: [String: String], within limit: Duration
-            ) async throws -> Data {
+            func send(_ request: ClusterRequest, within timeout: Duration) async throws -> Data {
                 responses.withLock { Data($0.removeFirst().utf8) }
-            }
-
-            func sendWithRetry(
-                _ method: String, _ path: String, _ body: Data?, headers: [String: String], within limit: Duration,
-                extraResponseTime: Duration
-            ) async throws -> Data {
-                try await sendOnce(method, path, body, headers: headers, within: limit)
             }
         }
     }

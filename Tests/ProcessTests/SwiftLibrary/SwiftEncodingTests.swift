@@ -25,18 +25,11 @@ extension ProcessTests {
         private final class RecordingTransport: ClusterTransport {
             let requests = Mutex<[(body: String, headers: [String: String])]>([])
 
-            func sendOnce(
-                _ method: String, _ path: String, _ body: Data?, headers: [String: String], within limit: Duration
-            ) async throws -> Data {
-                requests.withLock { $0.append((String(decoding: body ?? Data(), as: UTF8.self), headers)) }
+            func send(_ request: ClusterRequest, within timeout: Duration) async throws -> Data {
+                requests.withLock {
+                    $0.append((String(decoding: request.body ?? Data(), as: UTF8.self), request.headers))
+                }
                 return Data(#"{"id": "1"}"#.utf8)
-            }
-
-            func sendWithRetry(
-                _ method: String, _ path: String, _ body: Data?, headers: [String: String], within limit: Duration,
-                extraResponseTime: Duration
-            ) async throws -> Data {
-                try await sendOnce(method, path, body, headers: headers, within: limit)
             }
         }
 
@@ -81,9 +74,9 @@ extension ProcessTests {
             var handlers = Handlers()
             handlers.add(Photo.self) { task, _ in Photo.Output(seenAt: task.takenAt) }
             handlers.add(TextPhoto.self) { task, _ in task.takenAt }
-            let completions = try await handlers.runLeasedTasks(
-                in: leaseResponse(type, #"{"name":"","takenAt":\#(date)}"#), cluster: RecordingTransport(),
-                logger: .init(label: "test"))
+            let completions = try await AttemptRunner(
+                handlers: handlers, client: Client(cluster: RecordingTransport()), logger: .init(label: "test")
+            ).runTasks(in: leaseResponse(type, #"{"name":"","takenAt":\#(date)}"#))
             #expect(
                 completions.map { String(decoding: $0, as: UTF8.self) }.first?.contains(#""result":\#(result)"#) == true
             )
@@ -96,8 +89,9 @@ extension ProcessTests {
                 (#"{"name":"","takenAt":"today"}"#, #"payload.takenAt: must be a date and time"#),
                 (#"{"name":""}"#, "payload.takenAt: is missing"),
             ] {
-                let completions = try await handlers.runLeasedTasks(
-                    in: leaseResponse("photo", payload), cluster: RecordingTransport(), logger: .init(label: "test"))
+                let completions = try await AttemptRunner(
+                    handlers: handlers, client: Client(cluster: RecordingTransport()), logger: .init(label: "test")
+                ).runTasks(in: leaseResponse("photo", payload))
                 let text = String(decoding: try #require(completions.first), as: UTF8.self)
                 #expect(
                     text.contains(problem) && text.contains(#""retryable":true"#) && text.contains("invalid_payload"))

@@ -24,18 +24,9 @@ extension ProcessTests {
 
             init(response: String = #"{"id": "1"}"#) { self.response = response }
 
-            func sendOnce(
-                _ method: String, _ path: String, _ body: Data?, headers: [String: String], within limit: Duration
-            ) async throws -> Data {
-                bodies.withLock { $0.append(body ?? Data()) }
+            func send(_ request: ClusterRequest, within timeout: Duration) async throws -> Data {
+                bodies.withLock { $0.append(request.body ?? Data()) }
                 return Data(response.utf8)
-            }
-
-            func sendWithRetry(
-                _ method: String, _ path: String, _ body: Data?, headers: [String: String], within limit: Duration,
-                extraResponseTime: Duration
-            ) async throws -> Data {
-                try await sendOnce(method, path, body, headers: headers, within: limit)
             }
         }
 

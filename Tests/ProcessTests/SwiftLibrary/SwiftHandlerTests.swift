@@ -98,8 +98,9 @@ extension ProcessTests {
             let runs = [[1, 2], [3]].map { ids in
                 Task { [handlers] in
                     let response = "{\"leases\": [\(ids.map(lease).joined(separator: ","))], \"stop\": []}"
-                    return try await handlers.runLeasedTasks(
-                        in: Data(response.utf8), cluster: cluster, logger: .init(label: "test"))
+                    return try await AttemptRunner(
+                        handlers: handlers, client: Client(cluster: cluster), logger: .init(label: "test")
+                    ).runTasks(in: Data(response.utf8))
                 }
             }
             while steps.withLock({ $0.isEmpty }) { await Task.yield() }

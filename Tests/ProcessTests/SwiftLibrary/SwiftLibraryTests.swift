@@ -102,7 +102,7 @@ extension ProcessTests {
 
                 let lingering = try await client.submit(Linger())
                 try await cluster.waitUntil("the task is running") { hasStarted.withLock { $0 } }
-                let open = await #expect(throws: StillOpen.self) { try await lingering.result(timeout: .zero) }
+                let open = await #expect(throws: StillOpen.self) { try await lingering.resultIfFinished() }
                 #expect(open?.id == lingering.id)
                 try await lingering.cancel()
                 await #expect(throws: TaskFailed.self) { try await lingering.result() }

@@ -35,6 +35,13 @@ extension ProcessTests {
             var timeoutSeconds: Double?
         }
 
+        /// Has steps that need files, a sleep, and a wait that is repeated after its timeout. Returns its effects.
+        struct Trial: TaskParameters {
+            static let taskType = "trial"
+            static let options = TaskOptions(maxRetries: 0)
+            typealias Output = [Int]
+        }
+
         enum Backend: CaseIterable { case memory, node, worker }
 
         private static var handlers: Handlers {
@@ -60,10 +67,19 @@ extension ProcessTests {
                 let limit = task.timeoutSeconds.map { Duration.seconds($0) }
                 return [counted, try await context.wait(forSignal: task.signal, as: Int.self, atMost: limit)]
             }
+            handlers.add(Trial.self) { _, context in
+                let first = try await context.step("large") { Array(repeating: context.attempt, count: 3000) }
+                try await context.sleep("pause", for: .milliseconds(1))
+                for _ in 0..<2 { _ = try await context.wait(forSignal: "never", atMost: .zero) }
+                let second = try await context.step("small") { context.attempt }
+                return [first.count, first[0], second - first[0]]
+            }
             return handlers
         }
 
-        private func withClient(_ backend: Backend, _ body: (Client) async throws -> Void) async throws {
+        private func withClient(_ backend: Backend, isEncoded: Bool = false, _ body: (Client) async throws -> Void)
+            async throws
+        {
             if backend == .memory { return try await body(TestCluster(Self.handlers).client) }
             let directory = FileManager.default.temporaryDirectory.path + "/apus-waiting-\(UUID().uuidString)"
             defer { try? FileManager.default.removeItem(atPath: directory) }
@@ -71,12 +87,16 @@ extension ProcessTests {
             var options = NodeOptions()
             (options.name, options.data) = ("shop-1", directory)
             (options.http, options.peer) = ("127.0.0.1:\(ports[0])", "127.0.0.1:\(ports[1])")
+            let codec = try PayloadCodec(encode: { Data($0.reversed()) }, decode: { Data($0.reversed()) })
+            options.codec = isEncoded ? codec : nil
             let node = try ApusNode.Node(options, handlers: backend == .node ? Self.handlers : Handlers())
             let url = "http://\(options.http)"
             let running = Task { try await node.run() }
-            let working = Task { if backend == .worker { try await Worker(url, handlers: Self.handlers).run() } }
+            var (worker, client) = (Worker(url, handlers: Self.handlers), Client(url))
+            (worker.codec, client.codec) = (options.codec, options.codec)
+            let working = Task { [worker] in if backend == .worker { try await worker.run() } }
             var failure: (any Error)?
-            do { try await body(backend == .node ? node.client : Client(url)) } catch { failure = error }
+            do { try await body(backend == .node ? node.client : client) } catch { failure = error }
             for task in [working, running] {
                 task.cancel()
                 _ = await task.result
@@ -105,6 +125,25 @@ extension ProcessTests {
                 guard backend != .memory else { return }
                 try await checkWorkflowRetry(client)
                 if backend == .node { try await checkLargeWorkflow(client) }
+            }
+        }
+
+        @Test(arguments: [Backend.node, .worker]) func stepsWaitsAndWorkflowsWorkWithACodec(backend: Backend)
+            async throws
+        {
+            try await withClient(backend, isEncoded: true) { client in
+                let trial = try await client.submit(Trial())
+                // The sleep may be over before it suspends the task, but each wait takes an attempt.
+                #expect([[3000, 1, 2], [3000, 1, 3]].contains(try await trial.result()))
+                let stored = try RawJSON(validating: try await client.call("GET", "/api/tasks/\(trial.id)"))
+                #expect(["payload", "result"].allSatisfy { stored[$0]?["apus:encoded"] != nil })
+                let append = TaskOptions(delay: 3600, unique: .append("a", size: 2))
+                #expect(
+                    try await client.submit(contentsOf: [1, 2].map { Index(number: $0) }, options: append)[0].result()
+                        == [1, 2])
+                try await checkExternalCompletion(client)
+                try await checkWaitingHandlers(client)
+                try await checkWorkflowRetry(client)
             }
         }
 

@@ -111,7 +111,7 @@ extension ProcessTests {
                 try await long.cancel()
                 await #expect(throws: TaskFailed.self) { try await long.result(timeout: .seconds(10)) }
                 await #expect(throws: StillOpen.self) {
-                    try await client.submit(Wait(seconds: 2)).result(timeout: .zero)
+                    try await client.submit(Wait(seconds: 2)).resultIfFinished()
                 }
                 // The worker finishes its running tasks before it returns.
                 running.cancel()

@@ -15,6 +15,8 @@ from .scenarios import Event
 PROGRAMS = pathlib.Path(__file__).with_name("programs")
 #: Generous, because it is reached only if a cell fails.
 DEADLINE_SECONDS = 90
+#: The lease that the workers ask for, and to which they adapt their polls.
+DEFAULT_LEASE_SECONDS = 30
 
 
 async def eventually(condition, description):
@@ -91,8 +93,16 @@ class Outage:
         try:
             await self.at_point.is_complete.wait()
             self.cluster.contact_port = nodes.http["b"]
-            await send_signals(process, self.event)
+            is_freeze = self.event is Event.NODE_FREEZES
+            if is_freeze:
+                process.send_signal(signal.SIGSTOP)
+            else:
+                await send_signals(process, self.event)
             self.has_begun.set()
+            if is_freeze:
+                # The new owner starts the lease period again. Only the end of the process closes the workers' connections.
+                await asyncio.sleep(DEFAULT_LEASE_SECONDS + 7)
+                process.kill()
             await eventually(lambda: process.poll() is not None, "the node exits")
         finally:
             self.has_begun.set()

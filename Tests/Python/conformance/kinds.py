@@ -65,6 +65,9 @@ def exists(program, kind, scenario):
     event, point = scenario.event, scenario.point
     if scenario.is_for_endpoints or point is Point.ACCEPTED:
         return program is Program.ENDPOINT
+    if event is Event.BUSY_HANDLER and (program.is_in_node or program is Program.JAVASCRIPT):
+        # Endpoints and `exec` tasks compute in other processes. JavaScript has one thread, so the manual rules such handlers out.
+        return False
     if program.is_in_node:
         # A node passes leases and outcomes to its own workers without a connection, and starts a task when it has leased it. Its death
         # and its drain are the worker's SIGKILL and SIGTERM.

@@ -8,12 +8,11 @@ import re
 import subprocess
 import sys
 
-from harness import LIBRARY, PROJECT, program_environment
+from harness import LIBRARY, PROJECT, SWIFT_PROGRAMS, program_environment
 
 from .cluster import PROGRAMS
 from .kinds import Program
 
-SWIFT_WORKER = os.path.abspath(os.environ.get("APUS_TEST_SWIFT_WORKER", PROJECT / ".build/debug/ConformanceWorker"))
 PREVIOUS_RELEASE = (PROJECT / "Tests/Support/previous-release").read_text().split()[1]
 
 
@@ -33,7 +32,7 @@ class Launcher:
         """Returns the arguments and the environment."""
         environment = program_environment(self._released_library if program.is_released else LIBRARY) | {"APUS_URL": url}
         if program is Program.SWIFT:
-            return [SWIFT_WORKER, f"{stop_seconds}"], environment
+            return [SWIFT_PROGRAMS / "ConformanceWorker", f"{stop_seconds}"], environment
         if program is Program.JAVASCRIPT:
             return ["node", self._write_javascript_worker(stop_seconds), url], environment
         if not program.has_child_processes:

@@ -7,7 +7,7 @@ import signal
 
 from harness import start_session
 
-from .cluster import eventually, send_signals
+from .cluster import DEFAULT_LEASE_SECONDS, eventually, send_signals
 from .kinds import KINDS, Program
 from .proxy import SHORT_WAIT_SECONDS, Proxy
 from .scenarios import SIGNALS, Event, Point
@@ -29,7 +29,9 @@ class PollingTrial(Trial):
 
     @property
     def _lease_seconds(self):
-        if self.scenario.needs_expiry or self.program.is_released and self.scenario.before_protocol:
+        if self.event is Event.NODE_FREEZES:
+            return DEFAULT_LEASE_SECONDS
+        if self.event is Event.BUSY_HANDLER or self.scenario.needs_expiry or self.program.is_released and self.scenario.before_protocol:
             return SHORT_LEASE_SECONDS
         # Between two requests, a node watches only the connection of a library's worker.
         return SHORT_LEASE_SECONDS if self.program is Program.JAVASCRIPT and self.event in SIGNALS - {Event.SIGTERM} else NEVER_SECONDS
@@ -113,6 +115,11 @@ class PollingTrial(Trial):
         elif self.event is Event.TIMEOUT:
             await (asyncio.sleep(TASK_TIMEOUT_SECONDS) if self.point is Point.OUTCOME_IN_TRANSIT else self.wait_for_tasks())
             await self._continue_functions()
+        elif self.event is Event.BUSY_HANDLER:
+            (self.directory / "busy").touch()
+            # The lease period starts when the poll that is waiting has ended.
+            await asyncio.sleep(DEFAULT_LEASE_SECONDS / 3 + SHORT_LEASE_SECONDS + 3)
+            self.open_gate()
         elif self.event is Event.CANCELLATION:
             await self.cancel_tasks()
             self.proxy.deliver()
@@ -146,7 +153,7 @@ class PollingTrial(Trial):
         elif self.point in (Point.LEASE_IN_TRANSIT, Point.NOT_STARTED, Point.RUNNING):
             # The leases must outlast the lost connection.
             await (self.outage.has_exited.wait() if self.outage else asyncio.sleep(0))
-            await asyncio.sleep(DISCONNECT_SECONDS)
+            await asyncio.sleep(0 if self.event is Event.NODE_FREEZES else DISCONNECT_SECONDS)
         await self._continue_functions()
 
     async def _continue_functions(self):

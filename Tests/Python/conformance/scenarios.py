@@ -15,9 +15,13 @@ class Event(enum.Enum):
     CANCELLATION = "cancellation"
     #: The worker's connections break, and the messages in transit are lost.
     LOST_RESPONSE = "lost_response"
-    #: These two happen to the node that the worker polls, which also owns the task.
+    #: The functions compute without a pause, on every thread that they can get, for longer than a lease.
+    BUSY_HANDLER = "busy_handler"
+    #: These three happen to the node that the worker polls, which also owns the task.
     NODE_DIES = "node_dies"
     NODE_DRAINS = "node_drains"
+    #: For longer than a lease. The worker's open connections still lead to that node.
+    NODE_FREEZES = "node_freezes"
 
 
 class Point(enum.Enum):
@@ -36,7 +40,7 @@ class Point(enum.Enum):
 
 
 SIGNALS = {Event.SIGTERM, Event.DEADLINE, Event.SECOND_SIGNAL, Event.SIGKILL}
-NODE_EVENTS = {Event.NODE_DIES, Event.NODE_DRAINS}
+NODE_EVENTS = {Event.NODE_DIES, Event.NODE_DRAINS, Event.NODE_FREEZES}
 DELIVERIES = ("at_least_once", "at_most_once")
 
 
@@ -142,6 +146,15 @@ SCENARIOS = [
     Scenario(Event.NODE_DRAINS,   Point.RUNNING,            completed(1),    completed(1)),
     Scenario(Event.NODE_DRAINS,   Point.UNREPORTED,         completed(1),    completed(1)),
     Scenario(Event.NODE_DRAINS,   Point.OUTCOME_IN_TRANSIT, completed(1),    completed(1)),
+
+    Scenario(Event.NODE_FREEZES,  Point.POLLING,            completed(1),    completed(1)),
+    Scenario(Event.NODE_FREEZES,  Point.LEASE_IN_TRANSIT,   completed(1, 2), completed(1)),
+    Scenario(Event.NODE_FREEZES,  Point.NOT_STARTED,        completed(1),    completed(1)),
+    Scenario(Event.NODE_FREEZES,  Point.RUNNING,            completed(1),    completed(1)),
+    Scenario(Event.NODE_FREEZES,  Point.UNREPORTED,         completed(1),    completed(1)),
+    Scenario(Event.NODE_FREEZES,  Point.OUTCOME_IN_TRANSIT, completed(1),    completed(1)),
+
+    Scenario(Event.BUSY_HANDLER,  Point.RUNNING,            completed(1),    completed(1)),
 ]
 # fmt: on
 
@@ -154,4 +167,5 @@ IMPOSSIBLE = {
     (Event.LOST_RESPONSE, Point.ACCEPTED): "no connection is open",
     (Event.NODE_DIES, Point.ACCEPTED): "the worker is the node, so this is SIGKILL",
     (Event.NODE_DRAINS, Point.ACCEPTED): "the worker is the node, so this is SIGTERM",
-}
+    (Event.NODE_FREEZES, Point.ACCEPTED): "the worker is the node, so its peers see SIGKILL",
+} | {(Event.BUSY_HANDLER, point): "no function is running" for point in Point if point is not Point.RUNNING}

@@ -11,7 +11,7 @@ from .polling_trial import PollingTrial
 from .scenarios import Event
 
 #: For each cluster, what happens to its node `a`, in order. None is for the trials that stop no node.
-CLUSTER_EVENTS = [(None,), (Event.SIGKILL, Event.SIGTERM), (Event.SECOND_SIGNAL, Event.DEADLINE)]
+CLUSTER_EVENTS = [(None,), (Event.SIGKILL, Event.SIGTERM), (Event.SECOND_SIGNAL, Event.DEADLINE, Event.NODE_FREEZES)]
 #: Limits the memory of the trials that stop no node. They spend most of their time waiting.
 MAX_INDEPENDENT_TRIALS = 32
 

@@ -148,4 +148,4 @@ class Trial(abc.ABC):
         """What the scenario does to node `a`, or None."""
         if self.program.is_in_node:
             return self.event if self.event in SIGNALS else None
-        return {Event.NODE_DIES: Event.SIGKILL, Event.NODE_DRAINS: Event.SIGTERM}.get(self.event)
+        return {Event.NODE_DIES: Event.SIGKILL, Event.NODE_DRAINS: Event.SIGTERM, Event.NODE_FREEZES: Event.NODE_FREEZES}.get(self.event)

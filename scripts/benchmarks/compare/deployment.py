@@ -91,6 +91,9 @@ class Deployment(abc.ABC):
     def worker_command(self, index: int) -> list[object]:
         return [self.python, "app.py", index]
 
+    def clients_command(self) -> list[object]:
+        return [self.python, "-P", clients.__file__]
+
     def __enter__(self) -> typing.Self:
         self.home = pathlib.Path(tempfile.mkdtemp(prefix="apus-bench-"))
         # PostgreSQL runs as another user.
@@ -100,7 +103,7 @@ class Deployment(abc.ABC):
                 (self.home / name).write_text(text)
             self.start_servers()
             self.worker_pids = [self.spawn(*self.worker_command(index)).pid for index in range(self.worker_count)]
-            self._clients = self.spawn(self.python, "-P", clients.__file__, stdin=subprocess.PIPE, stdout=subprocess.PIPE)
+            self._clients = self.spawn(*self.clients_command(), stdin=subprocess.PIPE, stdout=subprocess.PIPE)
         except BaseException:
             self.__exit__()
             raise
@@ -183,6 +186,10 @@ class Deployment(abc.ABC):
         messages = time.monotonic(), self.message_count()
         before = Usage(*read_cpu(), *messages)
         return lambda: Usage(*read_cpu(), time.monotonic(), self.message_count()) - before
+
+    def resident_mebibytes(self) -> tuple[float, float]:
+        """The memory of the clients' process, and of the largest worker."""
+        return processes.resident_bytes(self._clients.pid) / 2**20, max(map(processes.resident_bytes, self.worker_pids)) / 2**20
 
     def message_count(self) -> float:
         return 0

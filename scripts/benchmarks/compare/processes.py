@@ -34,6 +34,10 @@ def cpu_seconds(pids: collections.abc.Iterable[int]) -> float:
     return total
 
 
+def resident_bytes(pid: int) -> int:
+    return int(pathlib.Path(f"/proc/{pid}/statm").read_text().split()[1]) * os.sysconf("SC_PAGE_SIZE")
+
+
 def free_ports(count: int) -> list[int]:
     """The ports are below the range that the kernel uses for outgoing connections, so none of those can take one."""
     ports: set[int] = set()

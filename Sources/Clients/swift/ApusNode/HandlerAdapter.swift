@@ -5,16 +5,14 @@ import ApusService
 import ApusTaskExecution
 import ApusTaskLedger
 import Foundation
-import Logging
 
 /// Runs a program's `Handlers` inside an embedded node, using the same code as a worker. It converts the node's task
 /// attempt into the lease response that a worker would receive. It then converts the outcome that a worker would report
 /// into a result or error for the node.
 struct HandlerAdapter: TaskHandler {
     let taskType: String
-    let handlers: Handlers
+    let runner: AttemptRunner
     let cluster: InProcessTransport
-    let logger: Logger
 
     private struct EncodedOutcome: Decodable {
         struct Failure: Decodable {
@@ -31,24 +29,25 @@ struct HandlerAdapter: TaskHandler {
         var error: Failure?
         var release: Bool?
         var wait: SuspensionBody?
+        var result: Apus.RawJSON?
     }
 
     func run(_ attempt: TaskAttempt) async throws -> [UInt8] {
-        // The worker code needs a lease, so build one with dummy ledger and generation numbers. The node tracks the
-        // real lease itself.
-        let lease = WorkerLease(
-            attempt: AttemptID(ledger: LedgerID(0), id: attempt.id, token: attempt.token),
-            holder: NodeID(name: attempt.node, generation: Generation(0)))
+        guard let lease = attempt.lease else { preconditionFailure("an embedded node runs no handler in a subprocess") }
         let task = LeasedTask(
             lease: lease, spec: attempt.spec, parents: attempt.parents.map(\.outcome), checkpoint: attempt.checkpoint,
-            awaited: attempt.awaited)
+            awaited: attempt.awaited, isLastAttempt: attempt.isLastAttempt)
         let response = JSONWriter.encodedBytes(of: LeasesDocument([task], stopped: []))
-        let outcomes = try await handlers.runLeasedTasks(
-            in: Data(response), cluster: AttemptTransport(attempt: attempt, cluster: cluster), logger: logger)
+        var runner = runner
+        runner.client.cluster = AttemptTransport(attempt: attempt, cluster: cluster)
+        // Decoding the payload is user code too.
+        let outcomes = try await withTaskExecutorPreference(runner.executor) { [runner] in
+            try await runner.runTasks(in: Data(response))
+        }
         guard let text = outcomes.first else {
             throw HandlerError.invalidPayload("the handler returned neither a result nor an error")
         }
-        let end = try JSONDecoder().decode(EncodedOutcome.self, from: text)
+        let end = try JSON.decode(EncodedOutcome.self, from: text)
         if let error = end.error {
             throw HandlerError(
                 type: error.type, message: error.message, isRetryable: error.retryable,
@@ -56,10 +55,7 @@ struct HandlerAdapter: TaskHandler {
         }
         if end.release == true { throw CancellationError() }
         if let wait = end.wait { throw AttemptSuspended(try Suspension(wait)) }
-        // Cut the result out of the outcome's JSON instead of decoding it, so that the result keeps the exact bytes
-        // that the handler encoded.
-        let start = #"{"lease":"\#(lease)","result":"#.utf8.count
-        return Array(text.dropFirst(start).dropLast())
+        return Array((end.result ?? .null).data)
     }
 }
 
@@ -74,33 +70,22 @@ private struct AttemptTransport: ClusterTransport {
         var note: String?
     }
 
-    func sendOnce(
-        _ method: String, _ path: String, _ body: Data?, headers: [String: String], within timeout: Duration
-    ) async throws -> Data {
-        guard path.hasPrefix("/api/leases/"), let body else {
-            return try await cluster.sendOnce(method, path, body, headers: headers, within: timeout)
+    func send(_ request: ClusterRequest, within timeout: Duration) async throws -> Data {
+        guard request.path.hasPrefix("/api/leases/"), let body = request.body else {
+            return try await cluster.send(request, within: timeout)
         }
-        if let fraction = try JSONDecoder().decode(ProgressUpdate.self, from: body).progress {
-            attempt.reportProgress(fraction, try JSONDecoder().decode(ProgressUpdate.self, from: body).note)
-            return Data()
+        if let checkpoint = Apus.RawJSON(unchecked: body)["checkpoint"] {
+            try await attempt.saveCheckpoint(checkpoint.checkpointBytes)
+        } else if case let update = try JSON.decode(ProgressUpdate.self, from: body), let fraction = update.progress {
+            attempt.reportProgress(fraction, update.note)
         }
-        // The request has no `progress` field, so it is a request to save a checkpoint.
-        let start = #"{"checkpoint":"#.utf8.count
-        let checkpoint = body.dropFirst(start).dropLast()
-        try await attempt.saveCheckpoint(checkpoint.elementsEqual("null".utf8) ? [] : Array(checkpoint))
         return Data()
     }
+}
 
-    func sendWithRetry(
-        _ method: String, _ path: String, _ body: Data?, headers: [String: String], within timeout: Duration,
-        extraResponseTime: Duration
-    ) async throws -> Data {
-        guard path.hasPrefix("/api/leases/") else {
-            return try await cluster.sendWithRetry(
-                method, path, body, headers: headers, within: timeout, extraResponseTime: extraResponseTime)
-        }
-        return try await sendOnce(method, path, body, headers: headers, within: timeout)
-    }
+extension Apus.RawJSON {
+    /// A node stores no bytes for a checkpoint of `null`.
+    fileprivate var checkpointBytes: [UInt8] { self == .null ? [] : Array(data) }
 }
 
 extension Suspension {
@@ -113,7 +98,9 @@ extension Suspension {
             return id
         }
         let delay = body.seconds.map { UInt64(exactly: ($0 * 1000).rounded(.up)) ?? .max }
-        self.init(delay: delay, tasks: tasks, signals: body.signals, isAny: body.any)
+        self.init(
+            delay: delay, tasks: tasks, signals: body.signals, isAny: body.any,
+            checkpoint: body.checkpoint?.checkpointBytes)
         if let limitViolation { throw cannotWaitError(limitViolation) }
     }
 }

@@ -19,12 +19,15 @@ public import Logging
 /// A handler that crashes also crashes the node, and the node's running tasks restart on other nodes. Prefer a `Worker`
 /// for code that calls C libraries or uses a lot of memory.
 ///
-/// The `run()` method satisfies the `Service` protocol of Swift Service Lifecycle.
+/// With the package trait `ServiceLifecycle`, a node is a `Service`.
 public final class Node: Sendable {
     private let core: ApusNodeCore.Node
     private let server: APIServer
     private let gate: TokenAuthenticator
     private let logger: Logger
+    private let slots: Int
+    /// Makes `TaskContext.isStopping` true.
+    private let stopFlag: AtomicFlag
     /// The key file to reload. Nil if there is no key, or the key was given directly.
     private let keyFile: String?
     /// A client that calls this node directly, without a network connection.
@@ -54,16 +57,21 @@ public final class Node: Sendable {
             }
             return site
         }
+        if case .failure(let error) = Client.timeoutSetting { throw InvalidOption(description: error.detail) }
         let (direct, nested) = (InProcessTransport(), NestedWorkflowHandler())
+        client = Client(cluster: direct, codec: options.codec)
+        slots = configuration.slots
+        let runner = AttemptRunner(
+            handlers: handlers, client: client, logger: logger, executor: HandlerExecutor(slots: slots))
+        stopFlag = runner.stopFlag
         core = try ApusNodeCore.Node(
             configuration, registry: registry,
             handlers: handlers.taskTypes.map { type -> any TaskHandler in
-                HandlerAdapter(taskType: type, handlers: handlers, cluster: direct, logger: logger)
+                HandlerAdapter(taskType: type, runner: runner, cluster: direct)
             } + [nested],
             logger: logger)
         direct.connect(to: DirectAPI(service: core.service, logger: logger))
         nested.attach(to: DirectAPI(service: core.service, logger: logger))
-        client = Client(cluster: direct)
         gate = TokenAuthenticator(
             core.service, addresses: [configuration.http, configuration.peer, configuration.gossip],
             isAlwaysRequired: options.requiresTokens)
@@ -75,11 +83,19 @@ public final class Node: Sendable {
         keyFile = options.clusterKey.flatMap { KeyRing.containsLiteralKeys(setting: $0) ? nil : $0 }
     }
 
-    /// Runs the node until the calling Swift task is cancelled. The node then stops accepting tasks, hands its tasks
-    /// over to other nodes, and leaves the cluster.
+    /// Runs the node until the calling Swift task is cancelled or its `ServiceGroup` shuts down. The node then stops
+    /// accepting tasks, lets running handlers finish, hands its tasks over to other nodes, and leaves the cluster.
     ///
     /// - Throws: An error if the node cannot listen on its addresses or fails while running.
-    public func run() async throws {
+    public func run() async throws { try await Shutdown.run(serve, stop: requestStop) }
+
+    /// Like `run()`, but SIGTERM or SIGINT also starts the shutdown. A second signal exits the process within half a
+    /// second. The previous signal actions are restored afterward.
+    public func runUntilSignal() async throws { try await Shutdown.handlingSignals(stop: requestStop, during: run) }
+
+    private func requestStop() { core.cancelWaitForStopReason() }
+
+    private func serve() async throws {
         try await core.start { [server] in _ = try await server.start() }
         // Unlike `apus node`, an embedded node does not reload on SIGHUP, because signals belong to the host program.
         let keys = DispatchSource.makeTimerSource(queue: DispatchQueue(label: "apus.keys"))
@@ -92,11 +108,10 @@ public final class Node: Sendable {
         keys.schedule(deadline: .now() + 10, repeating: 10)
         keys.resume()
         defer { keys.cancel() }
-        let reason = await withTaskCancellationHandler {
-            await core.waitForStopReason()
-        } onCancel: {
-            core.cancelWaitForStopReason()
-        }
+        LibraryMetrics.addSlots(slots)
+        defer { LibraryMetrics.addSlots(-slots) }
+        let reason = await core.waitForStopReason()
+        stopFlag.set()
         guard core.fatalFailure == nil else {
             // The journal cannot be trusted, so nothing is handed over. Stop in the background, so that a hung disk
             // does not block the program.
@@ -106,26 +121,9 @@ public final class Node: Sendable {
             }
             throw InvalidOption(description: "node \(core.name) stopped after a fatal error: \(reason)")
         }
-        let leaving = Task { [core] in await core.leave(within: Self.shutdownTimeout) }
-        await leaving.value
-        await Task { [server, core] in
-            await server.shutdown()
-            await core.stop()
-        }.value
-    }
-
-    /// Runs the node until SIGTERM or SIGINT, and then shuts down gracefully.
-    public func runUntilSignal() async throws {
-        let running = Task { try await run() }
-        let sources = [SIGTERM, SIGINT].map { number in
-            signal(number, SIG_IGN)
-            let source = DispatchSource.makeSignalSource(signal: number)
-            source.setEventHandler { running.cancel() }
-            source.resume()
-            return source
-        }
-        try await running.value
-        for source in sources { source.cancel() }
+        await core.leave(within: Self.shutdownTimeout)
+        await server.shutdown()
+        await core.stop()
     }
 }
 

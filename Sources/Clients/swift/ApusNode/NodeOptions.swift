@@ -1,3 +1,4 @@
+public import Apus
 import Foundation
 
 /// The settings of an embedded node. They are a subset of the settings of `apus node`.
@@ -29,7 +30,10 @@ public struct NodeOptions: Sendable {
     public var requiresTokens = false
     /// The maximum number of tasks that this node runs concurrently. The default is twice the number of CPU cores.
     public var slots: Int?
+    /// Encodes and decodes the values of this node's handlers and of `Node.client`. The default is no codec.
+    public var codec: PayloadCodec?
 
+    /// Creates options for a single node on loopback.
     public init() {}
 
     /// Reads the options from the same environment variables as `apus node`.
@@ -69,5 +73,6 @@ public struct NodeOptions: Sendable {
 
 /// An error that describes an invalid node option, or the reason why a running node had to stop.
 public struct InvalidOption: Error, Sendable, CustomStringConvertible {
+    /// Names the option or the failure.
     public let description: String
 }

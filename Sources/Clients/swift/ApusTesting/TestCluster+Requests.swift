@@ -1,24 +1,19 @@
-import Apus
+package import Apus
 package import Foundation
 
 /// Handles the API requests of `Client` and `TaskContext`.
 extension TestCluster: ClusterTransport {
-    package func sendWithRetry(
-        _ method: String, _ path: String, _ body: Data?, headers: [String: String], within timeout: Duration,
-        extraResponseTime: Duration
-    ) async throws -> Data {
-        try await sendOnce(method, path, body, headers: headers, within: timeout)
+    package var unixMilliseconds: Int64 {
+        Int64(start.timeIntervalSince1970 * 1000) + Int64((time.seconds * 1000).rounded())
     }
 
-    package func sendOnce(
-        _ method: String, _ path: String, _ body: Data?, headers: [String: String], within timeout: Duration
-    ) async throws -> Data {
+    package func send(_ request: ClusterRequest, within timeout: Duration) async throws -> Data {
+        let (method, path, body) = (request.method, request.path, request.body ?? Data())
         let segments = path.prefix { $0 != "?" }.split(separator: "/").dropFirst().map(String.init)
-        let body = body ?? Data()
         switch (method, segments.first, segments.count) {
         case ("POST", "tasks", 1):
-            let submission = try JSON.decoder().decode(TestSubmission.self, from: body)
-            return try JSONEncoder().encode(["id": try submit(submission)])
+            let submission = try JSON.decode(TestSubmission.self, from: body)
+            return try JSON.encode(["id": try submit(submission)])
         case ("POST", "tasks", 2) where segments[1] == "batch": return try submitBatch(requestBody: body)
         case ("POST", "tasks", 3) where segments[2] == "complete" || segments[2] == "fail":
             return try finishApprovalTask(
@@ -26,7 +21,7 @@ extension TestCluster: ClusterTransport {
         case ("POST", "signals", 2):
             return try sendSignal(
                 named: segments[1].removingPercentEncoding ?? segments[1], value: body, requestPath: path)
-        case ("POST", "files", 1): return try storeFile(body, requestPath: path)
+        case ("POST", "files", 1): return try storeFile(body, requestPath: path, lease: request.headers["Apus-Lease"])
         case ("GET", "files", 2): return try readFile(withID: segments[1])
         case ("POST", "leases", 3): return try saveCheckpoint(requestBody: body, forLease: segments[1])
         case ("GET", "tasks", 2):
@@ -35,15 +30,15 @@ extension TestCluster: ClusterTransport {
             // Time out immediately instead of waiting. All due tasks have run, and only the test advances the virtual
             // clock, so waiting cannot make this task finish.
             if tasks[index].isUnfinished { throw WaitTimedOut(id: segments[1]) }
-            return try JSONEncoder().encode(tasks[index].document)
+            return try JSON.encode(tasks[index].document)
         case ("DELETE", "tasks", 2):
             let index = try index(ofTask: segments[1])
             if tasks[index].isUnfinished { tasks[index].status = .cancelled }
-            return try JSONEncoder().encode(tasks[index].document)
+            return try JSON.encode(tasks[index].document)
         case ("GET", "schedules", 1):
-            return try JSONEncoder().encode(["schedules": schedules.map { $0.apiDocument(clockStart: start) }])
+            return try JSON.encode(["schedules": schedules.map { $0.apiDocument(clockStart: start) }])
         case ("GET", "schedules", 2):
-            return try JSONEncoder().encode(
+            return try JSON.encode(
                 schedules[try index(ofSchedule: segments[1])].apiDocument(clockStart: start))
         case ("PUT", "schedules", 2): return try createOrReplaceSchedule(try TestSchedule(segments[1], body, at: time))
         case ("DELETE", "schedules", 2):
@@ -91,21 +86,25 @@ extension TestCluster: ClusterTransport {
             var id: String?
             var error: Problem?
         }
-        let results = try JSON.decoder().decode([TestSubmission].self, from: body).map { submission in
+        let results = try JSON.decode([TestSubmission].self, from: body).map { submission in
             do { return Result(id: try submit(submission)) } catch let error as Refused {
                 return Result(error: Result.Problem(status: error.status, detail: error.detail))
             }
         }
-        return try JSONEncoder().encode(["results": results])
+        return try JSON.encode(["results": results])
     }
 
     private func saveCheckpoint(requestBody body: Data, forLease lease: String) throws -> Data {
+        let index = try index(ofLease: lease)
+        if let checkpoint = RawJSON(unchecked: body)["checkpoint"] { try tasks[index].setCheckpoint(checkpoint) }
+        return Data("{}".utf8)
+    }
+
+    func index(ofLease lease: String) throws -> Int {
         guard let index = Int(lease), tasks.indices.contains(index), tasks[index].status == .processing else {
             throw Refused(status: 410, detail: "the attempt is no longer running")
         }
-        let update = try JSONDecoder().decode([String: AnyJSON].self, from: body)
-        if let checkpoint = update["checkpoint"] { tasks[index].checkpoint = checkpoint }
-        return Data("{}".utf8)
+        return index
     }
 
     // MARK: Schedules
@@ -128,7 +127,7 @@ extension TestCluster: ClusterTransport {
             schedules.append(schedule)
             schedules.sort { $0.name < $1.name }
         }
-        return try JSONEncoder().encode(schedules[try index(ofSchedule: schedule.name)].apiDocument(clockStart: start))
+        return try JSON.encode(schedules[try index(ofSchedule: schedule.name)].apiDocument(clockStart: start))
     }
 
     /// Submits the task for one run of a schedule, applying the schedule's overlap policy.

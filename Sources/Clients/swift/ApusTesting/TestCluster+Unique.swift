@@ -5,7 +5,7 @@ import Foundation
 struct TestUnique: Decodable {
     let key: String
     let onRepeat: String
-    let until: AnyJSON?
+    let until: RawJSON?
     let atMost: Double?
     let size: Int?
     let align: Double?
@@ -17,25 +17,18 @@ struct TestUnique: Decodable {
     }
 
     /// Returns the key, with its `{{payload.NAME}}` placeholders replaced by values from the payload.
-    func resolvedKey(for payload: AnyJSON) throws -> String {
+    func resolvedKey(for payload: RawJSON) throws -> String {
         try key.replacing(/\{\{\s*([^{}\s]+)\s*\}\}/) { match in
-            var value: AnyJSON? = .object(["payload": payload])
-            for step in match.1.split(separator: ".") {
-                switch value {
-                case .object(let members): value = members[String(step)]
-                case .array(let elements):
-                    value = Int(step).flatMap { elements.indices.contains($0) ? elements[$0] : nil }
-                default: value = nil
-                }
+            let steps = match.1.split(separator: ".")
+            let value = steps.dropFirst().reduce(steps.first == "payload" ? payload : nil) { (value: RawJSON?, step) in
+                guard let elements = value?.elements else { return value?[String(step)] }
+                return Int(step).flatMap { elements.indices.contains($0) ? elements[$0] : nil }
             }
             guard let value else {
                 throw Refused(
                     status: 422, detail: "/unique/key: refers to \"\(match.1)\", which does not exist in the task")
             }
-            if case .text(let text) = value { return text }
-            let encoder = JSONEncoder()
-            encoder.outputFormatting = .sortedKeys
-            return String(decoding: try encoder.encode(value), as: UTF8.self)
+            return value.string ?? value.description
         }
     }
 }
@@ -60,12 +53,10 @@ extension TestCluster {
         let isUnstarted = last.isUnfinished && last.attempt == 0
         if unique.onRepeat == "keep" {
             if last.status == .cancelled || last.status == .expired { return nil }
-            switch unique.until {
-            case .text("end"): return last.isUnfinished ? last.id : nil
-            case .integer(let seconds): return time < last.submittedAt + .seconds(seconds) ? last.id : nil
-            case .number(let seconds): return time < last.submittedAt + .seconds(seconds) ? last.id : nil
-            default: return isUnstarted ? last.id : nil
+            if let seconds = unique.until.flatMap({ Double($0.description) }) {
+                return time < last.submittedAt + .seconds(seconds) ? last.id : nil
             }
+            return (unique.until?.string == "end" ? last.isUnfinished : isUnstarted) ? last.id : nil
         }
         guard isUnstarted, let existing = last.submission.unique, existing.onRepeat == unique.onRepeat else {
             return nil
@@ -76,7 +67,7 @@ extension TestCluster {
             tasks[index].expiry = task.expiry
             return last.id
         }
-        guard case .array(let elements) = last.submission.payload, elements.count < existing.size ?? .max,
+        guard let elements = last.submission.payload.elements, elements.count < existing.size ?? .max,
             unique.align == nil || task.due <= last.due
         else { return nil }
         tasks[index].submission.payload = .array(elements + [payload])

@@ -7,9 +7,9 @@ extension TestCluster {
     private static let maxFileBytes = 12_000_000
 
     /// Returns the ID of the task that an entry of `depends_on` refers to.
-    func taskID(forDependency entry: AnyJSON) throws -> String {
-        if case .text(let id) = entry { return tasks[try index(ofTask: id)].id }
-        guard case .object(let members) = entry, case .text(let name)? = members["signal"] else {
+    func taskID(forDependency entry: RawJSON) throws -> String {
+        if let id = entry.string { return tasks[try index(ofTask: id)].id }
+        guard let name = entry["signal"]?.string else {
             throw Refused(status: 422, detail: "/depends_on: must contain only task IDs and signals")
         }
         return try findOrCreateTask(forSignal: name)
@@ -22,8 +22,8 @@ extension TestCluster {
             throw Refused(status: 422, detail: "a signal name must be 1 to 200 bytes long")
         }
         if let known = signals[name], known.until.map({ time < $0 }) ?? true { return known.task }
-        let body = try JSONEncoder().encode(["task_type": Approval<NoOutput>.taskType])
-        let task = TestTask(try JSONDecoder().decode(TestSubmission.self, from: body), at: time, since: start)
+        let body = try JSON.encode(["task_type": Approval<NoOutput>.taskType])
+        let task = TestTask(try JSON.decode(TestSubmission.self, from: body), at: time, since: start)
         tasks.append(task)
         signals[name] = (task.id, nil)
         return task.id
@@ -52,36 +52,40 @@ extension TestCluster {
                 status: 409,
                 detail: "task \(task.id) is run by a handler; only apus.wait tasks can be completed or failed manually")
         }
-        guard task.isUnfinished else { return try JSONEncoder().encode(["recorded": false]) }
+        guard task.isUnfinished else { return try JSON.encode(["recorded": false]) }
         let toleratesFailures = task.submission.onDependencyFailure == "run"
         guard parents(of: task).allSatisfy({ toleratesFailures ? !$0.isUnfinished : $0.status == .completed }) else {
             throw Refused(status: 409, detail: "task \(task.id) is still waiting for its dependencies")
         }
         if isFailure {
-            let fields = try JSONDecoder().decode([String: String].self, from: body)
+            let fields = try JSON.decode([String: String].self, from: body)
             tasks[index].error = TestOutcome.Failure(
                 type: fields["type"] ?? "rejected", message: fields["message"] ?? "", retryable: false)
         } else {
-            tasks[index].result = try JSONDecoder().decode([String: AnyJSON].self, from: body)["result"] ?? .null
+            tasks[index].result = try JSON.decode([String: RawJSON].self, from: body)["result"] ?? .null
         }
         tasks[index].status = isFailure ? .failed : .completed
-        return try JSONEncoder().encode(["recorded": true])
+        return try JSON.encode(["recorded": true])
     }
 
     // MARK: Files
 
-    func storeFile(_ content: Data, requestPath path: String) throws -> Data {
+    /// - Parameter lease: The lease of the task to which the file belongs. Such a file does not expire.
+    func storeFile(_ content: Data, requestPath path: String, lease: String?) throws -> Data {
         guard content.count <= Self.maxFileBytes else {
             throw Refused(status: 413, detail: "a file must be at most \(Self.maxFileBytes) bytes")
         }
         let id = UUID().uuidString.lowercased()
-        files[id] = (content, time + (Self.ttlParameter(in: path) ?? .seconds(86_400)))
-        return try JSONEncoder().encode(["id": id])
+        let task = try lease.map { tasks[try index(ofLease: $0)].id }
+        files[id] = (content, task == nil ? time + (Self.ttlParameter(in: path) ?? .seconds(86_400)) : nil)
+        return try JSON.encode(["id": id, "task": task])
     }
 
     func readFile(withID id: String) throws -> Data {
         guard let file = files[id] else { throw Refused(status: 404, detail: "file \(id) not found") }
-        guard time < file.until else { throw Refused(status: 410, detail: "file \(id) has expired") }
+        guard file.until.map({ time < $0 }) ?? true else {
+            throw Refused(status: 410, detail: "file \(id) has expired")
+        }
         return file.content
     }
 
@@ -91,7 +95,8 @@ extension TestCluster {
     func suspendTask(at index: Int, request: SuspensionBody) -> TestOutcome.Failure? {
         var awaited: [TestTask.Document] = []
         do {
-            for id in request.tasks { awaited.append(TestTask.Document(id: try taskID(forDependency: .text(id)))) }
+            if let checkpoint = request.checkpoint { try tasks[index].setCheckpoint(checkpoint) }
+            for id in request.tasks { awaited.append(TestTask.Document(id: tasks[try self.index(ofTask: id)].id)) }
             for name in request.signals {
                 awaited.append(TestTask.Document(id: try findOrCreateTask(forSignal: name), signal: name))
             }

@@ -13,13 +13,14 @@ import Logging
 ///
 /// Payloads and results make a round trip through JSON, as in a real cluster. Tasks run one at a time, highest priority
 /// first. Interval schedules fire as the clock advances, and cron schedules fire when the test calls `fire(_:)`.
-/// Deduplication keys, approvals, signals, files and suspended tasks all follow the virtual clock. To test workflows or
+/// Deduplication keys, approvals, signals, files, sleeps and suspended tasks all follow the virtual clock. To test workflows or
 /// queue limits, use a real cluster.
 public actor TestCluster {
     /// A failed attempt.
     public struct Failure: Sendable, Hashable {
         /// The ID of the task.
         public let task: String
+        /// The name of the task type.
         public let taskType: String
         /// The attempt number, starting at 1.
         public let attempt: Int
@@ -38,7 +39,7 @@ public actor TestCluster {
     /// The signals by name: the ID of the task that represents each signal, and the virtual time at which its value
     /// expires. The time is nil until the signal is sent.
     var signals: [String: (task: String, until: Duration?)] = [:]
-    var files: [String: (content: Data, until: Duration)] = [:]
+    var files: [String: (content: Data, until: Duration?)] = [:]
     /// The real date that corresponds to virtual time zero.
     let start = Date()
     /// The virtual time that has elapsed since the cluster was created.
@@ -46,6 +47,7 @@ public actor TestCluster {
     /// All failed attempts, in the order in which they failed.
     public private(set) var failures: [Failure] = []
 
+    /// Creates an empty cluster that runs these handlers.
     public init(_ handlers: Handlers) {
         self.handlers = handlers
         logger = Logger(label: "apus.test")
@@ -92,7 +94,7 @@ public actor TestCluster {
     /// Returns the payloads of all submitted tasks of a type, in the order of submission.
     public func submitted<Parameters: TaskParameters>(_ type: Parameters.Type) throws -> [Parameters] {
         try tasks.filter { ([type.taskType] + type.formerTypes).contains($0.submission.taskType) }.map {
-            try JSON.decoder().decode(type, from: JSONEncoder().encode($0.submission.payload))
+            try $0.submission.payload.decode(type)
         }
     }
 
@@ -135,9 +137,9 @@ public actor TestCluster {
         let response =
             Data(#"{"leases":["#.utf8) + Data(leased.joined(separator: Data(",".utf8))) + Data(#"],"stop":[]}"#.utf8)
         do {
-            for end in try await handlers.runLeasedTasks(in: response, cluster: self, logger: logger, isLastBatch: true)
-            {
-                applyOutcome(try JSONDecoder().decode(TestOutcome.self, from: end))
+            let runner = AttemptRunner(handlers: handlers, client: client, logger: logger)
+            for end in try await runner.runTasks(in: response, isLastBatch: true) {
+                applyOutcome(try JSON.decode(TestOutcome.self, from: end))
             }
         } catch {
             preconditionFailure("cannot decode a task that was already accepted: \(error)")

@@ -52,8 +52,8 @@ struct TestSchedule {
     init(_ name: String, _ body: Data, at time: Duration) throws {
         self.name = name
         self.body = body
-        definition = try JSON.decoder().decode(Definition.self, from: body)
-        task = try JSON.decoder().decode(Body.self, from: body).task
+        definition = try JSON.decode(Definition.self, from: body)
+        task = try JSON.decode(Body.self, from: body).task
         next = definition.paused ? nil : definition.interval.map { time + .seconds($0) }
     }
 

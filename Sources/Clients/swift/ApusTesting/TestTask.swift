@@ -4,7 +4,7 @@ import Foundation
 /// The fields of a task submission that the test cluster supports.
 struct TestSubmission: Decodable {
     let taskType: String
-    var payload: AnyJSON
+    var payload: RawJSON
     let queue: String
     let priority: Int
     let delay: Double
@@ -17,7 +17,7 @@ struct TestSubmission: Decodable {
     var metadata: [String: String]
     let key: String?
     /// The dependencies: task IDs, and `{"signal": NAME}` objects.
-    let dependsOn: [AnyJSON]
+    let dependsOn: [RawJSON]
     let unique: TestUnique?
     /// The dependency failure policy: `fail`, `run` or `cancel`.
     let onDependencyFailure: String
@@ -40,7 +40,7 @@ struct TestSubmission: Decodable {
     init(from decoder: any Decoder) throws {
         let values = try decoder.container(keyedBy: CodingKeys.self)
         taskType = try values.decode(String.self, forKey: .taskType)
-        payload = try values.decodeIfPresent(AnyJSON.self, forKey: .payload) ?? .null
+        payload = try values.decodeIfPresent(RawJSON.self, forKey: .payload) ?? .null
         queue = try values.decodeIfPresent(String.self, forKey: .queue) ?? "default"
         priority = try values.decodeIfPresent(Int.self, forKey: .priority) ?? 5
         delay = try values.decodeIfPresent(Double.self, forKey: .delay) ?? 0
@@ -52,7 +52,7 @@ struct TestSubmission: Decodable {
         retry = try values.decodeIfPresent(TaskOptions.RetryPolicy.self, forKey: .retry) ?? .exponential()
         metadata = try values.decodeIfPresent([String: String].self, forKey: .metadata) ?? [:]
         key = try values.decodeIfPresent(String.self, forKey: .key)
-        dependsOn = try values.decodeIfPresent([AnyJSON].self, forKey: .dependsOn) ?? []
+        dependsOn = try values.decodeIfPresent([RawJSON].self, forKey: .dependsOn) ?? []
         unique = try values.decodeIfPresent(TestUnique.self, forKey: .unique)
         onDependencyFailure = try values.decodeIfPresent(String.self, forKey: .onDependencyFailure) ?? "fail"
     }
@@ -73,7 +73,7 @@ struct TestOutcome: Decodable {
     }
 
     var lease: String
-    var result: AnyJSON?
+    var result: RawJSON?
     var error: Failure?
     var release: Bool?
     var wait: SuspensionBody?
@@ -87,7 +87,7 @@ struct TestTask {
         var id: String
         /// The task's status. Nil for an awaited task that was still unfinished when the wait ended.
         var status: Status?
-        var result = AnyJSON.null
+        var result = RawJSON.null
         var error: TestOutcome.Failure?
         var signal: String?
     }
@@ -95,18 +95,22 @@ struct TestTask {
     /// The task as it appears in a lease.
     private struct LeasePayload: Encodable {
         let id, taskType, queue, token: String
-        let payload: AnyJSON
+        let payload: RawJSON
         let attempt: Int
         let timeout: Double
         let metadata: [String: String]
         let parents, awaited: [Document]
-        let checkpoint: AnyJSON?
+        let checkpoint: RawJSON?
+        let isLastAttempt: Bool
 
         private enum CodingKeys: String, CodingKey {
             case id, queue, token, payload, attempt, timeout, metadata, parents, awaited, checkpoint
+            case isLastAttempt = "last_attempt"
             case taskType = "task_type"
         }
     }
+
+    private static let maxCheckpointBytes = 4096
 
     let id = UUID().uuidString.lowercased()
     var submission: TestSubmission
@@ -131,8 +135,8 @@ struct TestTask {
     var suspensionCount = 0
     var status = Status.pending
     var attempt = 0
-    var checkpoint: AnyJSON?
-    var result = AnyJSON.null
+    var checkpoint: RawJSON?
+    var result = RawJSON.null
     var error: TestOutcome.Failure?
 
     /// Creates a pending task.
@@ -165,14 +169,24 @@ struct TestTask {
     }
 
     var isUnfinished: Bool { status == .pending || status == .processing }
+    private var isLastAttempt: Bool { attempt - suspensionCount > submission.maxRetries }
     var document: Document { Document(id: id, status: status, result: result, error: error) }
 
     func encodedLease(parents: [TestTask]) -> Data {
         let leased = LeasePayload(
             id: id, taskType: submission.taskType, queue: submission.queue, token: "1.1.\(attempt)",
             payload: submission.payload, attempt: attempt, timeout: submission.timeout, metadata: submission.metadata,
-            parents: parents.map(\.document), awaited: awaited, checkpoint: checkpoint)
-        return (try? JSONEncoder().encode(leased)) ?? Data()  // Dropped: values decoded from JSON always encode.
+            parents: parents.map(\.document), awaited: awaited, checkpoint: checkpoint, isLastAttempt: isLastAttempt)
+        return (try? JSON.encode(leased)) ?? Data()  // Dropped: values decoded from JSON always encode.
+    }
+
+    mutating func setCheckpoint(_ value: RawJSON) throws {
+        guard value.data.count <= Self.maxCheckpointBytes else {
+            throw Refused(
+                status: 422,
+                detail: "/checkpoint: must be at most \(Self.maxCheckpointBytes) bytes, got \(value.data.count)")
+        }
+        checkpoint = value
     }
 
     /// Fails or cancels the task because a dependency did not complete.
@@ -186,7 +200,7 @@ struct TestTask {
     /// Fails the task or schedules a retry. The retry delay has no jitter, so that tests are deterministic.
     mutating func recordFailure(_ failure: TestOutcome.Failure, at time: Duration) {
         error = failure
-        guard failure.retryable, attempt - suspensionCount <= submission.maxRetries else {
+        guard failure.retryable, !isLastAttempt else {
             status = .failed
             return
         }

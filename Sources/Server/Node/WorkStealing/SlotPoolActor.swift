@@ -254,6 +254,8 @@ actor SlotPool {
             reporter: makeProgressReporter(for: attempt),
             fetchResult: { [node] id in await NodeTaskService(node: node).result(of: id) })
         prepared.awaited = assignment.awaited
+        prepared.lease = WorkerLease(attempt: attempt, holder: node.identity)
+        prepared.isLastAttempt = assignment.isLastAttempt
         prepared.cluster = HandlerAccess(node: node)
         let input = prepared
         let scheduler = node.scheduler

@@ -17,17 +17,25 @@ def record(payloads, suffix):
             file.write("\n")
 
 
+def compute_while_busy():
+    """It yields the processor, so that it delays no other trial."""
+    while os.path.exists("busy") and not os.path.exists("gate"):
+        os.sched_yield()
+
+
 def run(payloads):
     record(payloads, "started")
     while not os.path.exists("gate"):
         apus.current.sleep(INTERVAL)
+        compute_while_busy()
     record(payloads, "finished")
 
 
 async def run_async(payloads):
     record(payloads, "started")
-    while not os.path.exists("gate"):  # noqa: ASYNC110, ASYNC240  Another process creates the file.
+    while not os.path.exists("gate"):  # noqa: ASYNC240  Another process creates the file.
         await asyncio.sleep(INTERVAL)
+        compute_while_busy()
     record(payloads, "finished")
 
 

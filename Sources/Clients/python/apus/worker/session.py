@@ -225,7 +225,7 @@ class LeaseSession(abc.ABC):
         # Abandoning a request may cancel the recording of its outcomes, so one that offers no capacity returns at once instead.
         is_immediate = self.last_response_at < 0 or bool(outcomes) and not capacity
         wait: float = 0 if is_immediate else 1 if outcomes or self.is_draining else 20 if capacity else 5
-        if outcomes or not holding:
+        if not holding:
             return wait, wait + _MAX_RESPONSE_SECONDS
         # If the node freezes, time must be left to renew the leases at another node.
         third = self.config.lease_seconds / 3

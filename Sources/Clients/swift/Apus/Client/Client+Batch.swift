@@ -24,23 +24,22 @@ extension Client {
             options = options.withIdempotencyKey {
                 index < BatchRequest.maxTasks ? cluster.keys?.nextKey(for: kind) : nil
             }
-            return BatchRequest.Body(index: index, json: try Submission(parameters, options).encodedJSON())
+            return BatchRequest.Body(
+                index: index, json: try encodingTasks(in: Submission(parameters, options).encodedJSON()))
         }
         var bodies = all[...]
         var ids = [String?](repeating: nil, count: all.count)
         var refused: [Int: any Error] = [:]
-        var backoff = ResubmitBackoff()
+        var backoff = ResubmitBackoff(timeout: timeout)
         while !bodies.isEmpty {
             let part = BatchRequest.nextBatch(from: bodies)
             bodies = bodies.dropFirst(part.count)
             let results: [BatchRequest.Response.Result]
             do {
                 results = try await TracePropagation.withSubmitSpan(taskType: Parameters.taskType) {
-                    try await KeyGenerator.$submittedKind.withValue(kind) {
-                        try await BatchRequest.submit(
-                            encodedTasks: part.map(\.json), to: cluster,
-                            headers: DeclaredTypes.header(declaring: Parameters.self))
-                    }
+                    try await BatchRequest.submit(
+                        encodedTasks: part.map(\.json), of: kind, through: self,
+                        headers: DeclaredTypes.header(declaring: Parameters.self))
                 }
             } catch let error where !(error is CancellationError) {
                 for body in part + bodies { refused[body.index] = error }
@@ -59,12 +58,13 @@ extension Client {
                 bodies = retryable + bodies
             }
         }
+        LibraryMetrics.countSubmissions(all.count - refused.count, ofType: Parameters.taskType)
         guard refused.isEmpty else {
             let accepted = ids.enumerated().compactMap { index, id in id.map { (index, $0) } }
             if accepted.isEmpty, let first = refused.min(by: { $0.key < $1.key }) { throw first.value }
             throw PartlyRefused(accepted: Dictionary(uniqueKeysWithValues: accepted), refused: refused)
         }
-        return ids.compactMap { $0 }.map { TaskHandle(id: $0, cluster: cluster) }
+        return ids.compactMap { $0 }.map { TaskHandle(id: $0, client: self) }
     }
 }
 
@@ -75,6 +75,7 @@ public struct PartlyRefused: Error, Sendable, CustomStringConvertible {
     /// The `Refused` or `Unavailable` error of each remaining task, keyed by its index in the batch.
     public let refused: [Int: any Error]
 
+    /// The number of refused tasks, and the first error.
     public var description: String {
         let first = refused.min { $0.key < $1.key }.map { "; the first error is at index \($0.key): \($0.value)" } ?? ""
         return "\(refused.count) of \(accepted.count + refused.count) tasks were not accepted\(first)"
@@ -112,13 +113,14 @@ private enum BatchRequest {
     }
 
     static func submit(
-        encodedTasks bodies: [Data], to cluster: any ClusterTransport, headers: [String: String]
+        encodedTasks bodies: [Data], of kind: KeyGenerator.TaskKind, through client: Client, headers: [String: String]
     ) async throws -> [Response.Result] {
-        let body = Data.jsonArray(of: bodies)
         // Allow extra time for the response, because the node needs longer to write a batch to disk than a single task.
-        let response = try await cluster.sendWithRetry(
-            "POST", "/api/tasks/batch", body, headers: headers, extraResponseTime: .seconds(20))
-        let results = try JSONDecoder().decode(Response.self, from: response).results
+        var request = ClusterRequest(
+            "POST", "/api/tasks/batch", .jsonArray(of: bodies), headers: headers, extraTime: .seconds(20),
+            isIdempotent: true)
+        request.submittedKind = kind
+        let results = try JSON.decode(Response.self, from: try await client.send(request)).results
         guard results.count == bodies.count else {
             throw Unavailable(reason: "the batch response has \(results.count) results, expected \(bodies.count)")
         }
@@ -128,14 +130,16 @@ private enum BatchRequest {
 
 /// Exponential backoff for resubmitting tasks that a node was temporarily unable to accept.
 private struct ResubmitBackoff {
-    private static let timeout = Duration.seconds(30)
+    private let timeout: Duration
     private var delay = Duration.milliseconds(50)
-    private var deadline = ContinuousClock.now + timeout
+    private var deadline: ContinuousClock.Instant
+
+    init(timeout: Duration) { (self.timeout, deadline) = (timeout, .now + timeout) }
 
     /// Sleeps before the next retry if any tasks are still pending. Returns false if the caller should give up, because
     /// no task has been accepted within `timeout`.
     mutating func waitAndShouldContinue(pendingTasks count: Int, outOf all: Int) async throws -> Bool {
-        if count < all { self = ResubmitBackoff() }
+        if count < all { self = ResubmitBackoff(timeout: timeout) }
         guard count > 0 else { return true }
         guard .now + delay < deadline else { return false }
         try await Task.sleep(for: delay * Double.random(in: 0.5...1))

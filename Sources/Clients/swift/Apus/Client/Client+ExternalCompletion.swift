@@ -7,10 +7,12 @@ public import Foundation
 ///     let approval = try await client.submit(Approval<Bool>("Buy the boat?"), options: TaskOptions(expiresIn: 86_400))
 ///     try await client.complete(approval.id, with: true)
 public struct Approval<Output: Codable & Sendable>: TaskParameters {
+    /// The name of the built-in type.
     public static var taskType: String { "apus.wait" }
     /// The prompt shown to the person who approves or rejects the task, or `nil` for no prompt.
     public var question: String?
 
+    /// Creates an approval with an optional prompt.
     public init(_ question: String? = nil) { self.question = question }
 }
 
@@ -66,30 +68,36 @@ extension Client {
     public func upload(
         _ content: Data, name: String? = nil, contentType: String = "application/octet-stream", ttl: Duration? = nil
     ) async throws -> String {
+        let response = try await send(Self.uploadRequest(content, name: name, contentType: contentType, ttl: ttl))
+        return try JSON.decode(AcceptedResponse.self, from: response).id
+    }
+
+    static func uploadRequest(_ content: Data, name: String?, contentType: String, ttl: Duration?) throws
+        -> ClusterRequest
+    {
         let fields = [
-            try name.map { "name=\(try Self.escapedPathSegment($0))" }, ttl.map { "ttl=\($0.components.seconds)" },
+            try name.map { "name=\(try escapedPathSegment($0))" }, ttl.map { "ttl=\($0.components.seconds)" },
         ]
         let query = fields.compactMap { $0 }.joined(separator: "&")
-        let response = try await cluster.sendWithRetry(
+        return ClusterRequest(
             "POST", "/api/files" + (query.isEmpty ? "" : "?" + query), content, headers: ["Content-Type": contentType],
-            extraResponseTime: Self.fileTransferTimeout)
-        return try JSONDecoder().decode(AcceptedResponse.self, from: response).id
+            extraTime: fileTransferTimeout)
     }
 
     /// Returns the contents of an uploaded file.
     ///
     /// - Throws: `Refused` if the file does not exist or has expired.
     public func download(_ id: String) async throws -> Data {
-        try await cluster.sendWithRetry(
-            "GET", "/api/files/\(try Self.escapedPathSegment(id))", extraResponseTime: Self.fileTransferTimeout)
+        try await send(
+            ClusterRequest("GET", "/api/files/\(try Self.escapedPathSegment(id))", extraTime: Self.fileTransferTimeout))
     }
 
     /// The time added to the normal request timeout for a file upload or download.
     private static let fileTransferTimeout = Duration.seconds(50)
 
     private func postAndReturnWhetherRecorded(to path: String, body: some Encodable) async throws -> Bool {
-        let response = try await cluster.sendWithRetry("POST", path, try JSON.encoder(hasTextDates: true).encode(body))
-        return try JSONDecoder().decode(CompletionResponse.self, from: response).recorded
+        let response = try await call("POST", path, RawJSON(encoding: body))
+        return try JSON.decode(CompletionResponse.self, from: response).recorded
     }
 
     /// Percent-encodes an ID or name as one segment of a URL path. The input may be untrusted, for example taken from

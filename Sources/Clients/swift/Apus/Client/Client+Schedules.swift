@@ -29,18 +29,18 @@ extension Client {
         let body = ScheduleRequestBody(
             times: times, jitter: jitter.seconds, overlap: overlap, catchUp: catchUp, paused: paused,
             task: Submission(parameters, options.merging(defaults: Parameters.options.applicableToSchedule)))
-        let response = try await cluster.sendWithRetry(
-            "PUT", Schedule.urlPath(forName: name),
-            try JSON.encoder(hasTextDates: Parameters.hasTextDates).encode(body),
+        let request = ClusterRequest(
+            "PUT", try Schedule.urlPath(forName: name),
+            try encodingTasks(in: JSON.encode(body, hasTextDates: Parameters.hasTextDates)),
             headers: DeclaredTypes.header(declaring: DeclaredTypes.taskTypes(in: parameters)))
-        return try JSON.decoder().decode(Schedule.self, from: response)
+        return try JSON.decode(Schedule.self, from: try await send(request))
     }
 
     /// Returns the schedule with this name, or `nil` if it does not exist.
     public func schedule(_ name: String) async throws -> Schedule? {
         do {
-            return try JSON.decoder().decode(
-                Schedule.self, from: try await cluster.sendWithRetry("GET", Schedule.urlPath(forName: name)))
+            return try JSON.decode(
+                Schedule.self, from: try await call("GET", Schedule.urlPath(forName: name)))
         } catch let error as Refused where error.status == 404 {
             return nil
         }
@@ -49,14 +49,14 @@ extension Client {
     /// Returns all schedules in the cluster, sorted by name.
     public func schedules() async throws -> [Schedule] {
         struct ListResponse: Decodable { var schedules: [Schedule] }
-        return try JSON.decoder().decode(
-            ListResponse.self, from: try await cluster.sendWithRetry("GET", "/api/schedules")
+        return try JSON.decode(
+            ListResponse.self, from: try await call("GET", "/api/schedules")
         ).schedules
     }
 
     /// Deletes a schedule if it exists. Tasks that it has already submitted are not affected.
     public func removeSchedule(_ name: String) async throws {
-        do { _ = try await cluster.sendWithRetry("DELETE", Schedule.urlPath(forName: name)) } catch let error as Refused
+        do { _ = try await call("DELETE", Schedule.urlPath(forName: name)) } catch let error as Refused
             where error.status == 404
         {}
     }
@@ -99,9 +99,13 @@ extension Client {
             private enum CodingKeys: String, CodingKey { case type = "task_type" }
         }
 
+        /// The name of the schedule.
         public let name: String
+        /// When the schedule fires.
         public let times: Times
+        /// Whether the schedule is paused.
         public let isPaused: Bool
+        /// The type of the tasks that the schedule submits.
         public let taskType: String
         /// The next times at which the schedule fires.
         public let next: [Date]
@@ -113,6 +117,7 @@ extension Client {
             case timeZone = "time_zone"
         }
 
+        /// Decodes a schedule from a response of the HTTP API.
         public init(from decoder: any Decoder) throws {
             let container = try decoder.container(keyedBy: CodingKeys.self)
             name = try container.decode(String.self, forKey: .name)

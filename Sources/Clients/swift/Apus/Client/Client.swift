@@ -2,7 +2,14 @@ public import Foundation
 
 /// Submits tasks to a cluster and fetches their results. Any node can serve any request.
 public struct Client: Sendable {
-    let cluster: any ClusterTransport
+    package var cluster: any ClusterTransport
+    /// How long a request is retried before it throws `Unavailable`. The default is the `APUS_TIMEOUT` environment
+    /// variable in seconds, or 30 seconds.
+    ///
+    /// A web application should use about 3 seconds. Long polls, batches and file transfers get additional time.
+    public var timeout: Duration
+    /// Encrypts or compresses what this client submits, and decodes the results. The default is no codec.
+    public var codec: PayloadCodec?
 
     /// Creates a client that fails over between the given nodes.
     ///
@@ -11,7 +18,12 @@ public struct Client: Sendable {
     ///   - token: The API token, if the cluster requires one. The default is the `APUS_TOKEN` environment variable.
     public init(_ nodes: String..., token: String? = nil) { self.init(cluster: HTTPTransport(nodes, token: token)) }
 
-    package init(cluster: any ClusterTransport) { self.cluster = cluster }
+    package init(cluster: any ClusterTransport, codec: PayloadCodec? = nil) {
+        self.cluster = cluster
+        self.codec = codec
+        // Dropped: an invalid setting, which `HTTPTransport` and `Node` report.
+        timeout = (try? Self.timeoutSetting.get()) ?? Self.standardTimeout
+    }
 
     /// Submits a task, and returns once it is durably stored.
     ///
@@ -23,28 +35,31 @@ public struct Client: Sendable {
     ) async throws -> TaskHandle<Parameters> {
         let options = options.merging(defaults: Parameters.options)
         let kind = KeyGenerator.TaskKind(type: Parameters.taskType, queue: options.queue)
-        let body = try Submission(parameters, options.withIdempotencyKey { cluster.keys?.nextKey(for: kind) })
-            .encodedJSON()
-        let headers = DeclaredTypes.header(declaring: DeclaredTypes.taskTypes(in: parameters))
+        let submission = Submission(parameters, options.withIdempotencyKey { cluster.keys?.nextKey(for: kind) })
+        var request = ClusterRequest(
+            "POST", "/api/tasks", try encodingTasks(in: submission.encodedJSON()),
+            headers: DeclaredTypes.header(declaring: DeclaredTypes.taskTypes(in: parameters)), isIdempotent: true)
+        request.submittedKind = kind
         let response = try await TracePropagation.withSubmitSpan(taskType: Parameters.taskType) {
-            try await KeyGenerator.$submittedKind.withValue(kind) {
-                try await cluster.sendWithRetry("POST", "/api/tasks", body, headers: headers)
-            }
+            try await send(request)
         }
-        return TaskHandle(id: try JSONDecoder().decode(AcceptedResponse.self, from: response).id, cluster: cluster)
+        LibraryMetrics.countSubmissions(1, ofType: Parameters.taskType)
+        return TaskHandle(id: try JSON.decode(AcceptedResponse.self, from: response).id, client: self)
     }
 
     /// Calls any route of the HTTP API, for example `client.call("PATCH", "/api/queues/mail", ["rate_limit": 5])`.
     ///
-    /// - Returns: The JSON response body.
+    /// - Returns: The JSON response body, in which encoded values remain encoded.
     @discardableResult
     public func call(_ method: String, _ path: String, _ body: (any Encodable & Sendable)? = nil) async throws -> Data {
-        try await cluster.sendWithRetry(method, path, try body.map { try JSON.encoder().encode($0) })
+        var json = try body.map { RawJSON(unchecked: try JSON.encode($0)) }
+        if let codec { json = try json.map { try codec.encodingValues(in: $0, sentTo: path) } }
+        return try await send(ClusterRequest(method, path, json?.data))
     }
 
     /// Returns a handle for an existing task, which may have been submitted by another process.
     public func task<Parameters: TaskParameters>(_ type: Parameters.Type, id: String) -> TaskHandle<Parameters> {
-        TaskHandle(id: id, cluster: cluster)
+        TaskHandle(id: id, client: self)
     }
 }
 

@@ -11,6 +11,7 @@ public struct Refused: Error, Sendable, CustomStringConvertible {
         self.detail = detail
     }
 
+    /// A message for logs.
     public var description: String { status == 0 ? detail : "request rejected (HTTP \(status)): \(detail)" }
 }
 
@@ -21,17 +22,20 @@ public struct Unavailable: Error, Sendable, CustomStringConvertible {
 
     package init(reason: String) { self.reason = reason }
 
+    /// A message for logs.
     public var description: String { "the cluster is unavailable: \(reason)" }
 }
 
 /// An error that reports that an awaited task finished without a result.
 public struct TaskFailed: Error, Sendable, CustomStringConvertible {
+    /// The ID of the task.
     public let id: String
     /// `failed`, `cancelled` or `expired`, or `completed` if the task succeeded but its result was lost.
     public let status: String
     /// The task's machine-readable error type and its error message.
     public let failure: (type: String, message: String)?
 
+    /// A message for logs.
     public var description: String {
         "task \(id) is \(status)" + (failure.map { ": \($0.type): \($0.message)" } ?? "")
     }
@@ -39,17 +43,21 @@ public struct TaskFailed: Error, Sendable, CustomStringConvertible {
 
 /// An error that reports a timeout while waiting for a task or workflow. The task or workflow is not cancelled.
 public struct WaitTimedOut: Error, Sendable, CustomStringConvertible {
+    /// The ID of the task or workflow.
     public let id: String
 
     package init(id: String) { self.id = id }
 
+    /// A message for logs.
     public var description: String { "timed out waiting for \(id) to finish" }
 }
 
 /// An error that a handler throws to fail its task without further retries.
 public struct PermanentError: Error, Sendable, CustomStringConvertible {
+    /// The error message that is stored with the task.
     public let description: String
 
+    /// Creates an error with a message.
     public init(_ description: String) { self.description = description }
 }
 
@@ -59,8 +67,10 @@ public struct PermanentError: Error, Sendable, CustomStringConvertible {
 public struct RetryAfter: Error, Sendable, CustomStringConvertible {
     /// The delay before the next attempt, capped at one day.
     public let delay: Duration
+    /// The error message that is stored with the task.
     public let description: String
 
+    /// Creates an error with a delay and a message.
     public init(_ delay: Duration, _ description: String = "the handler requested a delayed retry") {
         self.delay = delay
         self.description = description

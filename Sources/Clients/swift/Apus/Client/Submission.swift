@@ -22,7 +22,7 @@ struct Submission<Parameters: TaskParameters>: Encodable {
         try container.encode(parameters, forKey: .payload)
     }
 
-    func encodedJSON() throws -> Data { try JSON.encoder(hasTextDates: Parameters.hasTextDates).encode(self) }
+    func encodedJSON() throws -> Data { try JSON.encode(self, hasTextDates: Parameters.hasTextDates) }
 }
 
 extension TaskOptions {

@@ -2,48 +2,45 @@ import Foundation
 
 /// A reference to a submitted task.
 public struct TaskHandle<Parameters: TaskParameters>: Sendable {
+    /// The ID of the task.
     public let id: String
-    let cluster: any ClusterTransport
+    let client: Client
 
     private var path: String { get throws { "/api/tasks/\(try Client.escapedPathSegment(id))" } }
 
-    /// Waits for the task to finish and returns its result.
+    /// Waits for the task to finish and returns its result. It returns at most 2 seconds after `timeout`.
     ///
     /// - Throws: `TaskFailed` if the task finishes without a result or its result was lost, `WaitTimedOut` if it does
-    ///   not finish within `timeout`, or `Unavailable` if the nodes that store a large result are unreachable.
+    ///   not finish within `timeout`, `Unavailable` if no node responds or a large result is unreachable, or
+    ///   `Undecodable`.
     public func result(timeout: Duration = .seconds(60)) async throws -> Parameters.Output {
-        let deadline = ContinuousClock.now + timeout
-        while true {
-            let wait = min(max(deadline - ContinuousClock.now, .zero), .seconds(20))
-            let response = try await cluster.sendWithRetry(
-                "GET", "\(path)?wait=\(wait.seconds)", extraResponseTime: wait)
-            let state = try JSONDecoder().decode(TaskState.self, from: response)
-            switch state.status {
-            case "completed":
-                // The API returns null both for a result that the cluster has lost and for a result that really is
-                // null. Only the `result_lost` error distinguishes the two cases.
-                if let error = state.error, error.type == "result_lost" {
-                    throw TaskFailed(id: id, status: state.status, failure: (error.type, error.message))
-                }
-                return try JSON.decoder().decode(Completed<Parameters.Output>.self, from: response).result
-            case "failed", "cancelled", "expired":
-                throw TaskFailed(id: id, status: state.status, failure: state.error.map { ($0.type, $0.message) })
-            default:
-                guard ContinuousClock.now < deadline else { throw WaitTimedOut(id: id) }
-            }
+        let result = try await client.poll(task: id, until: .now + max(timeout, .zero)) { response -> RawJSON? in
+            let state = try JSON.decode(TaskState.self, from: response)
+            // The API returns null both for a result that the cluster has lost and for a result that really is null.
+            // Only the `result_lost` error distinguishes the two cases.
+            if state.status == "completed", state.error?.type != "result_lost" { return state.result ?? .null }
+            guard ["completed", "failed", "cancelled", "expired"].contains(state.status) else { return nil }
+            throw TaskFailed(id: id, status: state.status, failure: state.error.map { ($0.type, $0.message) })
         }
+        return try client.decoded(result, subject: "result").decode(Parameters.Output.self)
     }
 
     /// Cancels the task. If the task is running, its handler is cancelled cooperatively.
-    public func cancel() async throws { _ = try await cluster.sendWithRetry("DELETE", path) }
+    public func cancel() async throws { try await client.call("DELETE", path) }
 
     /// Retries a failed, cancelled or expired task. Retrying a workflow step also resumes its workflow.
     ///
     /// - Parameter parameters: A new payload, or `nil` to keep the current one.
     public func retry(with parameters: Parameters? = nil) async throws {
-        let encoder = JSON.encoder(hasTextDates: Parameters.hasTextDates)
-        _ = try await cluster.sendWithRetry(
-            "POST", "\(path)/retry", try parameters.map { try encoder.encode(["payload": $0]) })
+        let body = try parameters.map { try JSON.encode(["payload": client.encodedPayload($0)]) }
+        _ = try await client.send(ClusterRequest("POST", "\(path)/retry", body))
+    }
+}
+
+extension Client {
+    /// Encodes a payload that is sent without its task type.
+    func encodedPayload<Parameters: TaskParameters>(_ parameters: Parameters) throws -> RawJSON {
+        try encoded(JSON.encode(parameters, hasTextDates: Parameters.hasTextDates), forType: Parameters.taskType)
     }
 }
 
@@ -53,7 +50,6 @@ private struct TaskState: Decodable {
         var message: String
     }
     var status: String
+    var result: RawJSON?
     var error: Failure?
 }
-
-private struct Completed<Output: Decodable>: Decodable { var result: Output }

@@ -1,10 +1,3 @@
-extension Task where Success == Never, Failure == Never {
-    /// Sleeps for `duration`, or until the Swift task is cancelled. The caller checks for cancellation afterward.
-    static func sleepUnlessCancelled(for duration: Duration) async {
-        _ = try? await sleep(for: duration)  // Dropped: CancellationError; the caller checks for cancellation.
-    }
-}
-
 extension SingleValueDecodingContainer {
     /// Decodes the value, or returns nil if it has another type.
     func decodeIfTypeMatches<Value: Decodable>(_ type: Value.Type) -> Value? {

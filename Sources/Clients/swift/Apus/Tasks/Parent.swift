@@ -2,6 +2,7 @@ import Foundation
 
 /// A dependency of the running task.
 public struct Parent: Sendable {
+    /// The ID of the dependency.
     public let id: String
     /// The dependency's final status: `completed`, `failed`, `cancelled`, `expired` or `lost`. The value is `nil` if
     /// the running task was allowed to start before this dependency had finished.
@@ -9,15 +10,15 @@ public struct Parent: Sendable {
     /// The dependency's step name in its workflow. The name is set only for dependencies that `TaskContext.results()`
     /// fetches from the cluster page by page, and is `nil` otherwise.
     public let ref: String?
-    private let inlineResult: AnyJSON?
-    private let cluster: any ClusterTransport
+    private let inlineResult: RawJSON?
+    private let client: Client
 
     /// The JSON form of a dependency, as a worker receives it with a leased task. The node omits the dependency's
     /// result if the result is large.
     struct Summary: Decodable {
         var id: String
         var status: String?
-        var result: AnyJSON?
+        var result: RawJSON?
         var ref: String?
         var signal: String?
         var error: Failure?
@@ -28,7 +29,7 @@ public struct Parent: Sendable {
             let container = try decoder.container(keyedBy: CodingKeys.self)
             id = try container.decode(String.self, forKey: .id)
             status = try container.decodeIfPresent(String.self, forKey: .status)
-            result = try container.decodeIfPresent(AnyJSON.self, forKey: .result)
+            result = try container.decodeIfPresent(RawJSON.self, forKey: .result)
             ref = try container.decodeIfPresent(String.self, forKey: .ref)
             signal = try container.decodeIfPresent(String.self, forKey: .signal)
             error = try container.decodeIfPresent(Failure.self, forKey: .error)
@@ -43,24 +44,22 @@ public struct Parent: Sendable {
         var message: String
     }
 
-    private struct TaskResponse: Decodable { var result: AnyJSON? }
+    private struct TaskResponse: Decodable { var result: RawJSON? }
 
-    init(_ summary: Summary, at cluster: any ClusterTransport) {
+    init(_ summary: Summary, client: Client) {
         id = summary.id
         status = summary.status
         ref = summary.ref
         inlineResult = summary.result
-        self.cluster = cluster
+        self.client = client
     }
 
     /// Decodes the dependency's result. If the dependency did not complete, the result is JSON `null`.
     public func result<Output: Decodable>(_ type: Output.Type) async throws -> Output {
         var result = inlineResult
         if result == nil, status == "completed" {
-            result = try JSONDecoder().decode(
-                TaskResponse.self, from: try await cluster.sendWithRetry("GET", "/api/tasks/\(id)")
-            ).result
+            result = try JSON.decode(TaskResponse.self, from: try await client.call("GET", "/api/tasks/\(id)")).result
         }
-        return try JSON.decoder().decode(type, from: try JSONEncoder().encode(result ?? .null))
+        return try client.decoded(result ?? .null, subject: "result of a dependency").decode(type)
     }
 }

@@ -10,7 +10,7 @@ extension TaskContext {
     public func results() -> ParentPages {
         ParentPages(
             inlineParents: hasPagedParents ? [] : parents, path: hasPagedParents ? "/api/tasks/\(id)/parents" : nil,
-            cluster: client.cluster)
+            client: client)
     }
 }
 
@@ -20,25 +20,28 @@ public struct ParentPages: AsyncSequence, Sendable {
     /// The API path that lists the task's dependencies page by page. Nil if `inlineParents` already contains every
     /// dependency.
     let path: String?
-    let cluster: any ClusterTransport
+    let client: Client
 
+    /// An iterator that keeps one page in memory.
     public struct AsyncIterator: AsyncIteratorProtocol {
         let pages: ParentPages
         var buffered: ArraySlice<Parent>
         /// The path and query of the next page. Nil after the last page.
         var nextPagePath: String?
 
+        /// Returns the next dependency, or `nil` after the last one.
         public mutating func next() async throws -> Parent? {
             while buffered.isEmpty, let nextPagePath, let path = pages.path {
-                let page = try JSONDecoder().decode(
-                    Page.self, from: try await pages.cluster.sendWithRetry("GET", nextPagePath))
-                buffered = page.parents.map { [pages] in Parent($0, at: pages.cluster) }[...]
+                let page = try JSON.decode(
+                    Page.self, from: try await pages.client.call("GET", nextPagePath))
+                buffered = page.parents.map { [pages] in Parent($0, client: pages.client) }[...]
                 self.nextPagePath = page.next.map { "\(path)?cursor=\($0)" }
             }
             return buffered.popFirst()
         }
     }
 
+    /// Returns an iterator that starts at the first dependency.
     public func makeAsyncIterator() -> AsyncIterator {
         AsyncIterator(pages: self, buffered: inlineParents[...], nextPagePath: path)
     }

@@ -13,6 +13,7 @@ extension TaskOptions {
             /// Duplicates are merged for this many seconds after the task was submitted.
             case seconds(Double)
 
+            /// Encodes the value as the HTTP API expects it.
             public func encode(to encoder: any Encoder) throws {
                 var container = encoder.singleValueContainer()
                 switch self {
@@ -68,15 +69,21 @@ extension TaskOptions {
 ///
 ///     handlers.add(Appended<Index>.self) { documents, context in try await search.index(documents.elements) }
 public struct Appended<Element: TaskParameters>: TaskParameters {
+    /// The element's result type.
     public typealias Output = Element.Output
+    /// The element's task type.
     public static var taskType: String { Element.taskType }
+    /// The element's former task types.
     public static var formerTypes: [String] { Element.formerTypes }
+    /// The element's date format.
     public static var hasTextDates: Bool { Element.hasTextDates }
+    /// Applies the element's rule for final errors.
     public static func isFinal(_ error: any Error) -> Bool { Element.isFinal(error) }
 
     /// The payloads in the order of submission. A task submitted without `append` has exactly one element.
     public var elements: [Element]
 
+    /// Decodes an array of payloads, or a single one.
     public init(from decoder: any Decoder) throws {
         do {
             elements = try [Element](from: decoder)
@@ -85,5 +92,6 @@ public struct Appended<Element: TaskParameters>: TaskParameters {
         }
     }
 
+    /// Encodes the payloads as an array.
     public func encode(to encoder: any Encoder) throws { try elements.encode(to: encoder) }
 }

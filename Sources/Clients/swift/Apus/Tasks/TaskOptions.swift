@@ -65,6 +65,7 @@ public struct TaskOptions: Encodable, Hashable, Sendable {
         case cancel
     }
 
+    /// Creates options. Each parameter sets the property of the same name.
     public init(
         queue: String? = nil, priority: Int? = nil, delay: Double? = nil, runAt: Date? = nil, expiresIn: Double? = nil,
         expiresAt: Date? = nil, maxRetries: Int? = nil, timeout: Double? = nil, retry: RetryPolicy? = nil,
@@ -114,6 +115,7 @@ public struct TaskOptions: Encodable, Hashable, Sendable {
         case callbackURL = "callback_url"
     }
 
+    /// Encodes the options as fields of a submission.
     public func encode(to encoder: any Encoder) throws {
         var container = encoder.container(keyedBy: CodingKeys.self)
         try container.encodeIfPresent(queue, forKey: .queue)

@@ -24,16 +24,23 @@ public protocol TaskParameters: Codable, Sendable {
 }
 
 extension TaskParameters {
+    /// By default, a type has no former names.
     public static var formerTypes: [String] { [] }
+    /// By default, a type sets no options.
     public static var options: TaskOptions { TaskOptions() }
+    /// By default, every error is retried.
     public static func isFinal(_ error: any Error) -> Bool { false }
+    /// By default, dates are encoded as numbers.
     public static var hasTextDates: Bool { false }
 }
 
 /// The result of a task that returns nothing, encoded as JSON `null`.
 public struct NoOutput: Codable, Hashable, Sendable {
+    /// Creates the only value.
     public init() {}
+    /// Accepts any value.
     public init(from decoder: any Decoder) throws {}
+    /// Encodes `null`.
     public func encode(to encoder: any Encoder) throws {
         var container = encoder.singleValueContainer()
         try container.encodeNil()

@@ -1,89 +1,53 @@
 package import Foundation
-package import Logging
+
+/// A request to the HTTP API.
+package struct ClusterRequest: Sendable {
+    package let method: String
+    /// The path and the query, without `wait`.
+    package let path: String
+    package let body: Data?
+    package var headers: [String: String]
+    /// For a long poll: how long the node may hold the request.
+    var wait: Duration?
+    /// Added to the timeouts of a request that takes long, such as a batch or a file transfer.
+    var extraTime: Duration
+    /// Whether repeating the request is harmless, so that it can leave a silent node quickly.
+    var isIdempotent: Bool
+    /// The kind of the tasks that the request submits, to which the response's advice on keys applies.
+    var submittedKind: KeyGenerator.TaskKind?
+
+    init(
+        _ method: String, _ path: String, _ body: Data? = nil, headers: [String: String] = [:],
+        extraTime: Duration = .zero,
+        isIdempotent: Bool = false
+    ) {
+        (self.method, self.path, self.body, self.headers, self.extraTime) = (method, path, body, headers, extraTime)
+        self.isIdempotent = isIdempotent || method == "GET"
+    }
+
+    /// The path and the whole query.
+    package var target: String { wait.map { "\(path)?wait=\(($0.seconds * 1000).rounded(.up) / 1000)" } ?? path }
+
+    /// How long a healthy node may take before it responds: the long poll, and a second for each MiB of the body.
+    var expectedDelay: Duration { (wait ?? .zero) + .seconds(Double(body?.count ?? 0) / Double(1 << 20)) }
+}
 
 /// Sends the requests of clients and workers to a cluster: remote nodes, an embedded node, or a test cluster.
 package protocol ClusterTransport: Sendable {
     /// Nil if the cluster gives no advice on idempotency keys.
     var keys: KeyGenerator? { get }
 
-    /// Sends a request to one node, without retrying.
+    /// The Unix time by which durable sleeps end.
+    var unixMilliseconds: Int64 { get async }
+
+    /// Sends a request to one node, without retrying. A long poll may return before its `wait` is over.
     ///
     /// - Throws: `Refused` if the request is invalid, or `Unavailable` if a retry may succeed.
-    func sendOnce(
-        _ method: String, _ path: String, _ body: Data?, headers: [String: String], within timeout: Duration
-    ) async throws -> Data
-
-    /// Sends a request, and retries on other nodes until it succeeds or `timeout` elapses.
-    ///
-    /// - Parameter extraResponseTime: The time added to the timeout of each try, for example for a long poll.
-    func sendWithRetry(
-        _ method: String, _ path: String, _ body: Data?, headers: [String: String], within timeout: Duration,
-        extraResponseTime: Duration
-    ) async throws -> Data
+    func send(_ request: ClusterRequest, within timeout: Duration) async throws -> Data
 }
 
 extension ClusterTransport {
     package var keys: KeyGenerator? { nil }
 
-    func sendWithRetry(
-        _ method: String, _ path: String, _ body: Data? = nil, headers: [String: String] = [:],
-        extraResponseTime: Duration = .zero
-    ) async throws -> Data {
-        try await sendWithRetry(
-            method, path, body, headers: headers, within: .seconds(30), extraResponseTime: extraResponseTime)
-    }
-}
-
-extension LeaseResponseBody.GrantedLease {
-    /// Runs the task's handler and returns its outcome.
-    ///
-    /// - Parameter stopFlag: Set when the worker is shutting down.
-    func runHandler(
-        cluster: any ClusterTransport, logger: Logger, batchPosition: (place: Int, count: Int)? = nil,
-        stopFlag: AtomicFlag = AtomicFlag()
-    ) async -> HandlerOutcome {
-        var logger = logger
-        logger[metadataKey: "task"] = "\(task.id)"
-        logger[metadataKey: "type"] = "\(task.taskType)"
-        logger[metadataKey: "attempt"] = "\(task.attempt)"
-        let context = TaskContext(
-            id: task.id, taskType: task.taskType, queue: task.queue, attempt: task.attempt, token: task.token,
-            deadline: .now + .seconds(task.timeout), metadata: task.metadata,
-            parents: task.parents.map { Parent($0, at: cluster) }, logger: logger,
-            client: Client(cluster: cluster), checkpoint: task.checkpoint, awaited: task.awaited,
-            hasPagedParents: task.hasPagedParents, progressReporter: ProgressReporter(lease, at: cluster),
-            batchPosition: batchPosition, stopFlag: stopFlag)
-        return await TracePropagation.withHandlerSpan(for: task) { await HandlerOutcome(running: task, context) }
-    }
-}
-
-extension Handlers {
-    /// Runs the tasks in a lease response, as a worker would.
-    ///
-    /// - Parameters:
-    ///   - response: A response body of `POST /api/leases`.
-    ///   - isLastBatch: True if no more tasks will follow, so a handler that takes tasks in chunks must not wait for a
-    ///     full chunk.
-    /// - Returns: The encoded outcome of each lease, in order, as a worker would report it.
-    package func runLeasedTasks(
-        in response: Data, cluster: any ClusterTransport, logger: Logger, isLastBatch: Bool = false
-    ) async throws -> [Data] {
-        let leases = try LeaseResponseBody(response, for: self).leases
-        let count = leases.count { $0.task.isDecodable }
-        return await withTaskGroup { group in
-            for (index, leased) in leases.enumerated() {
-                group.addTask {
-                    let batchPosition = isLastBatch ? (index, count) : nil
-                    return (
-                        index,
-                        await leased.runHandler(cluster: cluster, logger: logger, batchPosition: batchPosition)
-                            .encodedJSON(lease: leased.lease)
-                    )
-                }
-            }
-            return await group.reduce(into: leases.map { _ in Data() }) { outcomes, outcome in
-                outcomes[outcome.0] = outcome.1
-            }
-        }
-    }
+    package var unixMilliseconds: Int64 { get async { Int64(Date().timeIntervalSince1970 * 1000) } }
 }

@@ -1,127 +1,154 @@
 import Foundation
 import Synchronization
 
-#if canImport(FoundationNetworking)
-import FoundationNetworking
-#endif
+/// The parts of a node's response that the library reads.
+struct NodeResponse: Sendable {
+    static let keyShardsHeader = "Apus-Key-Shards"
 
-/// Sends requests over HTTP to one node, and switches to the next node when that one is unavailable.
+    let status: Int
+    let keyShards: String?
+    let body: Data
+}
+
+typealias PendingResponse = Promise<Result<NodeResponse, Unavailable>>
+
+/// Sends requests over HTTP to the current node, and moves on when that node fails or falls silent.
+///
+/// **Silence.** A healthy node also holds requests, for example while the cluster detects the failure of another node.
+/// An idempotent request that is overdue therefore probes `/livez`, and keeps waiting for as long as that responds.
+///
+/// **Connections.** Waiting for results must not delay other requests, so each of the three kinds has its own limit.
+/// Beyond the limit of long polls, a poll does not wait at the node.
 final class HTTPTransport: ClusterTransport {
-    private let addresses: Result<[URL], Refused>
-    /// The API token. Empty if there is none.
-    private let token: String
-    private let currentIndex: Mutex<Int>
-    private let session: URLSession
-    let keys: KeyGenerator? = KeyGenerator()
+    private static let maxRequests = 64, maxLongPolls = 64, maxShortPolls = 16
+    /// More than the limits above and the probes need, so that no request waits inside a pool.
+    static let maxConnections = 256
+    private static let probeInterval = Duration.seconds(2)
 
-    /// Creates a transport that starts with a random node.
-    ///
-    /// - Parameters:
-    ///   - nodes: URLs such as `http://127.0.0.1:8000`. If empty, the comma-separated URLs in `APUS_URL` are used.
-    ///   - token: The API token. If nil, `APUS_TOKEN` is used.
-    init(_ nodes: [String], token: String? = nil) {
-        // Trim the token, because it often comes from a secret file that ends with a newline.
-        self.token = (token ?? ProcessInfo.processInfo.environment["APUS_TOKEN"] ?? "")
-            .trimmingCharacters(in: .whitespacesAndNewlines)
-        let urlList =
-            nodes.isEmpty ? (ProcessInfo.processInfo.environment["APUS_URL"] ?? "") : nodes.joined(separator: ",")
-        addresses = Result { () throws(Refused) in try Self.parseNodeURLs(commaSeparated: urlList) }
-        // Dropped: the URL parse error, which stays in `addresses` and is thrown by the first request.
-        currentIndex = Mutex((try? addresses.get()).map { Int.random(in: $0.indices) } ?? 0)
-        let settings = URLSessionConfiguration.ephemeral
-        settings.timeoutIntervalForRequest = 120
-        settings.httpMaximumConnectionsPerHost = 64
-        // Responses must be current. Also, on Linux, cancelling a request during its cache lookup crashes the process.
-        settings.urlCache = nil
-        session = URLSession(configuration: settings)
+    /// An error is thrown by each request, because the settings may come from the environment.
+    private let nodes: Result<NodeList, Refused>
+    private let pool = Mutex(ConnectionPool())
+    private let requests = Permits(maxRequests), longPolls = Permits(maxLongPolls), shortPolls = Permits(maxShortPolls)
+    /// The running probe of each node, which concurrent requests share.
+    private let probes = Mutex<[Int: Task<Bool, Never>]>([:])
+
+    /// See `NodeList.init`.
+    convenience init(_ urls: [String], token: String?) {
+        self.init(
+            Result { () throws(Refused) in
+                _ = try Client.timeoutSetting.get()
+                return try NodeList(urls, token: token)
+            })
     }
 
-    /// Parses a comma-separated list of node URLs. Throws if the list is empty or has an invalid URL.
-    private static func parseNodeURLs(commaSeparated urlList: String) throws(Refused) -> [URL] {
-        var urls: [URL] = []
-        for text in urlList.split(separator: ",") {
-            let text = text.trimmingCharacters(in: .whitespaces.union(["/"]))
-            guard let url = URL(string: text), url.scheme == "http" || url.scheme == "https", url.host != nil else {
-                throw Refused(
-                    status: 0,
-                    detail: "\"\(text)\" is not a valid node URL; expected a URL such as http://127.0.0.1:8000")
-            }
-            urls.append(url)
-        }
-        guard !urls.isEmpty else {
-            throw Refused(
-                status: 0, detail: "no node URL is configured; pass one such as http://127.0.0.1:8000, or set APUS_URL")
-        }
-        return urls
-    }
+    private init(_ nodes: Result<NodeList, Refused>) { self.nodes = nodes }
 
-    package func sendOnce(
-        _ method: String, _ path: String, _ body: Data?, headers: [String: String], within timeout: Duration
-    ) async throws -> Data {
-        let urls = try addresses.get()
-        let index = currentIndex.withLock { $0 }
-        // Append the path to the whole node URL, because a proxy may serve the nodes under a path prefix.
-        guard let url = URL(string: urls[index].absoluteString + path) else { throw Refused(status: 0, detail: path) }
-        var request = URLRequest(url: url, timeoutInterval: Double(timeout.components.seconds) + 1)
-        request.httpMethod = method
-        request.httpBody = body
-        if body != nil { request.setValue("application/json", forHTTPHeaderField: "Content-Type") }
-        if !token.isEmpty {
-            guard token.hasPrefix("apus_"), token.utf8.allSatisfy({ (0x21...0x7E).contains($0) }) else {
-                throw Refused(
-                    status: 0,
-                    detail: """
-                        the API token (APUS_TOKEN) is malformed; it must start with apus_ and contain only \
-                        printable ASCII characters without spaces
-                        """)
+    /// A transport that fails over together with this one, but has its own connections and limits.
+    func withOwnConnections() -> HTTPTransport { HTTPTransport(nodes) }
+
+    var keys: KeyGenerator? { if case .success(let nodes) = nodes { nodes.keys } else { nil } }
+
+    func send(_ request: ClusterRequest, within timeout: Duration) async throws -> Data {
+        let (nodes, deadline) = (try nodes.get(), ContinuousClock.now + timeout)
+        var request = request
+        let isLongPoll = request.wait ?? .zero > .zero && longPolls.tryAcquire()
+        let permits = isLongPoll ? longPolls : request.wait == nil ? requests : shortPolls
+        if !isLongPoll {
+            request.wait = request.wait.map { _ in .zero }
+            guard await permits.acquire(within: timeout) else {
+                try Task.checkCancellation()
+                throw Unavailable(reason: "all connections of this client are busy")
             }
-            request.setValue("Bearer \(token)", forHTTPHeaderField: "Authorization")
         }
-        for (name, value) in headers.merging(TracePropagation.headers, uniquingKeysWith: { own, _ in own }) {
-            request.setValue(value, forHTTPHeaderField: name)
-        }
-        let data: Data
-        let response: URLResponse
-        do {
-            (data, response) = try await CancellableRequest(request, in: session).send()
-        } catch {
-            try Task.checkCancellation()
-            switchToNextNode(afterFailedIndex: index, in: urls)
-            throw Unavailable(reason: "\(urls[index]): \(error.localizedDescription)")
-        }
-        guard let status = (response as? HTTPURLResponse)?.statusCode else {
-            throw Unavailable(reason: "\(urls[index]) did not return an HTTP response")
-        }
-        if let advice = (response as? HTTPURLResponse)?.value(forHTTPHeaderField: "Apus-Key-Shards") {
-            keys?.follow(advice)
-        }
-        guard status >= 300 else { return data }
-        let error = ProblemDetails.makeError(httpStatus: status, responseBody: data)
-        if error is Unavailable { switchToNextNode(afterFailedIndex: index, in: urls) }
+        defer { permits.release() }
+        try Task.checkCancellation()
+
+        let node = nodes.current
+        let response = try await exchange(request, with: node, of: nodes, deadline: deadline)
+        if let advice = response.keyShards, let kind = request.submittedKind { nodes.keys.follow(advice, for: kind) }
+        guard response.status >= 300 else { return response.body }
+        let error = ProblemDetails.makeError(httpStatus: response.status, responseBody: response.body)
+        if error is Unavailable { nodes.recordFailure(of: node) }
         throw error
     }
 
-    package func sendWithRetry(
-        _ method: String, _ path: String, _ body: Data?, headers: [String: String], within timeout: Duration,
-        extraResponseTime: Duration
-    ) async throws -> Data {
-        let deadline = ContinuousClock.now + timeout
-        var backoff = Duration.milliseconds(50)
-        while true {
-            do {
-                return try await sendOnce(
-                    method, path, body, headers: headers, within: .seconds(10) + extraResponseTime)
-            } catch let error as Unavailable {
-                guard ContinuousClock.now + backoff < deadline else { throw error }
-            }
-            try await Task.sleep(for: backoff * Double.random(in: 0.5...1))
-            backoff = min(.seconds(1), backoff * 2)
+    private func exchange(
+        _ request: ClusterRequest, with node: Int, of nodes: NodeList, deadline: ContinuousClock.Instant
+    ) async throws -> NodeResponse {
+        let (pool, failoverTime, start) = (pool.withLock { $0 }, nodes.failoverTime, ContinuousClock.now)
+        let pending = PendingResponse()
+        let cancel = try pool.start(
+            addingHeaders(to: request, of: nodes), at: url(of: request, at: nodes.urls[node]), response: pending)
+        defer { withExtendedLifetime(pool) {} }
+
+        let mayLeaveEarly = request.isIdempotent && nodes.urls.count > 1
+        var check = mayLeaveEarly ? start + request.expectedDelay + failoverTime : deadline
+        var result = await pending.value(within: min(check, deadline) - .now)
+        while result == nil, check < deadline, !Task.isCancelled {
+            let isAlive = await isAlive(node, of: nodes, within: min(failoverTime * 0.6, deadline - .now))
+            check = isAlive ? .now + Self.probeInterval : deadline
+            result = await pending.value(within: isAlive ? min(check, deadline) - .now : .zero)
         }
+
+        let elapsed = ContinuousClock.now - start
+        if case .success(let response) = result {
+            let isTypical = mayLeaveEarly && request.wait == nil && request.extraTime == .zero
+            nodes.recordResponse(from: node, latency: isTypical ? elapsed - request.expectedDelay : nil)
+            return response
+        }
+        cancel()
+        try Task.checkCancellation()
+        if case .failure(let error) = result {
+            nodes.recordFailure(of: node)
+            throw Unavailable(reason: "\(nodes.urls[node]): \(error.reason)")
+        }
+        // A request that had little time left says nothing about the node.
+        if elapsed >= (request.wait ?? .zero) + min(failoverTime, .seconds(1)) {
+            nodes.recordSilence(of: node, failoverTime: failoverTime)
+            // Behind a load balancer, idle connections may lead to the same frozen node.
+            self.pool.withLock { if $0 === pool { $0 = ConnectionPool() } }
+        }
+        throw Unavailable(reason: "\(nodes.urls[node]): no response within \((elapsed.seconds * 10).rounded() / 10) s")
     }
 
-    private func switchToNextNode(afterFailedIndex index: Int, in urls: [URL]) {
-        // Keys that belong to a dead or full node would delay every later submission.
-        keys?.reset()
-        currentIndex.withLock { if $0 == index { $0 = (index + 1) % urls.count } }
+    private func isAlive(_ node: Int, of nodes: NodeList, within timeout: Duration) async -> Bool {
+        let probe = probes.withLock { probes in
+            let probe = probes[node] ?? .onLibraryThread { await self.probe(node, of: nodes, within: timeout) }
+            probes[node] = probe
+            return probe
+        }
+        // `probe.value` would ignore both this caller's timeout and its cancellation.
+        let answer = Promise<Bool>()
+        Task.onLibraryThread { answer.fulfill(with: await probe.value) }
+        return await answer.value(within: timeout) ?? false
+    }
+
+    private func probe(_ node: Int, of nodes: NodeList, within timeout: Duration) async -> Bool {
+        let (pool, pending) = (pool.withLock { $0 }, PendingResponse())
+        defer { withExtendedLifetime(pool) { probes.withLock { $0[node] = nil } } }
+        let request = addingHeaders(to: ClusterRequest("GET", "/livez"), of: nodes)
+        // Dropped: an invalid URL, which the request that is waiting would have reported.
+        guard let cancel = try? pool.start(request, at: url(of: request, at: nodes.urls[node]), response: pending)
+        else { return false }
+        if case .success(let response) = await pending.value(within: timeout) { return response.status == 200 }
+        cancel()
+        return false
+    }
+
+    private func addingHeaders(to request: ClusterRequest, of nodes: NodeList) -> ClusterRequest {
+        var request = request
+        request.headers.merge(TracePropagation.headers) { own, _ in own }
+        request.headers["Authorization"] = nodes.authorization
+        if request.body != nil, request.headers["Content-Type"] == nil {
+            request.headers["Content-Type"] = "application/json"
+        }
+        return request
+    }
+
+    private func url(of request: ClusterRequest, at base: String) throws -> URL {
+        guard let url = URL(string: base + request.target) else {
+            throw Refused(status: 0, detail: "\"\(request.path)\" is not a valid path")
+        }
+        return url
     }
 }

@@ -11,8 +11,6 @@ package final class KeyGenerator: Sendable {
         let queue: String?
     }
 
-    /// The kind of the tasks that the current request submits, to which the advice in its response applies.
-    @TaskLocal static var submittedKind: TaskKind?
     private static let maxKinds = 1000
 
     /// The 64 hexadecimal digits of each kind's header, as numbers.
@@ -37,9 +35,8 @@ package final class KeyGenerator: Sendable {
     /// One step of FNV-1a.
     private static func mix(_ state: UInt64, _ byte: UInt8) -> UInt64 { (state ^ UInt64(byte)) &* 0x100_0000_01B3 }
 
-    /// Applies a header to the kind that is being submitted. Any value but a set of shards means random keys.
-    func follow(_ header: String) {
-        guard let kind = Self.submittedKind else { return }
+    /// Applies the header of a submission's response. Any value but a set of shards means random keys.
+    func follow(_ header: String, for kind: TaskKind) {
         let digits = header.compactMap(\.hexDigitValue)
         let isValid = header.utf8.count == 64 && digits.count == 64 && digits.contains { $0 != 0 }
         shards.withLock { shards in

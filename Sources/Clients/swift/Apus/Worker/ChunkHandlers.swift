@@ -101,18 +101,18 @@ private actor ChunkCollector<Parameters: TaskParameters> {
                 if waiting.count >= min(count, context.batchPosition?.count ?? count) {
                     runWaitingTasksAsChunk()
                 } else if waiting.count == 1 {
-                    flushTimer = Task { [maxWait] in
+                    flushTimer = Task(executorPreference: context.executor) { @Sendable [maxWait] in
                         // A stopping worker gets no more tasks, so the chunk must not wait for them.
                         let deadline = ContinuousClock.now + maxWait
                         while .now < deadline, !context.isStopping, !Task.isCancelled {
                             await Task.sleepUnlessCancelled(for: min(deadline - .now, .milliseconds(100)))
                         }
-                        if !Task.isCancelled { runWaitingTasksAsChunk() }
+                        await self.runWaitingTasksUnlessCancelled()
                     }
                 }
             }
         } onCancel: {
-            Task { await cancelChunkMember(withID: id) }
+            Task(executorPreference: context.executor) { await self.cancelChunkMember(withID: id) }
         }
     }
 
@@ -128,6 +128,10 @@ private actor ChunkCollector<Parameters: TaskParameters> {
         }
     }
 
+    private func runWaitingTasksUnlessCancelled() {
+        if !Task.isCancelled { runWaitingTasksAsChunk() }
+    }
+
     private func runWaitingTasksAsChunk() {
         flushTimer?.cancel()
         let members = waiting.sorted {
@@ -140,15 +144,15 @@ private actor ChunkCollector<Parameters: TaskParameters> {
         let context = ChunkContext(
             tasks: members.map(\.context), deadline: members.map(\.context.deadline).min() ?? first.context.deadline,
             logger: logger, client: first.context.client)
-        let work = Task { [run] in
+        let work = Task(executorPreference: first.context.executor) { @Sendable [run] in
             do {
                 let results = try await run(members.map(\.task), context)
                 guard results.count == members.count else {
                     throw PermanentError("the handler returned \(results.count) results for \(members.count) tasks")
                 }
-                deliverResults(to: members, results: results)
+                await self.deliverResults(to: members, results: results)
             } catch {
-                deliverResults(to: members, results: members.map { _ in .failure(error) })
+                await self.deliverResults(to: members, results: members.map { _ in .failure(error) })
             }
         }
         running[first.id] = (members.map(\.id), work)

@@ -1,5 +1,16 @@
 import Foundation
 
+/// A failure that the library itself causes, with the error type that the task shows.
+struct AttemptFailure: Error, Codable, CustomStringConvertible {
+    let type: String
+    let message: String
+    var isRetryable = true
+    /// The name of the step, if the failure is that the name was used twice.
+    var reusedName: String?
+
+    var description: String { message }
+}
+
 /// The outcome of running a handler for one attempt.
 enum HandlerOutcome: Sendable {
     /// The handler returned this result, encoded as JSON.
@@ -7,7 +18,7 @@ enum HandlerOutcome: Sendable {
     case failed(type: String, message: String, isRetryable: Bool, after: Duration?)
     /// The attempt was cancelled, or gave up its lease so that the task can start again.
     case released
-    case suspended(Later)
+    case suspended(SuspensionBody)
 
     /// The size limit of a result: the 16 MiB request limit, minus space for the enclosing JSON.
     private static let maxResultBytes = (16 << 20) - 1024
@@ -19,35 +30,40 @@ enum HandlerOutcome: Sendable {
     /// The longest retry delay that a node accepts.
     private static let maxRetryDelaySeconds = 86_400.0
 
-    /// Runs a task's handler, and converts its result or error to an outcome.
-    init(running task: LeasedTask, _ context: TaskContext) async {
-        do {
-            let output = try await task.invocation.get()(context)
-            self = .outcome(
-                encodingResult: output, hasTextDates: task.hasTextDates || task.registration?.hasTextDates == true)
-        } catch is CancellationError where Task.isCancelled || context.isStopping {
-            self = .interruption(isAtMostOnce: task.isAtMostOnce)
-        } catch let later as Later {
-            self = .suspended(later)
-        } catch let error as PermanentError {
-            self = .failed(type: "permanent", message: error.description, isRetryable: false, after: nil)
-        } catch let error as RetryAfter {
-            self = .failed(type: "retry_after", message: error.description, isRetryable: true, after: error.delay)
-        } catch {
-            var (type, message) = ("\(Swift.type(of: error))", "\(error)")
-            // Report `WaitTimedOut` under its former name, so that users' existing filters on the error type still
-            // match.
-            if error is WaitTimedOut { type = "StillOpen" }
-            if !task.isDecodable, let error = error as? DecodingError {
-                type = "invalid_payload"
-                message =
-                    "cannot decode the payload of task type \"\(task.taskType)\": \(error.payloadErrorDescription)"
-            }
-            // A payload that cannot be decoded is retryable, because a newer worker may be able to decode it.
-            self = .failed(
-                type: type, message: message, isRetryable: task.registration?.isFinal(error) != true, after: nil)
+    /// The name of the outcome in metrics.
+    var kind: String {
+        switch self {
+        case .completed: "result"
+        case .failed: "error"
+        case .released: "release"
+        case .suspended: "wait"
         }
     }
+
+    /// Converts the error that ended an attempt.
+    ///
+    /// - Parameter isFinal: The task type's rule for errors that are not retried.
+    init(_ error: any Error, isFinal: ((any Error) -> Bool)?) {
+        var (type, message, isRetryable) = ("\(Swift.type(of: error))", "\(error)", true)
+        var delay: Duration?
+        switch error {
+        case let suspension as SuspensionBody:
+            self = .suspended(suspension)
+            return
+        case is PermanentError: (type, isRetryable) = ("permanent", false)
+        case let error as RetryAfter: (type, delay) = ("retry_after", error.delay)
+        case let error as AttemptFailure: (type, isRetryable) = (error.type, error.isRetryable)
+        case let error as StepFailed: (type, isRetryable) = (error.type, !error.isFinal && isFinal?(error) != true)
+        case is Undecodable: type = "undecodable"
+        default:
+            // Report `WaitTimedOut` under its former name, so that users' existing filters on the error type still match.
+            if error is WaitTimedOut { type = "StillOpen" }
+            isRetryable = isFinal?(error) != true
+        }
+        self = .failed(type: type, message: message, isRetryable: isRetryable, after: delay)
+    }
+
+    var isFinalFailure: Bool { if case .failed(_, _, isRetryable: false, _) = self { true } else { false } }
 
     /// The outcome of an attempt that was stopped after its handler had started.
     static func interruption(isAtMostOnce: Bool) -> HandlerOutcome {
@@ -56,9 +72,14 @@ enum HandlerOutcome: Sendable {
         return .failed(type: "interrupted", message: message, isRetryable: false, after: nil)
     }
 
-    private static func outcome(encodingResult output: any Encodable & Sendable, hasTextDates: Bool) -> HandlerOutcome {
+    /// Converts the result of a handler.
+    ///
+    /// - Parameter applyCodec: Converts the result's JSON to the JSON that is stored.
+    static func completion(with output: some Encodable, hasTextDates: Bool, applyCodec: (Data) throws -> Data) throws
+        -> HandlerOutcome
+    {
         do {
-            let result = try JSON.encoder(hasTextDates: hasTextDates).encode(EncodableValue(value: output))
+            let result = try applyCodec(JSON.encode(output, hasTextDates: hasTextDates))
             guard result.count > maxResultBytes else { return .completed(result) }
             let message = "the result is \(result.count) bytes, which exceeds the limit of \(maxResultBytes)"
             return .failed(type: "result_too_large", message: message, isRetryable: false, after: nil)
@@ -66,8 +87,6 @@ enum HandlerOutcome: Sendable {
             let message =
                 "\(context.codingPath.pathDescription(root: "result")) is \(value), which cannot be encoded as JSON"
             return .failed(type: "result_not_json", message: message, isRetryable: false, after: nil)
-        } catch {
-            return .failed(type: "\(Swift.type(of: error))", message: "\(error)", isRetryable: true, after: nil)
         }
     }
 
@@ -78,9 +97,9 @@ enum HandlerOutcome: Sendable {
         switch self {
         case .completed(let result): return start + Data("\"result\":".utf8) + result + Data("}".utf8)
         case .released: return start + Data("\"release\":true}".utf8)
-        case .suspended(let later):
+        case .suspended(let suspension):
             // Dropped: the encoding error, which cannot occur for strings and numbers.
-            let text = (try? JSONEncoder().encode(SuspensionBody(later))) ?? Data("{}".utf8)
+            let text = (try? JSON.encode(suspension)) ?? Data("{}".utf8)
             return start + Data("\"wait\":".utf8) + text + Data("}".utf8)
         case .failed(let type, let message, let isRetryable, let retryAfter):
             let type = String(decoding: type.utf8.prefix(Self.maxErrorTypeBytes), as: UTF8.self)
@@ -88,7 +107,7 @@ enum HandlerOutcome: Sendable {
                 type: type, message: Self.truncatedMessage(message), retryable: isRetryable,
                 retryAfter: retryAfter.map { min(max($0.seconds, 0), Self.maxRetryDelaySeconds) })
             // Dropped: the encoding error, which cannot occur for strings and numbers.
-            let text = (try? JSONEncoder().encode(error)) ?? Data("{}".utf8)
+            let text = (try? JSON.encode(error)) ?? Data("{}".utf8)
             return start + Data("\"error\":".utf8) + text + Data("}".utf8)
         }
     }
@@ -111,18 +130,6 @@ enum HandlerOutcome: Sendable {
         enum CodingKeys: String, CodingKey {
             case type, message, retryable
             case retryAfter = "retry_after"
-        }
-    }
-
-    /// Wraps any encodable value, including one that is not a JSON object.
-    private struct EncodableValue: Encodable {
-        let value: any Encodable & Sendable
-
-        func encode(to encoder: any Encoder) throws {
-            // Encode through a container, because calling the value's `encode(to:)` directly would bypass the encoder's
-            // date strategy.
-            var container = encoder.singleValueContainer()
-            try container.encode(value)
         }
     }
 }

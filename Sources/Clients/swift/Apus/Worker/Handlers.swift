@@ -1,6 +1,3 @@
-import Foundation
-public import Logging
-
 /// The functions that run tasks, one per task type. Register all handlers before creating a worker or node.
 public struct Handlers: Sendable {
     /// The rest of the middleware chain, ending in the task's handler.
@@ -10,17 +7,20 @@ public struct Handlers: Sendable {
         @Sendable (any TaskParameters, TaskContext, @escaping Next) async throws -> any Codable & Sendable
 
     struct Registration: Sendable {
-        let decode: @Sendable (any Decoder) throws -> any TaskParameters
+        let decode: @Sendable (_ payload: RawJSON, _ textDateFlag: AtomicFlag) throws -> any TaskParameters
         let run: Next
         let isFinal: @Sendable (any Error) -> Bool
         let hasTextDates: Bool
         /// The number of tasks that the handler processes in one call. 1 for an ordinary handler.
         let chunkSize: Int
+        /// Whether the handler takes a list of tasks, even if `chunkSize` is 1.
+        let takesChunks: Bool
     }
 
     private(set) var registrations: [String: Registration] = [:]
     private var middlewareChain: [Middleware] = []
 
+    /// Creates an empty set of handlers.
     public init() {}
 
     /// Registers the handler for a task type.
@@ -31,22 +31,23 @@ public struct Handlers: Sendable {
         _ type: Parameters.Type,
         _ run: @escaping @Sendable (Parameters, TaskContext) async throws -> Parameters.Output
     ) {
-        registerHandler(for: type, chunkSize: 1, run)
+        registerHandler(for: type, chunkSize: nil, run)
     }
 
     mutating func registerHandler<Parameters: TaskParameters>(
-        for type: Parameters.Type, chunkSize: Int,
+        for type: Parameters.Type, chunkSize: Int?,
         _ run: @escaping @Sendable (Parameters, TaskContext) async throws -> Parameters.Output
     ) {
         let registration = Registration(
-            decode: { try Parameters(from: $0) },
+            decode: { try JSON.decode(Parameters.self, from: $0.data, textDateFlag: $1) },
             run: { task, context in
                 guard let parameters = task as? Parameters else {
                     throw PermanentError(
                         "middleware passed a \(Swift.type(of: task)) to a handler that expects \(Parameters.self)")
                 }
                 return try await run(parameters, context)
-            }, isFinal: { Parameters.isFinal($0) }, hasTextDates: Parameters.hasTextDates, chunkSize: chunkSize)
+            }, isFinal: { Parameters.isFinal($0) }, hasTextDates: Parameters.hasTextDates, chunkSize: chunkSize ?? 1,
+            takesChunks: chunkSize != nil)
         for name in [type.taskType] + type.formerTypes {
             precondition(registrations[name] == nil, "a handler for \"\(name)\" is already registered")
             registrations[name] = registration
@@ -94,68 +95,5 @@ public struct Handlers: Sendable {
         middlewareChain.reversed().reduce(registration.run) { next, layer in
             { task, context in try await layer(task, context, next) }
         }
-    }
-}
-
-/// Information about the running attempt, passed to its handler.
-///
-/// The handler's Swift task is cancelled when the Apus task is cancelled, times out or loses its lease.
-public struct TaskContext: Sendable {
-    /// The ID of the task.
-    public let id: String
-    public let taskType: String
-    public let queue: String
-    /// The attempt number, starting at 1.
-    public let attempt: Int
-    /// A fencing token that increases with each attempt. External systems can use it to reject writes from stale
-    /// attempts.
-    public let token: String
-    /// The time at which this attempt times out.
-    public let deadline: ContinuousClock.Instant
-    public let metadata: [String: String]
-    /// The task's dependencies and their results, in the order of `dependsOn`.
-    public let parents: [Parent]
-    /// A logger with the task ID, task type and attempt number in its metadata.
-    public let logger: Logger
-    /// A client for submitting more tasks to the same cluster.
-    public let client: Client
-    /// The JSON checkpoint saved by an earlier attempt. Empty if there is none.
-    let checkpoint: Data
-    /// The signals and tasks that earlier attempts waited for.
-    let awaited: [Parent.Summary]
-    let hasPagedParents: Bool
-    let progressReporter: ProgressReporter
-    /// The task's index among the tasks that were leased together, and the number of those tasks. The value is set only
-    /// if no more tasks will follow, so that a chunk handler can run without waiting for a full chunk. Nil otherwise.
-    let batchPosition: (place: Int, count: Int)?
-    let stopFlag: AtomicFlag
-
-    /// Whether the worker is shutting down.
-    ///
-    /// A long-running handler can save a checkpoint and throw `CancellationError`, so that another worker resumes the
-    /// task immediately. Otherwise the handler has until the worker's `shutdownTimeout` to finish.
-    public var isStopping: Bool { stopFlag.isSet }
-
-    /// Reports the attempt's progress as a fraction from 0 to 1, with an optional note.
-    ///
-    /// This method never blocks or fails, and updates are sent at most once per second, so it is safe to call often.
-    public func progress(_ fraction: Double, _ note: String? = nil) {
-        progressReporter.reportProgress(fraction, note: note)
-    }
-
-    /// Saves a checkpoint from which a later attempt can resume, and returns once it is durably stored.
-    ///
-    /// A checkpoint is limited to 4 KiB of JSON. Saving one costs about as much as submitting a task, so save about
-    /// once per second rather than for every item.
-    ///
-    /// - Throws: `CancellationError` if the attempt is no longer current, or `Unavailable` if no node can store the
-    ///   checkpoint.
-    public func save(_ checkpoint: some Encodable & Sendable) async throws {
-        try await progressReporter.saveCheckpoint(checkpoint)
-    }
-
-    /// Returns the last checkpoint saved by an earlier attempt, or `nil` if there is none.
-    public func saved<Checkpoint: Decodable>(_ type: Checkpoint.Type) throws -> Checkpoint? {
-        checkpoint.isEmpty ? nil : try JSON.decoder().decode(type, from: checkpoint)
     }
 }

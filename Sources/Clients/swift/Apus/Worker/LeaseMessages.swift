@@ -6,7 +6,7 @@ struct LeaseRequestBody: Encodable {
     var taskTypes: [String]
     var queues: [String]
     var limit: Int
-    var wait: Int
+    var wait: Double
     var leaseSeconds: Double
     /// Nil only in the request that ends an earlier one.
     var holding: [String]?
@@ -19,36 +19,49 @@ struct LeaseRequestBody: Encodable {
     }
 }
 
-/// The response body of `POST /api/leases`. Each payload is decoded with the type that its handler registered.
-struct LeaseResponseBody: Decodable {
-    struct GrantedLease: Decodable {
-        var lease: String
-        var task: LeasedTask
-        var prefetched: Bool?
-    }
-
+/// The response body of `POST /api/leases`. Each task is decoded separately, so that none can make the others unreadable.
+struct LeaseResponseBody {
     struct StoppedLease: Decodable {
         var lease: String
         /// Why the attempt must stop: `cancelled`, `timeout` or `lost`.
         var reason: String
     }
 
-    var leases: [GrantedLease]
-    var stop: [StoppedLease]
-    var outcomes: [OutcomesResponseBody.Acknowledgment]?
+    private(set) var leases: [GrantedLease] = []
+    /// The leases whose task cannot be decoded, with the failure to report.
+    private(set) var unreadable: [(lease: String, outcome: HandlerOutcome)] = []
+    let stop: [StoppedLease]
+    let outcomes: [OutcomesResponseBody.Acknowledgment]?
 
-    /// The key of the `Handlers` in the decoder's `userInfo`.
-    fileprivate static let handlersKey = JSON.userInfoKey(named: "handlers")
-
-    init(_ data: Data, for handlersKey: Handlers) throws {
-        let decoder = JSON.decoder()
-        decoder.userInfo[Self.handlersKey] = handlersKey
-        decoder.userInfo[JSON.textDatesKey] = AtomicFlag()
-        self = try decoder.decode(LeaseResponseBody.self, from: data)
+    init(_ data: Data) throws {
+        guard let members = RawJSON(unchecked: data).members, let granted = members["leases"]?.elements else {
+            throw Unavailable(reason: "the response to a lease request has no list of leases")
+        }
+        stop = try members["stop"]?.decode([StoppedLease].self) ?? []
+        outcomes = try members["outcomes"]?.decode([OutcomesResponseBody.Acknowledgment]?.self)
+        for members in granted.compactMap(\.members) {
+            guard let lease = members["lease"]?.string else { throw Unavailable(reason: "a granted lease has no ID") }
+            do {
+                let task = try (members["task"] ?? .null).decode(LeasedTask.self)
+                leases.append(
+                    GrantedLease(lease: lease, task: task, isPrefetched: members["prefetched"]?.description == "true"))
+            } catch let error as DecodingError {
+                let message = "the worker cannot read this task: \(error.description(root: "task"))"
+                unreadable.append(
+                    (lease, .failed(type: "invalid_task", message: message, isRetryable: true, after: nil)))
+            }
+        }
     }
 }
 
-struct LeasedTask: Decodable {
+struct GrantedLease: Sendable {
+    let lease: String
+    let task: LeasedTask
+    let isPrefetched: Bool
+}
+
+/// A task as a worker receives it. The values of users remain JSON text until a handler needs them.
+struct LeasedTask: Decodable, Sendable {
     let id: String
     let taskType: String
     let queue: String
@@ -56,61 +69,25 @@ struct LeasedTask: Decodable {
     let token: String
     let timeout: Double
     let metadata: [String: String]
+    let payload: RawJSON?
+    let checkpoint: RawJSON?
     let parents: [Parent.Summary]
-    let awaited: [Parent.Summary]
-    let hasPagedParents: Bool
-    /// False if the node runs a release that does not say.
-    let isAtMostOnce: Bool
-    /// The checkpoint as JSON. Empty if there is none.
-    let checkpoint: Data
-    /// A closure that calls the task's handler with the decoded payload. Holds an error instead if the task type has no
-    /// handler or the payload cannot be decoded.
-    let invocation: Result<Invocation, any Error>
-    /// The handler registration for the task's type. Nil if there is none.
-    let registration: Handlers.Registration?
-    /// Whether the submitter encoded the payload's dates as RFC 3339 strings instead of numbers.
-    let hasTextDates: Bool
+    let awaited: [Parent.Summary]?
+    let hasPagedParents: Bool?
+    /// Whether a failure of this attempt is not retried.
+    let isLastAttempt: Bool?
+    /// Nil if the node runs version 1.3.
+    private let delivery: String?
 
-    var isDecodable: Bool { if case .success = invocation { true } else { false } }
-
-    typealias Invocation = @Sendable (TaskContext) async throws -> any Codable & Sendable
+    var isAtMostOnce: Bool { delivery == "at_most_once" }
+    /// Whether it is certain that another worker may continue the task. Every attempt of an at-most-once task is its last.
+    var isRepeatable: Bool { delivery.map { $0 == "at_least_once" } ?? (isLastAttempt == false) }
 
     private enum CodingKeys: String, CodingKey {
         case id, queue, attempt, token, timeout, metadata, payload, checkpoint, parents, awaited, delivery
         case hasPagedParents = "paged_parents"
+        case isLastAttempt = "last_attempt"
         case taskType = "task_type"
-    }
-
-    init(from decoder: any Decoder) throws {
-        let container = try decoder.container(keyedBy: CodingKeys.self)
-        id = try container.decode(String.self, forKey: .id)
-        taskType = try container.decode(String.self, forKey: .taskType)
-        queue = try container.decode(String.self, forKey: .queue)
-        attempt = try container.decode(Int.self, forKey: .attempt)
-        token = try container.decode(String.self, forKey: .token)
-        timeout = try container.decode(Double.self, forKey: .timeout)
-        metadata = try container.decode([String: String].self, forKey: .metadata)
-        parents = try container.decode([Parent.Summary].self, forKey: .parents)
-        awaited = try container.decodeIfPresent([Parent.Summary].self, forKey: .awaited) ?? []
-        hasPagedParents = try container.decodeIfPresent(Bool.self, forKey: .hasPagedParents) ?? false
-        isAtMostOnce = try container.decodeIfPresent(String.self, forKey: .delivery) == "at_most_once"
-        let saved = try container.decodeIfPresent(AnyJSON.self, forKey: .checkpoint)
-        checkpoint = try saved.map { try JSON.encoder().encode($0) } ?? Data()
-        let handlers = decoder.userInfo[LeaseResponseBody.handlersKey] as? Handlers
-        registration = handlers?.registrations[taskType]
-        guard let handlers, let registration else {
-            invocation = .failure(PermanentError("no handler is registered for task type \"\(taskType)\""))
-            hasTextDates = false
-            return
-        }
-        let dates = decoder.userInfo[JSON.textDatesKey] as? AtomicFlag
-        dates?.clear()
-        invocation = Result {
-            let parameters = try registration.decode(try container.superDecoder(forKey: .payload))
-            let run = handlers.handlerWithMiddleware(for: registration)
-            return { context in try await run(parameters, context) }
-        }
-        hasTextDates = dates?.isSet == true
     }
 }
 

@@ -10,7 +10,7 @@ struct Prefetcher {
     private static let counts = 4...90
     private static let pauses = Duration.milliseconds(250)...Duration.seconds(60)
 
-    private var waiting: ArraySlice<LeaseResponseBody.GrantedLease> = []
+    private var waiting: ArraySlice<GrantedLease> = []
     /// The number of tasks that the last response prefetched.
     private var receivedCount = 0
     private var limit = counts.lowerBound
@@ -39,11 +39,11 @@ struct Prefetcher {
         latestTypes.insert(type)
     }
 
-    mutating func hold(_ leases: [LeaseResponseBody.GrantedLease]) {
+    mutating func hold(_ leases: [GrantedLease]) {
         (waiting, receivedCount) = (leases[...], leases.count)
     }
 
-    mutating func takeNext() -> LeaseResponseBody.GrantedLease? { waiting.popFirst() }
+    mutating func takeNext() -> GrantedLease? { waiting.popFirst() }
 
     /// Ends the hold time, and returns the leases of the tasks that have not started.
     mutating func takeUnstarted() -> [String] {

@@ -1,14 +1,12 @@
 import Foundation
 import Synchronization
 
-/// Reports the progress of a running attempt, and saves the checkpoints from which a later attempt can resume.
+/// Reports the progress of a running attempt.
 final class ProgressReporter: Sendable {
     private struct ProgressUpdate: Encodable {
         var progress: Double
         var note: String?
     }
-
-    private struct CheckpointBody<Checkpoint: Encodable>: Encodable { var checkpoint: Checkpoint }
 
     private struct State {
         /// The most recent progress update that has not been sent yet. Nil if every update has been sent.
@@ -33,14 +31,14 @@ final class ProgressReporter: Sendable {
             defer { state.isSending = true }
             return !state.isSending
         }
-        if needsSender { Task.detached { [self] in await sendPendingUpdates() } }
+        if needsSender { Task.onLibraryThread { [self] in await sendPendingUpdates() } }
     }
 
     private func sendPendingUpdates() async {
         while let update = takeLatestUpdate() {
-            if let body = try? JSONEncoder().encode(update) {  // Dropped: encoding a number and a string cannot fail.
+            if let body = try? JSON.encode(update) {  // Dropped: encoding a number and a string cannot fail.
                 // Dropped: a failed request, because progress is informational and the next update replaces it.
-                _ = try? await cluster.sendOnce("POST", path, body, headers: [:], within: .seconds(5))
+                _ = try? await cluster.send(ClusterRequest("POST", path, body), within: .seconds(5))
             }
             await Task.sleepUnlessCancelled(for: .seconds(1))
         }
@@ -51,15 +49,6 @@ final class ProgressReporter: Sendable {
             defer { state.latest = nil }
             state.isSending = state.latest != nil
             return state.latest
-        }
-    }
-
-    func saveCheckpoint(_ checkpoint: some Encodable & Sendable) async throws {
-        do {
-            _ = try await cluster.sendWithRetry(
-                "POST", path, try JSON.encoder().encode(CheckpointBody(checkpoint: checkpoint)))
-        } catch let error as Refused where error.status == 410 {
-            throw CancellationError()
         }
     }
 }

@@ -1,7 +1,10 @@
-import Dispatch
-import Foundation
 public import Logging
-import Synchronization
+
+#if ServiceLifecycle
+public import ServiceLifecycle
+
+extension Worker: Service {}
+#endif
 
 /// Leases tasks from a cluster and runs their handlers. A worker receives tasks from all nodes, whichever node it
 /// connects to.
@@ -10,7 +13,7 @@ import Synchronization
 ///     handlers.add(Resize.self) { task, context in try await resize(task.path) }
 ///     try await Worker("http://127.0.0.1:8000", handlers: handlers).runUntilSignal()
 ///
-/// The `run()` method satisfies the `Service` protocol of Swift Service Lifecycle.
+/// With the package trait `ServiceLifecycle`, a worker is a `Service`.
 public struct Worker: Sendable {
     let nodes: HTTPTransport
     private(set) var handlers: Handlers
@@ -27,6 +30,8 @@ public struct Worker: Sendable {
     public var leaseDuration = Duration.seconds(30)
     /// How long running handlers have to finish during a graceful shutdown.
     public var shutdownTimeout = Duration.seconds(25)
+    /// Decodes payloads, and encodes results, checkpoints and the tasks that handlers submit. The default is no codec.
+    public var codec: PayloadCodec?
 
     /// Creates a worker. Call `run()` or `runUntilSignal()` to start it.
     ///
@@ -50,22 +55,38 @@ public struct Worker: Sendable {
         self.logger = logger
     }
 
-    /// Runs the worker until the calling Swift task is cancelled, and then shuts down gracefully.
+    /// Runs the worker until the calling Swift task is cancelled or its `ServiceGroup` shuts down, and then shuts down
+    /// gracefully.
     ///
     /// During the shutdown, the worker leases no new tasks and waits up to `shutdownTimeout` for running handlers.
     ///
     /// - Throws: `Refused` if the cluster rejects the worker, for example because of an invalid task type name.
-    public func run() async throws { try await run(workersByChunkSize.map { WorkerSession(of: $0) }) }
+    public func run() async throws { try await run(makeSessions()) }
+
+    /// Like `run()`, but SIGTERM or SIGINT also starts the shutdown. A second signal interrupts the running handlers,
+    /// and exits the process within half a second. The previous signal actions are restored afterward.
+    public func runUntilSignal() async throws {
+        let sessions = makeSessions()
+        try await Shutdown.handlingSignals(
+            stop: { Self.stop(sessions, within: shutdownTimeout) }, interrupt: { Self.stop(sessions, within: .zero) },
+            during: { try await run(sessions) })
+    }
 
     private func run(_ sessions: [WorkerSession]) async throws {
-        // Run the sessions in an unstructured Swift task, which does not inherit the caller's cancellation. Running
-        // handlers can then finish during the shutdown.
-        let work = Task { try await runSessions(sessions) }
-        try await withTaskCancellationHandler {
-            try await work.value
-        } onCancel: {
-            Task { for session in sessions { await session.stop(within: shutdownTimeout) } }
+        try await Shutdown.run {
+            try await runSessions(sessions)
+        } stop: {
+            Self.stop(sessions, within: shutdownTimeout)
         }
+    }
+
+    private static func stop(_ sessions: [WorkerSession], within timeout: Duration) {
+        for session in sessions { Task.onLibraryThread { await session.stop(within: timeout) } }
+    }
+
+    private func makeSessions() -> [WorkerSession] {
+        let client = Client(cluster: nodes, codec: codec)
+        return workersByChunkSize.map { WorkerSession(of: $0, client: client) }
     }
 
     /// Copies of this worker that divide its handlers among them. One copy has the ordinary handlers. The handlers that
@@ -85,51 +106,14 @@ public struct Worker: Sendable {
 
     /// Runs the sessions until all have stopped. If one fails, the others shut down gracefully.
     private func runSessions(_ sessions: [WorkerSession]) async throws {
-        let failure = await withTaskGroup(of: (any Error)?.self) { group in
+        try await withThrowingTaskGroup { group in
             for session in sessions {
-                group.addTask {
-                    do { try await session.run() } catch { return error }
-                    return nil
+                group.addTask(executorPreference: LibraryExecutor.shared) {
+                    defer { Self.stop(sessions, within: shutdownTimeout) }
+                    try await session.run()
                 }
             }
-            var failure: (any Error)?
-            for await error in group {
-                guard let error else { continue }
-                failure = failure ?? error
-                for session in sessions { await session.stop(within: shutdownTimeout) }
-            }
-            return failure
+            try await group.waitForAll()
         }
-        if let failure { throw failure }
-    }
-
-    /// Runs the worker until SIGTERM or SIGINT, and then shuts down gracefully. A second signal interrupts the running
-    /// handlers, and exits the process within half a second.
-    public func runUntilSignal() async throws {
-        let sessions = workersByChunkSize.map { WorkerSession(of: $0) }
-        let running = Task { try await run(sessions) }
-        let hasReceivedSignal = Atomic(false)
-        let exitCode = Atomic<Int32>(0)
-        let sources = [SIGTERM, SIGINT].map { number in
-            signal(number, SIG_IGN)
-            let source = DispatchSource.makeSignalSource(signal: number)
-            source.setEventHandler {
-                guard hasReceivedSignal.exchange(true, ordering: .relaxed) else { return running.cancel() }
-                exitCode.store(128 + number, ordering: .relaxed)
-                Task { for session in sessions { await session.stop(within: .zero) } }
-                // A dispatch timer fires even if handlers block every thread of the cooperative pool.
-                DispatchQueue.global().asyncAfter(deadline: .now() + .milliseconds(400)) { Self.exitNow(128 + number) }
-            }
-            source.resume()
-            return source
-        }
-        try await running.value
-        if case let code = exitCode.load(ordering: .relaxed), code != 0 { Self.exitNow(code) }
-        for source in sources { source.cancel() }
-    }
-
-    private static func exitNow(_ code: Int32) -> Never {
-        fflush(nil)
-        _exit(code)
     }
 }

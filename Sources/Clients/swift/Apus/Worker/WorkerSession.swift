@@ -6,6 +6,8 @@ import Logging
 /// The next lease request waits a moment for the attempts that have just started, and carries their outcomes. Later
 /// outcomes are reported in separate requests, because the lease request may be waiting for tasks. The session
 /// follows the shutdown protocol in Workers.md.
+///
+/// The session has its own connections, and runs no user code on its thread, so handlers cannot delay lease renewal.
 actor WorkerSession {
     private struct RunningAttempt {
         let task: String
@@ -29,6 +31,8 @@ actor WorkerSession {
 
     private let worker: Worker
     private let descriptor: WorkerDescriptor
+    private let nodes: HTTPTransport
+    private let runner: AttemptRunner
     private var logger: Logger { worker.logger }
     /// The maximum number of outcomes in one request. This limit and `maxBytesPerRequest` are below the node's limits,
     /// so that one large result does not delay other outcomes.
@@ -43,6 +47,11 @@ actor WorkerSession {
     /// How long the next lease request waits for attempts that have just started, if none was prefetched.
     private static let lingerTime = Duration.milliseconds(2)
 
+    /// The range of seconds that a node has to respond once the `wait` of a lease request is over.
+    private static let responseTimes = 3.0...10.0
+    /// The range of seconds that a node has to record outcomes. The time doubles after each failure.
+    private static let reportTimes = 10.0...60.0
+
     /// How long a stopping worker waits for the response to its last request for tasks, and how often it asks for it.
     private static let lastResponseTimeout = Duration.seconds(5)
     private static let endPollInterval = Duration.milliseconds(250)
@@ -55,7 +64,6 @@ actor WorkerSession {
     /// The timer of the next lease request, and the leases of the last response that it is waiting for.
     private var linger: (timer: Task<Void, Never>, leases: Set<String>)?
     private var shutdownDeadline: ContinuousClock.Instant?
-    private let stopFlag = AtomicFlag()
     private var leaseRequest: Task<Data, any Error>?
     /// Whether the response to `leaseRequest` can have new tasks.
     private var mayBeGrantedTasks = false
@@ -63,8 +71,15 @@ actor WorkerSession {
     private var isConnected = false
     private var outcomeRequest: Task<Data, any Error>?
 
-    init(of worker: Worker) {
+    nonisolated var unownedExecutor: UnownedSerialExecutor { LibraryExecutor.shared.asUnownedSerialExecutor() }
+
+    /// - Parameter client: The client for handlers.
+    init(of worker: Worker, client: Client) {
         self.worker = worker
+        nodes = worker.nodes.withOwnConnections()
+        runner = AttemptRunner(
+            handlers: worker.handlers, client: client, logger: worker.logger,
+            executor: HandlerExecutor(slots: worker.slots))
         descriptor = WorkerDescriptor(of: worker)
     }
 
@@ -73,18 +88,20 @@ actor WorkerSession {
     func stop(within timeout: Duration) {
         let end = ContinuousClock.now + timeout
         guard shutdownDeadline.map({ end < $0 }) ?? true else { return }
-        if shutdownDeadline == nil, let leaseRequest { Task { await endPoll(leaseRequest) } }
+        if shutdownDeadline == nil, let leaseRequest { Task.onLibraryThread { await self.endPoll(leaseRequest) } }
         shutdownDeadline = end
-        stopFlag.set()
-        // `URLSession` does not always enforce its timeouts when a node hangs, so cancel the requests explicitly.
-        Task {
-            await Task.sleepUnlessCancelled(for: end - .now)
-            if !mayBeGrantedTasks { leaseRequest?.cancel() }
-            await Task.sleepUnlessCancelled(for: Self.finalReportTimeout / 2)
-            leaseRequest?.cancel()
-            await Task.sleepUnlessCancelled(for: Self.finalReportTimeout / 2)
-            outcomeRequest?.cancel()
-        }
+        runner.stopFlag.set()
+        Task.onLibraryThread { await self.cancelRequests(after: end) }
+    }
+
+    /// Keeps a silent node from delaying the end of a shutdown.
+    private func cancelRequests(after end: ContinuousClock.Instant) async {
+        await Task.sleepUnlessCancelled(for: end - .now)
+        if !mayBeGrantedTasks { leaseRequest?.cancel() }
+        await Task.sleepUnlessCancelled(for: Self.finalReportTimeout / 2)
+        leaseRequest?.cancel()
+        await Task.sleepUnlessCancelled(for: Self.finalReportTimeout / 2)
+        outcomeRequest?.cancel()
     }
 
     /// Makes the node respond to a waiting lease request. Cancelling the request instead could discard a response with
@@ -107,6 +124,8 @@ actor WorkerSession {
     func run() async throws {
         logger.info(
             "worker started", metadata: ["worker": "\(descriptor.name)", "types": "\(worker.handlers.taskTypes)"])
+        LibraryMetrics.addSlots(worker.slots)
+        defer { LibraryMetrics.addSlots(-worker.slots) }
         var backoff = Duration.milliseconds(50)
         while true {
             let holding = running.filter { !$0.value.isLost }.map(\.key)
@@ -123,12 +142,14 @@ actor WorkerSession {
                     attempt.isLost = attempt.isLost || stopped.reason != "cancelled"
                     running[stopped.lease] = attempt
                 }
+                for (lease, outcome) in response.unreadable { enqueueOutcome(forLease: lease, outcome) }
                 await startAttemptsAndLinger(response.leases)
             } catch is CancellationError {
                 continue
             } catch let error as Refused {
                 throw error
             } catch {
+                LibraryMetrics.countFailedRequest()
                 logger.warning("cannot lease tasks; will retry", metadata: ["reason": "\(error)"])
                 await Task.sleepUnlessCancelled(for: backoff * Double.random(in: 0.5...1))
                 backoff = min(.seconds(2), backoff * 2)
@@ -154,13 +175,14 @@ actor WorkerSession {
         // The worker can long-poll even while all its slots are busy. When a task finishes, the worker reports the
         // outcome in a separate request, from which the node learns that a slot is free.
         // On Linux, `URLSession` occupies a core while the first request of a connection is waiting, so that one must not.
-        let wait = !isConnected ? 0 : shutdownDeadline != nil || !batch.isEmpty ? 1 : holding.count >= capacity ? 5 : 20
+        let wait: Double =
+            !isConnected ? 0 : shutdownDeadline != nil || !batch.isEmpty ? 1 : holding.count >= capacity ? 5 : 20
         let request = try startLeaseRequest(
             heldLeases: holding, capacity: capacity, outcomes: batch, longPollSeconds: wait)
         isConnected = false
         (leaseRequest, mayBeGrantedTasks) = (request, capacity > 0)
         do {
-            let response = try LeaseResponseBody(try await request.value, for: worker.handlers)
+            let response = try LeaseResponseBody(try await request.value)
             isConnected = true
             acknowledged = Set((response.outcomes ?? []).filter { $0.error == nil }.map(\.lease))
             return response
@@ -171,13 +193,19 @@ actor WorkerSession {
     }
 
     private func startLeaseRequest(
-        heldLeases holding: [String]?, capacity: Int, outcomes: [PendingOutcome] = [], longPollSeconds: Int
+        heldLeases holding: [String]?, capacity: Int, outcomes: [PendingOutcome] = [], longPollSeconds: Double
     ) throws -> Task<Data, any Error> {
+        var (wait, responseTime) = (longPollSeconds, Self.responseTimes.upperBound)
+        if holding?.isEmpty == false || !outcomes.isEmpty {
+            // If the node freezes, time must be left to renew the leases at another node.
+            let third = worker.leaseDuration.seconds / 3
+            (wait, responseTime) = (min(wait, third), min(max(third, Self.responseTimes.lowerBound), responseTime))
+        }
         let requestBody = LeaseRequestBody(
             worker: descriptor.name, taskTypes: worker.handlers.taskTypes, queues: worker.queues, limit: capacity,
-            wait: longPollSeconds,
+            wait: wait,
             leaseSeconds: worker.leaseDuration.seconds, holding: holding)
-        var body = try JSONEncoder().encode(requestBody)
+        var body = try JSON.encode(requestBody)
         if !outcomes.isEmpty {
             body =
                 body.dropLast() + Data(#","outcomes":"#.utf8) + Data.jsonArray(of: outcomes.map(\.json))
@@ -188,9 +216,12 @@ actor WorkerSession {
         let isChunked = worker.handlers.registrations.values.contains { $0.chunkSize > 1 }
         let prefetch = capacity > 0 && !isChunked ? min(prefetcher.nextCount(), Self.maxLeases - capacity) : 0
         if prefetch > 0 { headers["Apus-Prefetch"] = "\(prefetch)" }
-        return Task { [worker, body, headers] in
-            try await worker.nodes.sendOnce(
-                "POST", "/api/leases", body, headers: headers, within: .seconds(longPollSeconds + 10))
+        return start(ClusterRequest("POST", "/api/leases", body, headers: headers), timeoutSeconds: wait + responseTime)
+    }
+
+    private func start(_ request: ClusterRequest, timeoutSeconds: Double) -> Task<Data, any Error> {
+        .onLibraryThread { [nodes] in
+            try await nodes.send(request, within: .seconds(timeoutSeconds) + request.expectedDelay)
         }
     }
 
@@ -199,7 +230,7 @@ actor WorkerSession {
     private func deregisterWorker() async {
         // Dropped: encoding strings and numbers cannot fail.
         guard let last = try? startLeaseRequest(heldLeases: [], capacity: 0, longPollSeconds: 0) else { return }
-        let timer = Task {
+        let timer = Task.onLibraryThread {
             await Task.sleepUnlessCancelled(for: Self.finalReportTimeout / 2)
             last.cancel()
         }
@@ -209,36 +240,40 @@ actor WorkerSession {
 
     /// Starts the tasks of a response, and returns when they have finished or a moment has passed. The prefetched tasks
     /// that have not started by then are released, so that they do not wait behind a slow task.
-    private func startAttemptsAndLinger(_ leases: [LeaseResponseBody.GrantedLease]) async {
+    private func startAttemptsAndLinger(_ leases: [GrantedLease]) async {
         guard !leases.isEmpty else { return }
         guard shutdownDeadline == nil else {
             // These leases stay out of `running`, because a request that lists a lease reports its start.
             for leased in leases { enqueueOutcome(forLease: leased.lease, .released) }
             return
         }
-        prefetcher.hold(leases.filter { $0.prefetched == true })
+        prefetcher.hold(leases.filter(\.isPrefetched))
         let time = prefetcher.isHoldingTasks ? Prefetcher.holdTime : Self.lingerTime
-        let timer = Task { await Task.sleepUnlessCancelled(for: time) }
+        let timer = Task.onLibraryThread { await Task.sleepUnlessCancelled(for: time) }
         linger = (timer, Set(leases.map(\.lease)))
-        for leased in leases where leased.prefetched != true { startAttempt(leased) }
+        for leased in leases where !leased.isPrefetched { startAttempt(leased) }
         await timer.value
         for lease in prefetcher.takeUnstarted() { enqueueOutcome(forLease: lease, .released) }
         linger = nil
     }
 
-    private func startAttempt(_ leased: LeaseResponseBody.GrantedLease) {
+    private func startAttempt(_ leased: GrantedLease) {
         running[leased.lease] = RunningAttempt(
             task: leased.task.id, isAtMostOnce: leased.task.isAtMostOnce,
-            work: Task { [self] in
+            work: Task(executorPreference: runner.executor) { @Sendable [runner] in
                 let start = ContinuousClock.now
-                let end = await leased.runHandler(cluster: worker.nodes, logger: logger, stopFlag: stopFlag)
-                prefetcher.recordRun(ofType: leased.task.taskType, duration: .now - start)
-                running[leased.lease]?.hasReturned = true
-                enqueueOutcome(forLease: leased.lease, end)
-                if let next = prefetcher.takeNext() { startAttempt(next) }
-                linger?.leases.remove(leased.lease)
-                if linger?.leases.isEmpty == true { linger?.timer.cancel() }
+                let outcome = await runner.run(leased).encodedJSON(lease: leased.lease)
+                await self.finishAttempt(leased, outcome: outcome, duration: .now - start)
             }, deadline: .now + .seconds(leased.task.timeout))
+    }
+
+    private func finishAttempt(_ leased: GrantedLease, outcome: Data, duration: Duration) {
+        prefetcher.recordRun(ofType: leased.task.taskType, duration: duration)
+        running[leased.lease]?.hasReturned = true
+        enqueue(PendingOutcome(lease: leased.lease, json: outcome))
+        if let next = prefetcher.takeNext() { startAttempt(next) }
+        linger?.leases.remove(leased.lease)
+        if linger?.leases.isEmpty == true { linger?.timer.cancel() }
     }
 
     /// Returns the number of stuck handlers, and logs each one once. A handler that ignores cancellation cannot be
@@ -257,14 +292,18 @@ actor WorkerSession {
     // MARK: Outcomes
 
     private func enqueueOutcome(forLease lease: String, _ handlerOutcome: HandlerOutcome) {
-        outcomes.append(PendingOutcome(lease: lease, json: handlerOutcome.encodedJSON(lease: lease)))
+        enqueue(PendingOutcome(lease: lease, json: handlerOutcome.encodedJSON(lease: lease)))
+    }
+
+    private func enqueue(_ outcome: PendingOutcome) {
+        outcomes.append(outcome)
         if linger == nil { startReporting() }
     }
 
     private func startReporting() {
         guard !isReporting, !outcomes.isEmpty else { return }
         isReporting = true
-        Task { await reportOutcomes() }
+        Task.onLibraryThread { await self.reportOutcomes() }
     }
 
     /// Returns the next outcomes that fit in one request, and always at least one.
@@ -280,23 +319,21 @@ actor WorkerSession {
     /// Reports pending outcomes in batches, and retries until the cluster has acknowledged each one.
     private func reportOutcomes() async {
         var backoff = Duration.milliseconds(50)
-        var limit = Self.maxOutcomesPerRequest
+        var (limit, timeoutSeconds) = (Self.maxOutcomesPerRequest, Self.reportTimes.lowerBound)
         while !outcomes.isEmpty {
             let batch = nextOutcomeBatch(maxCount: limit)
             let body = Data.jsonArray(of: batch.map(\.json))
-            let outcomeRequest = Task { [worker] in
-                try await worker.nodes.sendOnce(
-                    "POST", "/api/leases/outcomes", body, headers: [:], within: .seconds(30))
-            }
+            let outcomeRequest = start(
+                ClusterRequest("POST", "/api/leases/outcomes", body), timeoutSeconds: timeoutSeconds)
             self.outcomeRequest = outcomeRequest
             do {
-                let acknowledgments = try JSONDecoder().decode(
+                let acknowledgments = try JSON.decode(
                     OutcomesResponseBody.self, from: try await outcomeRequest.value
                 ).outcomes
                 let acknowledged = Set(acknowledgments.filter { $0.error == nil }.map(\.lease))
                 outcomes.removeAll { acknowledged.contains($0.lease) }
                 for lease in acknowledged { running[lease] = nil }
-                backoff = .milliseconds(50)
+                (backoff, timeoutSeconds) = (.milliseconds(50), Self.reportTimes.lowerBound)
                 if acknowledged.count == batch.count { continue }
             } catch let error as Refused {
                 logger.error("the cluster rejected task results", metadata: ["reason": "\(error)"])
@@ -305,7 +342,9 @@ actor WorkerSession {
                 limit = batch.count == 1 ? Self.maxOutcomesPerRequest : 1
                 continue
             } catch {
+                LibraryMetrics.countFailedRequest()
                 logger.warning("cannot report task results; will retry", metadata: ["reason": "\(error)"])
+                timeoutSeconds = min(2 * timeoutSeconds, Self.reportTimes.upperBound)
                 if let shutdownDeadline, .now >= shutdownDeadline + Self.finalReportTimeout { break }
             }
             await Task.sleepUnlessCancelled(for: backoff * Double.random(in: 0.5...1))

@@ -12,25 +12,27 @@ extension Client {
     /// - Throws: `Refused` if the workflow is invalid. If a later part is invalid, the workflow is cancelled.
     @discardableResult
     public func submit(_ workflow: WorkflowBuilder, idempotencyKey: String? = nil) async throws -> WorkflowHandle {
+        let workflow = try workflow.transformingTasks(encodingTasks)
         let keys = TaskOptions(idempotencyKey: idempotencyKey).withIdempotencyKey()
         var first = try workflow.encodedHeader().addingJSONMember(
-            "idempotency_key", encodedValue: try JSON.encoder().encode(keys.idempotencyKey))
+            "idempotency_key", encodedValue: try JSON.encode(keys.idempotencyKey))
         if let window = keys.idempotencyWindow {
-            first = first.addingJSONMember("idempotency_window", encodedValue: try JSON.encoder().encode(window))
+            first = first.addingJSONMember("idempotency_window", encodedValue: try JSON.encode(window))
         }
         let parts = workflow.encodedStepBatches(reservingBytes: first.count)
         first = first.addingJSONMember("tasks", encodedValue: parts[0])
         if parts.count > 1 { first = first.addingJSONMember("more", encodedValue: Data("true".utf8)) }
         let headers = DeclaredTypes.header(declaring: workflow.types)
-        let response = try await cluster.sendWithRetry(
-            "POST", "/api/workflows", first, headers: headers, extraResponseTime: Self.partTimeout)
-        let handle = self.workflow(id: try JSONDecoder().decode(AcceptedResponse.self, from: response).id)
+        let response = try await send(
+            ClusterRequest(
+                "POST", "/api/workflows", first, headers: headers, extraTime: Self.partTimeout, isIdempotent: true))
+        let handle = self.workflow(id: try JSON.decode(AcceptedResponse.self, from: response).id)
         do {
             for index in parts.indices.dropFirst() {
                 var body = Data("{}".utf8).addingJSONMember("tasks", encodedValue: parts[index])
                 if index == parts.count - 1 { body = body.addingJSONMember("last", encodedValue: Data("true".utf8)) }
-                _ = try await cluster.sendWithRetry(
-                    "POST", "/api/workflows/\(handle.id)/tasks", body, extraResponseTime: Self.partTimeout)
+                _ = try await send(
+                    ClusterRequest("POST", "/api/workflows/\(handle.id)/tasks", body, extraTime: Self.partTimeout))
             }
         } catch let error as Refused {
             // Status 409 means that a step has already failed, or that the workflow already has all its steps. If the
@@ -43,7 +45,7 @@ extension Client {
     }
 
     /// Returns a handle for an existing workflow, which may have been submitted by another process.
-    public func workflow(id: String) -> WorkflowHandle { WorkflowHandle(id: id, cluster: cluster) }
+    public func workflow(id: String) -> WorkflowHandle { WorkflowHandle(id: id, client: self) }
 
     /// The time added to the request timeout for each part of a workflow, because writing many tasks to disk takes
     /// longer than writing one.
@@ -83,8 +85,11 @@ extension WorkflowBuilder {
 
 /// A reference to a submitted workflow.
 public struct WorkflowHandle: Sendable {
+    /// The ID of the workflow.
     public let id: String
-    let cluster: any ClusterTransport
+    let client: Client
+
+    private var path: String { get throws { "/api/workflows/\(try Client.escapedPathSegment(id))" } }
 
     private struct State: Decodable {
         struct Task: Decodable { var ref, id, role: String }
@@ -92,31 +97,30 @@ public struct WorkflowHandle: Sendable {
         var tasks: [Task]
     }
 
-    private func fetchState() async throws -> State {
-        try JSONDecoder().decode(State.self, from: try await cluster.sendWithRetry("GET", "/api/workflows/\(id)"))
+    private func fetchState(limit: ContinuousClock.Instant? = nil) async throws -> State {
+        try JSON.decode(State.self, from: try await client.send(ClusterRequest("GET", path), limit: limit))
     }
 
     /// Returns the workflow's status: `running`, `paused`, `failing`, `compensating`, `calling_back`, `completed`,
     /// `failed` or `cancelled`.
     public func status() async throws -> String { try await fetchState().status }
 
-    /// Waits until the workflow finishes or pauses.
+    /// Waits until the workflow finishes or pauses. It returns at most 2 seconds after `timeout`.
     ///
     /// - Returns: `completed`, `failed`, `cancelled` or `paused`.
     /// - Throws: `WaitTimedOut` if the workflow is still in progress after `timeout`.
     @discardableResult
     public func wait(timeout: Duration = .seconds(60)) async throws -> String {
-        let deadline = ContinuousClock.now + timeout
-        var pollTimeout = Duration.milliseconds(50)
-        while true {
-            let status = try await status()
-            if ["completed", "failed", "cancelled", "paused"].contains(status) { return status }
-            guard .now < deadline else { throw WaitTimedOut(id: id) }
-            // Keep each long poll short. The poll returns early when the workflow finishes but not when it pauses, so a
-            // long timeout would delay noticing a pause.
-            _ = try await cluster.sendWithRetry(
-                "GET", "/api/tasks/\(id)?wait=\(pollTimeout.seconds)", extraResponseTime: pollTimeout)
-            pollTimeout = min(.seconds(2), pollTimeout * 2)
+        let deadline = ContinuousClock.now + max(timeout, .zero)
+        func finalStatus() async throws -> String? {
+            let status = try await fetchState(limit: deadline + Client.finalPollTime).status
+            return ["completed", "failed", "cancelled", "paused"].contains(status) ? status : nil
+        }
+        if let status = try await finalStatus() { return status }
+        // Keep each long poll short. The poll returns early when the workflow finishes but not when it pauses, so a
+        // long timeout would delay noticing a pause.
+        return try await client.poll(task: id, until: deadline, waits: .milliseconds(50) ... .seconds(2)) { _ in
+            try await finalStatus()
         }
     }
 
@@ -125,22 +129,17 @@ public struct WorkflowHandle: Sendable {
         guard let task = try await fetchState().tasks.first(where: { $0.ref == step.ref && $0.role == "step" }) else {
             throw Refused(status: 404, detail: "workflow \(id) has no step \"\(step.ref)\" outside its groups")
         }
-        return TaskHandle(id: task.id, cluster: cluster)
+        return TaskHandle(id: task.id, client: client)
     }
 
     /// Retries a failed or paused workflow. Steps that did not complete, or that were compensated, run again.
     ///
     /// - Parameter parameters: New payloads for failed steps, keyed by step name.
     public func retry(with parameters: [String: any TaskParameters] = [:]) async throws {
-        var steps: [String: AnyJSON] = [:]
-        for (ref, task) in parameters {
-            let payload = try JSON.encoder(hasTextDates: type(of: task).hasTextDates).encode(task)
-            steps[ref] = .object(["payload": try JSONDecoder().decode(AnyJSON.self, from: payload)])
-        }
-        _ = try await cluster.sendWithRetry(
-            "POST", "/api/workflows/\(id)/retry", try JSON.encoder().encode(["tasks": steps]))
+        let steps = try parameters.mapValues { ["payload": try client.encodedPayload($0)] }
+        _ = try await client.send(ClusterRequest("POST", "\(path)/retry", try JSON.encode(["tasks": steps])))
     }
 
     /// Cancels the workflow. No further steps start, but steps that are already running continue.
-    public func cancel() async throws { _ = try await cluster.sendWithRetry("DELETE", "/api/workflows/\(id)") }
+    public func cancel() async throws { try await client.call("DELETE", path) }
 }

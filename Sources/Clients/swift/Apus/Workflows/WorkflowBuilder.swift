@@ -19,6 +19,7 @@ public protocol WorkflowStep: Sendable {
 public struct WorkflowBuilder: Sendable {
     /// A typed reference to a step.
     public struct Step<Parameters: TaskParameters>: WorkflowStep {
+        /// The name of the step within its workflow.
         public let ref: String
 
         /// Refers to a step by name, for example in a workflow that another process built.
@@ -27,8 +28,10 @@ public struct WorkflowBuilder: Sendable {
 
     /// A named set of parallel steps that a later step can join, for fan-out and fan-in.
     public struct Group: Sendable {
+        /// The name of the group.
         public let name: String
 
+        /// Refers to a group by name.
         public init(_ name: String) { self.name = name }
     }
 
@@ -44,8 +47,11 @@ public struct WorkflowBuilder: Sendable {
 
     /// The workflow result that triggers a callback task.
     public enum CallbackEvent: String, Sendable {
+        /// The workflow has completed.
         case success = "on_success"
+        /// The workflow has failed.
         case failure = "on_failure"
+        /// The workflow has finished in any way.
         case always
     }
 
@@ -68,6 +74,7 @@ public struct WorkflowBuilder: Sendable {
     private(set) var steps: [(json: Data, parents: Int)] = []
     private(set) var types: Set<String> = []
 
+    /// Creates an empty workflow with an optional name for task lists.
     public init(_ name: String? = nil, onTaskFailure: FailurePolicy = .stop) {
         header = Header(name: name, policy: onTaskFailure)
     }
@@ -88,13 +95,12 @@ public struct WorkflowBuilder: Sendable {
         _ ref: String, _ task: Parameters, after parents: [any WorkflowStep] = [], joining group: Group? = nil,
         waitingAtMost maxWait: Duration? = nil, undo: (any TaskParameters)? = nil, options: TaskOptions = TaskOptions()
     ) throws -> Step<Parameters> {
-        let encoder = JSON.encoder()
         var step = try encodeStep(named: ref, task: task, dependencies: parents, options: options)
         if let group {
-            step.json = step.json.addingJSONMember("after_group", encodedValue: try encoder.encode(group.name))
+            step.json = step.json.addingJSONMember("after_group", encodedValue: try JSON.encode(group.name))
         }
         if let maxWait {
-            step.json = step.json.addingJSONMember("wait_at_most", encodedValue: try encoder.encode(maxWait.seconds))
+            step.json = step.json.addingJSONMember("wait_at_most", encodedValue: try JSON.encode(maxWait.seconds))
         }
         if let undo {
             step.json = step.json.addingJSONMember("compensate", encodedValue: try encodeCompensationOrCallback(undo))
@@ -109,7 +115,7 @@ public struct WorkflowBuilder: Sendable {
         group name: String, _ tasks: some Sequence<Parameters>, after parents: [any WorkflowStep] = [],
         options: TaskOptions = TaskOptions()
     ) throws -> Group {
-        let group = try JSON.encoder().encode(name)
+        let group = try JSON.encode(name)
         for task in tasks {
             let step = try encodeStep(
                 named: "\(name)-\(groupSizes[name, default: 0])", task: task, dependencies: parents, options: options)
@@ -128,14 +134,27 @@ public struct WorkflowBuilder: Sendable {
     /// Wraps this workflow in a task, for use as a step of another workflow or in a schedule. The workflow must fit
     /// within the 1 MiB payload limit.
     public func nested() throws -> NestedWorkflow {
-        let body = try encodedHeader().addingJSONMember("tasks", encodedValue: Data.jsonArray(of: steps.map(\.json)))
-        return NestedWorkflow(body: try JSONDecoder().decode(AnyJSON.self, from: body), types: types)
+        // The members are sorted as in every other payload, because idempotency compares bytes.
+        func sorted(_ object: Data) throws -> RawJSON {
+            try .object((RawJSON(unchecked: object).members ?? []).sorted { $0.name < $1.name })
+        }
+        let tasks = RawJSON.array(try steps.map { try sorted($0.json) })
+        return NestedWorkflow(
+            body: try sorted(encodedHeader().addingJSONMember("tasks", encodedValue: tasks.data)), types: types)
+    }
+
+    /// Returns a copy in which the JSON of each step and callback is transformed.
+    func transformingTasks(_ transform: (Data) throws -> Data) rethrows -> WorkflowBuilder {
+        var copy = self
+        copy.steps = try steps.map { (try transform($0.json), $0.parents) }
+        copy.callbacks = try callbacks.mapValues(transform)
+        return copy
     }
 
     /// Encodes all fields of the workflow except its steps. The bytes are the same on every call, because a request
     /// that is retried with the same idempotency key must be identical to the original.
     func encodedHeader() throws -> Data {
-        callbacks.sorted { $0.key.rawValue < $1.key.rawValue }.reduce(try JSON.encoder().encode(header)) {
+        callbacks.sorted { $0.key.rawValue < $1.key.rawValue }.reduce(try JSON.encode(header)) {
             json, callback in
             json.addingJSONMember(callback.key.rawValue, encodedValue: callback.value)
         }
@@ -149,7 +168,7 @@ public struct WorkflowBuilder: Sendable {
         types.formUnion(DeclaredTypes.taskTypes(in: task))
         let json = try Submission(task, options.merging(defaults: Parameters.options)).encodedJSON()
         return (
-            json.addingJSONMember("ref", encodedValue: try JSON.encoder().encode(ref)), options.dependsOn?.count ?? 0
+            json.addingJSONMember("ref", encodedValue: try JSON.encode(ref)), options.dependsOn?.count ?? 0
         )
     }
 
@@ -167,33 +186,34 @@ public struct WorkflowBuilder: Sendable {
 
 /// A task that starts a workflow, and finishes when that workflow finishes. Create one with `WorkflowBuilder.nested()`.
 public struct NestedWorkflow: TaskParameters {
+    /// The name of the built-in type.
     public static let taskType = "apus.workflow"
 
     /// The result of a nested workflow.
     public struct Output: Codable, Sendable {
         /// The ID of the workflow.
         public let workflow: String
-        private let results: [String: AnyJSON]
+        private let results: [String: RawJSON]
 
         /// Returns the result of a final step, or `nil` for any other step. A step is final if no other step depends on
         /// it.
         public func result<Parameters>(of step: WorkflowBuilder.Step<Parameters>) throws -> Parameters.Output? {
-            try results[step.ref].map {
-                try JSON.decoder().decode(Parameters.Output.self, from: JSONEncoder().encode($0))
-            }
+            try results[step.ref]?.decode(Parameters.Output.self)
         }
     }
 
-    private let body: AnyJSON
+    private let body: RawJSON
     /// The task types of the workflow's steps.
     let types: Set<String>
 
-    init(body: AnyJSON, types: Set<String>) {
+    init(body: RawJSON, types: Set<String>) {
         self.body = body
         self.types = types
     }
 
-    public init(from decoder: any Decoder) throws { self.init(body: try AnyJSON(from: decoder), types: []) }
+    /// Decodes a workflow definition.
+    public init(from decoder: any Decoder) throws { self.init(body: try RawJSON(from: decoder), types: []) }
 
+    /// Encodes the workflow definition.
     public func encode(to encoder: any Encoder) throws { try body.encode(to: encoder) }
 }

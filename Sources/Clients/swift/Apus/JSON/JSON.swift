@@ -1,6 +1,6 @@
 package import Foundation
 
-/// The JSON encoder and decoder settings of the library.
+/// Encodes and decodes all JSON of the library.
 ///
 /// Object members are written in sorted order, because nodes treat two requests with one idempotency key as the same
 /// only if their field values are byte-identical.
@@ -13,9 +13,11 @@ package import Foundation
 /// | payload | the submitter | any worker, possibly older | numbers, unless the type sets `hasTextDates` |
 /// | result | a worker | the submitter | as in the payload, since older programs never send strings |
 /// | checkpoint | an attempt | the next attempt, possibly on an older worker | numbers |
+/// | step | an attempt | the next attempt, on version 1.4 or later | RFC 3339 |
 package enum JSON {
-    static func encoder(hasTextDates: Bool = false) -> JSONEncoder {
-        let encoder = JSONEncoder()
+    package static func encode(_ value: some Encodable, hasTextDates: Bool = false) throws -> Data {
+        let (encoder, placeholders) = (JSONEncoder(), RawJSONPlaceholders())
+        encoder.userInfo[RawJSONPlaceholders.key] = placeholders
         encoder.outputFormatting = .sortedKeys
         if hasTextDates {
             encoder.dateEncodingStrategy = .custom { date, encoder in
@@ -23,11 +25,15 @@ package enum JSON {
                 try container.encode(date.rfc3339)
             }
         }
-        return encoder
+        return placeholders.replace(in: try encoder.encode(value))
     }
 
-    package static func decoder() -> JSONDecoder {
+    /// - Parameter textDateFlag: Set if a date was encoded as a string.
+    package static func decode<Value: Decodable>(_ type: Value.Type, from data: Data, textDateFlag: AtomicFlag? = nil)
+        throws -> Value
+    {
         let decoder = JSONDecoder()
+        decoder.userInfo[RawJSONSource.key] = RawJSONSource(data)
         decoder.dateDecodingStrategy = .custom { decoder in
             let value = try decoder.singleValueContainer()
             if let seconds = value.decodeIfTypeMatches(Double.self) {
@@ -39,14 +45,11 @@ package enum JSON {
                     in: value,
                     debugDescription: "must be a date and time such as \"2030-01-31T23:59:59Z\", got \"\(text)\"")
             }
-            (decoder.userInfo[textDatesKey] as? AtomicFlag)?.set()
+            textDateFlag?.set()
             return date
         }
-        return decoder
+        return try decoder.decode(type, from: data)
     }
-
-    /// The `userInfo` key of an `AtomicFlag` that the decoder sets when it reads a date encoded as a string.
-    static let textDatesKey = userInfoKey(named: "dates")
 
     static func userInfoKey(named name: String) -> CodingUserInfoKey {
         guard let key = CodingUserInfoKey(rawValue: name) else {
@@ -116,17 +119,21 @@ extension [any CodingKey] {
 }
 
 extension DecodingError {
-    /// A description of the error and its location in the payload.
-    var payloadErrorDescription: String {
-        let (context, key): (Context, [any CodingKey]) =
+    /// A description of the error and its location below a named root, such as `payload.price: is missing`.
+    func description(root: String) -> String {
+        let (path, problem): ([any CodingKey], String) =
             switch self {
-            case .keyNotFound(let key, let context): (context, [key])
+            case .keyNotFound(let key, let context): (context.codingPath + [key], "is missing")
+            // Foundation gives no reason if the value for a `Decimal` is not a number.
+            case .typeMismatch(let type, let context) where context.debugDescription.isEmpty:
+                (
+                    context.codingPath,
+                    "expected \(type)" + (type == Decimal.self ? " as a JSON number, not a string" : "")
+                )
             case .typeMismatch(_, let context), .valueNotFound(_, let context), .dataCorrupted(let context):
-                (context, [])
-            @unknown default: (Context(codingPath: [], debugDescription: "\(self)"), [])
+                (context.codingPath, context.debugDescription + (context.underlyingError.map { " (\($0))" } ?? ""))
+            @unknown default: ([], "\(self)")
             }
-        let path = context.codingPath.drop { $0.stringValue != "payload" }.dropFirst() + key
-        return
-            "\(Array(path).pathDescription(root: "payload")): \(key.isEmpty ? context.debugDescription : "is missing")"
+        return "\(path.pathDescription(root: root)): \(problem)"
     }
 }

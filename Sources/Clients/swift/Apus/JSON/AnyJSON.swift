@@ -1,4 +1,7 @@
-/// An arbitrary JSON value, for data that the library stores and re-encodes without knowing its type.
+package import Foundation
+
+/// An arbitrary JSON value, in the types that every encoder and decoder supports. `RawJSON` uses it with those that do
+/// not belong to Apus.
 package enum AnyJSON: Codable, Sendable {
     case null
     case bool(Bool)
@@ -6,6 +9,8 @@ package enum AnyJSON: Codable, Sendable {
     /// An integer greater than `Int64.max`.
     case unsigned(UInt64)
     case number(Double)
+    /// A number that `Double` would round.
+    case decimal(Decimal)
     case text(String)
     case array([AnyJSON])
     case object([String: AnyJSON])
@@ -16,6 +21,8 @@ package enum AnyJSON: Codable, Sendable {
             self = .null
         } else if let bool = value.decodeIfTypeMatches(Bool.self) {
             self = .bool(bool)
+        } else if let decimal = Self.decimalBeyondOtherTypes(in: value) {
+            self = .decimal(decimal)
         } else if let integer = value.decodeIfTypeMatches(Int64.self) {
             self = .integer(integer)
         } else if let unsigned = value.decodeIfTypeMatches(UInt64.self) {
@@ -31,6 +38,13 @@ package enum AnyJSON: Codable, Sendable {
         }
     }
 
+    private static func decimalBeyondOtherTypes(in value: any SingleValueDecodingContainer) -> Decimal? {
+        guard let number = value.decodeIfTypeMatches(Double.self), let decimal = value.decodeIfTypeMatches(Decimal.self)
+        else { return nil }
+        let isInteger = Int64(decimal.description) != nil || UInt64(decimal.description) != nil
+        return isInteger || decimal == Decimal(string: "\(number)") ? nil : decimal
+    }
+
     package func encode(to encoder: any Encoder) throws {
         var container = encoder.singleValueContainer()
         switch self {
@@ -39,6 +53,7 @@ package enum AnyJSON: Codable, Sendable {
         case .integer(let integer): try container.encode(integer)
         case .unsigned(let unsigned): try container.encode(unsigned)
         case .number(let number): try container.encode(number)
+        case .decimal(let decimal): try container.encode(decimal)
         case .text(let text): try container.encode(text)
         case .array(let array): try container.encode(array)
         case .object(let object): try container.encode(object)

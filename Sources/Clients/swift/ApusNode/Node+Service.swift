@@ -1,0 +1,5 @@
+#if ServiceLifecycle
+public import ServiceLifecycle
+
+extension Node: Service {}
+#endif
