@@ -38,8 +38,6 @@ def manual_block(language, text):
 @pytest.fixture(scope="module")
 def programs(tmp_path_factory):
     """Builds both programs in one package, which shares the build of their dependencies, and returns their directory."""
-    if prebuilt := os.environ.get("APUS_TEST_SWIFT_PACKAGE"):
-        return f"{prebuilt}/.build/debug"
     directory = tmp_path_factory.mktemp("packages")
     repository, package = directory / "apus", directory / "Shop"
     shutil.copytree(PROJECT / "Sources", repository / "Sources", ignore=shutil.ignore_patterns(".build"))

@@ -30,8 +30,8 @@ extension ProcessTests {
             try await withFakeNode { request in
                 let isLost = counter.count.add(1, ordering: .relaxed).newValue <= lostResponses
                 do {
-                    let response = try await cluster.sendOnce(
-                        request.method.rawValue, request.head.target, Data(request.body), headers: [:],
+                    let response = try await cluster.send(
+                        ClusterRequest(request.method.rawValue, request.head.target, Data(request.body)),
                         within: .seconds(10))
                     return isLost ? Response(status: .gatewayTimeout) : Response(status: .ok, body: Array(response))
                 } catch {

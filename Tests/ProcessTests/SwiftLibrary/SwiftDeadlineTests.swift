@@ -80,7 +80,8 @@ extension ProcessTests {
                 return Self.json(#"{"id": "1"}"#)
             } _: { url in
                 defer { holder.release() }
-                #expect(try await Client(url, url).submit(Job()).id == "1")
+                let task = try await Client(url, url).submit(Job())
+                #expect(task.id == "1")
             }
         }
 

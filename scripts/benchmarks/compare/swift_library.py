@@ -21,6 +21,8 @@ class Swift(Apus):
         super().__init__(f"Swift, {transport}", sys.executable, 3)
         scratch = ROOT / ".build/swift-bench" / transport
         options = ["-c", "release", "-debug-info-format", "none", "--scratch-path", f"{scratch}", "--product", "SwiftBench"]
+        # SwiftPM would miss a new file of the library.
+        options.append("--disable-build-manifest-caching")
         traits = ["--traits", transport] if transport == "AsyncHTTPClient" else []
         subprocess.run(
             [ROOT / "scripts/packaging/swift-build", *options, *traits], cwd=ROOT / "scripts/benchmarks/swift", stdout=sys.stderr, check=True

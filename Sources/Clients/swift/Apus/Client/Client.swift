@@ -54,7 +54,15 @@ public struct Client: Sendable {
     public func call(_ method: String, _ path: String, _ body: (any Encodable & Sendable)? = nil) async throws -> Data {
         var json = try body.map { RawJSON(unchecked: try JSON.encode($0)) }
         if let codec { json = try json.map { try codec.encodingValues(in: $0, sentTo: path) } }
-        return try await send(ClusterRequest(method, path, json?.data))
+        return try await send(
+            ClusterRequest(method, path, json?.data, extraTime: Self.longPollTime(path: path, body: json)))
+    }
+
+    /// The `wait` that a request has in its query or body, within the limit that nodes accept.
+    private static func longPollTime(path: String, body: RawJSON?) -> Duration {
+        let query = path.drop { $0 != "?" }.dropFirst().split(separator: "&")
+        let text = query.first { $0.hasPrefix("wait=") }.map { String($0.dropFirst(5)) } ?? body?["wait"]?.description
+        return text.flatMap(Double.init).flatMap { $0 > 0 ? .seconds(min($0, 60)) : nil } ?? .zero
     }
 
     /// Returns a handle for an existing task, which may have been submitted by another process.

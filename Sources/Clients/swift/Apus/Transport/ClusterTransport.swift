@@ -16,7 +16,7 @@ package struct ClusterRequest: Sendable {
     /// The kind of the tasks that the request submits, to which the response's advice on keys applies.
     var submittedKind: KeyGenerator.TaskKind?
 
-    init(
+    package init(
         _ method: String, _ path: String, _ body: Data? = nil, headers: [String: String] = [:],
         extraTime: Duration = .zero,
         isIdempotent: Bool = false

@@ -93,7 +93,7 @@ final class HTTPTransport: ClusterTransport {
         let elapsed = ContinuousClock.now - start
         if case .success(let response) = result {
             let isTypical = mayLeaveEarly && request.wait == nil && request.extraTime == .zero
-            nodes.recordResponse(from: node, latency: isTypical ? elapsed - request.expectedDelay : nil)
+            if isTypical { nodes.recordLatency(elapsed - request.expectedDelay) }
             return response
         }
         cancel()

@@ -8,8 +8,6 @@ final class NodeList: Sendable {
 
     private struct State {
         var current: Int
-        /// The nodes that timed out, and have not responded since.
-        var silent: Set<Int> = []
         var failoverTime = failoverTimes.lowerBound
     }
 
@@ -39,23 +37,14 @@ final class NodeList: Sendable {
     /// response times, so that a slow or distant cluster does not get every request several times.
     var failoverTime: Duration { state.withLock { $0.failoverTime } }
 
-    /// - Parameter latency: Nil if the node may have held the request on purpose.
-    func recordResponse(from node: Int, latency: Duration?) {
-        state.withLock { state in
-            state.silent.remove(node)
-            if let latency { state.failoverTime = Self.clamped(max(latency * 2, state.failoverTime / 2)) }
-        }
+    func recordLatency(_ latency: Duration) {
+        state.withLock { $0.failoverTime = Self.clamped(max(latency * 2, $0.failoverTime / 2)) }
     }
 
-    /// Moves on from a node that did not respond within `failoverTime` or longer.
+    /// Moves on from a node that did not respond within `failoverTime` or longer. The next node gets twice that time,
+    /// in case the network is just slow.
     func recordSilence(of node: Int, failoverTime: Duration) {
-        state.withLock { state in
-            state.silent.insert(node)
-            // One silent node is probably frozen. If all are silent, they are probably just slow.
-            if state.silent.count == urls.count {
-                state.failoverTime = Self.clamped(max(state.failoverTime, failoverTime * 2))
-            }
-        }
+        state.withLock { $0.failoverTime = Self.clamped(max($0.failoverTime, failoverTime * 2)) }
         recordFailure(of: node)
     }
 
