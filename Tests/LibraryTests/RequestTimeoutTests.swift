@@ -10,6 +10,22 @@ import Testing
         }
     }
 
+    @Test func progressPostponesTheDeadlineOnlyAtTheMinimumRateAndUpToTheLimit() {
+        let start = ContinuousClock.now
+        func end(bytesPerSecond: Int, limit: Int? = nil) -> Duration {
+            var times = TransferTimes(
+                start: start, timeout: .seconds(10), probeDelay: nil, limit: limit.map { start + .seconds($0) })
+            for second in 1...100 where start + .seconds(second) <= times.deadline {
+                times.extend(forBytes: bytesPerSecond, at: start + .seconds(second))
+            }
+            return times.deadline - start
+        }
+        #expect(end(bytesPerSecond: 0) == .seconds(10))
+        #expect(end(bytesPerSecond: 8192) == .seconds(20))
+        #expect(end(bytesPerSecond: 1 << 20) == .seconds(110))
+        #expect(end(bytesPerSecond: 1 << 20, limit: 30) == .seconds(30))
+    }
+
     @Test func longPollThroughCallGetsItsWaitInAddition() async throws {
         var client = Client(cluster: TimeoutEcho())
         client.timeout = .seconds(30)

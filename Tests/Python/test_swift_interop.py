@@ -4,12 +4,15 @@
 """
 
 import base64
+import http.server
 import json
 import os
 import random
 import signal
 import sqlite3
 import subprocess
+import threading
+import time
 import urllib.request
 
 import apus
@@ -186,7 +189,7 @@ def test_the_python_relay_submits_a_row_that_swift_has_encoded(cluster, swift, r
     database.close()
     assert apus.Relay(f"sqlite:{tmp_path}/shop.db", cluster.urls[0]).drain() == 0
     run(PYTHON_WORKER, "True", url=cluster.urls[0])
-    (listed,) = until(lambda: cluster.call("GET", "/api/tasks?metadata=from=outbox")["tasks"], "the task is listed")
+    (listed,) = until(lambda: cluster.call("GET", "/api/tasks?metadata.from=outbox")["tasks"], "the task is listed")
     task = cluster.wait_for_task(listed["id"])
     assert (task["ordering_key"], base64.b64decode(task["result"]["apus:encoded"])[::-1]) == ("orders", b'"swordfish"')
     assert "swordfish" not in row[2]
@@ -217,6 +220,35 @@ def test_run_until_signal_restores_the_signal_actions_and_can_be_cancelled(clust
     process.terminate()
     assert process.wait(60) == -signal.SIGTERM
     assert swift("cancel").wait(60) == 0
+
+
+def test_a_large_result_arrives_through_a_network_that_is_slower_than_the_timeout(swift):
+    value = json.dumps("x" * 1_400_000)
+
+    class SlowNode(http.server.BaseHTTPRequestHandler):
+        def respond(self, text):
+            self.rfile.read(int(self.headers.get("Content-Length", 0)))
+            self.send_response(200)
+            self.send_header("Content-Length", f"{len(text)}")
+            self.end_headers()
+            for start in range(0, len(text), 10_000):
+                self.wfile.write(text[start : start + 10_000].encode())
+                time.sleep(0.1)
+
+        def do_POST(self):
+            self.respond('{"results": [{"id": "1"}]}')
+
+        def do_GET(self):
+            self.respond(f'{{"status": "completed", "result": {value}}}')
+
+    with http.server.ThreadingHTTPServer(("127.0.0.1", 0), SlowNode) as server:
+        threading.Thread(target=server.serve_forever, daemon=True).start()
+        try:
+            # The response takes 14 seconds. The request has this timeout, and 5 seconds for its long poll.
+            program = swift("submit", APUS_URL=f"http://127.0.0.1:{server.server_port}", APUS_TIMEOUT="5")
+            assert program.communicate(value.encode(), timeout=120)[0].decode() == f"{value}\n"
+        finally:
+            server.shutdown()
 
 
 def test_an_invalid_timeout_setting_is_named(cluster):

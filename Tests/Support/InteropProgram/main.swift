@@ -1,6 +1,7 @@
 // The Swift program of Tests/Python/test_swift_interop.py. With CODEC=1, it reverses the bytes of all values.
 import Apus
 import Foundation
+import Synchronization
 
 /// Returns its value by every route that a value can take through a worker.
 struct Relay: TaskParameters {
@@ -37,14 +38,19 @@ func append(_ line: String, to path: String) throws {
 }
 
 func makeHandlers() -> Handlers {
+    // The first attempt of a task may have gone to the worker of an earlier test.
+    let startedTasks = Mutex<Set<String>>([])
+    let isFirstRun: @Sendable (TaskContext) -> Bool = { context in
+        startedTasks.withLock { $0.insert(context.id).inserted }
+    }
     var handlers = Handlers()
     handlers.add(Keep.self) { task, context in
-        guard context.attempt == 1 else { return try context.saved(RawJSON.self) ?? .null }
+        guard isFirstRun(context) else { return try context.saved(RawJSON.self) ?? .null }
         try await context.save(task.value)
         throw Later(.zero)
     }
     handlers.add(Relay.self) { task, context in
-        let step = try await context.step("step") { context.attempt == 1 ? task.value : try RawJSON("\"repeated\"") }
+        let step = try await context.step("step") { isFirstRun(context) ? task.value : try RawJSON("\"repeated\"") }
         let signal = try await context.wait(forSignal: context.id, as: RawJSON.self) ?? .null
         return [
             "payload": task.value, "step": step, "signal": signal,

@@ -32,6 +32,7 @@ extension Client {
         let retryEnd = min(waitEnd + timeout, limit ?? waitEnd + timeout)
         let end = min(retryEnd + request.extraTime, limit ?? retryEnd + request.extraTime)
         var (request, tryTimeout, backoff) = (request, Self.firstTryTimeout, Duration.milliseconds(50))
+        request.limit = limit
         while true {
             let start = ContinuousClock.now
             request.wait = request.wait.map { _ in max(waitEnd - start, .zero) }

@@ -6,7 +6,8 @@ public struct Client: Sendable {
     /// How long a request is retried before it throws `Unavailable`. The default is the `APUS_TIMEOUT` environment
     /// variable in seconds, or 30 seconds.
     ///
-    /// A web application should use about 3 seconds. Long polls, batches and file transfers get additional time.
+    /// A web application should use about 3 seconds. Long polls, batches and file transfers get additional time, and so
+    /// does any body for as long as it moves at 16 KiB per second.
     public var timeout: Duration
     /// Encrypts or compresses what this client submits, and decodes the results. The default is no codec.
     public var codec: PayloadCodec?

@@ -11,6 +11,8 @@ package struct ClusterRequest: Sendable {
     var wait: Duration?
     /// Added to the timeouts of a request that takes long, such as a batch or a file transfer.
     var extraTime: Duration
+    /// A time after which not even a transfer that is making progress continues.
+    var limit: ContinuousClock.Instant?
     /// Whether repeating the request is harmless, so that it can leave a silent node quickly.
     var isIdempotent: Bool
     /// The kind of the tasks that the request submits, to which the response's advice on keys applies.

@@ -1,17 +1,6 @@
 import Foundation
 import Synchronization
 
-/// The parts of a node's response that the library reads.
-struct NodeResponse: Sendable {
-    static let keyShardsHeader = "Apus-Key-Shards"
-
-    let status: Int
-    let keyShards: String?
-    let body: Data
-}
-
-typealias PendingResponse = Promise<Result<NodeResponse, Unavailable>>
-
 /// Sends requests over HTTP to the current node, and moves on when that node fails or falls silent.
 ///
 /// **Silence.** A healthy node also holds requests, for example while the cluster detects the failure of another node.
@@ -23,7 +12,8 @@ final class HTTPTransport: ClusterTransport {
     private static let maxRequests = 64, maxLongPolls = 64, maxShortPolls = 16
     /// More than the limits above and the probes need, so that no request waits inside a pool.
     static let maxConnections = 256
-    private static let probeInterval = Duration.seconds(2)
+    /// How often a request looks at the progress of its transfer.
+    private static let progressInterval = Duration.seconds(1)
 
     /// An error is thrown by each request, because the settings may come from the environment.
     private let nodes: Result<NodeList, Refused>
@@ -76,18 +66,17 @@ final class HTTPTransport: ClusterTransport {
         _ request: ClusterRequest, with node: Int, of nodes: NodeList, deadline: ContinuousClock.Instant
     ) async throws -> NodeResponse {
         let (pool, failoverTime, start) = (pool.withLock { $0 }, nodes.failoverTime, ContinuousClock.now)
-        let pending = PendingResponse()
+        let transfer = Transfer()
         let cancel = try pool.start(
-            addingHeaders(to: request, of: nodes), at: url(of: request, at: nodes.urls[node]), response: pending)
+            addingHeaders(to: request, of: nodes), at: url(of: request, at: nodes.urls[node]), transfer: transfer)
         defer { withExtendedLifetime(pool) {} }
 
         let mayLeaveEarly = request.isIdempotent && nodes.urls.count > 1
-        var check = mayLeaveEarly ? start + request.expectedDelay + failoverTime : deadline
-        var result = await pending.value(within: min(check, deadline) - .now)
-        while result == nil, check < deadline, !Task.isCancelled {
-            let isAlive = await isAlive(node, of: nodes, within: min(failoverTime * 0.6, deadline - .now))
-            check = isAlive ? .now + Self.probeInterval : deadline
-            result = await pending.value(within: isAlive ? min(check, deadline) - .now : .zero)
+        let times = TransferTimes(
+            start: start, timeout: deadline - start,
+            probeDelay: mayLeaveEarly ? request.expectedDelay + failoverTime : nil, limit: request.limit)
+        let result = await result(of: transfer, times: times) {
+            await isAlive(node, of: nodes, within: min(failoverTime * 0.6, $0))
         }
 
         let elapsed = ContinuousClock.now - start
@@ -111,6 +100,24 @@ final class HTTPTransport: ClusterTransport {
         throw Unavailable(reason: "\(nodes.urls[node]): no response within \((elapsed.seconds * 10).rounded() / 10) s")
     }
 
+    /// Returns nil if the node is silent, or the Swift task is cancelled.
+    ///
+    /// - Parameter isAlive: Probes the node, for at most the given time.
+    private func result(of transfer: Transfer, times: TransferTimes, isAlive: (Duration) async -> Bool) async -> Result<
+        NodeResponse, Unavailable
+    >? {
+        var times = times
+        while true {
+            let wait = min(min(times.nextProbe ?? times.deadline, times.deadline) - .now, Self.progressInterval)
+            if let result = await transfer.result.value(within: wait) { return result }
+            times.extend(forBytes: transfer.takeByteCount(), at: .now)
+            guard !Task.isCancelled, .now < times.deadline else { return nil }
+            guard let nextProbe = times.nextProbe, nextProbe <= .now else { continue }
+            guard await isAlive(times.deadline - .now) else { return await transfer.result.value(within: .zero) }
+            times.recordProbe(at: .now)
+        }
+    }
+
     private func isAlive(_ node: Int, of nodes: NodeList, within timeout: Duration) async -> Bool {
         let probe = probes.withLock { probes in
             let probe = probes[node] ?? .onLibraryThread { await self.probe(node, of: nodes, within: timeout) }
@@ -124,13 +131,13 @@ final class HTTPTransport: ClusterTransport {
     }
 
     private func probe(_ node: Int, of nodes: NodeList, within timeout: Duration) async -> Bool {
-        let (pool, pending) = (pool.withLock { $0 }, PendingResponse())
+        let (pool, transfer) = (pool.withLock { $0 }, Transfer())
         defer { withExtendedLifetime(pool) { probes.withLock { $0[node] = nil } } }
         let request = addingHeaders(to: ClusterRequest("GET", "/livez"), of: nodes)
         // Dropped: an invalid URL, which the request that is waiting would have reported.
-        guard let cancel = try? pool.start(request, at: url(of: request, at: nodes.urls[node]), response: pending)
+        guard let cancel = try? pool.start(request, at: url(of: request, at: nodes.urls[node]), transfer: transfer)
         else { return false }
-        if case .success(let response) = await pending.value(within: timeout) { return response.status == 200 }
+        if case .success(let response) = await transfer.result.value(within: timeout) { return response.status == 200 }
         cancel()
         return false
     }
