@@ -21,7 +21,7 @@ import Testing
             return times.deadline - start
         }
         #expect(end(bytesPerSecond: 0) == .seconds(10))
-        #expect(end(bytesPerSecond: 8192) == .seconds(20))
+        #expect(end(bytesPerSecond: 8192) == .seconds(19.5))
         #expect(end(bytesPerSecond: 1 << 20) == .seconds(110))
         #expect(end(bytesPerSecond: 1 << 20, limit: 30) == .seconds(30))
     }

@@ -97,6 +97,30 @@ import Testing
         #expect(run.effects.all.count == 15)
     }
 
+    /// Each member starts a moment after the one before it has failed. A busy machine can stretch that moment.
+    @Test func membersThatFailAtOnceAreNotFallbacksOfEachOther() async throws {
+        var hasOneRetrySufficed = false
+        for _ in 0..<50 where !hasOneRetrySufficed {
+            let run = try await JobRun(maxRetries: 1) { context, effects in
+                try await withThrowingTaskGroup { group in
+                    for index in 0..<4 {
+                        group.addTask {
+                            while index > 0, !effects.all.contains("\(index - 1)") { await Task.yield() }
+                            try await Task.sleep(for: .milliseconds(1))
+                            try await context.step("send \(index)") {
+                                if effects.record("\(index)") == 1 { throw Outage() }
+                            }
+                        }
+                    }
+                    try await group.waitForAll()
+                }
+                return "sent"
+            }
+            hasOneRetrySufficed = await run.failureTypes.count == 1
+        }
+        #expect(hasOneRetrySufficed)
+    }
+
     @Test func stepThatATimeoutCancelledIsNotCalledAgain() async throws {
         let run = try await JobRun { context, effects in
             let (started, start) = AsyncStream<Void>.makeStream()

@@ -43,12 +43,13 @@ import Testing
                 try await context.wait(forSignal: "paid", as: Int.self, atMost: .seconds(60))
             }
             let second = try await context.wait(forSignal: "paid", as: Int.self, atMost: .seconds(60))
-            effects.record("second is over")
+            _ = try await context.wait(forSignal: "paid", as: Int.self, atMost: .seconds(60))
+            effects.record("three waits are over")
             try await context.sleep("pause", for: .seconds(1))
             let third = try await context.wait(forSignal: "paid", as: Int.self)
             return "\([first, second == nil ? nil : 0, third].map { $0 ?? -1 })"
         }
-        await run.cluster.advance(by: .seconds(119))
+        await run.cluster.advance(by: .seconds(179))
         #expect(run.effects.all.isEmpty)
         await run.cluster.advance(by: .seconds(1))
         #expect(run.effects.all.count == 1)

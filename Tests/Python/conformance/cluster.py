@@ -100,8 +100,8 @@ class Outage:
                 await send_signals(process, self.event)
             self.has_begun.set()
             if is_freeze:
-                # The new owner starts the lease period again. Only the end of the process closes the workers' connections.
-                await asyncio.sleep(DEFAULT_LEASE_SECONDS + 7)
+                # Only the end of the process closes the workers' connections.
+                await asyncio.sleep(DEFAULT_LEASE_SECONDS + 5)
                 process.kill()
             await eventually(lambda: process.poll() is not None, "the node exits")
         finally:

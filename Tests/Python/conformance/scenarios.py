@@ -17,10 +17,10 @@ class Event(enum.Enum):
     LOST_RESPONSE = "lost_response"
     #: The functions compute without a pause, on every thread that they can get, for longer than a lease.
     BUSY_HANDLER = "busy_handler"
-    #: These three happen to the node that the worker polls, which also owns the task.
+    #: These two happen to the node that the worker polls, which also owns the task.
     NODE_DIES = "node_dies"
     NODE_DRAINS = "node_drains"
-    #: For longer than a lease. The worker's open connections still lead to that node.
+    #: The node that the worker polls is silent for longer than a lease. The worker's open connections still lead to it.
     NODE_FREEZES = "node_freezes"
 
 
@@ -148,7 +148,7 @@ SCENARIOS = [
     Scenario(Event.NODE_DRAINS,   Point.OUTCOME_IN_TRANSIT, completed(1),    completed(1)),
 
     Scenario(Event.NODE_FREEZES,  Point.POLLING,            completed(1),    completed(1)),
-    Scenario(Event.NODE_FREEZES,  Point.LEASE_IN_TRANSIT,   completed(1, 2), completed(1)),
+    Scenario(Event.NODE_FREEZES,  Point.LEASE_IN_TRANSIT,   completed(1),    completed(1)),
     Scenario(Event.NODE_FREEZES,  Point.NOT_STARTED,        completed(1),    completed(1)),
     Scenario(Event.NODE_FREEZES,  Point.RUNNING,            completed(1),    completed(1)),
     Scenario(Event.NODE_FREEZES,  Point.UNREPORTED,         completed(1),    completed(1)),

@@ -122,7 +122,9 @@ class Trial(abc.ABC):
             keyed = [task | {"idempotency_key": f"{self.queue}-{index}"} for index, task in enumerate(tasks)]
             results = [await self.cluster.survivor.call("POST", "/api/tasks", task) for task in keyed]
         else:
-            results = (await self.cluster.owner.call("POST", "/api/tasks/batch", tasks))["results"]
+            # If the frozen node owned the tasks, their failover would give the leases additional time.
+            owner = self.cluster.survivor if self.event is Event.NODE_FREEZES else self.cluster.owner
+            results = (await owner.call("POST", "/api/tasks/batch", tasks))["results"]
         assert all("id" in result for result in results), results
         self.ids = {cell: result["id"] for cell, result in zip(self.cells, results)}
 
