@@ -42,7 +42,7 @@ actor AttemptState {
 
     init(_ attempt: Attempt, checkpoint: Checkpoint) {
         var unresolved: [String] = []
-        for entry in attempt.task.awaited ?? [] {
+        for entry in attempt.task.awaited {
             let key = entry.signal.map(WaitCounter.key(signal:)) ?? WaitCounter.key(task: entry.id)
             if entry.status == nil { unresolved.append(key) } else { resolved[key] = entry }
         }

@@ -43,11 +43,13 @@ struct JSONScanner {
 
     /// Decodes a member's name, given with its quotes.
     static func name(at range: Range<Int>, in text: Data) -> String {
-        let quoted = text.dropFirst(range.lowerBound).prefix(range.count)
-        let unescaped = String(decoding: quoted.dropFirst().dropLast(), as: UTF8.self)
-        guard quoted.contains(UInt8(ascii: "\\")) else { return unescaped }
-        // Dropped: an unpaired surrogate, which no Swift string can equal.
-        return (try? JSONDecoder().decode(String.self, from: quoted)) ?? unescaped
+        text.withUnsafeBytes { bytes in
+            let content = UnsafeRawBufferPointer(rebasing: bytes[range].dropFirst().dropLast())
+            let unescaped = String(decoding: content, as: UTF8.self)
+            guard content.contains(UInt8(ascii: "\\")) else { return unescaped }
+            // Dropped: an unpaired surrogate, which no Swift string can equal.
+            return (try? JSONDecoder().decode(String.self, from: Data(bytes[range]))) ?? unescaped
+        }
     }
 
     private var next: UInt8? { position < bytes.count ? bytes[position] : nil }

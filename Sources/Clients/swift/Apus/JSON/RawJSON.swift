@@ -107,7 +107,7 @@ extension RawJSON {
         RawJSON(unchecked: data.withUnsafeBytes { Data(UnsafeRawBufferPointer(rebasing: $0[range])) })
     }
 
-    private var firstByte: UInt8? { data.first { $0 > 0x20 } }
+    private var firstByte: UInt8? { data.withUnsafeBytes { $0.first { $0 > 0x20 } } }
 
     private func name(of child: JSONScanner.Child) -> String? { child.name.map { JSONScanner.name(at: $0, in: data) } }
 }

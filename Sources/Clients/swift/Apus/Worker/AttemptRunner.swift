@@ -123,7 +123,7 @@ package struct AttemptRunner: Sendable {
             deadline: attempt.deadline, metadata: task.metadata,
             parents: task.parents.map { Parent($0, client: client) },
             logger: attempt.logger, client: client, checkpoint: invocation.checkpoint.saved,
-            hasPagedParents: task.hasPagedParents == true,
+            hasPagedParents: task.hasPagedParents,
             progressReporter: ProgressReporter(leased.lease, at: client.cluster), batchPosition: batchPosition,
             stopFlag: stopFlag,
             state: AttemptState(attempt, checkpoint: invocation.checkpoint))

@@ -42,7 +42,7 @@ struct LeaseResponseBody {
         for members in granted.compactMap(\.members) {
             guard let lease = members["lease"]?.string else { throw Unavailable(reason: "a granted lease has no ID") }
             do {
-                let task = try (members["task"] ?? .null).decode(LeasedTask.self)
+                let task = try LeasedTask(members["task"]?.members ?? [])
                 leases.append(
                     GrantedLease(lease: lease, task: task, isPrefetched: members["prefetched"]?.description == "true"))
             } catch let error as DecodingError {
@@ -61,7 +61,7 @@ struct GrantedLease: Sendable {
 }
 
 /// A task as a worker receives it. The values of users remain JSON text until a handler needs them.
-struct LeasedTask: Decodable, Sendable {
+struct LeasedTask: Sendable {
     let id: String
     let taskType: String
     let queue: String
@@ -72,8 +72,8 @@ struct LeasedTask: Decodable, Sendable {
     let payload: RawJSON?
     let checkpoint: RawJSON?
     let parents: [Parent.Summary]
-    let awaited: [Parent.Summary]?
-    let hasPagedParents: Bool?
+    let awaited: [Parent.Summary]
+    let hasPagedParents: Bool
     /// Whether a failure of this attempt is not retried.
     let isLastAttempt: Bool?
     /// Nil if the node runs version 1.3.
@@ -83,11 +83,27 @@ struct LeasedTask: Decodable, Sendable {
     /// Whether it is certain that another worker may continue the task. Every attempt of an at-most-once task is its last.
     var isRepeatable: Bool { delivery.map { $0 == "at_least_once" } ?? (isLastAttempt == false) }
 
-    private enum CodingKeys: String, CodingKey {
-        case id, queue, attempt, token, timeout, metadata, payload, checkpoint, parents, awaited, delivery
-        case hasPagedParents = "paged_parents"
-        case isLastAttempt = "last_attempt"
-        case taskType = "task_type"
+    /// Reads the members directly, because `JSONDecoder` would take a sixth of a worker's time for short tasks.
+    init(_ members: [RawJSON.Member]) throws {
+        func optional(_ name: String) -> RawJSON? { members[name].flatMap { $0 == .null ? nil : $0 } }
+        func required<Value>(_ name: String, _ convert: (RawJSON) -> Value?) throws -> Value {
+            if let value = members[name].flatMap(convert) { return value }
+            throw DecodingError.dataCorrupted(.init(codingPath: [], debugDescription: "\(name) is missing or invalid"))
+        }
+        /// Returns nil for an empty array or object.
+        func collection<Value: Decodable>(_ name: String) throws -> Value? {
+            try optional(name).flatMap { $0.data.count > 2 ? try $0.decode(Value.self) : nil }
+        }
+        (id, taskType) = (try required("id", \.string), try required("task_type", \.string))
+        (queue, token) = (try required("queue", \.string), try required("token", \.string))
+        attempt = try required("attempt") { Int($0.description) }
+        timeout = try required("timeout") { Double($0.description) }
+        (payload, checkpoint) = (optional("payload"), optional("checkpoint"))
+        metadata = try collection("metadata") ?? [:]
+        (parents, awaited) = (try collection("parents") ?? [], try collection("awaited") ?? [])
+        hasPagedParents = members["paged_parents"]?.description == "true"
+        isLastAttempt = members["last_attempt"].flatMap { Bool($0.description) }
+        delivery = members["delivery"]?.string
     }
 }
 
