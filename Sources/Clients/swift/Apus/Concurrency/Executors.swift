@@ -11,6 +11,8 @@ final class LibraryExecutor: SerialExecutor, TaskExecutor {
 
     let queue = DispatchQueue(label: "apus.library")
 
+    func checkIsolated() { dispatchPrecondition(condition: .onQueue(queue)) }
+
     func enqueue(_ job: consuming ExecutorJob) {
         let job = UnownedJob(job)
         queue.async {
@@ -43,6 +45,8 @@ package final class HandlerExecutor: TaskExecutor {
     private struct State {
         var jobs: ArraySlice<UnownedJob> = []
         var idleQueues: [DispatchQueue]
+        /// The number of threads that are about to look for a job, and that no new job counts on yet.
+        var finishingCount = 0
     }
 
     private let state: Mutex<State>
@@ -55,14 +59,24 @@ package final class HandlerExecutor: TaskExecutor {
 
     package func enqueue(_ job: consuming ExecutorJob) {
         let job = UnownedJob(job)
-        let idleQueue = state.withLock { state in
+        let idleQueue = state.withLock { state -> DispatchQueue? in
             state.jobs.append(job)
-            return state.idleQueues.popLast()
+            guard state.finishingCount > 0 else { return state.idleQueues.popLast() }
+            state.finishingCount -= 1
+            return nil
         }
         guard let idleQueue else { return }
         idleQueue.async {
             while let job = self.nextJob(for: idleQueue) { job.runSynchronously(on: self.asUnownedTaskExecutor()) }
         }
+    }
+
+    /// Runs the last, short part of a Swift task of this executor. A task that it starts runs next on the same thread,
+    /// which saves waking another.
+    func finishCurrentTask(with body: () -> Void) {
+        state.withLock { $0.finishingCount += 1 }
+        body()
+        state.withLock { $0.finishingCount = max(0, $0.finishingCount - 1) }
     }
 
     private func nextJob(for queue: DispatchQueue) -> UnownedJob? {

@@ -33,6 +33,7 @@ actor WorkerSession {
     private let descriptor: WorkerDescriptor
     private let nodes: HTTPTransport
     private let runner: AttemptRunner
+    private let executor: HandlerExecutor
     private var logger: Logger { worker.logger }
     /// The maximum number of outcomes in one request. This limit and `maxBytesPerRequest` are below the node's limits,
     /// so that one large result does not delay other outcomes.
@@ -77,9 +78,8 @@ actor WorkerSession {
     init(of worker: Worker, client: Client) {
         self.worker = worker
         nodes = worker.nodes.withOwnConnections()
-        runner = AttemptRunner(
-            handlers: worker.handlers, client: client, logger: worker.logger,
-            executor: HandlerExecutor(slots: worker.slots))
+        executor = HandlerExecutor(slots: worker.slots)
+        runner = AttemptRunner(handlers: worker.handlers, client: client, logger: worker.logger, executor: executor)
         descriptor = WorkerDescriptor(of: worker)
     }
 
@@ -260,10 +260,16 @@ actor WorkerSession {
     private func startAttempt(_ leased: GrantedLease) {
         running[leased.lease] = RunningAttempt(
             task: leased.task.id, isAtMostOnce: leased.task.isAtMostOnce,
-            work: Task(executorPreference: runner.executor) { @Sendable [runner] in
+            work: Task(executorPreference: executor) { @Sendable [runner, executor] in
                 let start = ContinuousClock.now
                 let outcome = await runner.run(leased).encodedJSON(lease: leased.lease)
-                await self.finishAttempt(leased, outcome: outcome, duration: .now - start)
+                let duration = ContinuousClock.now - start
+                // Unlike `await`, this enters the session without switching threads, which costs more than a short task.
+                executor.finishCurrentTask {
+                    LibraryExecutor.shared.queue.sync {
+                        self.assumeIsolated { $0.finishAttempt(leased, outcome: outcome, duration: duration) }
+                    }
+                }
             }, deadline: .now + .seconds(leased.task.timeout))
     }
 
