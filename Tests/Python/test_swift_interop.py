@@ -19,6 +19,8 @@ import apus
 import pytest
 from clusters import FINAL_STATUSES, Nodes
 from harness import SWIFT_PROGRAMS, start_session, until
+from test_steps_crashes import single_node
+from test_steps_crashes import submit as submit_when_served
 
 pytestmark = pytest.mark.second_tier
 
@@ -210,6 +212,31 @@ def test_a_task_that_is_killed_after_each_save_repeats_no_step(cluster, swift, r
     task = cluster.wait_for_task(id)
     result = json.loads(base64.b64decode(task["result"]["apus:encoded"])[::-1]) if is_encoded else task["result"]
     assert (result, (tmp_path / "effects").read_text().splitlines()) == (45_000, ["card", *(f"step {number}" for number in range(10))])
+
+
+def test_steps_and_their_files_are_restored_into_another_cluster(swift, tmp_path):
+    for number in set(range(10)) - {5}:
+        (tmp_path / f"saved {number}").touch()
+    with single_node(tmp_path / "old") as old, single_node(tmp_path / "new") as new:
+        worker = swift("work", APUS_URL=old.urls[0])
+        id = submit_when_served(old, "ten_steps", {"directory": f"{tmp_path}"})
+        assert worker.wait(60) == -signal.SIGKILL
+        apus.Client(*old.urls).backup(tmp_path / "backup")
+        apus.Client(*new.urls).restore(tmp_path / "backup", keep_settings=True)
+        swift("work", APUS_URL=new.urls[0])
+        assert new.wait_for_task(id)["result"] == 45_000
+    assert (tmp_path / "effects").read_text().splitlines() == ["card", *(f"step {number}" for number in range(10))]
+
+
+def test_a_restricted_token_saves_steps_until_they_need_a_file(swift, tmp_path):
+    for number in range(10):
+        (tmp_path / f"saved {number}").touch()
+    with single_node(tmp_path / "nodes") as nodes:
+        token = nodes.call("POST", "/api/tokens/shop", {"scopes": ["submit", "work"], "types": ["relay", "keep", "ten_steps"]})["token"]
+        swift("work", APUS_URL=nodes.urls[0], APUS_TOKEN=token)
+        task = nodes.wait_for_task(submit_when_served(nodes, "ten_steps", {"directory": f"{tmp_path}"}))
+    assert task["error"]["type"] == "step_storage_refused" and "not restricted" in task["error"]["message"]
+    assert "step 1" in (tmp_path / "effects").read_text().splitlines()
 
 
 def test_run_until_signal_restores_the_signal_actions_and_can_be_cancelled(cluster, swift):

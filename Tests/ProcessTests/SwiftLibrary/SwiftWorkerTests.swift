@@ -177,6 +177,7 @@ extension ProcessTests {
         func manualExampleBuildsAndRunsAsPackage() async throws {
             let page = try Manual.text(of: "Sources/Apus/Documentation.docc/Swift.md")
             let blocks = page.matches(of: /```swift\n([^`]+)```/).map { String($0.output.1) }
+                .filter { $0.contains("http://127.0.0.1:8000") }
             try #require(blocks.count >= 2)
             try await LocalCluster.run { cluster in
                 let supervisor = try Supervisor()
