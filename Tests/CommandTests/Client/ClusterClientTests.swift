@@ -15,13 +15,14 @@ struct ClusterClientTests {
         private let server: HTTPServer
         let url: String
 
-        init(status: HTTPResponse.Status? = nil, body: String = "") async throws {
+        init(status: HTTPResponse.Status? = nil, body: String = "", delay: Duration = .zero) async throws {
             loop = try EventLoop(name: "test-server")
             loop.start()
             server = HTTPServer(
                 on: TCPNetwork(on: loop, keepAlive: nil), scheduler: loop, settings: ServerSettings(),
-                runsInline: { _ in true }, faultResponse: { _ in Response(status: .badRequest) },
+                runsInline: { _ in delay == .zero }, faultResponse: { _ in Response(status: .badRequest) },
                 handler: { request in
+                    if delay > .zero { _ = await Task.sleepUntilElapsedOrCancelled(for: delay) }
                     if let status { return Response(status: status, body: Array(body.utf8)) }
                     await withCheckedContinuation { continuation in
                         request.client.onDisconnect { continuation.resume() }
@@ -68,15 +69,30 @@ struct ClusterClientTests {
         for server in [hanging, draining] { await server.close() }
     }
 
-    @Test func failsQuicklyIfNoNodeResponds() async throws {
+    @Test(arguments: [HTTPResponse.Status.ok, .serviceUnavailable])
+    func slowNodeIsNotReportedAsUnreachable(status: HTTPResponse.Status) async throws {
+        let hanging = try await Server()
+        let slow = try await Server(status: status, delay: ClusterClient.probeTimeout + .milliseconds(200))
+        let client = ClusterClient(nodes: [hanging.url, try await deadURL(), slow.url])
+        #expect(try await client.findReachableNodeURL() == slow.url)
+        for server in [hanging, slow] { await server.close() }
+    }
+
+    @Test func failsIfNoNodeResponds() async throws {
         let hanging = try await Server()
         let client = ClusterClient(nodes: [hanging.url, try await deadURL()])
-        let startTime = ContinuousClock.now
         let failure = await #expect(throws: CommandFailure.self) { try await client.findReachableNodeURL() }
         #expect(failure?.code == 2)
-        // The timeout is under a second, but the bound allows for a busy machine.
-        #expect(ContinuousClock.now - startTime < .seconds(5))
         await hanging.close()
+    }
+
+    @Test func failsWithoutWaitingIfAllNodesRefuseConnections() async throws {
+        let client = ClusterClient(nodes: [try await deadURL(), try await deadURL()])
+        let startTime = ContinuousClock.now
+        await #expect(throws: CommandFailure.self) {
+            try await client.fetchFirstAcceptableResponse("/readyz", within: .seconds(60)) { _ in true }
+        }
+        #expect(ContinuousClock.now - startTime < .seconds(30))
     }
 
     @Test func problemDocumentIsFormattedAsMessage() async throws {

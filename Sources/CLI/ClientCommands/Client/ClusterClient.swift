@@ -19,8 +19,12 @@ struct ClusterClient: Sendable {
     /// The URLs (`http://HOST:PORT`) of all nodes that this client may contact.
     let nodes: [String]
 
-    /// The timeout of a request that checks whether a node is reachable.
+    /// How long to wait for a node when there is an alternative: the response of another node, or a later attempt.
     static let probeTimeout = Duration.milliseconds(800)
+
+    /// How long to wait for any response before reporting that no node is reachable. A node can be far away or busy,
+    /// and it waits for its unresponsive peers before it reports on the cluster.
+    static let unreachableTimeout = Duration.seconds(5)
 
     /// Extra time allowed for TLS: two more round trips, and loading the system's CA certificates.
     private static let handshakeTimeout = Duration.seconds(3)
@@ -118,35 +122,42 @@ struct ClusterClient: Sendable {
 
     /// Sends a GET to all nodes concurrently, and returns the first response that satisfies `isAcceptable`.
     ///
-    /// If no response is acceptable, returns the first one that arrived. Throws if no node responds in time.
+    /// If no response is acceptable within `timeout`, returns the first one that arrives. Throws if no node responds
+    /// within `unreachableTimeout`.
     func fetchFirstAcceptableResponse(
         _ path: String, within timeout: Duration = ClusterClient.probeTimeout,
         where isAcceptable: @escaping @Sendable (Response) -> Bool
     ) async throws -> Response {
+        let handshake = nodes.contains { $0.hasPrefix("https:") } ? Self.handshakeTimeout : .zero
+        let requestTimeout = max(timeout, Self.unreachableTimeout) + handshake
         var tlsFailure: CommandFailure?
-        let response = await withTaskGroup(of: Result<Response, any Error>.self) { group in
+        // A nil element means that `timeout` has expired.
+        let response = await withTaskGroup(of: Result<Response, any Error>?.self) { group in
+            defer { group.cancelAll() }
             for nodeURL in nodes {
-                let timeout = nodeURL.hasPrefix("https:") ? timeout + Self.handshakeTimeout : timeout
                 group.addTask {
                     do {
                         return .success(
-                            try await Self.sendThrowingTransportError(.get, path, to: nodeURL, timeout: timeout))
+                            try await Self.sendThrowingTransportError(.get, path, to: nodeURL, timeout: requestTimeout))
                     } catch {
                         return .failure(error)
                     }
                 }
             }
+            group.addTask {
+                _ = await Task.sleepUntilElapsedOrCancelled(for: timeout + handshake)
+                return nil
+            }
             var fallback: Response?
-            for await outcome in group {
-                if case .failure(let transportError as TransportError) = outcome, transportError.failure.isTLSFailure {
-                    tlsFailure = transportError.failure
+            var (pendingCount, isExpired) = (nodes.count, false)
+            while pendingCount > 0, !isExpired || fallback == nil, let event = await group.next() {
+                if event == nil { isExpired = true } else { pendingCount -= 1 }
+                switch event {
+                case .success(let response) where isAcceptable(response): return Response?.some(response)
+                case .success(let response): fallback = fallback ?? response
+                case .failure(let error as TransportError) where error.failure.isTLSFailure: tlsFailure = error.failure
+                case .failure, nil: break
                 }
-                guard case .success(let response) = outcome else { continue }
-                if isAcceptable(response) {
-                    group.cancelAll()
-                    return Response?.some(response)
-                }
-                fallback = fallback ?? response
             }
             return fallback
         }

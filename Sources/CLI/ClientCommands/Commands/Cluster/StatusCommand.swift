@@ -62,18 +62,27 @@ struct StatusCommand: AsyncParsableCommand {
         printOutput(report.renderLines(isWide: false, terminal: .output))
     }
 
+    /// How long the report waits for queues and alerts after the cluster's state has arrived. They can take seconds
+    /// while a node is unresponsive, and the report is useful without them.
+    private static let detailsTimeout = Duration.milliseconds(400)
+
     private static func fetchStatusReport(using client: ClusterClient, localCluster: LocalClusterState?) async throws
         -> StatusReport
     {
-        // Dropped: the error from fetching the queues, because the report then only omits queue names.
-        async let queues = try? client.fetchFirstAcceptableResponse("/api/queues") { $0.status == 200 }
-            .decodeSuccessBody(
-                as: QueuesDocument.self)
-        // Dropped: the error from fetching alerts, which older nodes lack and some API tokens may not read.
-        async let alerts = try? Alert.fetchAlerts(from: client)
+        let details = Task {
+            // Dropped: the error from fetching the queues, because the report then only omits queue names.
+            async let queues = try? client.fetchFirstAcceptableResponse("/api/queues") { $0.status == 200 }
+                .decodeSuccessBody(as: QueuesDocument.self)
+            // Dropped: the error from fetching alerts, which older nodes lack and some API tokens may not read.
+            async let alerts = try? Alert.fetchAlerts(from: client)
+            return await (queues, alerts)
+        }
+        defer { details.cancel() }
         let cluster = try await fetchClusterDocument(using: client)
-        return StatusReport(
-            cluster: cluster, queues: await queues, alerts: await alerts ?? [], local: localCluster)
+        let timer = Task { if await Task.sleepUntilElapsedOrCancelled(for: detailsTimeout) { details.cancel() } }
+        defer { timer.cancel() }
+        let (queues, alerts) = await details.value
+        return StatusReport(cluster: cluster, queues: queues, alerts: alerts ?? [], local: localCluster)
     }
 
     static func fetchClusterDocument(using client: ClusterClient) async throws -> ClusterDocument? {
