@@ -4,6 +4,7 @@ import os
 
 import pytest
 from harness import until
+from test_process_worker import start_worker  # noqa: F401
 
 pytestmark = pytest.mark.second_tier
 
@@ -78,3 +79,24 @@ def test_a_resumed_loop_counts_each_row_once_across_worker_kills(run, node, tmp_
     ended = node.wait_for_task(task)
     row, total = ended["result"]
     assert row >= saved and total == sum(range(row)) and ended["interruptions"] == CRASH_COUNT, ended
+
+
+def test_a_progress_update_does_not_resend_an_earlier_checkpoint(node, start_worker, tmp_path):  # noqa: F811
+    """A loop's checkpoints are sent in the background with the progress, and those of `save` at once."""
+    source = """
+        import os, time
+        import apus
+
+        @apus.task("two_routes")
+        def two_routes(end, context):
+            context._lease.keep("earlier")
+            context.save("later")
+            context.progress(0.5)
+            while not os.path.exists(end):
+                time.sleep(0.02)
+        """
+    start_worker(source, "--slots", "1")
+    task = node.submit("two_routes", f"{tmp_path}/end")
+    until(lambda: node.task(task)["progress"], "the progress has arrived")
+    assert node.task(task)["checkpoint"] == "later"
+    (tmp_path / "end").touch()

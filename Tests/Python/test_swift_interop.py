@@ -4,6 +4,8 @@
 """
 
 import base64
+import contextlib
+import http.client
 import http.server
 import json
 import os
@@ -18,6 +20,7 @@ import urllib.request
 import apus
 import pytest
 from clusters import FINAL_STATUSES, Nodes
+from faulty_servers import ACCEPTED, Server, response
 from harness import SWIFT_PROGRAMS, start_session, until
 from test_steps_crashes import single_node
 from test_steps_crashes import submit as submit_when_served
@@ -212,6 +215,79 @@ def test_a_task_that_is_killed_after_each_save_repeats_no_step(cluster, swift, r
     task = cluster.wait_for_task(id)
     result = json.loads(base64.b64decode(task["result"]["apus:encoded"])[::-1]) if is_encoded else task["result"]
     assert (result, (tmp_path / "effects").read_text().splitlines()) == (45_000, ["card", *(f"step {number}" for number in range(10))])
+
+
+def delaying_proxy(url):
+    """Delivers each checkpoint again after the attempt's next one, as a frozen node does when it resumes."""
+    previous = {}
+
+    def forward(head, body):
+        request, *lines = head.strip().split("\r\n")
+        with contextlib.closing(http.client.HTTPConnection(url.removeprefix("http://"), timeout=60)) as node:
+            node.request(*request.split()[:2], body, dict(line.split(": ", 1) for line in lines))
+            reply = node.getresponse()
+            return reply.status, reply.read()
+
+    def serve(server, connection):
+        while True:
+            head, body = server.read_request(connection)
+            status, reply = forward(head, body)
+            if (path := head.split()[1]).endswith("/progress"):
+                if path in previous:
+                    server.delayed.append(forward(*previous[path])[0])
+                previous[path] = head, body
+            connection.sendall(b"HTTP/1.1 %d -\r\nContent-Length: %d\r\n\r\n%s" % (status, len(reply), reply))
+
+    server = Server(serve)
+    server.delayed = []
+    return server
+
+
+@pytest.mark.parametrize("language", ["swift", "python"])
+def test_a_delayed_checkpoint_does_not_undo_a_step(cluster, swift, run, tmp_path, language):
+    for number in set(range(10)) - {1}:
+        (tmp_path / f"saved {number}").touch()
+    id = cluster.submit("ten_steps", {"directory": f"{tmp_path}"}, max_retries=0)["id"]
+    with delaying_proxy(cluster.urls[0]) as proxy:
+        process = swift("work", APUS_URL=proxy.url) if language == "swift" else run(PYTHON_WORKER, "False", url=proxy.url).process
+        assert process.wait(60) == -signal.SIGKILL and set(proxy.delayed) == {200}
+    for worker in cluster.call("GET", "/api/workers")["workers"]:
+        cluster.call("POST", "/api/leases", {"worker": worker["name"], "task_types": ["ten_steps"], "max": 0, "holding": []})
+    swift("work")
+    assert cluster.wait_for_task(id)["result"] == 45_000
+    assert (tmp_path / "effects").read_text().splitlines() == ["card", *(f"step {number}" for number in range(10))]
+
+
+def test_idle_connections_are_dropped_after_a_timeout(swift):
+    """Behind a load balancer, they may all lead to the same frozen node."""
+    burst, unanswered = threading.Barrier(4), []
+
+    def serve(server, connection):
+        is_frozen = len(server.connections) <= burst.parties
+        server.read_request(connection)
+        if is_frozen:
+            burst.wait(60)
+        connection.sendall(ACCEPTED)
+        unanswered.append(server.read_request(connection))
+        server.stopped.wait()
+
+    with Server(serve) as balancer:
+        assert swift("burst", APUS_URL=balancer.url).communicate(timeout=120)[0] == b"1\n"
+    assert len(unanswered) == 1
+
+
+@pytest.mark.parametrize("excess", [0, 1])
+def test_a_response_is_limited_to_256_mib(swift, excess):
+    def serve(server, connection):
+        server.read_request(connection)
+        if len(server.requests) > 1:
+            return connection.sendall(response({"id": "retried"}))
+        body = b'{"id": "large"}'.ljust((256 << 20) + excess)
+        connection.sendall(b"HTTP/1.1 200 OK\r\nContent-Length: %d\r\n\r\n" % len(body))
+        connection.sendall(body)
+
+    with Server(serve) as server:
+        assert swift("one", APUS_URL=server.url).communicate(timeout=120)[0] == (b"retried\n" if excess else b"large\n")
 
 
 def test_steps_and_their_files_are_restored_into_another_cluster(swift, tmp_path):

@@ -4,8 +4,10 @@
 
 import json
 import threading
+import types
 
 import pytest
+from apus.worker.session import LeaseSession
 from faulty_servers import Server, response, silent
 from harness import until
 from test_process_worker import start_worker  # noqa: F401
@@ -148,3 +150,11 @@ def test_the_connection_to_a_node_stays_open_until_another_node_responds(run):
         )
         until(lambda: second.connections and second.connections[0].recv(1), lambda: f"the second request arrives:\n{program.output}")
         assert not first.stopped.wait(0.5) and first.open_connections == 1
+
+
+@pytest.mark.parametrize("lease_seconds", [9, 15, 29, 30, 600])
+@pytest.mark.parametrize(("capacity", "outcomes"), [(0, []), (0, ["outcome"]), (1, []), (1, ["outcome"])])
+def test_every_poll_with_leases_leaves_a_third_of_the_lease_for_another_node(lease_seconds, capacity, outcomes):
+    session = types.SimpleNamespace(last_response_at=1, is_draining=False, config=types.SimpleNamespace(lease_seconds=lease_seconds))
+    wait, timeout = LeaseSession._request_times(session, capacity, ["held"], outcomes)
+    assert wait < timeout <= lease_seconds * 2 / 3 + 1e-9

@@ -220,6 +220,7 @@ extension SeededGenerator {
         record.due = status == .scheduled ? randomInstant() : nil
         record.expires = randomOptional { $0.randomInstant() }
         record.lease = status == .processing ? randomLease() : nil
+        if Bool.random(using: &self) { record.lease?.checkpointSequence = next() }
         record.run = randomCount()
         record.attempts = randomCount()
         record.unstartedLeases = randomCount()

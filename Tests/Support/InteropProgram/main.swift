@@ -102,10 +102,17 @@ case "cancel":
 case "submit":
     let tasks = try sequence(state: (), next: { _ in readLine() }).map { Mirror(value: try RawJSON($0)) }
     for task in try await client.submit(contentsOf: tasks) { printLine(try await task.result()) }
+case "burst":
+    try await withThrowingDiscardingTaskGroup { [client] group in
+        for _ in 0..<4 { group.addTask { _ = try await client.submit(Keep(value: .null)) } }
+    }
+    fallthrough
+case "one":
+    printLine(try await client.submit(Keep(value: .null)).id)
 case "outbox":
     let row = try client.outboxRow(
         for: Mirror(value: RawJSON(readLine() ?? "")),
         options: TaskOptions(orderingKey: "orders", metadata: ["from": "outbox"]))
     printLine(try RawJSON(encoding: [row.key, row.orderingKey, row.task]))
-default: fatalError("usage: APUS_URL=URL InteropProgram work | cancel | submit | outbox")
+default: fatalError("usage: APUS_URL=URL InteropProgram work | cancel | submit | burst | one | outbox")
 }

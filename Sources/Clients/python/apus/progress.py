@@ -18,11 +18,23 @@ from apus.transport.blocking import Transport
 _LOOKUP_SECONDS = 2
 
 
+def _checkpoint_fields(checkpoint: typing.Any) -> dict[str, typing.Any]:
+    """Numbers a checkpoint, so that a delayed request cannot replace a later one. Forked processes share this clock."""
+    return {"checkpoint": checkpoint, "sequence": time.monotonic_ns()}
+
+
+def split_progress_fields(fields: dict[str, typing.Any]) -> tuple[dict[str, typing.Any], dict[str, str] | None]:
+    """The body and the headers of a progress request. Older nodes ignore an unknown header, but reject an unknown field."""
+    body = dict(fields)
+    sequence = body.pop("sequence", None)
+    return body, None if sequence is None else {"Apus-Sequence": str(sequence)}
+
+
 class ProgressSink(typing.Protocol):
     transport: Transport
 
     def update(self, lease: str, fields: dict[str, typing.Any]) -> None:
-        """Merges fields of `POST /api/leases/LEASE/progress` into the next update, without blocking."""
+        """Merges fields into the next update, without blocking. See `split_progress_fields`."""
 
 
 class ProgressSender(ProcessLocal):
@@ -58,8 +70,9 @@ class ProgressSender(ProcessLocal):
                 self.changed.wait_for(lambda: self.pending or self.is_closed)
                 updates, self.pending = self.pending, {}
             for lease, fields in updates.items():
+                body, headers = split_progress_fields(fields)
                 try:
-                    self.transport.request_once("POST", f"/api/leases/{lease}/progress", to_json(fields), timeout=5)
+                    self.transport.request_once("POST", f"/api/leases/{lease}/progress", to_json(body), timeout=5, headers=headers)
                 except (Refused, Unavailable) as error:
                     log.debug("could not report progress: %s", error)
             time.sleep(1)
@@ -88,12 +101,13 @@ class LeaseHandle:
 
     def keep(self, checkpoint: typing.Any) -> None:
         """Like `save`, but without blocking: the latest checkpoint is sent within a second."""
-        self.sink.update(self.id, {"checkpoint": checkpoint})
+        self.sink.update(self.id, _checkpoint_fields(checkpoint))
 
     def save(self, checkpoint: typing.Any) -> bool:
         """Returns once the checkpoint is stored, or False if the lease is lost."""
+        body, headers = split_progress_fields(_checkpoint_fields(checkpoint))
         try:
-            self.sink.transport.request("POST", f"/api/leases/{self.id}/progress", {"checkpoint": checkpoint})
+            self.sink.transport.request("POST", f"/api/leases/{self.id}/progress", body, headers=headers)
         except Refused as error:
             if error.status != 410:
                 raise

@@ -45,8 +45,9 @@ public enum LedgerEvent: Hashable, Sendable {
     /// The executor started the attempt. If `workerLeaseMilliseconds` is not nil, the event instead records that a
     /// worker changed its lease duration. Earlier releases read such an event as a harmless second start.
     case started(TaskID, FencingToken, at: Timestamp, workerLeaseMilliseconds: UInt32? = nil)
-    /// The attempt saved a JSON checkpoint for the next attempt. An empty array clears the checkpoint.
-    case checkpointSaved(TaskID, FencingToken, [UInt8])
+    /// The attempt saved a JSON checkpoint for the next attempt. An empty array clears the checkpoint. See
+    /// `AttemptUpdate.sequence`.
+    case checkpointSaved(TaskID, FencingToken, [UInt8], sequence: UInt64 = 0)
     case completed(TaskID, FencingToken, result: TaskResult, by: NodeName, at: Timestamp)
     /// The task failed permanently.
     case failed(TaskID, FencingToken, TaskFailure, by: NodeName?, at: Timestamp)
@@ -109,7 +110,7 @@ public enum LedgerEvent: Hashable, Sendable {
         case .restored(let record): record.id
         case .acceptedTogether(let acceptances): acceptances.first?.id ?? TaskID(high: 0, low: 0)
         case .workflowFailing(let id, _, _), .workflowEnded(let id, _, _, _, _): id
-        case .leased(let id, _), .started(let id, _, _, _), .checkpointSaved(let id, _, _),
+        case .leased(let id, _), .started(let id, _, _, _), .checkpointSaved(let id, _, _, _),
             .completed(let id, _, _, _, _),
             .failed(let id, _, _, _, _),
             .rescheduled(let id, _, _, _, _), .interrupted(let id, _, _, _, _), .cancelRequested(let id, _),
@@ -139,7 +140,7 @@ public enum LedgerEvent: Hashable, Sendable {
         case .callbackCreated(_, let acceptance): 176 + acceptance.spec.cost
         case .acceptedTogether(let acceptances): acceptances.reduce(0) { $0 + 160 + $1.spec.cost }
         case .workflowEnded(_, _, let failure, _, _): 64 + (failure?.message.utf8.count ?? 0)
-        case .checkpointSaved(_, _, let checkpoint): 64 + checkpoint.count
+        case .checkpointSaved(_, _, let checkpoint, _): 64 + checkpoint.count
         case .completed(_, _, let result, _, _): 64 + result.cost
         case .resultMoved(_, _, let holders): 64 + 64 * holders.count
         case .failed(_, _, let failure, _, _), .rescheduled(_, _, let failure, _, _): 64 + failure.message.utf8.count
@@ -198,6 +199,9 @@ public struct Lease: Hashable, Sendable {
     /// When a fixed lease ends. Nil for a lease that lasts while its holder is alive. See
     /// `TaskOwner+FixedLeases.swift`.
     public var deadline: Instant?
+    /// The highest `AttemptUpdate.sequence` of the attempt's checkpoints. It is replicated, because a delayed request
+    /// can reach a later owner.
+    public var checkpointSequence: UInt64 = 0
 
     public init(
         token: FencingToken, holder: NodeID, at: Timestamp, isStarted: Bool, workerLeaseMilliseconds: UInt32? = nil

@@ -261,8 +261,9 @@ public struct TaskRecord: Hashable, Sendable {
         case .leaseDeadlineChanged(_, let token, let deadline):
             guard lease?.token == token, lease?.deadline != nil else { return }
             lease?.deadline = deadline
-        case .checkpointSaved(_, let token, let checkpoint):
+        case .checkpointSaved(_, let token, let checkpoint, let sequence):
             guard lease?.token == token else { return }
+            if sequence > 0 { lease?.checkpointSequence = sequence }
             if checkpoint != self.checkpoint { interruptionsBeforeProgress = interruptions }
             self.checkpoint = checkpoint
         case .completed(_, let token, let result, let executor, let at):

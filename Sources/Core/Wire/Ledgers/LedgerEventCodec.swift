@@ -26,6 +26,7 @@ extension ByteWriter {
             }
         case .interrupted(_, _, _, _, let retractsStart):
             writeField(4, retractsStart, unlessEqualTo: false) { $0.writeBool($1) }
+        case .checkpointSaved(_, _, _, let sequence): writeField(5, sequence, unlessEqualTo: 0) { $0.writeVarint($1) }
         default: break
         }
         writeEndOfFields()
@@ -75,7 +76,7 @@ extension ByteWriter {
             self.writeFencingToken(token)
             writeBool(isBlamed)
             writeTimestamp(at)
-        case .checkpointSaved(_, let token, let checkpoint):
+        case .checkpointSaved(_, let token, let checkpoint, _):
             self.writeFencingToken(token)
             writeByteString(checkpoint)
         case .leaseDeadlineChanged(_, let token, let deadline):
@@ -136,6 +137,8 @@ extension ByteReader {
                 entry.event = .retried(id, run: run, enqueuedAt: enqueuedAt, at: at, timing: timing)
             case (4, .interrupted(let id, let token, let isBlamed, let at, _)):
                 entry.event = .interrupted(id, token, isBlamed: isBlamed, at: at, retractsStart: try reader.readBool())
+            case (5, .checkpointSaved(let id, let token, let checkpoint, _)):
+                entry.event = .checkpointSaved(id, token, checkpoint, sequence: try reader.readVarint())
             default: return false
             }
             return true

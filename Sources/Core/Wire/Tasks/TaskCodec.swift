@@ -86,6 +86,7 @@ extension ByteWriter {
         writeBool(value.isStarted)
         writeField(1, value.workerLeaseMilliseconds) { $0.writeVarint(UInt64($1)) }
         if let deadline = value.deadline { writeField(2, isEssential: true) { $0.writeInstant(deadline) } }
+        writeField(3, value.checkpointSequence, unlessEqualTo: 0) { $0.writeVarint($1) }
         writeEndOfFields()
     }
 
@@ -294,6 +295,7 @@ extension ByteReader {
             switch number {
             case 1: lease.workerLeaseMilliseconds = try reader.readVarint32("lease duration")
             case 2 where lease.workerLeaseMilliseconds != nil: lease.deadline = try reader.readInstant()
+            case 3: lease.checkpointSequence = try reader.readVarint()
             default: return false
             }
             return true

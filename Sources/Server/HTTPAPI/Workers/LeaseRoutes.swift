@@ -80,7 +80,7 @@ enum LeaseRoutes {
                 id: "noteProgress",
                 summary:
                     "Report progress or save a checkpoint for the next attempt. This also renews the lease.",
-                parameters: [leaseParameter], body: "LeaseProgress",
+                parameters: [leaseParameter, sequenceParameter], body: "LeaseProgress",
                 responses: [
                     .init(
                         status: 200, description: "The progress was recorded, and any checkpoint is stored durably.",
@@ -130,6 +130,11 @@ enum LeaseRoutes {
         description:
             "The number of tasks to lease beyond `max`, from 0 to \(Limits.prefetchTasks), for a worker with quick tasks. "
             + "Start or release each of them before the next lease request.")
+    private static let sequenceParameter = Operation.Parameter(
+        name: "Apus-Sequence", location: "header", schema: ["type": "string", "examples": ["3"]],
+        description:
+            "A positive integer that increases with each checkpoint of the attempt. A checkpoint is ignored if one with a "
+            + "higher number is already stored, so a delayed request cannot replace a later checkpoint.")
     private static let leaseParameter = Operation.Parameter(
         name: "lease", location: "path", schema: ["type": "string"],
         description: "A lease ID returned by POST /api/leases.")
@@ -270,7 +275,8 @@ extension API {
         let lease = try workerLease(from: request)
         _ = try request.parseQuery(allowing: [])
         _ = try BodyFormat.validate(request.headers, allowsNDJSON: false)
-        let update = try LeaseParser.parseProgress(request.body, of: lease.attempt, at: clock())
+        var update = try LeaseParser.parseProgress(request.body, of: lease.attempt, at: clock())
+        update.sequence = try AttemptUpdate.parseSequence(in: request.headers)
         switch await service.workers.reportProgress(update, for: lease) {
         case .recorded: return jsonResponse(RecordedProgressDocument(lease))
         case .stop(let reason): throw Problem.leaseNoLongerValid(lease, reason: reason)

@@ -7,6 +7,18 @@ extension HTTPField.Name {
     static let apusWorker = fromLiteral("Apus-Worker")
     static let apusLease = fromLiteral("Apus-Lease")
     static let apusPrefetch = fromLiteral("Apus-Prefetch")
+    static let apusSequence = fromLiteral("Apus-Sequence")
+}
+
+extension AttemptUpdate {
+    /// Parses `Apus-Sequence`. It is a header, because older nodes reject an unknown field in the body.
+    static func parseSequence(in headers: HTTPFields) throws(Problem) -> UInt64 {
+        guard let text = headers[.apusSequence] else { return 0 }
+        guard let sequence = UInt64(text), sequence > 0 else {
+            throw .malformedHeader(.apusSequence, detail: "must be an integer from 1 to \(UInt64.max)")
+        }
+        return sequence
+    }
 }
 
 extension LeaseRequest {

@@ -240,12 +240,14 @@ extension Codec {
                 writer.writeAttemptID(value.update.attempt)
                 writer.writeOptional(value.update.progress) { $0.writeTaskProgress($1) }
                 writer.writeOptional(value.update.checkpoint) { $0.writeByteString($1) }
+                writer.writeTrailingNumber(value.update.sequence)
             },
             { reader in
                 let holder = try reader.readNodeID()
                 var update = AttemptUpdate(attempt: try reader.readAttemptID())
                 if try reader.readBool() { update.progress = try reader.readTaskProgress() }
                 if try reader.readBool() { update.checkpoint = try reader.readCheckpoint() }
+                update.sequence = try reader.readTrailingNumber()
                 return ProgressRequest(holder: holder, update: update)
             })
     }

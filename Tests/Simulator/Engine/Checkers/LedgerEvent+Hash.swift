@@ -28,7 +28,7 @@ extension LedgerEvent {
         case .started(_, let token, _, _):
             mix(3)
             mix(token)
-        case .checkpointSaved(_, let token, let checkpoint):
+        case .checkpointSaved(_, let token, let checkpoint, _):
             mix(23)
             mix(token)
             for byte in checkpoint { mix(UInt64(byte)) }

@@ -282,7 +282,7 @@ struct LedgerHistory {
                     .staleFailure, "the deadline of \(id) was changed under \(token), which is not the current lease"
                 )
             }
-        case .checkpointSaved(_, let token, _):
+        case .checkpointSaved(_, let token, _, _):
             history.hasNestedWorkflow = history.startsWorkflow
             guard history.lease == token || isLeaseUnknown(for: id, history: history) else {
                 return (

@@ -247,7 +247,7 @@ final class SimulatedWorkers: @unchecked Sendable {
     }
 
     /// Sends a checkpoint to the worker's current node, without retries. The task continues even if the checkpoint is
-    /// not saved.
+    /// not saved. Once it is saved, a delayed request arrives with the checkpoint that the attempt had before.
     private func saveCheckpoint(for lease: WorkerLease, workerIndex: Int, incarnation: Int) {
         let node = workers[workerIndex].node
         guard workers[workerIndex].incarnation == incarnation, !workers[workerIndex].isDown,
@@ -255,11 +255,19 @@ final class SimulatedWorkers: @unchecked Sendable {
             let held = workers[workerIndex].held[lease], !held.isFinished
         else { return }
         let update = AttemptUpdate(
-            attempt: lease.attempt, checkpoint: world.observations.makeCheckpoint(forRunAt: held.run))
+            attempt: lease.attempt, checkpoint: world.observations.makeCheckpoint(forRunAt: held.run), sequence: 2)
         world.nodes[node].callService {
             await $0.workers.reportProgress(update, for: lease)
         } _: { [self] response in
-            if response == .recorded { world.observations.recordCheckpointSaved(runIndex: held.run) }
+            guard response == .recorded else { return }
+            world.observations.recordCheckpointSaved(runIndex: held.run)
+            guard world.nodes[node].state == .up else { return }
+            let earlier = Array("\(world.observations.runs[held.run].checkpoint)".utf8)
+            let delayed = AttemptUpdate(attempt: lease.attempt, checkpoint: earlier, sequence: 1)
+            world.nodes[node].callService {
+                await $0.workers.reportProgress(delayed, for: lease)
+            } _: { _ in
+            }
         }
     }
 

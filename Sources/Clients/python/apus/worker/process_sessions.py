@@ -10,8 +10,10 @@ import json
 import math
 import signal
 
+from apus.encoding import to_json
 from apus.errors import Refused, Unavailable
 from apus.logs import log
+from apus.progress import split_progress_fields
 from apus.transport.link import Link
 from apus.transport.nodes import NodeList
 from apus.worker import frames
@@ -296,8 +298,9 @@ class SyncSession(ProcessSession):
             lease, _, fields = attempt.executor.page.read_progress().partition(b" ") if attempt.executor else (b"", b"", b"")
             if lease == attempt.lease.encode() and fields != attempt.sent_progress:
                 attempt.sent_progress = fields
+                body, headers = split_progress_fields(json.loads(fields))
                 with contextlib.suppress(Refused, Unavailable):
-                    await self._progress_link.post(f"/api/leases/{attempt.lease}/progress", fields, 5, json.loads)
+                    await self._progress_link.post(f"/api/leases/{attempt.lease}/progress", to_json(body), 5, json.loads, headers)
 
     def _finish_all(self, outcomes: collections.abc.Iterable[frames.TimedOutcome]) -> None:
         """An outcome may arrive twice: through the shared page, and in a frame."""

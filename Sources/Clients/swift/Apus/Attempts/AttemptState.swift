@@ -37,8 +37,10 @@ actor AttemptState {
     private let hasStoredWaitCounts: Bool
     /// The Swift task that runs the handler.
     private var rootTask: Int?
-    /// The latest request for the checkpoint. Each waits for the one before it, so an older checkpoint never wins.
+    /// The latest request for the checkpoint. Each waits for the one before it.
     private var lastRequest: Task<Void, Never>?
+    /// Numbers the checkpoints, because a request that has timed out can still arrive after a later one.
+    private var checkpointCount = 0
 
     init(_ attempt: Attempt, checkpoint: Checkpoint) {
         var unresolved: [String] = []
@@ -155,7 +157,11 @@ actor AttemptState {
 
     func store(_ checkpoint: RawJSON) async throws {
         let body = try RawJSON.object([("checkpoint", checkpoint)])
-        _ = try await attempt.send(ClusterRequest("POST", "/api/leases/\(attempt.leased.lease)/progress", body.data))
+        checkpointCount += 1
+        _ = try await attempt.send(
+            ClusterRequest(
+                "POST", "/api/leases/\(attempt.leased.lease)/progress", body.data,
+                headers: ["Apus-Sequence": "\(checkpointCount)"]))
     }
 
     /// Runs requests after all earlier ones, and does not let the caller's cancellation interrupt them: a task group

@@ -73,8 +73,9 @@ private final class TransferDelegate: HTTPClientResponseDelegate {
     }
 
     func didReceiveBodyPart(task: Task, _ buffer: ByteBuffer) -> EventLoopFuture<Void> {
-        transfer.count(bytes: buffer.readableBytes)
-        response.withLock { response in buffer.withUnsafeReadableBytes { response.body.append(contentsOf: $0) } }
+        response.withLock { response in
+            buffer.withUnsafeReadableBytes { transfer.receive($0, appendingTo: &response.body) }
+        }
         return task.eventLoop.makeSucceededVoidFuture()
     }
 

@@ -69,8 +69,9 @@ private final class SessionDelegate: NSObject, URLSessionDataDelegate {
 
     func urlSession(_ session: URLSession, dataTask: URLSessionDataTask, didReceive data: Data) {
         running.withLock { running in
-            running[dataTask.taskIdentifier]?.transfer.count(bytes: data.count)
-            running[dataTask.taskIdentifier]?.body.append(data)
+            guard let index = running.index(forKey: dataTask.taskIdentifier) else { return }
+            let transfer = running.values[index].transfer
+            transfer.receive(data, appendingTo: &running.values[index].body)
         }
     }
 

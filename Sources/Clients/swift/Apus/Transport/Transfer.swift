@@ -12,11 +12,26 @@ struct NodeResponse: Sendable {
 
 /// The progress and the result of one HTTP request, which a `ConnectionPool` reports.
 final class Transfer: Sendable {
+    /// A node buffers no more than this for all of its responses together.
+    private static let maxResponseBytes = 256 << 20
+
     let result = Promise<Result<NodeResponse, Unavailable>>()
-    private let newBytes = Atomic(0)
+    private let newBytes = Atomic(0), receivedBytes = Atomic(0)
 
     /// Counts bytes of a body that were sent or received.
     func count(bytes: Int) { newBytes.add(bytes, ordering: .relaxed) }
+
+    /// Adds a part to the response body, or fails the request if the body would become too large.
+    func receive(_ part: some DataProtocol, appendingTo body: inout Data) {
+        count(bytes: part.count)
+        guard receivedBytes.add(part.count, ordering: .relaxed).newValue <= Self.maxResponseBytes else {
+            let reason =
+                "the response is larger than \(Self.maxResponseBytes >> 20) MiB, so it is not from an Apus node"
+            result.fulfill(with: .failure(Unavailable(reason: reason)))
+            return
+        }
+        for region in part.regions { region.withUnsafeBytes { body.append(contentsOf: $0) } }
+    }
 
     /// Returns the bytes that were counted since the last call.
     func takeByteCount() -> Int { newBytes.exchange(0, ordering: .relaxed) }

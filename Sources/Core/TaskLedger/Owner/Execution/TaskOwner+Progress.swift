@@ -26,8 +26,9 @@ extension TaskOwner {
         if let progress = update.progress {
             leases.progress[attempt.id] = (attempt, progress)
         }
-        if let checkpoint = update.checkpoint {
-            self.appendEvent(.checkpointSaved(attempt.id, attempt.token, checkpoint), inLedgerAt: index)
+        if let checkpoint = update.checkpoint, update.sequence == 0 || update.sequence >= lease.checkpointSequence {
+            appendEvent(
+                .checkpointSaved(attempt.id, attempt.token, checkpoint, sequence: update.sequence), inLedgerAt: index)
         }
         return .recorded
     }
@@ -55,8 +56,12 @@ public struct AttemptUpdate: Hashable, Sendable {
     public var progress: TaskProgress?
     /// JSON for the next attempt. Empty clears the checkpoint, and nil leaves it unchanged.
     public var checkpoint: [UInt8]?
+    /// Orders the checkpoints of an attempt: one with a lower number than the stored one is ignored. A checkpoint with
+    /// 0 is always stored, which suits a node's own slots, whose requests reach an owner in order.
+    public var sequence: UInt64
 
-    public init(attempt: AttemptID, progress: TaskProgress? = nil, checkpoint: [UInt8]? = nil) {
+    public init(attempt: AttemptID, progress: TaskProgress? = nil, checkpoint: [UInt8]? = nil, sequence: UInt64 = 0) {
+        self.sequence = sequence
         self.attempt = attempt
         self.progress = progress
         self.checkpoint = checkpoint
