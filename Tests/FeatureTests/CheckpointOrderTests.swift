@@ -61,6 +61,6 @@ import Testing
         try cluster.submit()
         let lease = try lease().lease
         #expect(try save(1, sequence: text, under: lease, status: 400).contains("Apus-Sequence"))
-        #expect(try nextAttempt(after: lease).checkpoint == nil)
+        #expect(try nextAttempt(after: lease).checkpoint == "null")
     }
 }
