@@ -62,7 +62,7 @@ struct StatusCommand: AsyncParsableCommand {
         printOutput(report.renderLines(isWide: false, terminal: .output))
     }
 
-    /// How long the report waits for queues and alerts after the cluster's state has arrived. They can take seconds
+    /// How long, at least, the report waits for queues and alerts after the cluster's state has arrived. They can take seconds
     /// while a node is unresponsive, and the report is useful without them.
     private static let detailsTimeout = Duration.milliseconds(400)
 
@@ -78,8 +78,10 @@ struct StatusCommand: AsyncParsableCommand {
             return await (queues, alerts)
         }
         defer { details.cancel() }
+        let deadline = ContinuousClock.now + ClusterClient.probeTimeout
         let cluster = try await fetchClusterDocument(using: client)
-        let timer = Task { if await Task.sleepUntilElapsedOrCancelled(for: detailsTimeout) { details.cancel() } }
+        let wait = max(detailsTimeout, deadline - .now)
+        let timer = Task { if await Task.sleepUntilElapsedOrCancelled(for: wait) { details.cancel() } }
         defer { timer.cancel() }
         let (queues, alerts) = await details.value
         return StatusReport(cluster: cluster, queues: queues, alerts: alerts ?? [], local: localCluster)
