@@ -84,3 +84,23 @@ def test_a_rolling_upgrade_and_rollback_under_load_lose_no_tasks(nodes, earlier_
         nodes.start(*nodes.names, binary=binary)
         nodes.wait_until_healthy()
         check()
+
+
+def test_numbered_checkpoints_pass_between_releases_and_survive_a_rollback(nodes, earlier_binary):
+    nodes.wait_until_healthy()
+    replace_node(nodes, "a")
+    replace_node(nodes, "b")
+    nodes.call("PUT", "/api/apps/shop", {"types": {"work": {}}})
+    leases = {}
+    for owner in nodes.names:
+        nodes.submit("work", at=owner)
+        lease, task = nodes.lease("work")
+        nodes.call("POST", f"/api/leases/{lease}/extend", {"lease_seconds": 600})
+        leases[task["id"]] = lease
+    for sequence, relay in enumerate(nodes.names, 1):
+        for id, lease in leases.items():
+            nodes.request(relay, f"/api/leases/{lease}/progress", {"checkpoint": sequence}, headers={"Apus-Sequence": f"{sequence}"})
+            assert nodes.task(id)["checkpoint"] == sequence
+    for name in "ab":
+        replace_node(nodes, name, binary=earlier_binary)
+    assert [nodes.task(id)["checkpoint"] for id in leases] == [3, 3, 3]
