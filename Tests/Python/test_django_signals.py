@@ -73,7 +73,8 @@ FILES = {
         def plain(how):
             while how in ("hang", "outlive"):
                 try:
-                    apus.current.sleep(0.05)
+                    record("waiting", apus.current.id)
+                    apus.current.sleep(60)
                 except apus.Stopped:
                     if how == "hang":
                         raise
@@ -83,6 +84,8 @@ FILES = {
         @task
         @apus.django.options(final=(KeyError,))
         async def coroutine(how):
+            if how in ("hang", "outlive"):
+                record("waiting", apus.current.id)
             if how == "hang":
                 await asyncio.Event().wait()
             if how == "outlive":
@@ -231,7 +234,8 @@ def test_a_cancelled_task_has_failed_but_is_not_reported(shop, node, worker):
     for function in ("plain", "coroutine"):
         for how, status in (("hang", FAILED), ("outlive", SUCCESSFUL)):
             task_id = shop.submit(function, how)
-            until(lambda task_id=task_id: shop.records("started", task_id), "the attempt has started")
+            # `task_started` is sent before the function is called, and a function that has not been called cannot outlive a cancellation.
+            until(lambda task_id=task_id: shop.records("waiting", task_id), "the function is waiting")
             node.request("DELETE", f"/api/tasks/{task_id}")
             assert node.wait_for_task(task_id)["status"] == {FAILED: "cancelled", SUCCESSFUL: "completed"}[status]
             expected[task_id] = f"{function} {how}", ([status], 0, 0)
