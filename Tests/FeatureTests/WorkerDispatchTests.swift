@@ -92,6 +92,32 @@ import Testing
         #expect(cluster.world.run(until: { other.completedCount == 1 }, atMost: .milliseconds(60)))
     }
 
+    /// A limit above the slots includes a lease whose outcome is in transit.
+    @Test(arguments: [(1, 2, 1), (1, 1, 1), (3, 4, 3), (3, 3, 3), (3, 2, 2), (nil, 2, 2)] as [(UInt32?, Int, Int)])
+    func aLeaseThatEndsFreesItsSlotOnlyOnce(slots: UInt32?, limit: Int, expected: Int) throws {
+        let cluster = try APICluster(nodes: 3)
+        var request = LeaseRequest(
+            worker: try #require(NodeName("w")), taskTypes: ["work"], wait: .seconds(20), heldLeases: [])
+        request.info = WorkerInfo(slots: slots)
+        func startPoll() -> () throws -> [LeasedTask] {
+            let response = cluster.startCall(at: 0) { [request] in await $0.workers.leaseTasks(request) }
+            cluster.world.run(for: .milliseconds(100))
+            return {
+                try cluster.wait(for: "the response") { response.value != nil }
+                return if case .tasks(let tasks, _) = response.value { tasks } else { [] }
+            }
+        }
+        try cluster.submit(at: 0)
+        let finished = try #require(try startPoll()().first).lease
+        (request.limit, request.heldLeases) = (limit, [finished])
+        let grantedTasks = startPoll()
+        _ = try cluster.callService(onNodeAt: 0) { await $0.workers.reportOutcomes([(finished, .completed([0x31]))]) }
+        try cluster.post(
+            "/api/tasks/batch",
+            "[" + Array(repeating: #"{"task_type": "work"}"#, count: 6).joined(separator: ",") + "]", at: 0)
+        #expect(try grantedTasks().count == expected)
+    }
+
     @Test func aBacklogInAnotherQueueDoesNotDelayAWorker() throws {
         let cluster = try APICluster(nodes: 3)
         try cluster.submit(#""queue": "other""#, at: 0)

@@ -122,7 +122,8 @@ enum LeaseRoutes {
             ],
         ],
         description:
-            "Worker details to display in listings, as an RFC 9651 dictionary. Unknown keys are ignored."
+            "Worker details to display in listings, as an RFC 9651 dictionary. Unknown keys are ignored. "
+            + "Leases that end while the request waits are replaced only up to `slots`."
     )
     private static let prefetchParameter = Operation.Parameter(
         name: "Apus-Prefetch", location: "header",

@@ -78,7 +78,7 @@ struct NodeWorkerService: WorkerService {
         var misses = 0
         let interest = OfferInterest(types: request.taskTypes, queues: request.queues)
         while true {
-            let wanted = max(0, request.limit - held.count)
+            let wanted = request.wantedCount(whileHolding: held.count)
             var (tasks, stopped, isRenewalIncomplete) = await leaseAcquirer.leaseTasksFromOwners(
                 request, for: interest, heldLeases: held, wantedCount: wanted, renewsLeases: mustContactOwners,
                 listsAllHeldLeases: isFullReport)
@@ -155,6 +155,15 @@ struct NodeWorkerService: WorkerService {
 extension LeaseRequest {
     /// Whether this is the request with which a stopping worker ends its waiting request without abandoning it.
     fileprivate var endsEarlierPoll: Bool { limit == 0 && heldLeases == nil }
+
+    /// Returns the number of tasks to lease, once the worker holds only `count` of the leases that it has listed.
+    ///
+    /// A worker may list leases whose outcomes are in transit, and add them to its limit, so that an unreachable owner
+    /// does not leave its slots idle. The end of such a lease frees no further slot.
+    fileprivate func wantedCount(whileHolding count: Int) -> Int {
+        let refillLimit = min(limit, info.slots.map(Int.init) ?? limit)
+        return max(0, limit - (heldLeases?.count ?? 0), refillLimit - count)
+    }
 }
 
 extension Limits {
