@@ -9,48 +9,18 @@ import Testing
 
 /// `ClusterClient` with nodes that hang, are dead, or return unexpected responses.
 struct ClusterClientTests {
-    /// Responds to every request with a fixed status and body. Without a status, accepts requests but never responds.
-    private final class Server: Sendable {
-        private let loop: EventLoop
-        private let server: HTTPServer
-        let url: String
-
-        init(status: HTTPResponse.Status? = nil, body: String = "", delay: Duration = .zero) async throws {
-            loop = try EventLoop(name: "test-server")
-            loop.start()
-            server = HTTPServer(
-                on: TCPNetwork(on: loop, keepAlive: nil), scheduler: loop, settings: ServerSettings(),
-                runsInline: { _ in delay == .zero }, faultResponse: { _ in Response(status: .badRequest) },
-                handler: { request in
-                    if delay > .zero { _ = await Task.sleepUntilElapsedOrCancelled(for: delay) }
-                    if let status { return Response(status: status, body: Array(body.utf8)) }
-                    await withCheckedContinuation { continuation in
-                        request.client.onDisconnect { continuation.resume() }
-                    }
-                    return Response(status: .ok)
-                })
-            let address = try await server.start(at: Address(host: "127.0.0.1", port: 0), onFailure: { _ in })
-            url = "http://\(address)"
-        }
-
-        func close() async {
-            await server.shutdown()
-            await loop.shutdown()
-        }
-    }
-
     /// Returns the URL of a server that has been shut down.
     private func deadURL() async throws -> String {
-        let server = try await Server()
+        let server = try await FixedResponseServer()
         let url = server.url
         await server.close()
         return url
     }
 
     @Test func readyNodeIsChosenWithoutWaitingForHangingOrDeadNodes() async throws {
-        let hanging = try await Server()
-        let draining = try await Server(status: .serviceUnavailable)
-        let ready = try await Server(status: .ok, body: "{}")
+        let hanging = try await FixedResponseServer()
+        let draining = try await FixedResponseServer(status: .serviceUnavailable)
+        let ready = try await FixedResponseServer(status: .ok, body: "{}")
         let client = ClusterClient(nodes: [hanging.url, try await deadURL(), draining.url, ready.url])
         let startTime = ContinuousClock.now
         let response = try await client.fetchFirstAcceptableResponse("/readyz", within: .seconds(60)) {
@@ -63,23 +33,23 @@ struct ClusterClientTests {
     }
 
     @Test func unreadyNodeIsChosenIfNoNodeIsReady() async throws {
-        let hanging = try await Server()
-        let draining = try await Server(status: .serviceUnavailable)
+        let hanging = try await FixedResponseServer()
+        let draining = try await FixedResponseServer(status: .serviceUnavailable)
         #expect(try await ClusterClient(nodes: [hanging.url, draining.url]).findReachableNodeURL() == draining.url)
         for server in [hanging, draining] { await server.close() }
     }
 
     @Test(arguments: [HTTPResponse.Status.ok, .serviceUnavailable])
     func slowNodeIsNotReportedAsUnreachable(status: HTTPResponse.Status) async throws {
-        let hanging = try await Server()
-        let slow = try await Server(status: status, delay: ClusterClient.probeTimeout + .milliseconds(200))
+        let hanging = try await FixedResponseServer()
+        let slow = try await FixedResponseServer(status: status, delay: ClusterClient.probeTimeout + .milliseconds(200))
         let client = ClusterClient(nodes: [hanging.url, try await deadURL(), slow.url])
         #expect(try await client.findReachableNodeURL() == slow.url)
         for server in [hanging, slow] { await server.close() }
     }
 
     @Test func failsIfNoNodeResponds() async throws {
-        let hanging = try await Server()
+        let hanging = try await FixedResponseServer()
         let client = ClusterClient(nodes: [hanging.url, try await deadURL()])
         let failure = await #expect(throws: CommandFailure.self) { try await client.findReachableNodeURL() }
         #expect(failure?.code == 2)
@@ -100,7 +70,7 @@ struct ClusterClientTests {
             {"type": "/docs#invalid", "title": "Invalid task", "status": 422, "detail": "It has 1 mistake.",
              "errors": [{"pointer": "/priority", "detail": "has to be 1...10"}]}
             """#
-        let server = try await Server(status: .unprocessableContent, body: body)
+        let server = try await FixedResponseServer(status: .unprocessableContent, body: body)
         let response = try await ClusterClient.send(.post, "/api/tasks", to: server.url, body: [], timeout: .seconds(5))
         #expect(response.problem.message == "It has 1 mistake. (HTTP 422)\n  /priority: has to be 1...10")
         await server.close()
@@ -111,14 +81,14 @@ struct ClusterClientTests {
             {"type": "/docs#invalid", "title": "Invalid input", "status": 422, "detail": "?age: must be a number",
              "errors": [{"pointer": "?age", "detail": "must be a number"}]}
             """#
-        let server = try await Server(status: .unprocessableContent, body: body)
+        let server = try await FixedResponseServer(status: .unprocessableContent, body: body)
         let response = try await ClusterClient.send(.get, "/api/dead-letters", to: server.url, timeout: .seconds(5))
         #expect(response.problem.message == "?age: must be a number (HTTP 422)")
         await server.close()
     }
 
     @Test func responseWithoutProblemDocumentIsQuoted() async throws {
-        let server = try await Server(status: .badGateway, body: "<html>")
+        let server = try await FixedResponseServer(status: .badGateway, body: "<html>")
         let response = try await ClusterClient.send(.get, "/", to: server.url, timeout: .seconds(5))
         #expect(response.problem.message == "\(server.url) returned HTTP 502: <html>")
         await server.close()

@@ -102,6 +102,25 @@ struct StatusReportTests {
             ])
     }
 
+    @Test(arguments: [true, false]) func lateAlertsAreNotMistakenForNone(areLate: Bool) async throws {
+        let body = #"""
+            {"status": "healthy", "name": "local", "answered_by": "node-1", "members": [], "ledgers": [], "takeovers": [],
+             "view": {"number": 7, "digest": "0011223344556677", "agree": true, "voters": [], "copies": 2},
+             "recovered": 0, "lost": 0, "losses": [], "warnings": [], "alerts": [], "queued_bytes": 0,
+             "dead_letters": {"count": 0, "bytes": 0, "dropped": 0}, "outcomes": {"count": 0, "bytes": 0, "cut": 0}}
+            """#
+        let server = try await FixedResponseServer(status: .ok, body: body, hangingPath: areLate ? "/api/alerts" : nil)
+        var isReportedLate = true
+        // On a busy machine, even a prompt response can be late.
+        for _ in 0..<(areLate ? 1 : 20) where isReportedLate {
+            let client = ClusterClient(nodes: [server.url])
+            let report = try await StatusCommand.fetchStatusReport(using: client, localCluster: nil)
+            isReportedLate = lines(report).contains { $0.hasPrefix("The alerts did not arrive in time.") }
+        }
+        #expect(isReportedLate == areLate)
+        await server.close()
+    }
+
     @Test(arguments: ["alerts", "troubles"]) func alertsAreReadFromEitherRoute(route: String) async throws {
         let alerts = try await Alert.fetchAlerts { path in
             let body = #"{"\#(route)": [{"name": "stuck", "text": "x", "since": null}], "missing": []}"#

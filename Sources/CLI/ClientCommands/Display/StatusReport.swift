@@ -10,6 +10,8 @@ struct StatusReport {
     /// The queues. Nil if they could not be fetched.
     var queues: QueuesDocument?
     var alerts: [Alert] = []
+    /// Whether the report stopped waiting for the alerts. It then says so, because no alerts would mean that all is well.
+    var areAlertsLate = false
     /// The local cluster's state. Nil unless `up` started the cluster on this machine.
     var local: LocalClusterState?
     var now: Date = .now
@@ -46,6 +48,10 @@ struct StatusReport {
                 applicationAlerts.flatMap {
                     Self.wrappedMessageLines(label: label(of: $0), text: $0.text, width: width, terminal: terminal)
                 },
+                areAlertsLate
+                    ? wordWrap(
+                        "The alerts did not arrive in time. Run `\(programName) status --watch` to see them.",
+                        width: width) : [],
             ]
         } else {
             sections = [

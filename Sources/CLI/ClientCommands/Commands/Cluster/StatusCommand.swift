@@ -66,7 +66,7 @@ struct StatusCommand: AsyncParsableCommand {
     /// while a node is unresponsive, and the report is useful without them.
     private static let detailsTimeout = Duration.milliseconds(400)
 
-    private static func fetchStatusReport(using client: ClusterClient, localCluster: LocalClusterState?) async throws
+    static func fetchStatusReport(using client: ClusterClient, localCluster: LocalClusterState?) async throws
         -> StatusReport
     {
         let details = Task {
@@ -84,7 +84,9 @@ struct StatusCommand: AsyncParsableCommand {
         let timer = Task { if await Task.sleepUntilElapsedOrCancelled(for: wait) { details.cancel() } }
         defer { timer.cancel() }
         let (queues, alerts) = await details.value
-        return StatusReport(cluster: cluster, queues: queues, alerts: alerts ?? [], local: localCluster)
+        return StatusReport(
+            cluster: cluster, queues: queues, alerts: alerts ?? [], areAlertsLate: alerts == nil && details.isCancelled,
+            local: localCluster)
     }
 
     static func fetchClusterDocument(using client: ClusterClient) async throws -> ClusterDocument? {
