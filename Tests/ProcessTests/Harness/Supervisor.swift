@@ -23,7 +23,7 @@ final class Supervisor: Sendable {
             process) list="$list $what:$ticks" ;;
             namespace) namespaces="$namespaces $what" ;;
             esac
-        done < "$0/pipe"
+        done
         for entry in $list; do
             pid=${entry%%:*}
             now=$(sed 's/.*) //' "/proc/$pid/stat" 2>/dev/null | cut -d' ' -f20)
@@ -44,10 +44,12 @@ final class Supervisor: Sendable {
         // Opening for both reading and writing does not block until the shell opens the pipe.
         pipe = open(directory + "/pipe", O_RDWR | O_CLOEXEC)
         guard pipe >= 0 else { throw HarnessError("open: \(String(cString: strerror(errno)))") }
+        // The shell inherits the read end. If it opened the pipe itself, it would block forever if the test had
+        // already ended.
         shell = try launchDetached(
             executable: "/bin/sh", arguments: ["-c", Self.script, directory],
             environment: ["PATH": "/usr/sbin:/usr/bin:/sbin:/bin"],
-            logPath: "/dev/null")
+            inputPath: directory + "/pipe", logPath: "/dev/null")
     }
 
     /// Registers a process to be killed when the test ends.

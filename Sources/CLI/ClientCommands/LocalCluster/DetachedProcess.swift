@@ -7,12 +7,14 @@ package struct LaunchError: Error, CustomStringConvertible {
     package var description: String { "cannot start \(executable): \(reason)" }
 }
 
-/// Starts a process that outlives this one. The child runs in a new session, reads from `/dev/null` and appends its
-/// output to the file at `logPath`. All other descriptors are closed, and no signal is ignored or blocked.
+/// Starts a process that outlives this one. The child runs in a new session, reads from `inputPath` and appends its
+/// output to the file at `logPath`. Both are open when this function returns. All other descriptors are closed, and no
+/// signal is ignored or blocked.
 ///
 /// `posix_spawn` does this setup in C between fork and exec, so no memory or lock of this process is touched.
 func launchDetached(
-    executable: String, arguments: [String], environment: [String: String], logPath: String
+    executable: String, arguments: [String], environment: [String: String], inputPath: String = "/dev/null",
+    logPath: String
 ) throws(LaunchError) -> ProcessIdentity {
     func throwIfNonzero(errorCode code: Int32) throws(LaunchError) {
         if code != 0 { throw LaunchError(executable: executable, reason: String(cString: strerror(code))) }
@@ -21,7 +23,7 @@ func launchDetached(
     var actions = posix_spawn_file_actions_t()
     try throwIfNonzero(errorCode: posix_spawn_file_actions_init(&actions))
     defer { posix_spawn_file_actions_destroy(&actions) }
-    try throwIfNonzero(errorCode: posix_spawn_file_actions_addopen(&actions, 0, "/dev/null", O_RDONLY, 0))
+    try throwIfNonzero(errorCode: posix_spawn_file_actions_addopen(&actions, 0, inputPath, O_RDONLY, 0))
     try throwIfNonzero(
         errorCode: posix_spawn_file_actions_addopen(&actions, 1, logPath, O_WRONLY | O_CREAT | O_APPEND, 0o644))
     try throwIfNonzero(errorCode: posix_spawn_file_actions_adddup2(&actions, 1, 2))
