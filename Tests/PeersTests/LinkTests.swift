@@ -141,6 +141,8 @@ import Testing
             await a.link(to: b)
             #expect(
                 await a.request(Frame(1, []), to: b.id, within: .milliseconds(20)) == .failure(.timedOut(sent: true)))
+            // The timeout does not imply that the peer has read the request.
+            #expect(await b.recorder.waitFor(.request(Frame(1, []), a.id)))
             b.loop.execute { held.withLock { $0 }?(Frame(1, [1])) }
             #expect(await a.request(Frame(2, []), to: b.id) == .success(Frame(2, [])))
             #expect(await eventually { await a.transport.counters().lateResponses == 1 })
