@@ -96,7 +96,8 @@ import Testing
     }
 
     @Test func inboundConnectionWithoutHelloTimesOut() async throws {
-        try await Self.withTarget({ $0.tuning.helloTimeout = .milliseconds(50) }) { target in
+        // The final request of `withTarget` must complete its handshake within the same timeout.
+        try await Self.withTarget({ $0.tuning.helloTimeout = .seconds(4) }) { target in
             let silent = try RawSocket.connect(to: target.address)
             let slow = try RawSocket.connect(to: target.address)
             try await slow.write([0, 0, 0, 100, 1])

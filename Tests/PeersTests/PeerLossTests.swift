@@ -38,7 +38,7 @@ import Testing
 
     /// The kernel may close the links of a dying process before its listener.
     @Test func exitIsDetectedWhenListenerClosesAfterLinks() async throws {
-        let a = try await TestNode.start("a") { $0.tuning.exitProofWindow = .seconds(60) }
+        let a = try await TestNode.start("a")
         let (listener, link, peer) = try await Self.linkToRawPeer(a)
         link.reset()
         let second = try await listener.accept()

@@ -88,7 +88,7 @@ import Testing
     /// Shutting down the loop closes its sockets without a goodbye, as the kernel does for a killed process.
     @Test func killedProcessIsReportedGone() async throws {
         try await TestNetwork.$current.withValue(.secure(.random())) {
-            let a = try await TestNode.start("a") { $0.tuning.exitProofWindow = .seconds(60) }
+            let a = try await TestNode.start("a")
             let b = try await TestNode.start("b")
             await a.link(to: b)
             await b.loop.shutdown()

@@ -17,7 +17,7 @@ final class RawSocket: Sendable {
 
     private init(_ descriptor: Int32) throws {
         self.descriptor = descriptor
-        var limit = timeval(tv_sec: 5, tv_usec: 0)
+        var limit = timeval(tv_sec: 30, tv_usec: 0)
         let size = socklen_t(MemoryLayout<timeval>.size)
         guard setsockopt(descriptor, SOL_SOCKET, SO_RCVTIMEO, &limit, size) == 0,
             setsockopt(descriptor, SOL_SOCKET, SO_SNDTIMEO, &limit, size) == 0

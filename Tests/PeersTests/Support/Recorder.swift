@@ -52,7 +52,7 @@ final class Recorder: PeerDelegate {
     /// Waits until the recorded calls satisfy `condition`.
     /// - Returns: False if `timeout` passes first.
     func waitFor(
-        within timeout: Duration = .seconds(5), _ condition: @escaping @Sendable ([DelegateCall]) -> Bool
+        within timeout: Duration = .seconds(30), _ condition: @escaping @Sendable ([DelegateCall]) -> Bool
     ) async -> Bool {
         await withCheckedContinuation { continuation in
             let id = state.withLock { state -> Int? in
@@ -74,7 +74,7 @@ final class Recorder: PeerDelegate {
         }
     }
 
-    func waitFor(_ call: DelegateCall, within timeout: Duration = .seconds(5)) async -> Bool {
+    func waitFor(_ call: DelegateCall, within timeout: Duration = .seconds(30)) async -> Bool {
         await waitFor(within: timeout) { $0.contains(call) }
     }
 

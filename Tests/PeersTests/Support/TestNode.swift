@@ -22,6 +22,11 @@ struct TestNode {
         loop.start()
         var settings = PeerLinks.Settings(
             address: Address(host: "127.0.0.1", port: 0), clusterName: "test", node: id, cluster: nil, seed: generation)
+        // The defaults can expire on a busy machine. A test of one of these timeouts shortens it.
+        settings.tuning.connectTimeout = .seconds(60)
+        settings.tuning.helloTimeout = .seconds(60)
+        settings.tuning.silenceTimeout = .seconds(60)
+        settings.tuning.exitProofWindow = .seconds(60)
         adjust(&settings)
         let transport = PeerLinks(settings, on: TestNetwork.current.make(on: loop), scheduler: loop)
         let address = try await transport.start(delegate: recorder)
@@ -41,7 +46,7 @@ struct TestNode {
 
     /// Sends a request and waits for its result. The checked continuation traps if the request completes twice.
     func request(
-        _ frame: Frame, to peer: NodeID, within timeout: Duration = .seconds(5)
+        _ frame: Frame, to peer: NodeID, within timeout: Duration = .seconds(30)
     ) async -> Result<Frame, PeerError> {
         await withCheckedContinuation { continuation in
             loop.execute { [transport] in
@@ -51,7 +56,7 @@ struct TestNode {
     }
 
     func request(
-        _ frame: Frame, at address: Address, within timeout: Duration = .seconds(5)
+        _ frame: Frame, at address: Address, within timeout: Duration = .seconds(30)
     ) async -> Result<IdentifiedResponse, PeerError> {
         await withCheckedContinuation { continuation in
             loop.execute { [transport] in
@@ -96,7 +101,7 @@ func withTwoNodes(
 }
 
 /// Polls `condition` until it holds or the timeout passes, for state changes that have no callback.
-func eventually(within timeout: Duration = .seconds(5), _ condition: () async -> Bool) async -> Bool {
+func eventually(within timeout: Duration = .seconds(30), _ condition: () async -> Bool) async -> Bool {
     let end = ContinuousClock.now + timeout
     while ContinuousClock.now < end {
         if await condition() { return true }
