@@ -152,7 +152,7 @@ struct JobTests {
         try await withLoop { loop in
             let counter = Counter(loop: loop)
             let record = ValueCollector<Int>()
-            loop.execute {
+            loop.executeAtEndOfTurn {
                 counter.assumeIsolated { $0.appendToLog(1) }
                 _ = loop.schedule(after: .zero) { counter.assumeIsolated { $0.appendToLog(2) } }
                 _ = loop.schedule(after: .milliseconds(1)) {

@@ -18,6 +18,12 @@ extension EventLoop {
             execute { continuation.resume(with: Result { try body() }) }
         }
     }
+
+    /// Runs `body` at the end of a turn, so that the first job that it submits runs before any timer. After an ordinary
+    /// job that has used up the time slice for jobs, due timers run first.
+    func executeAtEndOfTurn(_ body: @escaping @Sendable () -> Void) {
+        execute { self.execute(in: .write, body) }
+    }
 }
 
 let loopback = Address(host: "127.0.0.1", port: 0)

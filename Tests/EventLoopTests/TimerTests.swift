@@ -9,13 +9,25 @@ struct TimerTests {
     @Test func timersFireInDeadlineOrder() async throws {
         try await withLoop { loop in
             let record = ValueCollector<Int>()
-            loop.execute {
+            // A delay between two calls changes the order of their deadlines, so the test measures each deadline.
+            let deadlines = Mutex<[Int: ClosedRange<Instant>]>([:])
+            loop.executeAtEndOfTurn {
                 for delay in [30, 10, 20, 0, 40] {
+                    let earliest: Instant = loop.now + Duration.milliseconds(delay)
                     _ = loop.schedule(after: .milliseconds(delay)) { record.append(delay) }
+                    // The loop rounds a deadline up to a whole millisecond.
+                    let latest: Instant = loop.now + Duration.milliseconds(delay + 1)
+                    deadlines.withLock { $0[delay] = earliest...latest }
                 }
             }
             let values = try await record.wait(count: 5)
-            #expect(values == [0, 10, 20, 30, 40])
+            #expect(values.first == 0)
+            #expect(values.sorted() == [0, 10, 20, 30, 40])
+            let ranges: [Int: ClosedRange<Instant>] = deadlines.withLock { $0 }
+            let timers = values.dropFirst().compactMap { ranges[$0] }
+            for (first, second) in zip(timers, timers.dropFirst()) {
+                #expect(first.lowerBound <= second.upperBound, "\(values)")
+            }
         }
     }
 
@@ -98,7 +110,7 @@ struct TimerTests {
                 rounds.add(1, ordering: .relaxed)
                 if !isStopped.load(ordering: .relaxed) { _ = loop.schedule(after: .zero, reschedule) }
             }
-            loop.execute {
+            loop.executeAtEndOfTurn {
                 reschedule()
                 _ = loop.schedule(after: .milliseconds(10)) {
                     isStopped.store(true, ordering: .relaxed)
