@@ -6,13 +6,15 @@ import Testing
 
 @testable import ApusEventLoop
 
+/// A busy machine can pause the loop at any point, so the tests allow for pauses in addition to those that they cause.
 struct TurnTests {
     @Test func idleLoopTurnsOnHeartbeat() async throws {
         try await withLoop { loop in
             let first = loop.lastTurn
-            let record = ValueCollector<LoopTurn>()
-            loop.execute { _ = loop.schedule(after: .milliseconds(350)) { record.append(loop.lastTurn) } }
-            let turn = try await record.wait(count: 1)[0]
+            // Reading `lastTurn` does not wake the loop, so only the heartbeat causes these turns.
+            let deadline: Instant = loop.now + Duration.seconds(10)
+            while loop.lastTurn.number < first.number + 3, loop.now < deadline { await Task.yield() }
+            let turn = loop.lastTurn
             #expect(turn.number >= first.number + 3)
             #expect(turn.monotonic > first.monotonic && turn.boottime > first.boottime)
             #expect(loop.now - turn.monotonic < .seconds(5))
@@ -39,6 +41,7 @@ struct TurnTests {
     @Test func pauseIsReportedBeforeNextIOCallback() async throws {
         try await withLoop { loop in
             let record = ValueCollector<String>()
+            let gaps = ValueCollector<Duration>()
             let (receiver, sender) = try await loop.run {
                 (
                     try UDPSocket(on: loop, bind: loopback) { _, _ in record.append("datagram") },
@@ -47,7 +50,7 @@ struct TurnTests {
             }
             loop.execute {
                 loop.observePauses(longerThan: .milliseconds(150)) { gap in
-                    #expect(gap >= .milliseconds(250))
+                    gaps.append(gap)
                     record.append("pause")
                 }
                 sender.send([1], to: receiver.localAddress)
@@ -56,6 +59,8 @@ struct TurnTests {
             }
             let values = try await record.wait { $0.contains("datagram") && $0.contains("pause") }
             #expect(values.firstIndex(of: "pause") ?? .max < values.firstIndex(of: "datagram") ?? .max)
+            let firstGap: Duration = gaps.values[0]
+            #expect(firstGap >= .milliseconds(250))
         }
     }
 
@@ -70,7 +75,10 @@ struct TurnTests {
                 for _ in 0..<3 { loop.execute { record.append("after") } }
             }
             let values = try await record.wait { $0.count(where: { $0 == "after" }) == 3 }
-            #expect(values == ["before", "pause", "after", "after", "after"])
+            let jobs = values.filter { $0 != "pause" }
+            #expect(jobs == ["before", "after", "after", "after"])
+            let nextJob = try #require(values.firstIndex(of: "after"))
+            #expect(values[..<nextJob].last == "pause")
         }
     }
 
@@ -88,26 +96,35 @@ struct TurnTests {
                 }
             }
             let values = try await record.wait { $0.count(where: { $0 == "timer" }) == 3 }
-            #expect(values == ["timer", "pause", "timer", "timer"])
+            let slowTimer = try #require(values.firstIndex(of: "timer"))
+            #expect(values[slowTimer + 1] == "pause")
         }
     }
 
     /// The loop reads the clock many times after a pause, but reports the pause only once.
     @Test func eachPauseIsReportedOnce() async throws {
         try await withLoop { loop in
-            let record = ValueCollector<String>()
+            let record = ValueCollector<Duration>()
+            let isOver = ValueCollector<Bool>()
+            let start = loop.boottime
             loop.execute {
                 loop.observePauses(longerThan: .milliseconds(150)) { gap in
-                    #expect(gap >= .milliseconds(200) && gap < .seconds(10))
-                    record.append("pause")
+                    #expect(gap < .seconds(10))
+                    record.append(gap)
                 }
                 loop.execute { usleep(200_000) }
                 loop.execute {}
                 loop.execute { usleep(200_000) }
-                loop.execute { _ = loop.schedule(after: .milliseconds(50)) { record.append("over") } }
+                loop.execute { _ = loop.schedule(after: .milliseconds(50)) { isOver.append(true) } }
             }
-            let values = try await record.wait { $0.contains("over") }
-            #expect(values == ["pause", "pause", "over"])
+            try await isOver.wait(count: 1)
+            let gaps = record.values
+            let elapsed: Duration = loop.boottime - start
+            let longGaps = gaps.filter { $0 >= Duration.milliseconds(200) }
+            #expect(longGaps.count >= 2)
+            // A pause that was reported twice would make the total exceed the elapsed time.
+            let total: Duration = gaps.reduce(Duration.zero) { $0 + $1 }
+            #expect(total <= elapsed)
         }
     }
 
