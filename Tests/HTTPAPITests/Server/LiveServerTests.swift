@@ -257,12 +257,10 @@ private func settings(_ change: (inout ServerSettings) -> Void) -> ServerSetting
         try await withServer(service, settings: settings) { server in
             try await server.withConnection { stalled in
                 try await server.withConnection { reader in
-                    try await stalled.pauseReading()
+                    stalled.pauseReadingAfterNextBytes()
                     try await stalled.send(get("/tasks/\(Samples.id)"))
                     // Wait until the response has started, so that it holds part of the response budget.
-                    try await stalled.resumeReading()
                     _ = try await stalled.read(upTo: "HTTP/1.1 200")
-                    try await stalled.pauseReading()
                     try await reader.send(get("/tasks/\(Samples.id)"))
                     try await body(stalled, reader)
                 }

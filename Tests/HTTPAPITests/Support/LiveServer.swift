@@ -63,13 +63,20 @@ final class RawClient: Sendable {
         var isConnected = false
         /// Whether the connection failed instead of closing cleanly.
         var hasFailed = false
+        /// The stream whose reading pauses when the next bytes arrive.
+        var streamToPause: (any ByteStream)?
     }
 
     private final class Receiver: ByteStreamDelegate, Sendable {
         let state = Mutex(State())
 
         func didConnect() { state.withLock { $0.isConnected = true } }
-        func didReceive(_ bytes: UnsafeRawBufferPointer) { state.withLock { $0.bytes.append(contentsOf: bytes) } }
+        func didReceive(_ bytes: UnsafeRawBufferPointer) {
+            state.withLock { $0.bytes.append(contentsOf: bytes) }
+            guard let stream = state.withLock({ $0.streamToPause }) else { return }
+            state.withLock { $0.streamToPause = nil }
+            stream.setReading(false)
+        }
         func remoteDidFinish() { state.withLock { $0.isClosed = true } }
         func didDrain() {}
         func didFail(_ error: SystemError) { state.withLock { ($0.isClosed, $0.hasFailed) = (true, true) } }
@@ -107,6 +114,13 @@ final class RawClient: Sendable {
 
     /// Queues `text` and returns immediately, because the server may never read it.
     func sendWithoutWaiting(_ text: String) async { await loop.run { [stream] in stream.write(Array(text.utf8)) } }
+
+    /// Pauses reading as soon as the next bytes arrive. Before a call of `pauseReading` takes effect, the client may
+    /// have read any amount.
+    func pauseReadingAfterNextBytes() {
+        let stream = self.stream
+        receiver.state.withLock { $0.streamToPause = stream }
+    }
 
     func finishSending() async throws { await loop.run { [stream] in stream.finishWriting() } }
     func pauseReading() async throws { await loop.run { [stream] in stream.setReading(false) } }
