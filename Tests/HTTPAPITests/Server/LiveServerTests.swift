@@ -198,13 +198,15 @@ private func settings(_ change: (inout ServerSettings) -> Void) -> ServerSetting
     }
 
     @Test func anIdleConnectionIsClosed() async throws {
-        try await withServer(settings: settings { $0.idleTimeout = .seconds(1) }) { server in
-            let isClosed = try await server.withConnection { client in try await client.closesWithoutMoreData() }
-            #expect(isClosed)
-            try await server.withConnection { client in
-                try await client.send(get("/livez"))
-                #expect(try await client.response().status == 200)
-                #expect(try await client.closesWithoutMoreData())
+        // The timeout also applies between connecting and sending the request, which a busy machine can delay.
+        try await withServer(settings: settings { $0.idleTimeout = .seconds(4) }) { server in
+            try await server.withConnection { unused in
+                try await server.withConnection { client in
+                    try await client.send(get("/livez"))
+                    #expect(try await client.response().status == 200)
+                    #expect(try await client.closesWithoutMoreData())
+                }
+                #expect(try await unused.closesWithoutMoreData())
             }
         }
     }
@@ -349,7 +351,8 @@ private func settings(_ change: (inout ServerSettings) -> Void) -> ServerSetting
 
     @Test func longPollReturnsWhenTaskFinishes() async throws {
         let settings = settings {
-            $0.idleTimeout = .seconds(1)
+            // This timeout also applies before each request of the client, which a busy machine can delay.
+            $0.idleTimeout = .seconds(4)
             $0.headTimeout = .seconds(1)
             $0.transferGrace = .seconds(1)
         }
