@@ -79,6 +79,8 @@ final class FakeService: ClusterService, SubmissionService, TaskService, DeadLet
         var drains: [Bool] = []
         var waiters: [TaskID: [Int: CheckedContinuation<Void, Never>]] = [:]
         var waitCount = 0
+        /// The numbers of the waits that have timed out, which can happen before a wait is in `waiters`.
+        var expiredWaits: Set<Int> = []
         /// Whether a long poll also ends at its timeout. If false, it waits for the task to finish.
         var waitsTimeOut = false
         var generator = TaskIDGenerator(seed: 7)
@@ -272,6 +274,7 @@ final class FakeService: ClusterService, SubmissionService, TaskService, DeadLet
         let timer = Task {
             guard update({ $0.waitsTimeOut }) else { return }
             try await Task.sleep(for: wait)
+            update { state in _ = state.expiredWaits.insert(number) }
             update { $0.waiters[id]?.removeValue(forKey: number) }?.resume()
         }
         defer { timer.cancel() }
@@ -279,6 +282,7 @@ final class FakeService: ClusterService, SubmissionService, TaskService, DeadLet
             await withCheckedContinuation { continuation in
                 let isFinished = update { state in
                     if state.tasks[id]?.status.isFinal == true || Task.isCancelled { return true }
+                    if state.expiredWaits.contains(number) { return true }
                     state.waiters[id, default: [:]][number] = continuation
                     return false
                 }
