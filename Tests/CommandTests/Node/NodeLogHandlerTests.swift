@@ -108,8 +108,9 @@ import Testing
     @Test func temporaryLogLevelReverts() async throws {
         let level = SharedLogLevel(.info)
         level.set(.trace, for: .seconds(3600))
-        level.set(.debug, for: .milliseconds(20))
+        level.set(.debug, for: .seconds(3600))
         #expect(level.level == .debug)
+        level.set(.debug, for: .milliseconds(20))
         #expect(try await pollUntil(within: .seconds(60), every: .milliseconds(5)) { level.level == .info })
         level.set(.trace, for: .milliseconds(1))
         level.set(.warning)
