@@ -180,9 +180,11 @@ import Testing
             try await MailClient.send(mail("slow", endLimit: .milliseconds(100)))
         }
         #expect(try await MailClient.send(mail("quick", endLimit: .seconds(50))) == .accepted)
+        // A delayed server may see the first mail only together with the end of its connection, and never report it.
+        while try await server.readJSONLine()["text"]?.text == nil {}
         let unwanted = mail("slow", endLimit: .seconds(50))
         let cancelled = Task { try await MailClient.send(unwanted) }
-        for _ in 0..<3 { _ = try await server.readJSONLine() }
+        _ = try await server.readJSONLine()
         cancelled.cancel()
         await #expect(throws: TransferError.cancelled) { try await cancelled.value }
     }
