@@ -68,15 +68,16 @@ struct SmallDiskTests {
                                 done(isDurable)
                             }
                         }
-                        // A record that is not durable by then is waiting for disk space.
-                        _ = loop.schedule(after: .milliseconds(300)) {
-                            if isResolved.withLock({ isResolved in
-                                defer { isResolved = true }
-                                return !isResolved
-                            }) {
+                        // A record that is not durable yet may only be waiting for a slow write.
+                        @Sendable func scheduleSpaceCheck() {
+                            _ = loop.schedule(after: .milliseconds(300)) {
+                                if isResolved.withLock({ $0 }) { return }
+                                guard journal.isWaitingForSpace else { return scheduleSpaceCheck() }
+                                isResolved.withLock { $0 = true }
                                 done(false)
                             }
                         }
+                        scheduleSpaceCheck()
                     }
                 }
                 while await append() { if appended > 200 { break } }
