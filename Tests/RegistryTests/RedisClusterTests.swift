@@ -10,7 +10,7 @@ import Testing
         of count: Int, program: String = RedisServer.redis, arguments: [String] = [],
         _ body: ([RedisServer]) async throws -> Void
     ) async throws {
-        let common = ["--cluster-enabled", "yes", "--cluster-node-timeout", "1000", "--repl-diskless-sync-delay", "0"]
+        let common = ["--cluster-enabled", "yes", "--repl-diskless-sync-delay", "0"]
         let servers = try (0..<count).map { _ in try RedisServer(program: program, arguments: common + arguments) }
         defer { for server in servers { server.stop() } }
         for server in servers { try await server.start() }
