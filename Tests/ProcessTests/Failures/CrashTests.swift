@@ -82,11 +82,15 @@ extension ProcessTests {
         private func expectFailover(afterKilling victim: TestNode, of cluster: LocalCluster) async throws {
             let survivors = cluster.nodes.filter { $0 !== victim }
             let initialRuns = try cluster.runs().count
+            // On a busy machine, all the other tasks can finish before the kill.
+            let delayed = try await victim.submit(json: #"{"task_type": "noop", "delay": 600}"#).id
             let ids = try await victim.submit(150, "sleep", #"{"milliseconds": 100, "count_file": "runs.txt"}"#)
             try await cluster.waitUntil("the node is running tasks") { try cluster.runs().count >= initialRuns + 24 }
             let killedAt = wallClockMilliseconds
             try await victim.kill()
-            let tasks = try await cluster.awaitOutcomes(of: ids, from: survivors)
+            try await cluster.awaitHealthy(survivors)
+            try await survivors[0].endDelay(of: delayed)
+            let tasks = try await cluster.awaitOutcomes(of: ids + [delayed], from: survivors)
             #expect(tasks.allSatisfy { $0.status == "completed" })
             let failovers = try await survivors[0].cluster().failovers
             let failover = try #require(

@@ -202,6 +202,12 @@ final class TestNode: Sendable {
         return batch.results.compactMap { if case .accepted(let id) = $0 { id } else { nil } }
     }
 
+    /// Makes a delayed task due. With a long `delay`, this lets a test decide when the task can start.
+    func endDelay(of id: TaskID) async throws {
+        let response = try await send(.patch, "/api/tasks/\(id)", body: #"{"run_at": null}"#)
+        guard response.status == 200 else { throw HarnessError("cannot end the delay of \(id): \(response.problem)") }
+    }
+
     func cluster() async throws -> ClusterDocument { try await get("/api/cluster", as: ClusterDocument.self) }
     func task(_ id: TaskID) async throws -> TaskDocument { try await get("/api/tasks/\(id)", as: TaskDocument.self) }
 }

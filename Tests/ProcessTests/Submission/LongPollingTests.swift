@@ -18,9 +18,11 @@ extension ProcessTests {
                     #expect(task.status == "completed")
                     #expect(task.result?.text == "[1]")
                     let late = try await node.send(
-                        .post, "/api/tasks?wait=0.2", body: #"{"task_type": "sleep", "payload": {"seconds": 2}}"#)
+                        .post, "/api/tasks?wait=0.2",
+                        body: #"{"task_type": "sleep", "payload": {"seconds": 2}, "delay": 600}"#)
                     #expect(late.status == 202)
                     let accepted = try late.decodeSuccessBody(as: AcceptedDocument.self)
+                    try await node.endDelay(of: accepted.id)
                     let same = try await cluster.nodes[2].get(
                         "/api/tasks/\(accepted.id)?wait=20", as: TaskDocument.self)
                     #expect(same.status == "completed")

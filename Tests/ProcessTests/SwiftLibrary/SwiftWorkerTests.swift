@@ -28,6 +28,9 @@ extension ProcessTests {
             var seconds: Double
         }
 
+        /// Runs until its worker begins to shut down.
+        struct AwaitShutdown: TaskParameters { static let taskType = "await_shutdown" }
+
         /// Saves a checkpoint halfway, and finishes in the next attempt.
         struct Resume: TaskParameters {
             static let taskType = "share"
@@ -71,6 +74,9 @@ extension ProcessTests {
                 return Resume.Output(halves: saved.halves + [1])
             }
             handlers.add(Wait.self) { task, _ in try await Task.sleep(for: .seconds(task.seconds)) }
+            handlers.add(AwaitShutdown.self) { _, context in
+                while !context.isStopping { try await Task.sleep(for: .milliseconds(10)) }
+            }
             return handlers
         }
 
@@ -111,7 +117,7 @@ extension ProcessTests {
                 try await long.cancel()
                 await #expect(throws: TaskFailed.self) { try await long.result(timeout: .seconds(10)) }
                 await #expect(throws: StillOpen.self) {
-                    try await client.submit(Wait(seconds: 2)).resultIfFinished()
+                    try await client.submit(AwaitShutdown()).resultIfFinished()
                 }
                 // The worker finishes its running tasks before it returns.
                 running.cancel()

@@ -20,13 +20,14 @@ extension ProcessTests {
         @Test func taskWaitsForDependenciesOnOtherNodesAndGetsTheirResults() async throws {
             try await LocalCluster.run { cluster in
                 let (first, second, third) = (cluster.nodes[0], cluster.nodes[1], cluster.nodes[2])
-                let slow = try await first.submit("sleep", #"{"milliseconds":1500}"#).id
+                let slow = try await first.submit(json: #"{"task_type":"noop","delay":600}"#).id
                 let large = try await second.submit("echo", #""\#(String(repeating: "x", count: 100_000))""#).id
                 let child = try await third.submit(json: taskJSON("gather", "null", after: [slow, large]))
                 #expect(child.status == "blocked")
                 let why = try await first.get("/api/tasks/\(child.id)/why", as: TaskExplanationDocument.self)
                 #expect(why.reason == "dependencies")
                 #expect(why.waitsFor.contains(slow))
+                try await first.endDelay(of: slow)
                 let task = try await second.get("/api/tasks/\(child.id)?wait=20", as: TaskDocument.self)
                 #expect(task.status == "completed")
                 #expect(task.dependsOn == [slow, large])

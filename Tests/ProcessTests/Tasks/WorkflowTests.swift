@@ -29,7 +29,7 @@ extension ProcessTests {
                 let accepted = try await submit(
                     #"""
                     {"name":"report","tasks":[
-                      {"ref":"a","task_type":"echo","payload":1},{"ref":"b","task_type":"echo","payload":2},
+                      {"ref":"a","task_type":"echo","payload":1,"delay":600},{"ref":"b","task_type":"echo","payload":2},
                       {"ref":"c","task_type":"sleep","payload":{"milliseconds":300},"depends_on":["a"]}],
                      "gather":{"task_type":"gather","policy":"all"},
                      "on_success":{"task_type":"noop"},"on_failure":{"task_type":"noop"},"always":{"task_type":"noop"}}
@@ -38,6 +38,7 @@ extension ProcessTests {
                 let early = try await cluster.nodes[1].get("/api/workflows/\(accepted.id)", as: WorkflowDocument.self)
                 #expect(early.finishedAt == nil)
                 #expect(early.edges.contains { $0.from == "a" && $0.to == "c" })
+                try await cluster.nodes[0].endDelay(of: try #require(accepted.tasks.first).id)
                 let workflow = try await awaitFinishedWorkflow(accepted.id, at: cluster.nodes[2], cluster)
                 #expect(workflow.status == "completed")
                 #expect(workflow.progress.completed == 4)
@@ -85,8 +86,7 @@ extension ProcessTests {
         @Test func anyNodeCanAddTasksToRunningWorkflow() async throws {
             try await LocalCluster.run { cluster in
                 let accepted = try await submit(
-                    #"{"tasks":[{"ref":"a","task_type":"sleep","payload":{"milliseconds":1500}}]}"#,
-                    at: cluster.nodes[0])
+                    #"{"tasks":[{"ref":"a","task_type":"noop","delay":600}]}"#, at: cluster.nodes[0])
                 let path = "/api/workflows/\(accepted.id)/tasks"
                 let body =
                     #"{"tasks":[{"ref":"b","task_type":"echo","depends_on":["a"]},"#
@@ -98,6 +98,7 @@ extension ProcessTests {
                 let second = try await cluster.nodes[2].send(.post, path, body: body)
                     .decodeSuccessBody(as: ExtendedWorkflowDocument.self)
                 #expect(second == first)
+                try await cluster.nodes[0].endDelay(of: try #require(accepted.tasks.first).id)
                 let workflow = try await awaitFinishedWorkflow(accepted.id, at: cluster.nodes[2], cluster)
                 #expect(workflow.status == "completed")
                 #expect(workflow.progress.total == 3)
@@ -138,11 +139,18 @@ extension ProcessTests {
 
         @Test func cancelledWorkflowStartsNoFurtherSteps() async throws {
             try await LocalCluster.run { cluster in
-                let accepted = try await submit(
-                    #"{"chain":[{"task_type":"sleep","payload":{"milliseconds":1000}},{"task_type":"noop"}]}"#,
-                    at: cluster.nodes[0])
+                // The test acts as the worker of the first step, so that the step is running during the cancellation.
+                let owner = cluster.nodes[0]
+                let worker = #"{"worker": "w", "task_types": ["held"]"#
+                #expect(try await owner.send(.post, "/api/leases", body: worker + "}").status == 200)
+                let accepted = try await submit(#"{"chain":[{"task_type":"held"},{"task_type":"noop"}]}"#, at: owner)
+                let leases = try await owner.send(.post, "/api/leases", body: worker + #", "wait": 20}"#)
+                let text = String(decoding: leases.body, as: UTF8.self)
+                let lease = try #require(text.firstMatch(of: /"lease":"([^"]+)"/)).output.1
                 let response = try await cluster.nodes[1].send(.delete, "/api/workflows/\(accepted.id)")
                 #expect(response.status == 202)
+                let completion = try await owner.send(.post, "/api/leases/\(lease)/complete", body: #"{"result": 1}"#)
+                #expect(completion.status == 200)
                 let workflow = try await awaitFinishedWorkflow(accepted.id, at: cluster.nodes[2], cluster)
                 #expect(workflow.status == "cancelled")
                 #expect(workflow.tasks.last?.status == "cancelled")
