@@ -89,8 +89,10 @@ extension ProcessTests {
                 let clock = ContinuousClock()
                 let (startTime, before) = (clock.now, try await completed())
                 try await cluster.waitUntil("some of the tasks have finished") { try await completed() >= before + 200 }
+                // The interval must enclose both counts, or a slow request would inflate the rate.
+                let after = try await completed()
                 let seconds = Double((clock.now - startTime).milliseconds) / 1000
-                let rate = Double(try await completed() - before) / seconds
+                let rate = Double(after - before) / seconds
                 reportMeasurement("rate limit 50 a second on three nodes: \(rate) a second over \(seconds) s")
                 #expect((30...54).contains(rate), "\(rate)")
             }
