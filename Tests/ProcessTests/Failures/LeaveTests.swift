@@ -53,7 +53,10 @@ extension ProcessTests {
                 _ = try await node.submit("sleep", #"{"seconds": 25, "count_file": "runs.txt"}"#)
                 try await cluster.waitUntil("the task is running") { try !cluster.runs().isEmpty }
                 try node.signal(SIGTERM)
-                try await cluster.waitUntil("the node is leaving") { await !ClusterClient.isNodeReady(at: node.url) }
+                // Only a response proves that the node has handled the signal. Two pending signals merge into one.
+                try await cluster.waitUntil("the node is leaving") {
+                    try await node.send(.get, "/readyz").status == 503
+                }
                 #expect(try await node.terminate(within: .seconds(10)) == 128 + SIGTERM)
             }
         }

@@ -52,6 +52,8 @@ extension ProcessTests {
                     let alive = try await cluster.nodes[0].cluster().members.filter { $0.state == "alive" }
                     return alive.map(\.name).contains("fresh")
                 }
+                // Other nodes can list a member before that member has installed the view.
+                try await cluster.waitUntil("the new node is ready") { await ClusterClient.isNodeReady(at: fresh.url) }
                 let ids = try await fresh.submit(20, "echo", "1")
                 let tasks = try await cluster.awaitOutcomes(of: ids, from: cluster.nodes)
                 #expect(tasks.allSatisfy { $0.status == "completed" })
