@@ -115,11 +115,20 @@ extension ProcessTests {
                 try await fixture.awaitWorkers()
                 let nodes = fixture.cluster.nodes
                 let ids = try await nodes[1].submit(Array(repeating: WorkerFixture.taskJSON(0.3), count: 120))
-                try await fixture.cluster.waitUntil("both workers are running tasks") {
+                func areBothRunningTasks() throws -> Bool {
                     let events = try fixture.events
                     // A worker's tasks finish at about the same time, so kill it only after it has started new tasks.
                     return Set(events.map(\.process)).count == 2 && events.count { $0.process == first.pid } > 12
                         && events.last { $0.process == first.pid }?.isEnd == false
+                }
+                try await fixture.cluster.waitUntil("the worker is suspended while both workers are running tasks") {
+                    guard try areBothRunningTasks() else { return false }
+                    // A worker that keeps running could finish its tasks between the check and the kill.
+                    first.sendSignal(SIGSTOP)
+                    try await fixture.cluster.waitUntil("the worker is suspended") { first.state == .stopped }
+                    if try areBothRunningTasks() { return true }
+                    first.sendSignal(SIGCONT)
+                    return false
                 }
                 first.sendSignal(SIGKILL)
                 let killedAt = Date().timeIntervalSince1970
