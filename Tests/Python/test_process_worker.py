@@ -91,9 +91,11 @@ TASKS = """
 
     @apus.task("rest")
     def rest(payload, context):
-        print("begun", flush=True)
-        try: time.sleep(payload)
-        finally: print(f"finally: {context.stopped}", flush=True)
+        try:
+            print("begun", flush=True)
+            time.sleep(payload)
+        finally:
+            print(f"finally: {context.stopped}", flush=True)
 
     @apus.task("die")
     def die(how):

@@ -76,8 +76,8 @@ TASKS = """
 
     def run(action):
         if action == "hang":
-            emit(f"{apus.current.task_type} hangs in {os.getpid()}")
             try:
+                emit(f"{apus.current.task_type} hangs in {os.getpid()}")
                 apus.current.sleep(600)
             finally:
                 emit(f"{apus.current.task_type} stopped: {apus.current.stopped}")
