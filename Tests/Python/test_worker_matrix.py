@@ -243,7 +243,12 @@ def test_reload_applies_new_code_to_every_function_kind(start_worker, node):  # 
 @pytest.mark.parametrize("flavour", ["processes", "threads"])
 def test_stop_seconds_interrupts_and_releases_running_tasks(start_worker, run, node, flavour):  # noqa: F811
     source = TASKS.replace("PREFIX", f"stop-{flavour}")
-    worker = start_worker(source, "--stop-seconds", "2") if flavour == "processes" else run(source.replace("slots=1", "slots=4, stop_seconds=0.2"))
+    if flavour == "processes":
+        # The functions are interrupted after half of this time, and killed at its end.
+        worker = start_worker(source, "--stop-seconds", "6")
+    else:
+        # The process would exit without waiting for the interrupted functions to print.
+        worker = run(source.replace("slots=1", "slots=4, stop_seconds=0.2") + "\n    while open_hooks: time.sleep(0.01)\n")
     ids = [node.submit(f"stop-{flavour}-{kind}", "hang", max_retries=0) for kind in KINDS]
     until(lambda: worker.output.count(" hangs in ") == len(KINDS), "all functions run")
     worker.process.send_signal(signal.SIGTERM)
