@@ -123,6 +123,7 @@ def run(tmp_path_factory, node):
     node.cancel_all()
     for program in programs:
         program.kill()
+    node.wait_for_polls_to_end({program.pid for program in programs})
 
 
 @pytest.fixture(scope="module")

@@ -113,6 +113,15 @@ class Node:
             except urllib.error.HTTPError as error:
                 assert error.code == 409, error.read()
 
+    def wait_for_polls_to_end(self, pids):
+        """A killed worker's poll can be granted tasks until the node notices the closed connection."""
+
+        def is_polling(worker):
+            return worker.get("pid") in pids and worker.get("last_heard_age_seconds") == 0
+
+        if pids:
+            until(lambda: not any(map(is_polling, self.request("GET", "/api/workers")["workers"])), "the polls of the killed workers end")
+
     def stop(self):
         self.process.terminate()
         try:

@@ -62,6 +62,7 @@ def start_worker(tmp_path_factory, node):
     node.cancel_all()
     for worker in workers:
         worker.kill()
+    node.wait_for_polls_to_end({worker.pid for worker in workers})
 
 
 TASKS = """
