@@ -7,7 +7,7 @@ import signal
 
 from harness import start_session
 
-from .cluster import DEFAULT_LEASE_SECONDS, eventually, send_signals
+from .cluster import DEADLINE_SECONDS, DEFAULT_LEASE_SECONDS, eventually, send_signals
 from .kinds import KINDS, Program
 from .proxy import SHORT_WAIT_SECONDS, Proxy
 from .scenarios import SIGNALS, Event, Point
@@ -139,7 +139,17 @@ class PollingTrial(Trial):
         await send_signals(self.process, self.event)
         await self._replace_worker()
         if self.point is Point.POLLING:
+            await asyncio.wait_for(self._wait_for_polls_to_end(), DEADLINE_SECONDS)
             await self.submit()
+
+    async def _wait_for_polls_to_end(self):
+        """The node can grant tasks to a dead worker's poll until it notices the closed connection."""
+
+        def is_polling(worker):
+            return worker["queues"] == [self.queue] and worker["name"] != self._successor_name and worker.get("last_heard_age_seconds") == 0
+
+        while any(map(is_polling, (await self.cluster.survivor.call("GET", "/api/workers"))["workers"])):  # noqa: ASYNC110  The node has no event.
+            await asyncio.sleep(0.1)
 
     async def _lose_contact(self):
         if self.event is Event.LOST_RESPONSE:
@@ -171,10 +181,14 @@ class PollingTrial(Trial):
         successor = asyncio.create_task(self._run_successor())
         self._stack.push_async_callback(_cancel, successor)
 
+    @property
+    def _successor_name(self):
+        return f"{self.queue}-successor"
+
     async def _run_successor(self):
         """Plays the next worker, which completes every task at once."""
         client = self.cluster.survivor
-        request = {"worker": f"{self.queue}-successor", "task_types": KINDS[self.program], "queues": [self.queue], "max": 100, "wait": 5}
+        request = {"worker": self._successor_name, "task_types": KINDS[self.program], "queues": [self.queue], "max": 100, "wait": 5}
         while True:
             for leased in (await client.call("POST", "/api/leases", request | {"lease_seconds": NEVER_SECONDS}))["leases"]:
                 record_start(leased["task"]["payload"])
