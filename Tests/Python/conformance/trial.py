@@ -15,6 +15,8 @@ from .scenarios import SIGNALS, Event, Point
 TASK_TIMEOUT_SECONDS = 12
 #: Longer than the 5 s after which a node gives up on a worker whose connection has closed.
 DISCONNECT_SECONDS = 7
+#: Long enough for a batch to commit on a busy machine.
+COMMIT_SECONDS = 3
 
 
 def record_start(payload):
@@ -112,7 +114,7 @@ class Trial(abc.ABC):
         """
         tasks = [
             self.submission(cell.kind, self.path(cell))
-            | {"queue": self.queue, "delivery": cell.delivery, "delay": 0 if self.point is Point.POLLING else 1}
+            | {"queue": self.queue, "delivery": cell.delivery, "delay": 0 if self.point is Point.POLLING else COMMIT_SECONDS}
             | {"max_retries": self.scenario.retries if cell.delivery == "at_least_once" else 3}
             | ({"timeout": TASK_TIMEOUT_SECONDS} if self.event is Event.TIMEOUT else {})
             for cell in self.cells
