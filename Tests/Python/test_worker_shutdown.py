@@ -83,7 +83,8 @@ def test_a_second_signal_exits_immediately(run, node, number, code):
     node.submit("stubborn", "pool", max_retries=0)
     program.wait_for_output("begun")
     program.process.send_signal(signal.SIGINT)
-    time.sleep(0.3)  # Signals that arrive together may be merged.
+    # Signals that arrive together may be merged.
+    program.wait_for_output("shutting down")
     assert program.process.poll() is None, "the first signal waits for running tasks"
     program.process.send_signal(number)
     assert program.wait_for_exit(10) == code, program.output
