@@ -142,7 +142,8 @@ def test_a_module_that_starts_a_thread_is_logged_and_imported_in_each_process(st
         @apus.task("ticks")
         def count():
             before = len(ticks)
-            time.sleep(0.2)
+            while len(ticks) - before <= 2:
+                time.sleep(0.01)
             return len(ticks) - before
         """,
         "--slots",
@@ -155,7 +156,7 @@ def test_a_module_that_starts_a_thread_is_logged_and_imported_in_each_process(st
 def test_lifespan_hooks_run_once_per_process_and_event_loop(start_worker, node):
     worker = start_worker(
         """
-        import logging, os
+        import glob, logging, os, time
         import apus
 
         state = {}
@@ -180,6 +181,12 @@ def test_lifespan_hooks_run_once_per_process_and_event_loop(start_worker, node):
         @apus.task
         async def shared() -> bool:
             return state == {"sync": os.getpid(), "async": os.getpid()}
+
+        @apus.task
+        def meet() -> None:
+            open(f"met-{os.getpid()}", "w").close()
+            while len(glob.glob("met-*")) < 2:
+                time.sleep(0.01)
         """,
         "--slots",
         "2",
@@ -187,6 +194,9 @@ def test_lifespan_hooks_run_once_per_process_and_event_loop(start_worker, node):
     task = node.submit("own", {})
     assert node.wait_for_task(task)["result"] is True and node.wait_for_task(node.submit("shared", {}))["result"] is True
     assert f"shop [{task}]: hello" in worker.output
+    # The worker does not wait for a process that is still starting, so both slots must have run a task.
+    for id in [node.submit("meet", {}) for _ in range(2)]:
+        node.wait_for_task(id)
     worker.process.send_signal(signal.SIGTERM)
     assert worker.wait_for_exit(10) == 0
     assert worker.output.count("closed\n") == 3 and worker.output.count("closed async\n") == 1, worker.output
@@ -313,12 +323,13 @@ def test_the_worker_exits_on_time_when_the_node_is_down(start_worker, tmp_path):
     try:
         worker = start_worker(
             """
-            import apus, time
+            import apus, os, time
 
             @apus.task("lonely")
             def lonely():
                 print("begun", flush=True)
-                time.sleep(1)
+                while not os.path.exists("node-is-down"):
+                    time.sleep(0.01)
             """,
             "--stop-seconds",
             "3",
@@ -329,6 +340,7 @@ def test_the_worker_exits_on_time_when_the_node_is_down(start_worker, tmp_path):
     finally:
         node.process.kill()
         node.process.wait()
+    (worker.directory / "node-is-down").touch()
     worker.wait_for_output("cannot report task results")
     worker.process.send_signal(signal.SIGTERM)
     assert worker.wait_for_exit(6) == 0, worker.output
