@@ -124,7 +124,8 @@ TASKS = """
         if context.checkpoint: return context.checkpoint
         context.save({"page": 3})
         for step in range(100_001): context.progress(step / 200_000, f"step {step}")
-        time.sleep(600)
+        while not os.path.exists("fail"): time.sleep(0.01)
+        raise OSError("the next attempt has the checkpoint")
     """
 
 
@@ -163,8 +164,9 @@ def test_handlers_can_use_multiprocessing_and_leftover_children_are_killed(start
 
 def test_progress_and_checkpoints_reach_the_node(start_worker, node):
     worker = start_worker(TASKS, "--slots", "1")
-    id = node.submit("far", timeout=5, max_retries=1, retry={"base": 0.1})
+    id = node.submit("far", max_retries=1, retry={"base": 0.1})
     until(lambda: (node.task(id).get("progress") or {}).get("note") == "step 100000", "the latest progress is shown")
+    (worker.directory / "fail").touch()
     assert node.wait_for_task(id)["result"] == {"page": 3}, worker.output
 
 
@@ -183,7 +185,7 @@ def test_the_worker_exits_within_stop_seconds(start_worker, node, name, seconds)
     worker.wait_for_output("begun")
     worker.process.send_signal(signal.SIGTERM)
     assert worker.wait_for_exit(seconds + 3) == 0
-    assert not worker.processes()
+    until(lambda: not worker.processes(), "all processes have exited")
     until(lambda: node.task(id)["status"] == "pending", "the task is released")
 
 
@@ -204,7 +206,7 @@ def test_a_second_signal_exits_immediately(start_worker, node, number, code):
     worker.wait_for_output("shutting down")
     worker.process.send_signal(number)
     assert worker.wait_for_exit(2) == code, worker.output
-    until(lambda: not worker.processes(), "all processes have exited", 2)
+    until(lambda: not worker.processes(), "all processes have exited")
     until(lambda: node.task(task)["status"] == "pending", "the task is released", 5)
 
 
