@@ -87,6 +87,8 @@ def test_a_stopping_worker_ends_its_poll_and_releases_the_tasks_of_the_response(
         worker = start(node)
         worker.process.terminate()
         assert worker.wait_for_exit() == 0 and "begun" not in worker.output, worker.output
+        # The worker exits without the response to its last request, so the node may not have read that request yet.
+        until(lambda: node.polls[-1]["max"] == 0 and len(node.outcomes) >= 3, "the node has read the worker's last requests")
     assert all((end["max"], end["wait"]) == (0, 0) for end in node.ends)
     assert node.outcomes == [
         {"lease": "once", "release": True, "started": False},
