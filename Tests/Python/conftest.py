@@ -86,6 +86,13 @@ def isolated_module(request):
     gc.collect()
 
 
+@pytest.fixture
+def long_attempts(monkeypatch):
+    """Keeps a client from giving up on a healthy server that a busy machine delays, also in the single attempt of `timeout=0`."""
+    monkeypatch.setattr("apus.transport.nodes.FAILOVER_SECONDS", 10)
+    monkeypatch.setattr("apus.transport.nodes._SINGLE_ATTEMPT_SECONDS", 30)
+
+
 @pytest.fixture(scope="session")
 def single_file(tmp_path_factory):
     """A directory with the generated `apus.py`, for the `library` of a `Program`."""

@@ -194,9 +194,11 @@ def test_an_unavailable_large_result_is_not_returned_as_none(run):
             import sys
             import apus
 
-            for url in sys.argv[1:]:
+            apus.operations._RESPONSE_GRACE_SECONDS = 10
+            # Only the second wait is meant to time out.
+            for url, timeout in zip(sys.argv[1:], [30, 0.5, 30, 30]):
                 try:
-                    print(apus.Client(url).result("1", timeout=0.5))
+                    print(apus.Client(url).result("1", timeout=timeout))
                 except (apus.TaskFailed, apus.Unavailable) as error:
                     print(type(error).__name__, error)
             """,

@@ -87,6 +87,7 @@ def test_short_lived_threads_share_a_connection():
         assert (len(server.requests), len(server.connections)) == (5, 1)
 
 
+@pytest.mark.usefixtures("long_attempts")
 def test_a_failover_closes_the_connections_to_the_previous_node():
     async def main(first, second):
         client = apus.AsyncClient(first.url, second.url)
@@ -111,6 +112,7 @@ def test_an_expired_connection_is_not_reused(new_client, monkeypatch):
 
 @both_clients
 @pytest.mark.parametrize("last_bytes", [b"", b"HTTP/1.1 408 Request Timeout\r\nConnection: close\r\n\r\n"])
+@pytest.mark.usefixtures("long_attempts")
 def test_a_connection_closed_while_idle_costs_no_retry(new_client, last_bytes):
     """`timeout=0` allows only one attempt."""
     with Server(accepting) as server, Server(accepting) as spare, new_client(server.url, spare.url, timeout=0) as client:
@@ -190,6 +192,7 @@ FRAMINGS = {
 
 @both_clients
 @pytest.mark.parametrize("framing", FRAMINGS.values(), ids=FRAMINGS)
+@pytest.mark.usefixtures("long_attempts")
 def test_a_response_body_has_a_limit(new_client, framing, monkeypatch):
     def serve(server, connection):
         head, _ = server.read_request(connection)

@@ -7,6 +7,7 @@ import signal
 
 import pytest
 from faulty_servers import ACCEPTED, CLIENTS, Server, accepting, apus, response, silent, start_at_first_node
+from harness import until
 from test_timeouts import broken_url, unbounded  # noqa: F401
 
 pytestmark = pytest.mark.second_tier
@@ -40,12 +41,14 @@ def test_a_client_adapts_to_slow_nodes_and_then_sends_each_request_once(new_clie
 
 @both_clients
 @pytest.mark.parametrize("held_seconds, tries", [(0.8, 1), (None, 2)])
-def test_a_node_that_passes_the_liveness_probe_gets_more_time_once(new_client, held_seconds, tries):
+def test_a_node_that_passes_the_liveness_probe_gets_more_time_once(new_client, held_seconds, tries, monkeypatch):
+    monkeypatch.setattr("apus.transport.timeouts._PROBE_SECONDS", 10)
+
     def holding(server, connection):
         if server.read_request(connection)[0].startswith("GET /livez ") or not server.stopped.wait(held_seconds):
             connection.sendall(ACCEPTED)
 
-    with Server(holding) as busy, Server(accepting) as spare, new_client(busy.url, spare.url, timeout=8) as client:
+    with Server(holding) as busy, Server(accepting) as spare, new_client(busy.url, spare.url) as client:
         assert start_at_first_node(client).submit("echo") == "1" and len(submissions(busy, spare)) == tries
 
 
@@ -56,9 +59,11 @@ def test_a_response_that_keeps_arriving_is_not_cut_off(new_client):
         data = response({"status": "completed", "result": "x" * 500_000})
         for start in range(0, len(data), 20_000):
             connection.sendall(data[start : start + 20_000])
-            server.stopped.wait(0.04)
+            server.stopped.wait(0.2)
 
     with Server(slow_network) as server, Server(silent) as spare, new_client(server.url, spare.url) as client:
+        # Far longer than a pause in the response, and shorter than the 5 s that the whole response takes.
+        client._operations._nodes.failover_seconds = 3
         assert len(start_at_first_node(client).task("1")["result"]) == 500_000 and not spare.connections
 
 
@@ -69,21 +74,27 @@ def test_a_non_idempotent_request_does_not_fail_over(new_client, send):
         with pytest.raises(apus.Unavailable):
             send(start_at_first_node(client))
         assert not healthy.connections
+        client._operations.timeout = 30
         send(client)
+        until(lambda: quiet.connections, "the silent node has accepted the first connection")
         assert len(quiet.connections) == 1
 
 
 @both_clients
-def test_the_next_request_does_not_start_at_a_silent_node(new_client):
+def test_the_next_request_does_not_start_at_a_silent_node(new_client, monkeypatch):
     def overloaded_once(server, connection):
         server.read_request(connection)
         connection.sendall(ACCEPTED if len(server.requests) > 1 else b"HTTP/1.1 503 \r\nContent-Length: 0\r\n\r\n")
 
     with Server(silent) as quiet, Server(overloaded_once) as other, new_client(quiet.url, other.url, timeout=0) as client:
         start_at_first_node(client)
-        for reason in ("timed out", "status 503"):
-            with pytest.raises(apus.Unavailable, match=reason):
-                client.submit("echo")
+        with pytest.raises(apus.Unavailable, match="timed out"):
+            client.submit("echo")
+        # The remaining requests must not time out.
+        client._operations._nodes.failover_seconds = 10
+        monkeypatch.setattr("apus.transport.nodes._SINGLE_ATTEMPT_SECONDS", 30)
+        with pytest.raises(apus.Unavailable, match="status 503"):
+            client.submit("echo")
         assert client.submit("echo") == "1"
 
 

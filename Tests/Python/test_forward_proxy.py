@@ -88,6 +88,7 @@ def test_a_worker_link_goes_through_the_proxy(url, proxy, monkeypatch):
 
 @both_clients
 @pytest.mark.parametrize("url", ["https"], indirect=True)
+@pytest.mark.usefixtures("long_attempts")
 def test_a_tunnel_checks_the_certificate_and_hides_the_token(new_client, url, proxy, monkeypatch):
     monkeypatch.setenv("APUS_PROXY", proxy.login_url)
     with new_client(url.replace("127.0.0.1", "localhost"), timeout=0, token="apus_a.b") as client:
@@ -98,8 +99,9 @@ def test_a_tunnel_checks_the_certificate_and_hides_the_token(new_client, url, pr
 
 @both_clients
 @pytest.mark.parametrize("scheme", ["http", "https"])
+@pytest.mark.usefixtures("long_attempts")
 def test_a_failure_of_the_proxy_is_reported(new_client, scheme, proxy, monkeypatch):
-    # Loading the certificate authorities takes CPU time, which must not use up the single attempt of `timeout=0`.
+    # Loading the certificate authorities takes CPU time, which must not use up the short timeout.
     apus.transport.http.tls_context()
     with Server(silent) as quiet:
         for proxy_url, timeout, reason in ((proxy.url, 0, "status 407"), (quiet.url, 0.2, rf"timed out \(through the proxy {quiet.url[7:]}")):

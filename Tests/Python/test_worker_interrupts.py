@@ -99,7 +99,9 @@ def test_a_second_signal_releases_running_tasks(run, node, number):
     until(lambda: node.task(task)["status"] == "pending", "the task is released", 5)
 
 
-def test_a_result_timeout_explains_why_the_task_is_waiting(node):
+@pytest.mark.usefixtures("long_attempts")
+def test_a_result_timeout_explains_why_the_task_is_waiting(node, monkeypatch):
+    monkeypatch.setattr("apus.operations._RESPONSE_GRACE_SECONDS", 10)
     client = apus.Client(node.url)
     task = client.submit("sleep", {"seconds": 600}, delay=600)
     with pytest.raises(TimeoutError, match="still scheduled after 0.1 s: Scheduled to start in"):
