@@ -25,6 +25,8 @@ LIBRARY = PROJECT / "Sources/Clients/python"
 #: The directory of the debug build, which has the Swift programs of `Tests/Support`.
 SWIFT_PROGRAMS = pathlib.Path(os.environ.get("APUS_TEST_SWIFT_PROGRAMS", PROJECT / ".build/debug")).absolute()
 BINARY = os.path.abspath(os.environ.get("APUS_TEST_BINARY", PROJECT / ".build/debug/apus"))
+#: For an attempt that must time out inside its function. The timeout starts with the lease, and a busy machine delays the function.
+ATTEMPT_TIMEOUT_SECONDS = 3
 
 
 def until(condition, description, seconds=30):

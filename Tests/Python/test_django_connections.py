@@ -5,7 +5,7 @@ import json
 import psycopg
 import pytest
 from django_projects import postgres_database, postgres_fixture, project_fixture  # noqa: F401
-from harness import until
+from harness import ATTEMPT_TIMEOUT_SECONDS, until
 
 pytestmark = pytest.mark.second_tier
 
@@ -169,7 +169,7 @@ def test_a_timeout_inside_a_query_sends_task_finished_and_leaves_the_worker_usab
     start("processes", CONN_MAX_AGE=600)
     with psycopg.connect(f"{postgres.server}/postgres") as lock:
         lock.execute("SELECT pg_advisory_xact_lock(1)")
-        task_id = submit(node, "django_def", "block", timeout=1)
+        task_id = submit(node, "django_def", "block", timeout=ATTEMPT_TIMEOUT_SECONDS)
         assert node.wait_for_task(task_id)["error"]["type"] == "timeout"
         until(lambda: count_connections(postgres, "wait_event = 'advisory'") == 0, "the query is cancelled")
         for kind in ("apus_def", "django_def"):

@@ -7,7 +7,7 @@ import threading
 
 import apus
 import pytest
-from harness import until
+from harness import ATTEMPT_TIMEOUT_SECONDS, until
 from test_process_worker import start_worker  # noqa: F401
 
 pytestmark = pytest.mark.python_versions
@@ -71,7 +71,7 @@ BALANCE = """
 )
 def test_the_next_task_does_not_get_the_response_of_an_interrupted_one(start_worker, node, bank, task_type, how):  # noqa: F811
     worker = start_worker(BALANCE.replace("PORT", str(bank)), "--slots", "1", "--async-slots", "2" if "thread" in task_type else "1")
-    slow = node.submit(task_type, "slow", timeout=1 if how == "timeout" else 600, max_retries=0)
+    slow = node.submit(task_type, "slow", timeout=ATTEMPT_TIMEOUT_SECONDS if how == "timeout" else 600, max_retries=0)
     worker.wait_for_output("sent slow")
     if how == "cancel":
         node.request("DELETE", f"/api/tasks/{slow}")
@@ -173,8 +173,8 @@ def test_a_chunk_excludes_cancelled_tasks_and_starts_before_the_timeout(start_wo
     until(lambda: node.task(cancelled)["status"] == "processing", "the worker has leased the task")
     node.request("DELETE", f"/api/tasks/{cancelled}")
     assert node.wait_for_task(cancelled)["status"] == "cancelled"
-    # The worker must run a partial chunk before a task's timeout expires.
-    task = node.wait_for_task(node.submit(task_type, "hurried", timeout=3))
+    # The worker must run a partial chunk before a task's timeout expires. It leaves half of the timeout for the function.
+    task = node.wait_for_task(node.submit(task_type, "hurried", timeout=2 * ATTEMPT_TIMEOUT_SECONDS))
     assert (task["status"], task["attempt"]) == ("completed", 1)
     assert [line for line in worker.output.splitlines() if "rows:" in line] == ["rows: ['hurried']"]
 

@@ -9,7 +9,7 @@ import textwrap
 import threading
 
 import pytest
-from harness import until
+from harness import ATTEMPT_TIMEOUT_SECONDS, until
 from test_process_worker import start_worker  # noqa: F401
 
 pytestmark = [pytest.mark.second_tier, pytest.mark.portable]
@@ -87,7 +87,7 @@ def test_the_log_level_option_overrides_the_application(start_worker, node):  # 
 
 def test_a_timeout_logs_the_stack_of_the_function(start, node):
     worker = start(TASKS)
-    node.submit("noisy", "hang", timeout=1, max_retries=0)
+    node.submit("noisy", "hang", timeout=ATTEMPT_TIMEOUT_SECONDS, max_retries=0)
     worker.wait_for_output("will not be retried: timeout")
     worker.wait_for_output("time.sleep(600)")
 
@@ -152,7 +152,8 @@ def test_sentry_gets_events_for_a_timeout_and_a_crashed_process(start_worker, no
     pytest.importorskip("sentry_sdk")
     dsn, events = sentry
     start_worker(SENTRY.replace("DSN", dsn) + TASKS, "--slots", "1")
-    ids = [node.wait_for_task(node.submit("noisy", how, timeout=1, max_retries=0))["id"] for how in ("hang", "crash")]
+    timeouts = {"hang": ATTEMPT_TIMEOUT_SECONDS, "crash": 600}
+    ids = [node.wait_for_task(node.submit("noisy", how, timeout=timeout, max_retries=0))["id"] for how, timeout in timeouts.items()]
     until(lambda: len(events) == 2, "Sentry has both events")
     assert [event["extra"]["apus_task"] for event in events] == ids
     assert events[0]["exception"]["values"][0]["type"] == "TimeoutError" and "exited with code 3" in json.dumps(events[1])

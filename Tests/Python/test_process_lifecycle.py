@@ -15,7 +15,7 @@ import urllib.request
 
 import pytest
 import test_process_worker
-from harness import LIBRARY, Node, free_port, until
+from harness import ATTEMPT_TIMEOUT_SECONDS, LIBRARY, Node, free_port, until
 
 pytestmark = pytest.mark.second_tier
 
@@ -214,7 +214,7 @@ def test_a_blocked_event_loop_is_logged_and_replaced(start_worker, node):
         async def quick():
             return "fine"
         """)
-    task = node.submit("block", timeout=1, max_retries=0)
+    task = node.submit("block", timeout=ATTEMPT_TIMEOUT_SECONDS, max_retries=0)
     worker.wait_for_output("the handler of 'block'")
     assert node.wait_for_task(node.submit("quick"))["result"] == "fine", worker.output
     assert node.wait_for_task(task)["error"]["type"] == "timeout"

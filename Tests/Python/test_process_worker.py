@@ -9,7 +9,7 @@ import textwrap
 import time
 
 import pytest
-from harness import Program, program_environment, start_session, until
+from harness import ATTEMPT_TIMEOUT_SECONDS, Program, program_environment, start_session, until
 
 
 class Worker(Program):
@@ -139,10 +139,10 @@ def test_functions_run_and_processes_are_reused(start_worker, node):
 @pytest.mark.parametrize("name", ["busy", "stubborn"])
 def test_a_timed_out_handler_frees_its_slot(start_worker, node, name):
     worker = start_worker(TASKS, "--slots", "1")
-    task = node.submit(name, timeout=1, max_retries=0)
+    task = node.submit(name, timeout=ATTEMPT_TIMEOUT_SECONDS, max_retries=0)
     worker.wait_for_output("begun")
     following = node.submit("add", [1, 2])
-    until(lambda: node.task(following)["status"] == "completed", "the slot runs the next task", 15)
+    until(lambda: node.task(following)["status"] == "completed", "the slot runs the next task")
     assert node.wait_for_task(task)["error"]["type"] == "timeout", worker.output
 
 
@@ -258,9 +258,10 @@ def test_each_failed_attempt_is_logged_once(start_worker, node):
         def take_long() -> None:
             time.sleep(600)
         """)
-    for task_type in ("go_wrong", "go_wrong_async", "take_long"):
-        node.wait_for_task(node.submit(task_type, max_retries=0, timeout=1))
-    for line in ("\nOSError: the bank is unavailable", "\nOSError: the shop is closed", "\nTimeoutError: the attempt exceeded its timeout of 1 s"):
+    for task_type, timeout in (("go_wrong", 600), ("go_wrong_async", 600), ("take_long", ATTEMPT_TIMEOUT_SECONDS)):
+        node.wait_for_task(node.submit(task_type, max_retries=0, timeout=timeout))
+    timed_out = f"\nTimeoutError: the attempt exceeded its timeout of {ATTEMPT_TIMEOUT_SECONDS} s"
+    for line in ("\nOSError: the bank is unavailable", "\nOSError: the shop is closed", timed_out):
         worker.wait_for_output(line.strip())
         until(lambda line=line: line in worker.output, "its traceback is logged")
         assert worker.output.count(line) == 1, worker.output
@@ -277,5 +278,5 @@ def test_an_idle_worker_stops_waking_up_and_still_supervises_later_tasks(node, s
         return time.monotonic() - first_seen.setdefault(switches, time.monotonic()) > 2
 
     until(has_slept_for_two_seconds, "the supervisor sleeps", 60)
-    node.submit("stubborn", None, timeout=1, max_retries=0)
+    node.submit("stubborn", None, timeout=ATTEMPT_TIMEOUT_SECONDS, max_retries=0)
     until(lambda: "killing its process" in worker.log.read_text(), "the stuck handler is killed", 60)

@@ -18,7 +18,7 @@ import apus
 import pytest
 from apus.process_state import process_state
 from backends import cluster, module_node, wait_for_task  # noqa: F401
-from harness import until
+from harness import ATTEMPT_TIMEOUT_SECONDS, until
 
 pytestmark = pytest.mark.python_versions
 
@@ -352,7 +352,7 @@ def test_no_step_starts_after_a_cancellation_or_timeout(cluster, reason):
             finally:
                 observed.append(apus.current.stopped)
 
-    handle = submit(body, max_retries=0, timeout=1 if reason == "timeout" else 60)
+    handle = submit(body, max_retries=0, timeout=ATTEMPT_TIMEOUT_SECONDS if reason == "timeout" else 60)
     assert wait_for_task(cluster, handle.id)["status"] == ("failed" if reason == "timeout" else "cancelled")
     until(lambda: observed, "the function has ended")
     assert effects == {"first": 1, "interrupted": 1}

@@ -3,7 +3,7 @@
 # ruff: noqa: F811  Imported fixtures are shadowed by the parameters that request them.
 
 import pytest
-from harness import until
+from harness import ATTEMPT_TIMEOUT_SECONDS, until
 from test_process_worker import start_worker  # noqa: F401
 
 pytestmark = pytest.mark.second_tier
@@ -97,6 +97,6 @@ def test_a_task_whose_process_is_killed_for_a_neighbor_fails(start_worker, node)
     worker = start_worker(TASKS, "--slots", "1")
     id = node.submit("rests-async", delivery="at_most_once")
     worker.wait_for_output("begun")
-    node.submit("blocks", timeout=1, max_retries=0)
+    node.submit("blocks", timeout=ATTEMPT_TIMEOUT_SECONDS, max_retries=0)
     assert_interrupted(node, worker, id)
     assert worker.output.count("begun") == 2

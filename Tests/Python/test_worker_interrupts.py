@@ -5,7 +5,7 @@ import textwrap
 
 import apus
 import pytest
-from harness import until
+from harness import ATTEMPT_TIMEOUT_SECONDS, until
 
 pytestmark = pytest.mark.python_versions
 
@@ -52,8 +52,8 @@ def test_async_functions_are_cancelled_immediately(run, node):
     program.wait_for_output("begun cancelled")
     node.request("DELETE", f"/api/tasks/{cancelled}")
     program.wait_for_output("finally cancelled", 5)
-    node.submit("rest", {"name": "late"}, timeout=1, max_retries=0)
-    program.wait_for_output("finally late", 8)
+    node.submit("rest", {"name": "late"}, timeout=ATTEMPT_TIMEOUT_SECONDS, max_retries=0)
+    program.wait_for_output("finally late", ATTEMPT_TIMEOUT_SECONDS + 7)
     # A function that takes a `Context` is stopped through `context.check()` instead.
     checking = node.submit("checks")
     program.wait_for_output("checking")

@@ -4,7 +4,7 @@ import re
 import signal
 
 import pytest
-from harness import Program, until
+from harness import ATTEMPT_TIMEOUT_SECONDS, Program, until
 from test_process_worker import Worker, start_worker  # noqa: F401
 
 pytestmark = pytest.mark.portable
@@ -184,7 +184,7 @@ def stops_when_cancelled(worker, node, kind, task_type):
 
 
 def stops_at_the_timeout(worker, node, kind, task_type):
-    id = check_stops(worker, node, task_type, "timeout", timeout=1)
+    id = check_stops(worker, node, task_type, "timeout", timeout=ATTEMPT_TIMEOUT_SECONDS)
     assert node.wait_for_task(id)["error"]["type"] == "timeout"
     worker.wait_for_output(f"ERROR apus [{id}]: task {task_type} ({id}) failed on attempt 1 and will not be retried: timeout")
     assert worker.output.count(f"({id}) failed") == 1

@@ -6,7 +6,7 @@ import resource
 import signal
 
 import pytest
-from harness import until
+from harness import ATTEMPT_TIMEOUT_SECONDS, until
 from test_process_worker import start_worker  # noqa: F401
 
 pytestmark = pytest.mark.second_tier
@@ -85,7 +85,7 @@ def test_a_stop_does_not_wait_for_a_thread_that_has_timed_out(run, node):
     """
         + MAIN
     )
-    node.submit("hangs", timeout=1, max_retries=0)
+    node.submit("hangs", timeout=ATTEMPT_TIMEOUT_SECONDS, max_retries=0)
     assert program.wait_for_output("few requests") == "few requests: True"
     program.process.send_signal(signal.SIGTERM)
     assert program.wait_for_exit(8) == 0, program.output
