@@ -79,8 +79,9 @@ def test_a_step_that_waits_for_a_core_is_not_hung(tmp_path):
     """The silent step shares one core with a busy loop, so its 0.3 s of CPU time take about 3 s."""
     one_core = ["taskset", "--cpu-list", str(min(os.sched_getaffinity(0)))]
     command = [*one_core, sys.executable, "-c", "import time\nwhile time.process_time() < 0.3: pass"]
-    with subprocess.Popen([*one_core, "timeout", "300", "sh", "-c", SPIN]) as busy_loop:
+    with subprocess.Popen([*one_core, "timeout", "300", "sh", "-c", f"echo started; {SPIN}"], stdout=subprocess.PIPE) as busy_loop:
         try:
+            assert busy_loop.stdout.readline() == b"started\n"
             result = run(tmp_path, Step("starved", command, Load.COMPUTE, silence_limit_seconds=1)).results["starved"]
         finally:
             busy_loop.terminate()
