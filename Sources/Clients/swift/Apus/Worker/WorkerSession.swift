@@ -322,7 +322,13 @@ actor WorkerSession {
         return Array(outcomes.prefix(max(1, fitting.count)))
     }
 
-    /// Reports pending outcomes in batches, and retries until the cluster has acknowledged each one.
+    /// How much longer a report may take. Outside a shutdown, only the timeout of each request limits it.
+    private var reportTimeLeft: Duration {
+        shutdownDeadline.map { $0 + Self.finalReportTimeout - .now } ?? .seconds(Self.reportTimes.upperBound)
+    }
+
+    /// Reports pending outcomes in batches, and retries until the cluster has acknowledged each one or the time for the
+    /// shutdown is over.
     private func reportOutcomes() async {
         var backoff = Duration.milliseconds(50)
         var (limit, timeoutSeconds) = (Self.maxOutcomesPerRequest, Self.reportTimes.lowerBound)
@@ -330,7 +336,8 @@ actor WorkerSession {
             let batch = nextOutcomeBatch(maxCount: limit)
             let body = Data.jsonArray(of: batch.map(\.json))
             let outcomeRequest = start(
-                ClusterRequest("POST", "/api/leases/outcomes", body), timeoutSeconds: timeoutSeconds)
+                ClusterRequest("POST", "/api/leases/outcomes", body),
+                timeoutSeconds: min(timeoutSeconds, max(reportTimeLeft, Self.finalReportTimeout / 2).seconds))
             self.outcomeRequest = outcomeRequest
             do {
                 let acknowledgments = try JSON.decode(
@@ -351,9 +358,9 @@ actor WorkerSession {
                 LibraryMetrics.countFailedRequest()
                 logger.warning("cannot report task results; will retry", metadata: ["reason": "\(error)"])
                 timeoutSeconds = min(2 * timeoutSeconds, Self.reportTimes.upperBound)
-                if let shutdownDeadline, .now >= shutdownDeadline + Self.finalReportTimeout { break }
             }
-            await Task.sleepUnlessCancelled(for: backoff * Double.random(in: 0.5...1))
+            guard reportTimeLeft > .zero else { break }
+            await Task.sleepUnlessCancelled(for: min(reportTimeLeft, backoff * Double.random(in: 0.5...1)))
             backoff = min(.seconds(2), backoff * 2)
         }
         isReporting = false
