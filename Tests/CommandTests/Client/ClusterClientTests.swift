@@ -28,7 +28,7 @@ struct ClusterClientTests {
         }
         #expect(response.url == ready.url)
         #expect(ContinuousClock.now - startTime < .seconds(10), "the client must not wait for the unresponsive node")
-        #expect(try await client.findReachableNodeURL() == ready.url)
+        #expect(try await client.findReachableNodeURL(within: .seconds(60)) == ready.url)
         for server in [hanging, draining, ready] { await server.close() }
     }
 

@@ -171,8 +171,8 @@ struct ClusterClient: Sendable {
 
     /// Returns the URL of a ready node. If no node is ready, returns a node that responded as not ready, such as a
     /// draining or fenced node.
-    func findReachableNodeURL() async throws -> String {
-        try await fetchFirstAcceptableResponse("/readyz") { $0.status == 200 }.url
+    func findReachableNodeURL(within timeout: Duration = ClusterClient.probeTimeout) async throws -> String {
+        try await fetchFirstAcceptableResponse("/readyz", within: timeout) { $0.status == 200 }.url
     }
 
     /// Sends a request to a reachable node and decodes the response.
