@@ -2,6 +2,7 @@
 
 import asyncio
 import contextlib
+import os
 
 from .cluster import Cluster, Outage
 from .kinds import Program
@@ -23,6 +24,7 @@ async def run_cells(cells, directory):
         groups.setdefault(f"{cell.program.value}-{cell.scenario.name}", []).append(cell)
     trials = [_make_trial(group, directory / name, launcher) for name, group in groups.items()]
     async with contextlib.AsyncExitStack() as stack:
+        stack.enter_context(_real_time_priority())
         sequences = []
         for index, events in enumerate(CLUSTER_EVENTS):
             if batches := {event: batch for event in events if (batch := [trial for trial in trials if trial.node_event is event])}:
@@ -34,6 +36,21 @@ async def run_cells(cells, directory):
             if isinstance(outcome, BaseException):
                 raise outcome
     return {cell: trial for trial in trials for cell in trial.cells}
+
+
+@contextlib.contextmanager
+def _real_time_priority():
+    """Lets this thread preempt all others, if the user may do that. New threads and processes do not inherit the priority.
+
+    The thread relays the messages of all workers. With an equal share of a core, it would delay them beyond the workers' timeouts.
+    """
+    with contextlib.suppress(PermissionError):
+        os.sched_setscheduler(0, os.SCHED_RR | os.SCHED_RESET_ON_FORK, os.sched_param(1))
+    try:
+        yield
+    finally:
+        with contextlib.suppress(PermissionError):
+            os.sched_setscheduler(0, os.SCHED_OTHER, os.sched_param(0))
 
 
 def _make_trial(cells, directory, launcher):
