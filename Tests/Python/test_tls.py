@@ -170,6 +170,21 @@ def test_large_request_and_response_bodies_arrive_intact(start_https_node, autho
     assert start_https_node(authority.pair()).run_task(payload)["payload"] == payload
 
 
+def test_openssl_stays_usable_while_the_process_exits(start_https_node, authority, tmp_path):
+    """Another thread may still be in a handshake. A library's destructor runs after the handlers of `atexit`."""
+    source = r"""
+        #include <openssl/crypto.h>
+        #include <stdio.h>
+        __attribute__((destructor)) static void report(void) { fprintf(stderr, "usable: %d\n", OPENSSL_init_crypto(0, NULL)); }
+        """
+    probe = tmp_path / "probe.so"
+    subprocess.run(["gcc", "-shared", "-fPIC", "-x", "c", "-", "-o", probe, "-lcrypto"], input=source, text=True, check=True)
+    node = start_https_node(authority.pair(), "--copies", "1")
+    for expected_code, trust in [(2, {}), (0, {"SSL_CERT_FILE": str(authority.root)})]:
+        code, output = run(BINARY, "status", "--node", node.url, LD_PRELOAD=str(probe), **trust)
+        assert code == expected_code and "usable: 1" in output, output
+
+
 def test_the_cli_and_the_library_trust_a_private_ca_via_ssl_cert_file(start_https_node, authority, tmp_path, monkeypatch):
     node = start_https_node(authority.pair(), "--copies", "1")
     code, output = run(BINARY, "status", "--node", node.url)

@@ -2,6 +2,7 @@ import ApusCChild
 import ApusClientCommands
 import ApusNodeCore
 import ApusPrimitives
+import ApusSecurity
 import ArgumentParser
 import Dispatch
 import Foundation
@@ -12,6 +13,7 @@ public enum Program {
     /// orphaned processes.
     public static func run() -> Never {
         child_settle()
+        OpenSSLLifetime.disableCleanupAtExit()
         // The second test tier runs release builds, which must check invariants as debug builds do.
         if getenv("TEST_APUS_INVARIANTS") != nil { InvariantChecks.isEnabled = true }
         Task {

@@ -45,6 +45,7 @@ public final class Node: Sendable {
     ///   - logger: The logger for the node and its handlers.
     /// - Throws: `InvalidOption`, or an error from opening the data directory.
     public init(_ options: NodeOptions, handlers: Handlers, logger: Logger = Logger(label: "apus.node")) throws {
+        OpenSSLLifetime.disableCleanupAtExit()
         let configuration = try NodeConfiguration(options)
         let registry = try options.redis.map { text in
             do throws(RedisURL.Invalid) { return try RedisURL(text) } catch {
