@@ -29,6 +29,18 @@ import Testing
         #expect(makespan < ideal * 1.25)
     }
 
+    /// Each idle node has asked each peer for tasks, so it is granted more than its slots when two peers get tasks at once.
+    @Test func aStolenTaskDoesNotWaitBehindLongTasksWhileAnotherNodeIsIdle() throws {
+        let slots = cluster.world.settings.slots
+        try submit(slots, milliseconds: 3000, at: 0)
+        try submit(slots, milliseconds: 3000, at: 1)
+        cluster.world.run(for: .seconds(1))
+        try submit(slots, milliseconds: 60_000, at: 0)
+        try submit(slots, milliseconds: 60_000, at: 1)
+        cluster.world.run(for: .seconds(4))
+        #expect(runs.count { $0.ended == nil } == 2 * slots)
+    }
+
     @Test(arguments: 0..<3) func aKilledNodesTasksRestartWithinHalfASecond(victim: Int) throws {
         try submit(2, milliseconds: 60_000, at: victim)
         cluster.world.run(for: .seconds(1))

@@ -20,6 +20,9 @@ TASKS = """
     def quick(action: str = "") -> int:
         if action == "kill":
             os.kill(os.getppid(), signal.SIGKILL)
+        if action.startswith("release") and not os.path.exists(action):
+            open(action, "w").close()
+            raise apus.Stopped("shutdown")
         while action and not os.path.exists(action):
             time.sleep(0.01)
         return apus.current.attempt
@@ -76,6 +79,14 @@ def test_prefetched_tasks_of_a_killed_worker_use_no_retry(node, start_worker):  
     start_worker(TASKS)
     for task in map(node.wait_for_task, others):
         assert (task["status"], task["attempt"]) == ("completed", 1)
+
+
+def test_a_prefetched_task_that_starts_and_is_released_gets_the_next_attempt_number(node, start_worker):  # noqa: F811
+    start_worker(TASKS, "--slots", "1")
+    for round in range(3):
+        warm_up(node)
+        ids = submit(node, *[{"payload": {"action": f"release-{round}-{index}"}} for index in range(10)])
+        assert [node.wait_for_task(id)["result"] for id in ids] == [2] * 10
 
 
 SHORT_TASKS = """

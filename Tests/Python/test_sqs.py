@@ -118,6 +118,27 @@ def test_prefix_pattern_of_an_http_token_does_not_match_the_hash_in_a_queue_name
     assert (submission_status("Shop"), submission_status("Shop-Orders")) == (403, 202)
 
 
+@pytest.mark.parametrize(("name", "is_waiting"), [("Depot", False), ("Store", True)])
+def test_a_worker_loses_access_to_a_name_when_an_sqs_queue_is_stored_under_it(endpoint, connect, name, is_waiting):
+    nodes, _ = endpoint
+    admin, stem = connect(f"creator-{name.lower()}", ["admin"]), name.lower()
+    stored = f"{stem}-{hashlib.sha256(name.encode()).hexdigest()[:8]}"
+    token = nodes.call("POST", f"/api/tokens/{stem}", {"scopes": ["work"], "queues": [f"{stem}-*"]})["token"]
+
+    def lease_status(wait):
+        request = {"worker": stem, "task_types": [f"sqs.{stored}"], "queues": [stored], "wait": wait}
+        return nodes.send("POST", "/api/leases", request, headers={"Content-Type": "application/json", "Authorization": f"Bearer {token}"})[0]
+
+    with concurrent.futures.ThreadPoolExecutor() as pool:
+        poll = pool.submit(lease_status, 20 if is_waiting else 0)
+        until(lambda: stem in [worker["name"] for worker in nodes.call("GET", "/api/workers")["workers"]], "the worker is listed")
+        assert is_waiting or poll.result() == 200
+        url = admin.create_queue(QueueName=name)["QueueUrl"]
+        admin.send_message(QueueUrl=url, MessageBody="m")
+        assert (poll.result() if is_waiting else lease_status(0)) == 403
+    assert admin.receive_message(QueueUrl=url, WaitTimeSeconds=10)["Messages"][0]["Body"] == "m"
+
+
 @pytest.mark.parametrize("mode", ["legacy", "standard"])
 def test_boto3_retries_throttled_requests(connect, mode):
     """Which of these modes is the default depends on the version of boto3."""

@@ -60,6 +60,27 @@ extension ProcessTests {
             }
         }
 
+        @Test func aPrefetchedTaskThatStartsAndIsReleasedGetsTheNextAttemptNumber() async throws {
+            try await LocalCluster.run { cluster in
+                let started = Mutex(Set<String>())
+                var handlers = Handlers()
+                handlers.add(Step.self) { _, context in
+                    if started.withLock({ $0.insert(context.id).inserted }) {
+                        withUnsafeCurrentTask { $0?.cancel() }
+                        throw CancellationError()
+                    }
+                    return context.attempt
+                }
+                let worker = Worker(cluster.nodes[0].url, handlers: handlers, slots: 1)
+                let running = Task { try await worker.run() }
+                defer { running.cancel() }
+                let client = Client(cluster.nodes[0].url)
+                for handle in try await client.submit(contentsOf: Array(repeating: Step(), count: 60)) {
+                    #expect(try await handle.result() == 2)
+                }
+            }
+        }
+
         @Test func tasksBehindASlowTaskAreReturnedAndLoseNoAttempt() async throws {
             try await LocalCluster.run { cluster in
                 var handlers = Handlers()

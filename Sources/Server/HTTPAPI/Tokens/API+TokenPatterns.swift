@@ -196,17 +196,28 @@ extension API {
         throw .tokenRestricted(token, reason: "it cannot use task type \(quoted(type))")
     }
 
-    func requireTokenAllows(_ leaseRequest: LeaseRequest) throws(Problem) {
+    func tokenRestrictionProblem(for leaseRequest: LeaseRequest) -> Problem? {
+        do {
+            try requireTokenAllows(leaseRequest)
+            return nil
+        } catch {
+            return error
+        }
+    }
+
+    private func requireTokenAllows(_ leaseRequest: LeaseRequest) throws(Problem) {
         guard let token = restrictedToken else { return }
         let access = WorkerAccess(
             types: leaseRequest.taskTypes, queues: leaseRequest.queues, typePatterns: token.types,
             queuePatterns: token.queues)
-        if WorkerAccess.allowed[access] == nil {
-            try requireTokenAllows(taskTypes: access.types.listed)
-            if let queue = access.queues.first(where: { !token.allowsAccess(toQueue: $0) }) {
-                throw .tokenRestricted(token, reason: "it cannot use queue \(quoted(queue))")
-            }
-            WorkerAccess.allowed.insert((), for: access, bytes: access.cost)
+        let known = WorkerAccess.namesToCheckAgain[access]
+        let names = known ?? WorkerAccess.Names(types: access.types.listed, queues: access.queues.listed)
+        try requireTokenAllows(taskTypes: names.types)
+        if let queue = names.queues.first(where: { !token.allowsAccess(toQueue: $0) }) {
+            throw .tokenRestricted(token, reason: "it cannot use queue \(quoted(queue))")
+        }
+        if known == nil {
+            WorkerAccess.namesToCheckAgain.insert(names.dependingOnSettings, for: access, bytes: 2 * access.cost)
         }
         guard leaseRequest.limit > 0 else { return }
         guard !leaseRequest.queues.isEmpty || token.queues.isEmpty else {
@@ -218,9 +229,24 @@ extension API {
     }
 }
 
-/// Everything that decides whether a token allows a worker's types and queues. A worker repeats them in every request.
+/// A worker's types and queues, which it repeats in every request, with the patterns of its token.
 private struct WorkerAccess: Hashable {
-    static let allowed = MemoCache<WorkerAccess, Void>()
+    struct Names {
+        let types: [String]
+        let queues: [String]
+
+        /// The names that may end with the hash of an SQS queue. Creating that queue can revoke the access (`TokenAccess`).
+        var dependingOnSettings: Names {
+            Names(types: types.filter(Self.mayEndWithHash), queues: queues.filter(Self.mayEndWithHash))
+        }
+
+        private static func mayEndWithHash(_ name: String) -> Bool {
+            name.suffix(SQSQueueSettings.nameHashDigits).count(where: \.isHexDigit) == SQSQueueSettings.nameHashDigits
+        }
+    }
+
+    /// Has an entry only if the patterns allowed all names.
+    static let namesToCheckAgain = MemoCache<WorkerAccess, Names>()
 
     let types: NameSet
     let queues: NameSet

@@ -155,7 +155,7 @@ extension API {
         leaseRequest.info = try WorkerInfo(of: request.headers)
         leaseRequest.prefetch = try LeaseRequest.parsePrefetch(in: request.headers)
         leaseRequest.unstartedLeases = try leaseRequest.parseUnstartedLeases(in: request.headers)
-        try requireTokenAllows(leaseRequest)
+        if let problem = tokenRestrictionProblem(for: leaseRequest) { throw problem }
         try await requireTokenAllows(outcomes.map(\.lease))
         outcomes = try await replacingForbiddenWaitsWithFailures(outcomes)
         let settled =
@@ -181,7 +181,8 @@ extension API {
             : .tasks(settled.tasks, stopped: [])
         switch response {
         case .tasks(var tasks, let stopped):
-            let problem = authorizationProblem(for: .work)
+            // The token may have lost its access while the request waited.
+            let problem = authorizationProblem(for: .work) ?? tokenRestrictionProblem(for: leaseRequest)
             if problem != nil || request.client.hasLeft {
                 await service.workers.returnUndeliveredLeases(tasks.map(\.lease), of: leaseRequest)
                 tasks = []

@@ -47,6 +47,8 @@ actor SlotPool {
     /// The number of stolen tasks started here, by owner. Former members are removed.
     private(set) var tasksRunByOwner: [NodeName: UInt64] = [:]  // Bound: at most one entry per member.
     private var durations = MeanDurations()
+    /// The assignments that waited for a slot at the last maintenance, while no slot was expected to be free soon.
+    private var stalledAssignments: Set<AttemptID> = []  // Bound: at most one entry per waiting assignment.
 
     init(_ node: NodeContext, handlers: [any TaskHandler], seed: UInt64) {
         self.node = node
@@ -86,10 +88,26 @@ actor SlotPool {
     private func runMaintenance() {
         guard !isStopped else { return }
         sendProgressToOwners()
+        releaseStalledAssignments()
         reportAttemptsAndStealWork()
         maintenanceTimer = node.scheduler.schedule(after: Limits.reportInterval / 2) { [self] in
             onLoop { $0.runMaintenance() }
         }
+    }
+
+    /// Returns the tasks that wait behind tasks of unknown duration, so that other nodes can run them. A steal request
+    /// stays valid for a while, so its grant can arrive after such tasks have filled the slots.
+    private func releaseStalledAssignments() {
+        let stalledBefore = stalledAssignments
+        var stalled: Set<AttemptID> = []
+        defer { stalledAssignments = stalled }
+        guard holder.heldCount > 0, holder.runningCount == holder.slots, slotsFreeingSoon == 0 else { return }
+        var effects: [LeaseEffect] = []
+        holder.releaseHeldAssignments(into: &effects) { assignment in
+            stalled.insert(assignment.attempt)
+            return stalledBefore.contains(assignment.attempt)
+        }
+        perform(effects)
     }
 
     /// Stops starting tasks and releases all unstarted leases.

@@ -11,6 +11,21 @@ extension NodeWorkerService {
     func reportOutcomes(
         _ outcomes: [(lease: WorkerLease, outcome: LeaseOutcome)], andLease request: LeaseRequest
     ) async -> (verdicts: [LeaseVerdict], tasks: [LeasedTask]) {
+        await onLoopIfQuick(toRecord: outcomes) { await reportInOneCommit(outcomes, andLease: request) }
+    }
+
+    /// A large request arrives on the thread pool, from which each call of an actor would switch threads twice. Only
+    /// outcomes that could stall the event loop stay there.
+    func onLoopIfQuick<Value: Sendable>(
+        toRecord outcomes: [(lease: WorkerLease, outcome: LeaseOutcome)], _ operation: @Sendable () async -> Value
+    ) async -> Value {
+        guard areQuickToRecord(outcomes) else { return await operation() }
+        return await withTaskExecutorPreference(node.scheduler.taskExecutor) { await operation() }
+    }
+
+    private func reportInOneCommit(
+        _ outcomes: [(lease: WorkerLease, outcome: LeaseOutcome)], andLease request: LeaseRequest
+    ) async -> (verdicts: [LeaseVerdict], tasks: [LeasedTask]) {
         // Combine the two operations only if this node's cache of the worker's leases is fresh. With a stale cache, the
         // owner would be sent the full list of the worker's leases. That list omits the just finished tasks, so the
         // owner would revoke their leases before it received their outcomes.

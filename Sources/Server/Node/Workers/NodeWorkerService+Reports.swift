@@ -18,7 +18,7 @@ extension NodeWorkerService {
     }
 
     func reportOutcomes(_ outcomes: [(lease: WorkerLease, outcome: LeaseOutcome)]) async -> [LeaseVerdict] {
-        await reportOutcomes(outcomes, mayDelayCommit: false)
+        await onLoopIfQuick(toRecord: outcomes) { await reportOutcomes(outcomes, mayDelayCommit: false) }
     }
 
     /// - Parameter mayDelayCommit: whether outcomes of this node's own tasks may wait for a later commit (`CommitDelay`).

@@ -67,7 +67,7 @@ package struct AttemptRunner: Sendable {
                         try client.encoded($0, forType: task.taskType).data
                     }
                 } catch is CancellationError where Task.isCancelled || stopFlag.isSet {
-                    return .interruption(isAtMostOnce: task.isAtMostOnce)
+                    return .interruption(of: leased)
                 } catch {
                     return HandlerOutcome(error, isFinal: handlers.registrations[task.taskType]?.isFinal)
                 }

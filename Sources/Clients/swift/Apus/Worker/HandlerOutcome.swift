@@ -18,6 +18,9 @@ enum HandlerOutcome: Sendable {
     case failed(type: String, message: String, isRetryable: Bool, after: Duration?)
     /// The attempt was cancelled, or gave up its lease so that the task can start again.
     case released
+    /// Like `released`, for a prefetched task whose handler was called. A node would otherwise assume that the task had
+    /// not started, and give its next attempt the same number.
+    case releasedAfterStart
     case suspended(SuspensionBody)
 
     /// The size limit of a result: the 16 MiB request limit, minus space for the enclosing JSON.
@@ -35,7 +38,7 @@ enum HandlerOutcome: Sendable {
         switch self {
         case .completed: "result"
         case .failed: "error"
-        case .released: "release"
+        case .released, .releasedAfterStart: "release"
         case .suspended: "wait"
         }
     }
@@ -66,8 +69,11 @@ enum HandlerOutcome: Sendable {
     var isFinalFailure: Bool { if case .failed(_, _, isRetryable: false, _) = self { true } else { false } }
 
     /// The outcome of an attempt that was stopped after its handler had started.
-    static func interruption(isAtMostOnce: Bool) -> HandlerOutcome {
-        guard isAtMostOnce else { return .released }
+    static func interruption(of leased: GrantedLease) -> HandlerOutcome {
+        guard leased.task.isAtMostOnce else {
+            // A node that runs version 1.3 sends no delivery mode, and rejects the field `started`.
+            return leased.isPrefetched && leased.task.delivery != nil ? .releasedAfterStart : .released
+        }
         let message = "the worker interrupted this at-most-once task, so the task is not retried"
         return .failed(type: "interrupted", message: message, isRetryable: false, after: nil)
     }
@@ -97,6 +103,7 @@ enum HandlerOutcome: Sendable {
         switch self {
         case .completed(let result): return start + Data("\"result\":".utf8) + result + Data("}".utf8)
         case .released: return start + Data("\"release\":true}".utf8)
+        case .releasedAfterStart: return start + Data("\"release\":true,\"started\":true}".utf8)
         case .suspended(let suspension):
             // Dropped: the encoding error, which cannot occur for strings and numbers.
             let text = (try? JSON.encode(suspension)) ?? Data("{}".utf8)

@@ -4,15 +4,15 @@ import Logging
 /// The main loop of a worker: requests tasks, renews their leases, runs their handlers, and reports their outcomes.
 ///
 /// If tasks are short, the next lease request waits until a slot is free or few prefetched tasks are left, and carries the
-/// outcomes up to then. Later
-/// outcomes are reported in separate requests, because the lease request may be waiting for tasks. The session
-/// follows the shutdown protocol in Workers.md.
+/// outcomes up to then. Later outcomes are reported in separate requests, because the lease request may be waiting for
+/// tasks. The session follows the shutdown protocol in Workers.md.
 ///
 /// The session has its own connections, and runs no user code on its thread, so handlers cannot delay lease renewal.
 actor WorkerSession {
     private struct RunningAttempt {
         let task: String
-        let isAtMostOnce: Bool
+        /// What to report if the worker stops before the handler returns.
+        let interruption: HandlerOutcome
         let work: Task<Void, Never>
         /// The time at which the attempt times out or, if the attempt was stopped, the time of the stop. The handler
         /// may keep running after this time.
@@ -21,13 +21,6 @@ actor WorkerSession {
         var isLost = false
         var hasReturned = false
         var isReportedStuck = false
-    }
-
-    private struct PendingOutcome {
-        let lease: String
-        let json: Data
-        /// True if this outcome is a failure that replaces the handler's original outcome, which the cluster rejected.
-        var reportsRejection = false
     }
 
     private struct Linger {
@@ -354,7 +347,7 @@ actor WorkerSession {
     private func startAttempt(_ leased: GrantedLease) {
         busySlots += 1
         running[leased.lease] = RunningAttempt(
-            task: leased.task.id, isAtMostOnce: leased.task.isAtMostOnce,
+            task: leased.task.id, interruption: .interruption(of: leased),
             work: Task(executorPreference: executor) { @Sendable [runner, executor] in
                 let start = ContinuousClock.now
                 let outcome = await runner.run(leased).encodedJSON(lease: leased.lease)
@@ -451,7 +444,7 @@ actor WorkerSession {
             } catch let error as Refused {
                 logger.error("the cluster rejected task results", metadata: ["reason": "\(error)"])
                 // At least one outcome in the batch is invalid. Send the outcomes one at a time to find it.
-                if batch.count == 1 { replaceRejectedOutcomeWithFailure(batch[0], rejection: error) }
+                if batch.count == 1 { replaceRejectedOutcome(batch[0], rejection: error) }
                 limit = batch.count == 1 ? Self.maxOutcomesPerRequest : 1
                 continue
             } catch {
@@ -466,20 +459,13 @@ actor WorkerSession {
         isReporting = false
     }
 
-    /// Replaces a rejected outcome with a permanent failure, so that the task still finishes and its slot is freed.
-    private func replaceRejectedOutcomeWithFailure(_ outcome: PendingOutcome, rejection error: Refused) {
+    private func replaceRejectedOutcome(_ outcome: PendingOutcome, rejection error: Refused) {
         outcomes.removeFirst()
-        guard !outcome.reportsRejection else {
+        guard let replacement = outcome.replacement(after: error) else {
             running[outcome.lease] = nil
             return
         }
-        let handlerOutcome = HandlerOutcome.failed(
-            type: "result_refused", message: error.detail, isRetryable: false, after: nil)
-        outcomes.insert(
-            PendingOutcome(
-                lease: outcome.lease, json: handlerOutcome.encodedJSON(lease: outcome.lease), reportsRejection: true),
-            at: 0
-        )
+        outcomes.insert(replacement, at: 0)
     }
 
     /// Cancels handlers that did not finish in time and releases their leases, so that their tasks are reassigned
@@ -488,7 +474,7 @@ actor WorkerSession {
         for lease in holding {
             guard let attempt = running[lease], !attempt.hasReturned else { continue }
             attempt.work.cancel()
-            enqueueOutcome(forLease: lease, .interruption(isAtMostOnce: attempt.isAtMostOnce))
+            enqueueOutcome(forLease: lease, attempt.interruption)
         }
         startReporting()
         while isReporting { await Task.sleepUnlessCancelled(for: .milliseconds(20)) }
