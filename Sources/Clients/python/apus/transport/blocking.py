@@ -12,6 +12,7 @@ import typing
 from apus.errors import Unavailable
 from apus.forks import fork_guard
 from apus.transport.http import (
+    SOCKET_BYTES,
     Address,
     Response,
     ResponseParser,
@@ -26,7 +27,6 @@ from apus.transport.nodes import RetryingTransport, run_blocking
 from apus.transport.pool import ConnectionPool
 from apus.transport.timeouts import AttemptDeadline
 
-_SOCKET_BYTES = 1 << 16
 _TIMEOUT_TOLERANCE_SECONDS = 0.005
 
 
@@ -130,9 +130,9 @@ class Connection:
                 if abs((seconds := deadline.remaining()) - (sock.gettimeout() or 0)) > _TIMEOUT_TOLERANCE_SECONDS:
                     sock.settimeout(seconds)
                 if sent < len(request):
-                    sent += (count := sock.send(request[sent : sent + _SOCKET_BYTES]))
+                    sent += (count := sock.send(request[sent : sent + SOCKET_BYTES]))
                     deadline.extend(count)
-                elif response := parser.take(data := sock.recv(_SOCKET_BYTES)):
+                elif response := parser.take(data := sock.recv(SOCKET_BYTES)):
                     return response
                 else:
                     deadline.extend(len(data))

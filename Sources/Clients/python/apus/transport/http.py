@@ -15,6 +15,9 @@ import urllib.parse
 
 from apus.encoding import safe_text, to_json
 
+#: The most bytes in one read from a socket. For a buffer of 128 KiB or more, `malloc` would map and unmap memory in every read.
+SOCKET_BYTES = 1 << 16
+
 
 class Address(typing.NamedTuple):
     """The address of a node, or of a proxy."""

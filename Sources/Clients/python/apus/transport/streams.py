@@ -14,6 +14,7 @@ import typing
 from apus.errors import Unavailable
 from apus.forks import fork_guard
 from apus.transport.http import (
+    SOCKET_BYTES,
     Address,
     Response,
     ResponseParser,
@@ -149,6 +150,9 @@ class AsyncConnection(asyncio.Protocol):
             self.sock.close()
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        # The transports of asyncio read 256 KiB at a time. Other event loops do not have this attribute.
+        if hasattr(transport, "max_size"):
+            transport.max_size = SOCKET_BYTES
         self.transport = typing.cast(asyncio.Transport, transport)
         self.is_open = True
         self.sock = getattr(transport.get_extra_info("socket"), "_sock", None)

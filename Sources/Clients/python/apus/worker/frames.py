@@ -10,11 +10,11 @@ import struct
 import threading
 import typing
 
+from apus.transport.http import SOCKET_BYTES
 from apus.worker.outcomes import Outcome
 
 _HEADER = struct.Struct("!Ic")
 _RESULT_HEADER = struct.Struct("!H?fI")
-_READ_BYTES = 1 << 18
 
 # From the supervisor:
 
@@ -80,7 +80,7 @@ class ChildChannel:
         """Returns None once the supervisor has closed its end."""
         while not (frame := _take_frame(self.buffer)):
             try:
-                data = self.socket.recv(_READ_BYTES)
+                data = self.socket.recv(SOCKET_BYTES)
             except ConnectionError:
                 return None
             if not data:
@@ -132,7 +132,7 @@ class SupervisorChannel:
         if not self.is_open:
             return False
         try:
-            data = self.socket.recv(_READ_BYTES)
+            data = self.socket.recv(SOCKET_BYTES)
         except BlockingIOError:
             return False
         except OSError:
