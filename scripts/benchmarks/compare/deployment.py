@@ -23,7 +23,7 @@ WORKERS, SLOTS = 3, 4
 TOTAL_SLOTS = WORKERS * SLOTS
 #: The jobs that a worker of another queue holds for each slot besides the running job, by job length in milliseconds.
 #: Apus chooses its prefetch by itself, and these are its upper bounds.
-PREFETCH_PER_SLOT = {0: 25, 10: 4, 100: 1}
+PREFETCH_PER_SLOT = {0: 25, 10: 10, 100: 1}
 
 #: The module `job`. A job sleeps for its duration, and then logs a line that `jobs.parse_log` reads.
 JOB = """

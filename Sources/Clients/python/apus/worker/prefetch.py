@@ -31,8 +31,9 @@ class PrefetchWindow:
         self.durations: dict[str, float] = {}
         #: The number of waiting tasks at which the next request is due. Zero unless there is a backlog.
         self.low_water_mark = 0
+        #: The run time that the latest request assumed.
+        self.slowest = math.inf
         self._latest_types: set[str] = set()
-        self._slowest = math.inf
         self._limit = 0
         self._pause = _MIN_PAUSE_SECONDS
         self._paused_until = -math.inf
@@ -40,7 +41,7 @@ class PrefetchWindow:
     @property
     def has_short_tasks(self) -> bool:
         """Whether tasks are so short that a request should wait for a free slot."""
-        return self._slowest <= HOLD_SECONDS / 2
+        return self.slowest <= HOLD_SECONDS / 2
 
     def record_run(self, task_type: str, seconds: float) -> None:
         # Fixed steps, so that one descheduled run barely moves the estimate.
@@ -50,13 +51,13 @@ class PrefetchWindow:
 
     def next_size(self) -> int:
         """For the next request. Assumes that the tasks are of the slowest type that has finished since the last one."""
-        self._slowest = max((self.durations[task_type] for task_type in self._latest_types), default=self._slowest)
+        self.slowest = max((self.durations[task_type] for task_type in self._latest_types), default=self.slowest)
         self._latest_types.clear()
         self.low_water_mark = 0
         if time.monotonic() < self._paused_until or not self.has_short_tasks:
             return 0
-        wanted = max(self._limit, _MIN_RUN_SECONDS / self._slowest)
-        return int(min(wanted, self.slots * _MAX_RUN_SECONDS / self._slowest, _MAX_TASKS))
+        wanted = max(self._limit, _MIN_RUN_SECONDS / self.slowest)
+        return int(min(wanted, self.slots * _MAX_RUN_SECONDS / self.slowest, _MAX_TASKS))
 
     def record_response(self, leases: list[dict[str, typing.Any]], *, free: int, prefetch: int, seconds: float) -> None:
         """Adapts the window to the response to a request for `free` tasks and `prefetch` more."""
@@ -70,7 +71,7 @@ class PrefetchWindow:
             self._pause = max(_MIN_PAUSE_SECONDS, self._pause * 0.9)
         # A node that runs Apus 1.3 omits `delivery`, and would count the waiting tasks as started.
         if count and count >= min(prefetch, 2 * self.slots) and "delivery" in leases[0]["task"]:
-            self.low_water_mark = int(min(min(1.5 * seconds, _MAX_LEAD_SECONDS) * self.slots / self._slowest, count // 2)) + 1
+            self.low_water_mark = int(min(min(1.5 * seconds, _MAX_LEAD_SECONDS) * self.slots / self.slowest, count // 2)) + 1
 
     def record_failure(self) -> None:
         self._limit, self._paused_until = 0, time.monotonic() + self._pause

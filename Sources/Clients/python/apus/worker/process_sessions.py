@@ -309,6 +309,12 @@ class SyncSession(ProcessSession):
         elif kind == frames.OUTCOMES:
             self.available.append(process)
             self.dispatch()
+            self._share_longest_batch()
+
+    def _share_longest_batch(self) -> None:
+        """Keeps tasks from waiting in a batch while another process is idle, unless waking that process takes longer than running them."""
+        if self.available and self.prefetch.slowest >= LINGER_SECONDS and self.config.chunk_seconds is None and self.has_unstarted_attempts:
+            self._take_back(max(self.processes, key=lambda process: process.claims.remaining))
 
     def handle_exit(self, process: Process, reason: str) -> None:
         self.available = [other for other in self.available if other is not process]
