@@ -227,7 +227,7 @@ class Deployment(abc.ABC):
         self._job_ms = job_ms
         if job_ms:
             # The backlog exceeds what the other workers prefetch, so every slot gets a job once its process has started.
-            backlog = Load(1, 1, job_ms=100, batch=8 * TOTAL_SLOTS, max_jobs=1)
+            backlog = Load(1, 1, job_ms=100, batch=(PREFETCH_PER_SLOT[job_ms] + 4) * TOTAL_SLOTS, max_jobs=1)
             self.wait_until(f"{TOTAL_SLOTS} jobs to run at once", lambda: self._run(backlog).peak_concurrency == TOTAL_SLOTS, 60)
         self._run(Load(4, 2, job_ms=job_ms, max_jobs=1000 // job_ms) if job_ms else Load(4, 2))
 
