@@ -23,16 +23,24 @@ import Testing
         return cluster.world.now - start
     }
 
-    /// Starts a worker that leases about 1,500 tasks per second, and leaves a debt of 250 tasks, which takes 30 ms to pay.
+    /// Starts a worker that leases about 1,500 tasks per second, and leaves a debt of 125 tasks, which takes 30 ms to pay.
     private func startContention() throws {
         _ = try PollingWorker("w", at: cluster.world.nodes[0])
-        _ = try timeToSubmit(250)
+        _ = try timeToSubmit(125)
     }
 
     @Test(arguments: [nil, "key"]) func aBatchWaitsForWorkersOnABusyNode(keyPrefix: String?) throws {
         try startContention()
         let time = try timeToSubmit(16, keyPrefix: keyPrefix)
         #expect(time > .milliseconds(20) && time < .milliseconds(50))
+    }
+
+    @Test func aWorkerThatLeasesRarelyStillCountsAsActive() throws {
+        _ = try timeToSubmit(1)
+        try #require(try cluster.leaseReadyTasks().count == 1)
+        cluster.world.run(for: .milliseconds(300))
+        _ = try timeToSubmit(125)
+        #expect(try timeToSubmit(16) > .milliseconds(50))
     }
 
     @Test func aSmallSubmissionDoesNotWait() throws {

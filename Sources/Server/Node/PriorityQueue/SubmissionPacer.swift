@@ -88,10 +88,10 @@ extension Limits {
     static let pacedBatchTasks = 16
     static let submissionsPerLease = 2
     /// The number of tasks per second that a node admits in batches, however slow its workers are.
-    static let minimumSubmissionRate = 5000.0
+    static let minimumSubmissionRate = 1000.0
     static let maximumPacingDelay = Duration.seconds(2)
-    /// How long after a lease workers count as active.
-    static let workerActivityWindow = Duration.milliseconds(100)
+    /// How long after a lease workers count as active. It must exceed the time between the leases of a starved worker.
+    static let workerActivityWindow = Duration.seconds(1)
     /// How often waiting batches are checked, unless a lease admits them earlier.
     fileprivate static let pacingInterval = Duration.milliseconds(2)
 }
