@@ -21,12 +21,12 @@ import Testing
     }
 
     @Test func leasesAndTimePayForTheLastBatch() {
-        #expect(admissionTimes(of: [498, 998, 16], leasesPerMillisecond: 10) == [0, 20, 60])
-        #expect(admissionTimes(of: [498, 998, 16], leasesPerMillisecond: 0) == [0, 100, 300])
+        #expect(admissionTimes(of: [418, 838, 16], leasesPerMillisecond: 10) == [0, 20, 60])
+        #expect(admissionTimes(of: [100, 200, 16], leasesPerMillisecond: 0) == [0, 100, 300])
     }
 
     @Test func noBatchWaitsLongerThanTwoSeconds() {
         #expect(
-            admissionTimes(of: Array(repeating: 4498, count: 5), leasesPerMillisecond: 0) == [0, 900, 1800, 2000, 2000])
+            admissionTimes(of: Array(repeating: 900, count: 5), leasesPerMillisecond: 0) == [0, 900, 1800, 2000, 2000])
     }
 }
