@@ -80,9 +80,9 @@ def test_wait_reasons_match_across_interfaces_and_counts_survive_a_node_failure(
     tasks = {"retrying": cluster.submit("fail", queue="retrying", **slow_retry)}
     cluster.submit("fail", max_retries=0)
     until(lambda: cluster.alerts("breaker_open"), "the breaker is open")
-    for queue in ("limit", "default", "default"):
-        cluster.submit("sleep", {"seconds": 250}, queue=queue)
-    until(lambda: cluster.request("/api/cluster")["tasks"]["running"] == 3, "all slots are busy")
+    sleeping = [cluster.submit("sleep", {"seconds": 250}, queue=queue) for queue in ("limit", "default", "default")]
+    # A stolen task already counts as running while it waits for a slot.
+    until(lambda: all(cluster.request(f"/api/tasks/{id}")["started_at"] for id in sleeping), "all slots are busy")
     tasks |= {reason: cluster.submit("noop", queue=reason) for reason in ("free", "paused", "limit")}
     tasks["delayed"] = cluster.submit("noop", queue="delayed", delay=3600, node=2)
     tasks["others"] = cluster.submit("noop", queue="others", depends_on=[tasks["delayed"]], node=2)
