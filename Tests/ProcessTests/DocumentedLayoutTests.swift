@@ -14,8 +14,13 @@ extension ProcessTests {
                     continue
                 }
                 guard let heading else { continue }
-                let hasHeading = try anchors(of: target).contains(String(heading))
-                #expect(hasHeading, "\(name): no heading matches \(link)")
+                guard let anchor = try anchors(of: target).first(where: { $0.lowercased() == heading }) else {
+                    Issue.record("\(name): no heading matches \(link)")
+                    continue
+                }
+                // DocC's anchors are case-sensitive, and the conversion in Development.md capitalizes only the first letter.
+                let isConvertible = anchor == heading.prefix(1).uppercased() + heading.dropFirst()
+                #expect(isConvertible || name == "README.md", "\(name): DocC cannot resolve \(link) to \(anchor)")
             }
         }
 
@@ -94,10 +99,10 @@ extension ProcessTests {
             return stride(from: 0, to: parts.count, by: 2).map { parts[$0] }.joined()
         }
 
-        /// Returns the anchors that GitHub generates for the headings of a page.
+        /// Returns the anchors of the headings of a page. GitHub uses them in lowercase.
         private func anchors(of page: URL) throws -> [String] {
             try prose(of: page).matches(of: /(?m)^#+ (.+)$/).map { match in
-                match.output.1.lowercased().replacing(" ", with: "-").filter { $0.isLetter || $0.isNumber || $0 == "-" }
+                match.output.1.replacing(" ", with: "-").filter { $0.isLetter || $0.isNumber || $0 == "-" }
             }
         }
     }
