@@ -14,9 +14,9 @@ import Testing
         cluster.world.nodes[0].disk.settings.syncLatency = .milliseconds(2)
     }
 
-    private func timeToSubmit(_ count: Int, keyPrefix: String? = nil) throws -> Duration {
+    private func timeToSubmit(_ count: Int, keyPrefix: String? = nil, fields: String = "") throws -> Duration {
         let tasks = (0..<count).map { number in
-            #"{"task_type": "work"\#(keyPrefix.map { #", "idempotency_key": "\#($0)\#(number)""# } ?? "")}"#
+            #"{"task_type": "work"\#(fields)\#(keyPrefix.map { #", "idempotency_key": "\#($0)\#(number)""# } ?? "")}"#
         }
         let start = cluster.world.now
         try cluster.post("/api/tasks/batch", "[" + tasks.joined(separator: ",") + "]")
@@ -41,6 +41,14 @@ import Testing
         cluster.world.run(for: .milliseconds(300))
         _ = try timeToSubmit(125)
         #expect(try timeToSubmit(16) > .milliseconds(50))
+    }
+
+    /// Such a batch is submitted twice, because its keys conflict at first. Paying for it would take 500 ms.
+    @Test func aRepeatedBatchWithOtherFormattingDoesNotWaitForItself() throws {
+        _ = try timeToSubmit(500, keyPrefix: "key")
+        cluster.world.run(for: .seconds(1))
+        try #require(try !cluster.leaseReadyTasks().isEmpty)
+        #expect(try timeToSubmit(500, keyPrefix: "key", fields: #", "priority": 5"#) < .milliseconds(250))
     }
 
     @Test func aSmallSubmissionDoesNotWait() throws {

@@ -211,6 +211,8 @@ final class FakeService: ClusterService, SubmissionService, TaskService, DeadLet
         }
     }
 
+    func resubmit(_ specs: [TaskSpec]) async -> [SubmissionOutcome] { await submit(specs) }
+
     func submit(_ workflow: WorkflowDraft) async -> WorkflowSubmissionOutcome {
         update { state in
             state.drafts.append(workflow)

@@ -26,6 +26,10 @@ struct NodeSubmissionService: SubmissionService {
 
     func submit(_ specs: [TaskSpec]) async -> [SubmissionOutcome] {
         await awaitAdmission(ofTaskCount: specs.count)
+        return await resubmit(specs)
+    }
+
+    func resubmit(_ specs: [TaskSpec]) async -> [SubmissionOutcome] {
         let specs = routedByFairnessKey(specs)
         var outcomes = await validateAndSubmit(specs)
         let invalid = outcomes.indices.filter { outcomes[$0].isValidationFailure && specs[$0].idempotency != nil }

@@ -9,6 +9,9 @@ public protocol SubmissionService: Sendable {
     /// - Returns: one outcome per spec, in the same order.
     func submit(_ specs: [TaskSpec]) async -> [SubmissionOutcome]
 
+    /// Like `submit`, for tasks that the same request has already submitted. A busy node delays a request only once.
+    func resubmit(_ specs: [TaskSpec]) async -> [SubmissionOutcome]
+
     /// Returns how a client should generate the idempotency keys of more tasks like `specs`, or nil if it should
     /// continue as before.
     func keyAdvice(after specs: [TaskSpec]) async -> KeyAdvice?

@@ -33,7 +33,7 @@ extension API {
         }
         let repeats = await equivalentSubmissions(among: conflicts, of: specs)
         guard !repeats.isEmpty else { return outcomes }
-        for (entry, outcome) in zip(repeats, await service.submission.submit(repeats.map(\.spec))) {
+        for (entry, outcome) in zip(repeats, await service.submission.resubmit(repeats.map(\.spec))) {
             outcomes[entry.place] = outcome
         }
         return outcomes
