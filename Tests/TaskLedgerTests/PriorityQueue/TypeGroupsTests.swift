@@ -17,6 +17,17 @@ import Testing
         return queue.popNextItem(matching: filter)
     }
 
+    @Test func otherTypesAreAheadOnlyIfAConsumerAcceptsBoth() {
+        var queue = FilteredReadyQueue(serving: ["local"])
+        let items = ["a", "b", "local", "c", "a"].enumerated().map { Self.makeItem($0, $1) }
+        for item in items { queue.insert(item) }
+        #expect(queue.itemsAhead(of: items[4], limit: 10).items.map(\.type) == ["a"])
+        #expect(queue.itemsAhead(of: items[4], limit: 3).isMore)
+        #expect(!queue.itemsAhead(of: items[4], limit: 4).isMore)
+        _ = queue.nextItem(matching: .init(types: ["a", "b"]))
+        #expect(queue.itemsAhead(of: items[4], limit: 10).items.map(\.type) == ["a", "b"])
+    }
+
     @Test func groupsSplitForANewConsumerAndMergeWhenItIsGone() {
         var queue = ReadyQueue(bounds: .init(startsPerSweep: 10))
         let all = NameSet((0..<300).map { "t\($0)" })

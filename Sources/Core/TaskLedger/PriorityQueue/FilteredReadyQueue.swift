@@ -169,16 +169,25 @@ struct FilteredReadyQueue: Sendable {
     /// are included. Nil if no task can start.
     var bestPriority: Priority? { all.bestPriority }
 
-    /// Returns up to `limit` ready tasks that will start before `item`. If this node can run `item`, the result covers
-    /// all tasks that this node can run. Otherwise it covers only tasks in the same queue as `item`, or with a type
-    /// that the same consumers accept.
-    func itemsAhead(of item: Item, limit: Int) -> [Item] {
-        guard !all.types.isBlocked(item.type), servesTypeLocally(item.type) else {
-            let groups = all.types.type(named: item.type).map { [all.types.group(of: $0)] } ?? []
-            return all.itemsAhead(of: item, limit: limit, matching: ReadyQueue.Filter(groups: groups))
-        }
-        let queues = servesLocally(queue: item.queue) ? servedQueues : [item.queue]
-        return all.itemsAhead(of: item, limit: limit, matching: all.filter(of: localConsumer, inQueues: queues))
+    /// Returns the ready tasks that will start before `item` and compete with it for a slot.
+    ///
+    /// If this node can run `item`, those are the tasks that this node can run, or those in the same queue if it does
+    /// not serve that queue. Otherwise they are the tasks with a type that the same consumers accept, or with the same
+    /// type if no consumer has asked for it.
+    ///
+    /// - Returns: The tasks that were found among the first `limit` candidates, and whether there may be more.
+    func itemsAhead(of item: Item, limit: Int) -> (items: [Item], isMore: Bool) {
+        guard let type = all.types.type(named: item.type) else { return ([], false) }
+        let isLocal = !all.types.isBlocked(item.type) && servesTypeLocally(item.type)
+        let filter =
+            isLocal
+            ? all.filter(of: localConsumer, inQueues: servesLocally(queue: item.queue) ? servedQueues : [item.queue])
+            : ReadyQueue.Filter(groups: [all.types.group(of: type)])
+        let candidates = all.itemsAhead(of: item, limit: limit, matching: filter)
+        // All types that no consumer has named share one group, although different nodes may run them.
+        let items =
+            isLocal || all.types.isNamedByConsumer(type) ? candidates : candidates.filter { $0.type == item.type }
+        return (items, candidates.count == limit)
     }
 
     func oldestEnqueueTime(inQueue queue: String) -> Instant? { all.oldestEnqueueTime(inQueue: queue) }

@@ -96,6 +96,7 @@ struct TypeGroups: Sendable {
     func lanes(of type: TypeID) -> Set<ReadyQueue.LaneID> { self[type].lanes }
     func isBlocked(_ name: String) -> Bool { blockedTypeCount > 0 && typeIDs[name].map { self[$0].isBlocked } == true }
 
+    func isNamedByConsumer(_ type: TypeID) -> Bool { self[type].consumers != [Self.consumerOfAllTypes] }
     func consumer(ofTypes names: NameSet) -> Consumer? { typeSets.number(of: names) }
     func startableGroups(of consumer: Consumer) -> [Group] { consumers[occupied: consumer].groups }
 

@@ -86,11 +86,10 @@ extension TaskOwner {
         guard let index = ledgerIndex(of: record.id) else { return .next }
         if let cause = keyLimitCause(of: record, inLedgerAt: index) { return cause }
         if let shortage = scheduler.limits.creditShortage(ofQueue: record.spec.queue) { return .queueLimited(shortage) }
-        let items = scheduler.ready.itemsAhead(
+        let (items, isMore) = scheduler.ready.itemsAhead(
             of: readyQueueItem(for: record, in: ledgers[index].primary.id), limit: Limits.countedAhead + 1)
         let alive = items.count { $0.id != record.id && readyTask(for: $0) != nil }
-        let (ahead, isMore) = (min(alive, Limits.countedAhead), alive > Limits.countedAhead)
-        if ahead > 0 { return .behind(ahead, isMore: isMore) }
+        if alive > 0 { return .behind(min(alive, Limits.countedAhead), isMore: isMore) }
         return record.isSuspectedPoison ? .awaitingIsolation : .next
     }
 }
