@@ -35,10 +35,7 @@ actor SlotPool {
         var startedAt: Instant { attemptStart.time ?? dispatchedAt }
     }
     private var runs: [AttemptID: Run] = [:]  // Bound: at most one entry per slot, plus one per hung handler.
-    /// The time at which each outcome was first sent to a reachable owner.
-    private var firstReported: [AttemptID: Instant] = [:]  // Bound: at most one entry per unconfirmed outcome.
-    /// The next time at which all outcomes whose commit is unconfirmed are resent to their owners.
-    private var nextResend = Instant.zero
+    private var reportSchedule: OutcomeReportSchedule
     /// The stolen attempts that have started on this node and have not yet been reported to their owners.
     private var newlyStarted: [AttemptID] = []
     /// Progress that has not been sent to the owners yet.
@@ -57,6 +54,7 @@ actor SlotPool {
         holder.setFenced(true, timestamp: Timestamp(milliseconds: 0), into: &effects)
         self.holder = holder
         thief = Thief(seed: seed)
+        reportSchedule = OutcomeReportSchedule(node: node)
         self.handlers = Dictionary(handlers.map { ($0.taskType, $0) }, uniquingKeysWith: { _, last in last })
         isolableTypes = Set(handlers.lazy.filter { $0.subprocessHandler != nil }.map(\.taskType))
     }
@@ -146,7 +144,7 @@ actor SlotPool {
             perform(effects)
         }
         // Owners may have changed, so reports sent to the old owners may be lost.
-        nextResend = node.now
+        reportSchedule.resendAtOnce()
         reportAttemptsAndStealWork()
     }
 
@@ -408,16 +406,11 @@ actor SlotPool {
 
     // MARK: Reports
 
-    func stopReportingOutcomes(of attempts: [AttemptID]) {
-        holder.removeSettledReports(attempts)
-        for attempt in attempts { firstReported[attempt] = nil }
-    }
+    func stopReportingOutcomes(of attempts: [AttemptID]) { reportSchedule.stopReporting(attempts, in: &holder) }
 
     /// Restarts the reporting timeout of outcomes that the owner has received but cannot commit yet, because the
     /// owner's disk is full or it has no quorum.
-    func extendReportingDeadlines(of attempts: [AttemptID]) {
-        for attempt in attempts where firstReported[attempt] != nil { firstReported[attempt] = node.now }
-    }
+    func extendReportingDeadlines(of attempts: [AttemptID]) { reportSchedule.extendDeadlines(of: attempts) }
 
     func owner(of ledger: LedgerID) -> NodeName? { view?.ledger(ledger)?.primary.name }
     private func isOwnLedger(_ ledger: LedgerID) -> Bool { owner(of: ledger) == node.name }
@@ -437,63 +430,14 @@ actor SlotPool {
         reportOutcomes()
     }
 
-    /// Sends new outcomes to their owners. Every `Limits.reportInterval`, also resends all outcomes whose commit is
-    /// unconfirmed.
     private func reportOutcomes() {
         guard let view else { return }
-        let now = node.now
-        let isResend = now >= nextResend
-        let reports = isResend ? holder.unsettledReports : holder.takeNewReports()
-        if isResend {
-            _ = holder.takeNewReports()
-            nextResend = now + Limits.reportInterval
-        }
-        guard !reports.isEmpty else { return }
-        var due: [NodeName: [AttemptReport]] = [:]
-        var undeliverable: [AttemptID] = []
-        for report in reports {
-            let attempt = report.attempt
-            guard let ledger = view.ledger(attempt.ledger) else {
-                // Ledger IDs are never reused, so a ledger that is no longer listed is permanently gone.
-                if attempt.ledger < view.nextLedger { undeliverable.append(attempt) }
-                continue
+        for (name, reports) in reportSchedule.takeDueReports(from: &holder, view: view) {
+            let isSent = node.nodeID(named: name).map {
+                node.rpc.notifyInBatches(.reportOutcomes, reports, to: $0, batchLimit: .reports, byteCount: \.cost)
             }
-            if let first = firstReported[attempt], now - first > Limits.outcomeReportTimeout {
-                undeliverable.append(attempt)
-                continue
-            }
-            due[ledger.primary.name, default: []].append(report)
+            if isSent != true { reportSchedule.recordFailedSend(of: reports) }
         }
-        for (name, batch) in due.sorted(by: { $0.key < $1.key }) {
-            let isSent = trySendReports(batch, toOwner: name)
-            // Record when each outcome was first sent. If sending failed, clear that time, so that
-            // `Limits.outcomeReportTimeout` starts over once the owner is reachable again.
-            for report in batch { firstReported[report.attempt] = isSent ? firstReported[report.attempt] ?? now : nil }
-        }
-        if !undeliverable.isEmpty {
-            logUndeliverableOutcomes(undeliverable)
-            stopReportingOutcomes(of: undeliverable)
-        }
-    }
-
-    /// Logs outcomes that are discarded undelivered. Their tasks run again if they still exist.
-    private func logUndeliverableOutcomes(_ attempts: [AttemptID]) {
-        for (ledger, attempts) in Dictionary(grouping: attempts, by: \.ledger).sorted(by: { $0.key < $1.key }) {
-            let ids = attempts.prefix(Limits.loggedTaskIDs).map { "\($0.id)" }.joined(separator: ", ")
-            node.logger.warning(
-                "discarding attempt results that could not be delivered to the nodes that own the tasks; the tasks run again if they still exist",
-                metadata: [
-                    "count": "\(attempts.count)", "ledger": "\(ledger)", "tasks": "\(ids)",
-                    "owner": "\(owner(of: ledger)?.rawValue ?? "none (the ledger no longer exists)")",
-                ])
-        }
-    }
-
-    /// Sends attempt reports to the tasks' owner. Returns false if they could not be sent; true does not guarantee
-    /// delivery.
-    private func trySendReports(_ reports: [AttemptReport], toOwner name: NodeName) -> Bool {
-        guard let owner = node.nodeID(named: name) else { return false }
-        return node.rpc.notifyInBatches(.reportOutcomes, reports, to: owner, batchLimit: .reports, byteCount: \.cost)
     }
 
     private func reportStartedAttempts() {
@@ -541,13 +485,6 @@ extension Bound {
 }
 
 extension Limits {
-    /// How often a node resends the attempt outcomes whose commit the owner has not confirmed.
-    static let reportInterval = Duration.seconds(1)
-    /// How long a node keeps resending an outcome to a reachable owner that does not confirm it. The outcome is then
-    /// discarded.
-    static let outcomeReportTimeout = Duration.seconds(120)
-    /// The maximum number of task IDs in one log line.
-    fileprivate static let loggedTaskIDs = 20
     /// How long a cancelled handler has to return before it is abandoned.
     static let cancellationGrace = Duration.seconds(5)
 }
