@@ -1,12 +1,20 @@
 """A worker whose tasks are quick leases more than it has slots, and no task suffers from that."""
 
+import asyncio
 import json
+import math
 import os
 import signal
 import urllib.request
 
 import pytest
+from apus.transport.nodes import NodeList
+from apus.worker import frames
+from apus.worker.outcomes import Outcome
 from apus.worker.prefetch import PrefetchWindow
+from apus.worker.process_sessions import SyncSession
+from apus.worker.processes import Process
+from apus.worker.session import Attempt, SessionConfig
 from harness import until
 from test_process_worker import start_worker  # noqa: F401
 
@@ -125,6 +133,35 @@ def test_a_backlog_of_short_tasks_is_prefetched_within_the_slots(node, start_wor
     until(run_round, "the worker holds more than twice its slots", 120)
     runs = [tuple(map(float, line.split())) for line in (worker.directory / "runs").read_text().splitlines()]
     assert max(sum(start <= at < end for start, end in runs) for at, _ in runs) == 2
+
+
+@pytest.mark.parametrize(("seconds", "is_shared"), [(0.01, True), (0.001, False)])
+def test_an_idle_process_takes_over_part_of_a_batch_unless_the_tasks_are_very_short(seconds, is_shared):
+    """The test plays the part of the child processes, and never yields to the event loop, so no timer rebalances the batch."""
+
+    async def run():
+        session = SyncSession(SessionConfig("w", ["job"], [], 2, 30, "app", None), NodeList(["http://127.0.0.1:1"]), None, print)
+        session.prefetch.durations["job"] = session.prefetch.slowest = seconds
+        session.processes = {Process(session.role, None, session) for _ in range(2)}
+        session.available = list(session.processes)
+        for number in range(16):
+            task = {"id": f"{number}", "task_type": "job", "priority": 5}
+            session._accept(Attempt(f"{number}", task, "{}", math.inf, is_prefetched=True))
+        session.dispatch()
+        slow = session.attempts["0"].executor
+        (fast,) = session.processes - {slow}
+        first_batch = session.attempts_of(slow)
+        assert len(first_batch) > 2
+        while batch := session.attempts_of(fast):
+            fast.claims.take(len(batch))
+            session.handle_outcomes(fast, frames.OUTCOMES, [frames.TimedOutcome(Outcome.returned(each.lease, 1), seconds) for each in batch])
+        assert list(session.attempts.values()) == (first_batch[:1] if is_shared else first_batch)
+        for process in session.processes:
+            process.close_child_descriptors()
+            process.claims.close()
+            process.channel.socket.close()
+
+    asyncio.run(run())
 
 
 def respond(window, count, *, free, has_delivery=True, seconds=0.01):
