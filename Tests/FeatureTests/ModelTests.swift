@@ -4,9 +4,9 @@ import Testing
 @testable import ApusSimulator
 
 @Suite struct ModelTests {
-    /// These seeds detect all bugs that `scripts/simulate --model --mutants` injects. Seed 98 retries a group whose
+    /// These seeds detect all bugs that `scripts/simulate --model --mutants` injects. Seed 181 retries a group whose
     /// parent was compensated, and seed 6680 has a failover while Redis holds the outcome of an earlier run.
-    @Test(arguments: TestScale.sample(1...14 as ClosedRange<UInt64>, every: 7) + [98, 6680])
+    @Test(arguments: TestScale.sample(1...14 as ClosedRange<UInt64>, every: 7) + [181, 6680])
     func clientActionsAgreeWithTheReferenceModel(seed: UInt64) {
         if let failure = ModelRun.runAndDescribeFailure(seed: seed) { Issue.record("\(failure)") }
     }

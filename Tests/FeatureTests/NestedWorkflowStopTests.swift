@@ -122,6 +122,10 @@ import Testing
         try cluster.wait(for: task, toBe: "cancelled")
     }
 
+    @Test func workflowIsCancelledIfItsTaskTimesOutWhileSubmittingIt() throws {
+        #expect(try StandingPromises(cluster).timeOutNestedWorkflowTasks() > 0)
+    }
+
     @Test func cancellationContinuesAfterARestore() throws {
         let task = try cluster.post("/api/tasks", "{\(Self.nested)}")
         _ = try leaseOnlyTask()

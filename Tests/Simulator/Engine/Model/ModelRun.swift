@@ -46,6 +46,7 @@ package final class ModelRun {
         do {
             run = try ModelRun(seed: seed)
             for _ in 0..<actionsPerRun { try run?.performRandomAction() }
+            try run?.promises.timeOutNestedWorkflowTasks()
         } catch {
             return (["seed \(seed): \(error), after:"] + (run?.log ?? [])).joined(separator: "\n  ")
         }

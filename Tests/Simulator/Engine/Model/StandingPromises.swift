@@ -59,6 +59,34 @@ final class StandingPromises {
         }
     }
 
+    /// Checks that no nested workflow outlives a task that timed out while submitting it.
+    ///
+    /// - Returns: The number of tasks that timed out after their workflow was accepted.
+    @discardableResult func timeOutNestedWorkflowTasks() throws -> Int {
+        // With such disks, a submission takes longer than the difference between two of the timeouts.
+        for node in cluster.world.nodes { node.disk.settings.syncLatency = .milliseconds(2) }
+        let workflow = #"{"chain": [{"task_type": "apus.wait", "queue": "kept"}]}"#
+        var timedOut: Set<TaskID?> = []
+        for timeout in ["0.001", "0.003", "0.005", "0.007", "0.009"] {
+            let body =
+                #"{"task_type": "apus.workflow", "timeout": \#(timeout), "max_retries": 0, "payload": \#(workflow)}"#
+            let id = try send("POST", "/api/tasks", body)["id"] ?? ""
+            cluster.world.run(for: .milliseconds(100))
+            if let task = TaskID(id), try send("GET", "/api/tasks/\(id)")["status"] == "failed" {
+                timedOut.insert(task)
+            }
+        }
+        var query = TaskQuery(limit: Limits.pageTasks)
+        query.listsWorkflows = true
+        var workflows: [TaskSnapshot] = []
+        try cluster.wait(for: "the workflows of tasks that timed out to be cancelled") {
+            workflows = try cluster.callService { [query] in await $0.tasks.tasks(matching: query) }.tasks
+            workflows.removeAll { !timedOut.contains($0.spec.startingTask) }
+            return workflows.allSatisfy { $0.status == .cancelled }
+        }
+        return workflows.count
+    }
+
     /// Makes two changes at once, each of which alone leaves an administrator with access.
     func raceForLockout(revokingBoth: Bool) throws {
         count += 1
