@@ -10,6 +10,7 @@ import datetime
 import decimal
 import functools
 import inspect
+import json
 import sys
 import threading
 import uuid
@@ -179,7 +180,10 @@ def test_1000_steps_upload_each_result_once(cluster):
     task = run(cluster, body)
     assert (task["result"], task["attempt"], effects) == (sum(range(1000)), 2, dict.fromkeys(range(1000), 1))
     sizes = step_file_sizes(cluster, task).values()
-    assert 1 <= len(sizes) <= 5 and sum(sizes) < 16_000
+    # A result takes up to 16 bytes, and its times up to 30.
+    assert 1 <= len(sizes) <= 15 and sum(sizes) < 46_000
+    uploaded = [name for id in step_file_sizes(cluster, task) for name in json.loads(cluster.client.download(id))["steps"]]
+    assert len(uploaded) == len(set(uploaded))
 
 
 def test_a_result_of_1_mb_survives_a_sleep(cluster):

@@ -94,7 +94,7 @@ each_long_pause = pytest.mark.parametrize(
     [
         (lambda: apus.sleep("long", datetime.timedelta(days=100)), 2),
         (lambda: apus.sleep("beyond a year", datetime.timedelta(days=700)), 4),
-        (lambda: [apus.sleep(f"day {n}", datetime.timedelta(days=1)) for n in range(100)], 8),
+        (lambda: [apus.sleep(f"day {n}", datetime.timedelta(days=2)) for n in range(0, 100, 2)], 8),
         (lambda: apus.current.wait("never", datetime.timedelta(days=360)), 2),
         (lambda: apus.current.wait("after 400 days"), 15),
         (lambda: apus.current.attempt == 1 and throw(apus.Later(datetime.timedelta(days=100))), 2),

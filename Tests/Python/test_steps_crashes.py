@@ -95,6 +95,11 @@ TASKS = """
         return "card"
 
     @apus.task
+    def sized_checkpoint(size: int) -> None:
+        apus.step("a", lambda: "x" * (size - len('{"apus:steps":{"a":"","b":0}}')))
+        apus.step("b", lambda: 0)
+
+    @apus.task
     def one_step(url: str, size: int) -> int:
         return len(apus.step("only", count, url, size))
 
@@ -215,7 +220,10 @@ def test_a_restricted_token_can_save_only_small_step_results(start_worker, node,
     worker = start_worker(TASKS, "--slots", "1", "--queues", "shop", before=("env", f"APUS_TOKEN={token}"))
     small, large = (node.wait_for_task(node.submit("one_step", {"url": counter.url, "size": size}, queue="shop")) for size in (2000, 5000))
     caught = node.wait_for_task(node.submit("caught_failure", {"size": 5000}, queue="shop"))
+    # The timeline must not take any of the 3 KiB that such a token has for results.
+    at_limit, above_limit = (node.wait_for_task(node.submit("sized_checkpoint", {"size": size}, queue="shop")) for size in (3072, 3073))
     worker.kill()
+    assert (at_limit["status"], above_limit["error"]["type"]) == ("completed", "step_storage_refused")
     assert caught["result"] == "invoice"
     assert (small["result"], large["status"], large["attempt"], large["error"]["type"]) == (2000, "failed", 1, "step_storage_refused")
     assert "step 'only'" in large["error"]["message"] and "token that is not restricted" in large["error"]["message"]

@@ -4,7 +4,7 @@
 | --- | --- |
 | any JSON | `Context.save` |
 | `resume`, `sums` | `apus.resume` |
-| `apus:steps`, `apus:failures`, `apus:parents`, `apus:file` | `apus.step` and `apus.sleep`: see `StepStore` |
+| `apus:steps`, `apus:failures`, `apus:parents`, `apus:timeline`, `apus:file` | `apus.step` and `apus.sleep`: see `StepStore` |
 | `apus:waits` | `Context.wait`, in addition to one of the above: see `WaitCounter` |
 | `apus:checkpoint` | holds a saved value that is not an object, while `apus:waits` is needed |
 """

@@ -25,7 +25,7 @@ _FILE_MEMBER = "apus:file"
 #: The `expires` of a file that belongs to the task. It is a time, the end of the year 9999, because version 1.3 compares it.
 _NEVER_EXPIRES = 253_402_300_799
 #: By the member of a file, that of the checkpoint.
-_STEP_SECTIONS = {"steps": STEPS_MEMBER, "failures": "apus:failures", "parents": "apus:parents"}
+_STEP_SECTIONS = {"steps": STEPS_MEMBER, "failures": "apus:failures", "parents": "apus:parents", "timeline": "apus:timeline"}
 
 #: JSON by section and step name.
 _StepEntries = dict[tuple[str, str], bytes]
@@ -51,22 +51,26 @@ class StepAttempt(typing.Protocol):
 
 
 class StepStore:
-    """The results, failures and nesting of one task's steps, as JSON by step name.
+    """The results, failures, nesting and times of one task's steps, as JSON by step name.
 
     The latest entries are in the checkpoint. When that exceeds 3 KiB, they move to a new file, which links to the previous file. Each
     entry is therefore uploaded once, and the checkpoint has a constant size:
 
         checkpoint: {"apus:steps": {NAME: RESULT}, "apus:failures": {NAME: FAILURE}, "apus:parents": {NAME: NAME},
-                     "apus:file": {"id": ID, "expires": UNIX_SECONDS}}
-        file:       {"steps": {NAME: RESULT}, "failures": {NAME: FAILURE}, "parents": {NAME: NAME}, "previous": ID or null}
+                     "apus:timeline": {NAME: TIMES}, "apus:file": {"id": ID, "expires": UNIX_SECONDS}}
+        file:       {"steps": {NAME: RESULT}, "failures": {NAME: FAILURE}, "parents": {NAME: NAME}, "timeline": {NAME: TIMES},
+                     "previous": ID or null}
 
-    The newest entry of a name applies, and a FAILURE of null removes an older one. Version 1.3 ignores failures and parents. A FAILURE has:
+    The newest entry of a name applies, and a FAILURE of null removes an older one. Version 1.3 reads only the steps. A FAILURE has:
 
     - `exception`: see `dump_exception`. For a cancelled step, `cancelled_after` instead: the seconds since the attempt's first step.
     - `followed_by`: see `FollowedBy`.
     - `after`: the concurrent step that failed before it.
     - `waits`: the keys of the waits inside the step.
     - `has_result`: the step raised after its function had returned. Any other failure is obsolete once the step has a result.
+
+    TIMES is `[START_UNIX_MS, DURATION_MS]` for a step and `[START_UNIX_MS]` for a sleep. It is only for display, so it is saved together
+    with the result or failure, and is left out if it alone would need a file that cannot be stored.
 
     A file belongs to the task, unless a node or cluster of version 1.3 stored it. `expires` belongs to the file that expires first. Nodes
     cannot extend a file's `ttl`, so the whole chain is uploaded again when less than half of `STEP_FILE_SECONDS` would remain after a
@@ -91,6 +95,10 @@ class StepStore:
         self._version = self._failures_version = self._saved_version = 0
         self._file: dict[str, typing.Any] | None = checkpoint.get(_FILE_MEMBER)
         self.is_loaded = self._file is None
+        #: Times that enter the timeline once their step has a stored result or failure.
+        self._pending_times: dict[str, bytes] = {}
+        #: An upload has failed, so this attempt tries no other for the sake of the timeline.
+        self._omits_timeline = False
 
     @property
     def has_expiring_files(self) -> bool:
@@ -104,7 +112,11 @@ class StepStore:
         return self._entries.get(("steps", name))
 
     def add(self, name: str, result: bytes) -> None:
-        self._put("steps", name, result)
+        self._put("steps", name, result, times=self._pending_times.pop(name, None))
+
+    def set_times(self, name: str, times: list[int]) -> None:
+        """Call it before `add` or `set_failure`."""
+        self._pending_times[name] = to_json(times)
 
     def failure(self, name: str) -> dict[str, typing.Any] | None:
         failure: dict[str, typing.Any] | None = json.loads(self._entries.get(("failures", name), b"null"))
@@ -115,7 +127,11 @@ class StepStore:
         if failure and len(text) > MAX_STEP_BYTES:
             text = _abridge_failure(text)
         if text != self._entries.get(("failures", name), b"null"):
-            self._put("failures", name, text)
+            self._put("failures", name, text, times=self._pending_times.pop(name, None) if failure else None)
+        if not failure and self.get(name) is None:
+            with self._entries_lock:
+                self._entries.pop(("timeline", name), None)
+                self._inline.pop(("timeline", name), None)
 
     def parent(self, name: str) -> str | None:
         return typing.cast("str | None", json.loads(self._entries.get(("parents", name), b"null")))
@@ -153,9 +169,11 @@ class StepStore:
         with self._lock, _storage_errors("the step results cannot be saved before the wait"):
             return self._checkpoint(seconds)
 
-    def _put(self, section: str, name: str, text: bytes) -> None:
+    def _put(self, section: str, name: str, text: bytes, *, times: bytes | None = None) -> None:
         with self._entries_lock:
             self._entries[section, name] = self._inline[section, name] = text
+            if times:
+                self._entries["timeline", name] = self._inline["timeline", name] = times
             self._version += 1
             if section == "failures":
                 self._failures_version = self._version
@@ -186,12 +204,18 @@ class StepStore:
         inline = self._copy(self._inline)
         if not inline or self._fits_inline(inline):
             return self._document(inline)
+        required = {key: text for key, text in inline.items() if key[0] != "timeline"}
+        if self._omits_timeline and self._fits_inline(required):
+            return self._document(required)
         try:
             self._move_to_files(inline, self._file, ttl)
-        except Refused as error:
+        except (Refused, Unavailable) as error:
+            self._omits_timeline = True
+            if self._fits_inline(required):
+                return self._document(required)
             # A restricted token cannot store files, and a long error message is no reason to fail the task.
-            abridged = {key: _abridge_failure(text) if key[0] == "failures" else text for key, text in inline.items()}
-            if error.status != 403 or not self._fits_inline(abridged):
+            abridged = {key: _abridge_failure(text) if key[0] == "failures" else text for key, text in required.items()}
+            if not isinstance(error, Refused) or error.status != 403 or not self._fits_inline(abridged):
                 raise
             return self._document(abridged)
         return self._document({})

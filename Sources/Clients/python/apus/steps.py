@@ -238,6 +238,7 @@ class _StepCall:
 
     def __enter__(self) -> None:
         self.token = active_step.set(self.scope)
+        self.start_unix_seconds, self.started_at = self.context._now(), time.monotonic()
         if self.steps:
             self.steps.running.add(self.name)
 
@@ -273,7 +274,12 @@ class _StepCall:
             failure["has_result"] = True
         elif self.scope.waits:
             failure["waits"] = list(self.scope.waits)
+        self._record_times()
         self._add_failure(error, failure)
+
+    def _record_times(self) -> None:
+        assert self.steps
+        self.steps.store.set_times(self.name, [round(self.start_unix_seconds * 1000), round((time.monotonic() - self.started_at) * 1000)])
 
     def _add_failure(self, error: BaseException, failure: dict[str, typing.Any]) -> None:
         assert self.steps
@@ -296,6 +302,7 @@ class _StepCall:
             )
         self.context._state.waits.forget(self.scope.waits)
         self.steps.failures.settle(None, inside=self.name)
+        self._record_times()
         self.steps.store.add(self.name, text)
         return result
 
@@ -394,12 +401,13 @@ def _start_sleep(context: Context, steps: AttemptSteps, name: str, duration: flo
     store = steps.store
     store.load(name)
     steps.names.place(name, _enclosing_steps())
-    saved = store.get(name)
-    end = json.loads(saved) if saved else round((context._now() + duration) * 1000)
+    saved, now = store.get(name), context._now()
+    end = json.loads(saved) if saved else round((now + duration) * 1000)
     if type(end) is not int:
         raise Failure(f"sleep {name!r}: an earlier attempt saved a step under this name: rename the sleep", type="invalid_step_result")
     if not saved:
         _check_attempt_continues(context)
+        store.set_times(name, [round(now * 1000)])
         store.add(name, to_json(end))
         store.save(f"the end of sleep {name!r}")
     remaining = (end - round(context._now() * 1000)) / 1000
