@@ -2,7 +2,7 @@
 
     APUS_TEST_BINARY=.build/release/apus python3 -m pytest Tests/Browser
 
-Needs pytest, selenium, chromium and chromium-driver. Tests poll for conditions instead of sleeping, with timeouts that are
+Needs pytest, boto3, selenium, chromium and chromium-driver. Tests poll for conditions instead of sleeping, with timeouts that are
 long enough for a busy machine.
 """
 
@@ -17,7 +17,7 @@ from selenium.webdriver.chrome.service import Service
 @pytest.fixture(scope="session")
 def cluster(tmp_path_factory):
     """A shared cluster for tests that kill no nodes. Each test uses its own queues."""
-    started = Cluster(tmp_path_factory.mktemp("cluster"))
+    started = Cluster(tmp_path_factory.mktemp("cluster"), "--sqs")
     yield started
     started.run("down", "--wipe")
 

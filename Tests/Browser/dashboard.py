@@ -19,6 +19,17 @@ BINARY = os.path.abspath(os.environ.get("APUS_TEST_BINARY", ".build/release/apus
 HERE = pathlib.Path(__file__).parent
 
 
+# Lists elements that overflow the window or are too small to tap. Links in rows and sentences are exempt, since the row is the target.
+LAYOUT_PROBLEMS = """const seen = e => e.checkVisibility() && !e.closest(".hidden, .skip"), excerpt = e => e.outerHTML.slice(0, 120);
+    const {clientWidth, scrollWidth} = document.documentElement;
+    const all = selector => [...document.querySelectorAll(selector)].filter(seen), box = e => e.getBoundingClientRect();
+    return [
+        ...scrollWidth > clientWidth ? [`the page is ${scrollWidth} px wide`] : [],
+        ...all("table, .chips, .picture, .panel").filter(e => e.scrollWidth > e.parentNode.clientWidth + 1).map(excerpt),
+        ...clientWidth > 400 ? [] : all("button, .button, select, summary, input:not([type=checkbox]), nav a, .box, .grid tbody tr, td.pick")
+            .filter(e => Math.min(box(e).width, box(e).height) < 43.9).map(excerpt)]"""
+
+
 def wait_until(condition, description, seconds=30):
     """Polls `condition` until it returns a truthy value. Returns that value and the elapsed seconds."""
     started = time.monotonic()
@@ -99,6 +110,14 @@ class Cluster:
         declared = {"Apus-Declared": tasks[0]["task_type"]}
         return [result["id"] for result in self.request("node-1", "/api/tasks/batch", tasks, headers=declared)["results"]]
 
+    def lease(self, task_type: str) -> str:
+        """Leases a task as a worker would, and returns the path to which an outcome's action is appended."""
+        (lease,) = self.request("node-1", "/api/leases", {"worker": f"{task_type}-1", "task_types": [task_type], "wait": 20})["leases"]
+        return f"/api/leases/{lease['lease']}"
+
+    def sqs_url(self) -> str:
+        return f"http://127.0.0.1:{json.loads(self.home.joinpath('cluster.json').read_text())['nodes'][0]['sqsPort']}"
+
     def create_dead_letter(self, message, **fields):
         task = self.request("node-1", "/api/tasks?wait=20", {"task_type": "fail", "payload": {"message": message}, "max_retries": 0, **fields})
         assert task["status"] == "failed", task
@@ -171,6 +190,19 @@ class Page:
     def buttons(self):
         """The labels of the visible buttons in the current view."""
         return set(self.script("return [...document.querySelectorAll('main button')].filter(b => b.checkVisibility()).map(b => b.innerText)"))
+
+    def open_task(self, cluster: Cluster, id: str, text: str) -> None:
+        """Opens a task's panel, and waits until it shows `text`."""
+        if not self.driver.current_url.startswith(cluster.address["node-1"]):
+            self.open(cluster.address["node-1"], f"#tasks/{id}")
+        self.navigate(f"#tasks/{id}")
+        self.await_text(".panel .id", id)
+        self.await_text(".panel", text)
+
+    def assert_fits_phone_and_desktop(self) -> None:
+        for width in (390, 1440):
+            self.emulate_screen(width, "light")
+            assert self.script(LAYOUT_PROBLEMS) == [], width
 
     def emulate_screen(self, width, theme):
         """Emulates a viewport width and a color scheme until the test ends."""

@@ -66,7 +66,8 @@ def test_approve_a_waiting_step(cluster, page):
     page.click("Awaiting approval")
     page.fill("Queue", "refunds" + Keys.ENTER, "main")
     wait_until(
-        lambda: [row.split()[:4] for row in page.rows()] == [["Awaiting", "approval", "apus.wait", "refunds"]], "only the first step is listed"
+        lambda: [row.split()[:5] for row in page.rows()] == [["Blocked", "(awaiting", "approval)", "apus.wait", "refunds"]],
+        "only the first step is listed",
     )
     page.click("apus.wait", "tbody")
     page.click("Approve", ".panel")
@@ -79,7 +80,7 @@ def test_approve_a_waiting_step(cluster, page):
     page.await_text(".panel", '"price": 1.10, "id": 12345678901234567890')
     assert f'"result":{EXACT}' in cluster.request_text(f"/api/tasks/{ids['review']}")
     page.click(workflow[-8:], ".panel")
-    page.await_row("Awaiting approval", "audit")
+    page.await_row("Blocked (awaiting approval)", "audit")
     page.click("Approve", "tbody")
     page.click("Approve", "dialog")
     wait_for_status(cluster, workflow, "completed")
@@ -104,7 +105,7 @@ def test_send_a_signal(cluster, page):
     name = f"order/7 {MARKUP}"
     (waiting,) = cluster.submit([{"task_type": "gather", "depends_on": [{"signal": name}]}])
     page.open(cluster.address["node-1"], "#tasks?queue=signals")
-    page.await_row("Awaiting signal", f"Waiting for signal {name}")
+    page.await_row("Blocked (awaiting signal)", f"Waiting for signal {name}")
     page.navigate(f"#tasks/{waiting}")
     page.await_text(".blockers", f"Signal {name}")
     page.click("Send signal", ".blockers")
@@ -176,7 +177,7 @@ def test_find_the_task_that_blocks_an_ordering_key(cluster, page):
     page.press("/", "customer-42", Keys.ENTER)
     page.await_row("Blocked", "ordering key customer-42")
     page.click("echo", "tbody")
-    page.await_text(".blockers", f"fail {head[-8:]} Retrying asked_to_fail: CRM says {MARKUP} Next retry in")
+    page.await_text(".blockers", f"fail {head[-8:]} Scheduled (retrying) asked_to_fail: CRM says {MARKUP} Next retry in")
     page.click("fail", ".blockers")
     page.await_text(".panel .id", head)
     page.click("Cancel task", ".panel")

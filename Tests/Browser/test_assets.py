@@ -44,7 +44,7 @@ def test_status_colors_have_sufficient_contrast(theme):
 
 
 def test_the_page_is_small_when_compressed():
-    assert sum(len(gzip.compress(file.read_bytes())) for file in FILES) <= 120_000
+    assert sum(len(gzip.compress(file.read_bytes())) for file in FILES) <= 125_000
 
 
 def test_no_element_is_made_from_a_string():

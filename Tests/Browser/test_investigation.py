@@ -8,7 +8,7 @@ import time
 import types
 
 import pytest
-from dashboard import HERE, Cluster, wait_until
+from dashboard import HERE, LAYOUT_PROBLEMS, Cluster, wait_until
 from selenium.webdriver.common.keys import Keys
 
 LONG_QUEUE_NAME = "customers.switzerland.german-speaking.small-businesses.invoices"
@@ -86,7 +86,7 @@ def test_search_finds_a_task_by_metadata_and_shows_why_it_waits(shop, page):
     page.open(shop.url)
     page.press("/", "order A-4711", Keys.ENTER)
     page.click("Search for order=A-4711")
-    page.await_row("Paused", "order=A-4711", "Queue is paused")
+    page.await_row("Ready (paused)", "order=A-4711", "Queue is paused")
     page.press("j", Keys.ENTER)
     page.await_text(".panel", "Resume queue")
     assert page.errors() == []
@@ -114,7 +114,7 @@ def test_search_matches_substrings_and_opens_a_full_id(shop, page):
 def test_wait_reasons_have_the_same_label_in_all_views(shop, page):
     reasons = {
         LONG_QUEUE_NAME: ("Paused", 60),
-        "later": ("Delayed", 1),
+        "later": ("Scheduled", 1),
         "after": ("Blocked", 2),
         "flaky": ("Retrying", 3),
         "texts": ("No worker", 4),
@@ -128,9 +128,9 @@ def test_wait_reasons_have_the_same_label_in_all_views(shop, page):
         page.await_text(".toolbar", f"{word} {count}")
         page.click(word, ".toolbar")
         page.await_text(".chip[aria-current]", word)
-        wait_until(
-            lambda word=word, count=count: [row.strip().startswith(word) for row in page.rows()] == [True] * min(50, count), f"{count} are {word}"
-        )
+        state = {"Retrying": "Scheduled", "Scheduled": None, "Blocked": None}.get(word, "Ready")
+        labels = [f"{state} ({word.lower()})" if state else word] * min(50, count)
+        wait_until(lambda labels=labels: page.rows("tbody .state") == labels, f"{count} are {word}")
     page.navigate("#overview")
     page.await_text(".stats", "Paused 60")
     assert page.errors() == []
@@ -164,7 +164,7 @@ def test_row_updates_without_changing_position(shop, page):
     page.await_text(".foot", "2 tasks")
     shop.request(f"/api/tasks/{first}", {"run_at": None}, "PATCH")
     page.await_row("Completed")
-    assert [row.split()[0] for row in page.rows()] == ["Delayed", "Completed"]
+    assert [row.split()[0] for row in page.rows()] == ["Scheduled", "Completed"]
     page.click("Refresh (1 task changed)")
     page.await_text(".foot", "1 task")
 
@@ -323,16 +323,6 @@ def test_alert_is_listed_until_it_is_resolved(shop, page):
     wait_until(lambda: "http" in page.text(".alerts") and "translate" not in page.text(".alerts"), "the alert for translate disappears")
     assert page.errors() == []
 
-
-# Lists elements that overflow the window or are too small to tap. Links in rows and sentences are exempt, since the row is the target.
-LAYOUT_PROBLEMS = """const seen = e => e.checkVisibility() && !e.closest(".hidden, .skip"), excerpt = e => e.outerHTML.slice(0, 120);
-    const {clientWidth, scrollWidth} = document.documentElement;
-    const all = selector => [...document.querySelectorAll(selector)].filter(seen), box = e => e.getBoundingClientRect();
-    return [
-        ...scrollWidth > clientWidth ? [`the page is ${scrollWidth} px wide`] : [],
-        ...all("table, .chips, .picture, .panel").filter(e => e.scrollWidth > e.parentNode.clientWidth + 1).map(excerpt),
-        ...clientWidth > 400 ? [] : all("button, .button, select, summary, input:not([type=checkbox]), nav a, .box, .grid tbody tr, td.pick")
-            .filter(e => Math.min(box(e).width, box(e).height) < 43.9).map(excerpt)]"""
 
 LOADED_TEXT = "return document.querySelector('main:not(:has([aria-busy]))')?.textContent ?? ''"
 

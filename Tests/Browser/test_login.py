@@ -4,10 +4,11 @@ import json
 import os
 import socket
 import subprocess
+import typing
 import urllib.request
 
 import pytest
-from dashboard import BINARY, wait_until
+from dashboard import BINARY, Page, wait_until
 
 
 class SecuredNode:
@@ -50,6 +51,12 @@ class SecuredNode:
     def token_command(self, *arguments):
         environment = {**os.environ, "APUS_URL": self.url, "APUS_TOKEN": self.token}
         return subprocess.run([BINARY, "token", *arguments], env=environment, capture_output=True, text=True, timeout=60, check=True).stdout.strip()
+
+    def send(self, path: str, body: object, method: str = "POST") -> dict[str, typing.Any]:
+        headers = {"Content-Type": "application/json", "Authorization": f"Bearer {self.token}"}
+        request = urllib.request.Request(self.url + path, json.dumps(body).encode(), headers, method=method)
+        with urllib.request.urlopen(request, timeout=30) as response:
+            return json.load(response)
 
     def kill(self):
         self.process.kill()
@@ -123,19 +130,13 @@ def test_read_only_address_allows_search_but_no_actions(secured_node, page):
 @pytest.fixture(scope="module")
 def write_buttons(secured_node):
     """For each view with write actions: its link, a text that shows it has loaded, and its buttons for the submit and admin scopes."""
-
-    def send(path, body, method="POST"):
-        headers = {"Content-Type": "application/json", "Authorization": f"Bearer {secured_node.token}"}
-        request = urllib.request.Request(secured_node.url + path, json.dumps(body).encode(), headers, method=method)
-        with urllib.request.urlopen(request, timeout=30) as response:
-            return json.load(response)
-
+    send = secured_node.send
     approval = send("/api/tasks", {"task_type": "apus.wait"})["id"]
     workflow = send("/api/workflows", {"tasks": [{"ref": "review", "task_type": "apus.wait"}]})["id"]
     send("/api/schedules/yearly", {"cron": "@yearly", "task": {"task_type": "noop"}}, "PUT")
     return [
         (f"#tasks/{approval}", "Waiting for approval", {"Approve", "Reject", "Cancel task", "Send signal"}, set()),
-        (f"#workflows/{workflow}", "Awaiting approval", {"Approve", "Reject", "Cancel"}, set()),
+        (f"#workflows/{workflow}", "Blocked (awaiting approval)", {"Approve", "Reject", "Cancel"}, set()),
         ("#schedules", "yearly", {"Run now"}, {"New schedule", "Edit", "Pause", "Delete"}),
     ]
 
@@ -183,3 +184,28 @@ def test_sign_in_link_works_and_is_removed_from_the_address_bar(secured_node, pa
     page.script("[...document.querySelectorAll('#health button')].find(b => b.innerText.startsWith('Sign out')).click()")
     wait_until(lambda: "requires an API token" in page.text(".login"), "the sign-in form appears")
     assert page.errors() == []
+
+
+def test_restricted_token_sees_only_the_log_lines_and_steps_of_its_queue(secured_node: SecuredNode, page: Page) -> None:
+    send, ids = secured_node.send, {}
+    poll = {"worker": "mailer", "task_types": ["notify"]}
+    send("/api/leases", poll | {"wait": 0})
+    file = send("/api/files", {"steps": {"secret step": 1}, "previous": None})["id"]
+    for queue in ("mail", "payroll"):
+        ids[queue] = send("/api/tasks", {"task_type": "notify", "queue": queue, "max_retries": 0})["id"]
+        suspension = {"seconds": 0, "checkpoint": {"apus:steps": {"render": 1}, "apus:file": {"id": file}}}
+        for action, body in [("wait", suspension), ("fail", {"message": "no route", "logs": [f"line of {queue}"]})]:
+            (lease,) = send("/api/leases", poll | {"wait": 20})["leases"]
+            send(f"/api/leases/{lease['lease']}/{action}", body)
+    page.open(secured_node.url, f"#token={secured_node.token_command('add', 'mail-team', '--scopes', 'read', '--queues', 'mail')}")
+    try:
+        page.navigate(f"#tasks/{ids['mail']}?queue=mail")
+        page.await_text(".logs", "line of mail")
+        page.await_text(".steps", "your API token cannot read it")
+        assert page.rows(".step-name") == ["render"]
+        page.navigate(f"#tasks/{ids['payroll']}?queue=mail")
+        page.await_text(".panel [role=alert]", "Not found")
+        assert "line of" not in page.driver.page_source
+        assert page.errors() == []
+    finally:
+        page.script("sessionStorage.clear()")

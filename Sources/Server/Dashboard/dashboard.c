@@ -24,6 +24,9 @@ static const unsigned char app_js[] = {
 static const unsigned char approvals_js[] = {
 #embed "page/approvals.js"
 };
+static const unsigned char attempts_js[] = {
+#embed "page/attempts.js"
+};
 static const unsigned char common_js[] = {
 #embed "page/common.js"
 };
@@ -66,6 +69,9 @@ static const unsigned char list_js[] = {
 static const unsigned char login_js[] = {
 #embed "page/login.js"
 };
+static const unsigned char names_js[] = {
+#embed "page/names.js"
+};
 static const unsigned char nodes_js[] = {
 #embed "page/nodes.js"
 };
@@ -90,8 +96,20 @@ static const unsigned char schedules_js[] = {
 static const unsigned char sources_js[] = {
 #embed "page/sources.js"
 };
+static const unsigned char sqs_js[] = {
+#embed "page/sqs.js"
+};
 static const unsigned char state_js[] = {
 #embed "page/state.js"
+};
+static const unsigned char status_js[] = {
+#embed "page/status.js"
+};
+static const unsigned char steps_js[] = {
+#embed "page/steps.js"
+};
+static const unsigned char stepstore_js[] = {
+#embed "page/stepstore.js"
 };
 static const unsigned char stream_js[] = {
 #embed "page/stream.js"
@@ -134,6 +152,7 @@ static const struct dashboard_file files[] = {
     {"api.js", api_js, sizeof api_js},
     {"app.js", app_js, sizeof app_js},
     {"approvals.js", approvals_js, sizeof approvals_js},
+    {"attempts.js", attempts_js, sizeof attempts_js},
     {"common.js", common_js, sizeof common_js},
     {"components.js", components_js, sizeof components_js},
     {"dom.js", dom_js, sizeof dom_js},
@@ -148,6 +167,7 @@ static const struct dashboard_file files[] = {
     {"json.js", json_js, sizeof json_js},
     {"list.js", list_js, sizeof list_js},
     {"login.js", login_js, sizeof login_js},
+    {"names.js", names_js, sizeof names_js},
     {"nodes.js", nodes_js, sizeof nodes_js},
     {"overview.js", overview_js, sizeof overview_js},
     {"pages.css", pages_css, sizeof pages_css},
@@ -156,7 +176,11 @@ static const struct dashboard_file files[] = {
     {"replicas.js", replicas_js, sizeof replicas_js},
     {"schedules.js", schedules_js, sizeof schedules_js},
     {"sources.js", sources_js, sizeof sources_js},
+    {"sqs.js", sqs_js, sizeof sqs_js},
     {"state.js", state_js, sizeof state_js},
+    {"status.js", status_js, sizeof status_js},
+    {"steps.js", steps_js, sizeof steps_js},
+    {"stepstore.js", stepstore_js, sizeof stepstore_js},
     {"stream.js", stream_js, sizeof stream_js},
     {"style.css", style_css, sizeof style_css},
     {"submit.js", submit_js, sizeof submit_js},

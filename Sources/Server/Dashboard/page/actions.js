@@ -5,7 +5,7 @@ import {
   definitionList,
   dialog,
   errorSummary,
-  fetchAll,
+  fetchQueues,
   field,
   formatDuration,
   formatNumber,
@@ -16,17 +16,20 @@ import {
   notice,
   now,
   plural,
+  queueName,
   render,
   send,
   sum,
   toast,
 } from "./common.js";
+import { isMessage, isWaiting } from "./status.js";
 
-export const isWaiting = (task) => ["scheduled", "blocked", "pending"].includes(task.status);
-export const isUnfinished = (task) => isWaiting(task) || task.status === "processing";
-export const isRetryable = (task) => ["failed", "cancelled", "expired"].includes(task.status);
-
-const describeTasks = (tasks) => tasks.length === 1 ? `task ${tasks[0].task_type}` : plural(tasks.length, "task");
+const describeTasks = (tasks) =>
+  tasks.length !== 1
+    ? plural(tasks.length, "task")
+    : isMessage(tasks[0])
+    ? "the SQS message"
+    : `task ${tasks[0].task_type}`;
 
 async function applyToEach(tasks, callback) {
   const results = await Promise.allSettled(tasks.map(callback)), problems = results.filter((r) => r.reason);
@@ -52,7 +55,8 @@ export function cancel(tasks) {
     `Cancel ${describeTasks(tasks)}?`,
     [
       running && notice(runningTaskWarning),
-      h(
+      tasks.some(isMessage) && notice("Cancelling an SQS message deletes it. This cannot be undone."),
+      !tasks.every(isMessage) && h(
         "p",
         `You can retry ${
           one ? "the task" : "the tasks"
@@ -83,7 +87,10 @@ const filterSummary = (filter) =>
   definitionList(
     Object.entries(filter).filter(([name, text]) => text && (filterTitles[name] || name.startsWith("metadata."))).map((
       [name, text],
-    ) => [filterTitles[name] ?? name, /^(since|until|created_)/.test(name) ? formatTimestamp(text) : text]),
+    ) => [
+      filterTitles[name] ?? name,
+      /^(since|until|created_)/.test(name) ? formatTimestamp(text) : name === "queue" ? queueName(text) : text,
+    ]),
   );
 
 // Cancels all unfinished tasks that match a filter. Each request handles one page of them.
@@ -135,7 +142,7 @@ export const setQueuePaused = (queue, paused) =>
     ["queues", queue],
     { paused },
     { paused: !paused },
-    paused ? `Paused queue ${queue}. Running tasks will finish.` : `Resumed queue ${queue}`,
+    paused ? `Paused queue ${queueName(queue)}. Running tasks will finish.` : `Resumed queue ${queueName(queue)}`,
   );
 
 export function changePriority(tasks) {
@@ -172,12 +179,12 @@ export const bulkRetries = [];
 
 // Returns a warning for each queue that would delay the retried tasks because it is paused or rate-limited.
 async function queueWarnings(count, names) {
-  const queues = (await fetchAll("queues")).filter((queue) => names.has(queue.name));
+  const queues = (await fetchQueues()).filter((queue) => names.has(queue.name));
   return queues.map(({ name, settings: { paused, rate_limit: rate } }) =>
     paused
-      ? `Queue ${name} is paused, so the tasks will wait until it is resumed.`
+      ? `Queue ${queueName(name)} is paused, so the tasks will wait until it is resumed.`
       : rate && queues.length === 1 && count > 5 * rate &&
-        `Queue ${name} is limited to ${plural(rate, "task")} per second, so the retry will take about ${
+        `Queue ${queueName(name)} is limited to ${plural(rate, "task")} per second, so the retry will take about ${
           formatDuration(count / rate)
         }.`
   );

@@ -8,9 +8,11 @@ import {
   createList,
   h,
   linkButton,
+  queueName,
   statusIcon,
   supports,
   timeWithAge,
+  withQueueName,
 } from "./common.js";
 
 const causes = {
@@ -41,7 +43,7 @@ function investigationLinks({ name, task_type: type, queue, group, task_id: id, 
     shared_worker_name: workers,
     paused: () => [
       linkButton("tasks", "Waiting tasks", { queue, waiting: "paused" }),
-      button("Resume", () => act.setQueuePaused(queue, false), "small needs-admin", `Resume ${queue}`),
+      button("Resume", () => act.setQueuePaused(queue, false), "small needs-admin", `Resume ${queueName(queue)}`),
     ],
     at_limit: () => linkButton(queue ? ["queues", queue] : ["types", type], "Limits"),
     too_few_slots: () => linkButton("tasks", "Running tasks", { status: "processing" }),
@@ -79,7 +81,11 @@ export function alertsCard() {
     empty() {},
     id: alertKey,
     columns: [
-      column("main tall text", "Alerts", (alert) => [statusIcon(icons[alert.name] ?? "warning"), " ", alert.text]),
+      column(
+        "main tall text",
+        "Alerts",
+        (alert) => [statusIcon(icons[alert.name] ?? "warning"), " ", withQueueName(alert.text, alert.queue)],
+      ),
       column("", "Since", (alert) => timeWithAge(alert.since), "Since"),
       column(
         "",

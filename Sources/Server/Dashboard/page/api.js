@@ -139,6 +139,21 @@ export async function get(path, query, token) {
   }
 }
 
+// Returns a stored file as a Blob, or null if it exceeds `maxBytes`.
+export async function download(id, maxBytes) {
+  const response = await fetch(server.base + apiPath(["files", id]), {
+    headers: authHeaders(),
+    signal: AbortSignal.timeout(5000),
+  });
+  if (!response.ok) throw new Problem(await response.json());
+  const reader = response.body.getReader(), chunks = [];
+  for (let size = 0, chunk; !(chunk = await reader.read()).done; chunks.push(chunk.value)) {
+    size += chunk.value.length;
+    if (size > maxBytes) return reader.cancel().then(() => null);
+  }
+  return new Blob(chunks);
+}
+
 export const fetchAll = async (name, read = get) => (await read([name]))[name.replace("-", "_")] ?? [];
 
 // Sends a write request without retrying, because a request whose response is lost may have been applied.

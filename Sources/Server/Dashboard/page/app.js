@@ -245,7 +245,9 @@ const namedResources = [
 const fetchResourceNames = async () =>
   (await Promise.all(
     namedResources.map(async ([list, kind, address]) =>
-      (await fetchAll(list).catch(() => [])).map(({ name }) => ({ name, kind, address }))
+      (await fetchAll(list).catch(() => [])).flatMap(({ name, settings }) =>
+        [...new Set([settings?.sqs_name ?? name, name])].map((shown) => ({ name: shown, kind, url: address(name) }))
+      )
     ),
   )).flat();
 
@@ -259,7 +261,7 @@ async function handleSearch(event) {
   app.go(
     id
       ? routeURL([workflow?.id === text.toLowerCase() ? "workflows" : "tasks", text])
-      : (await fetchResourceNames()).find(({ name }) => name === text)?.address(text) ?? routeURL("tasks", { text }),
+      : (await fetchResourceNames()).find(({ name }) => name === text)?.url ?? routeURL("tasks", { text }),
   );
 }
 

@@ -2,19 +2,6 @@
 
 import { button, dialog, field, get, h, jsonField, jsonViewer, Problem, send, statusText, toast } from "./common.js";
 
-export const signalName = (task) => task.task_type === "apus.wait" && task.queue === "signals" && task.metadata.signal;
-
-// An approval accepts no decision until its dependencies have finished.
-export const awaitsApproval = (task) =>
-  task.task_type === "apus.wait" && task.status === "blocked" && !signalName(task) &&
-  (task.parents ?? []).every((parent) => parent.status);
-
-// The most specific status of a task, as a key for `state`.
-export function displayStatus(task, waiting = task.waiting) {
-  if (awaitsApproval(task)) return "approval";
-  return task.status === "blocked" && signalName(task) ? "signal" : waiting ?? task.status;
-}
-
 // Shows the task's payload, which usually describes the request, and sends the decision. The first decision wins.
 async function openDecisionDialog(id, { action, route, kind, explanation, input, body, confirmation }) {
   const { payload } = await get(["tasks", id]);

@@ -4,6 +4,7 @@ export * from "./dom.js";
 export * from "./json.js";
 export * from "./format.js";
 export * from "./api.js";
+export * from "./names.js";
 export * from "./state.js";
 export * from "./components.js";
 export * from "./table.js";

@@ -2,8 +2,9 @@
 
 import { fetchAll, homeURL, Problem } from "./api.js";
 import { h, render } from "./dom.js";
-import { capitalize, formatBytes, formatNumber, statusIcon } from "./format.js";
-import { editedJSON, indent } from "./json.js";
+import { capitalize, formatBytes, formatDateTime, formatNumber, statusIcon } from "./format.js";
+import { editedJSON, indent, isEncoded } from "./json.js";
+import { queueName } from "./names.js";
 import { emit } from "./state.js";
 
 export const mutedText = (...children) => h("span.second", children);
@@ -41,6 +42,8 @@ export function routeURL(path, query = {}) {
 
 export const routeLink = (path, text, query) => h("a", { href: routeURL(path, query) }, text);
 
+export const queueLink = (name) => routeLink(["queues", name], queueName(name));
+
 export const linkButton = (path, text, query) => h("a.button.small", { href: routeURL(path, query) }, text);
 
 // Returns the query with `changes` applied, and resets it to the first page.
@@ -55,7 +58,7 @@ export function field(title, props, kind) {
   const suggest = () =>
     list &&
     fetchAll(suggestionSources[kind]).then(
-      (all) => render(list, all.map(({ name }) => h("option", { value: name }))),
+      (all) => render(list, all.map(({ name, settings }) => h("option", { value: name }, settings?.sqs_name))),
       () => {},
     );
   return h(
@@ -143,6 +146,12 @@ export const chip = ({ title, mark, count }, href, chosen) =>
 export const definitionList = (lines) =>
   h("dl.facts", lines.filter(([, value]) => value).map(([title, value]) => h("div", h("dt", title), h("dd", value))));
 
+// A bar on a timeline. `from` and `width` are percentages.
+export const timelineTrack = (from, width, ...before) =>
+  h("span.track", before, h("i.ran", { style: { left: `min(${from}%, 100% - 6px)`, width: `${width}%` } }));
+export const timeAxis = (from, to) =>
+  h("p.axis", h("span", formatDateTime(from)), h("span", to ? formatDateTime(to) : "now"));
+
 // Uses `execCommand`, because `navigator.clipboard` requires HTTPS and most nodes serve plain HTTP.
 export const copyButton = (text, what) =>
   button(
@@ -170,7 +179,12 @@ export function jsonViewer(title, json, size) {
   const text = json.startsWith('"') ? JSON.parse(json) : json.length > 16 * MAX_DISPLAYED_LENGTH ? json : indent(json);
   return h(
     "section.value",
-    h("header", h("h3", title), mutedText(formatBytes(size ?? json.length)), copyButton(text, title.toLowerCase())),
+    h(
+      "header",
+      h("h3", title),
+      mutedText(formatBytes(size ?? json.length), isEncoded(json) && ", encoded"),
+      copyButton(text, title.toLowerCase()),
+    ),
     h("pre", { tabindex: 0, "aria-label": title }, text.slice(0, MAX_DISPLAYED_LENGTH)),
     text.length > MAX_DISPLAYED_LENGTH &&
       mutedText(`Showing the first ${formatBytes(MAX_DISPLAYED_LENGTH)}. Copy includes the full value.`),

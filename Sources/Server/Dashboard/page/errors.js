@@ -17,6 +17,7 @@ import {
   on,
   plural,
   poll,
+  queueName,
   relativeTime,
   render,
   routeLink,
@@ -25,8 +26,10 @@ import {
   supports,
   timeRange,
   timeWithAge,
+  typeName,
   withChanges,
 } from "./common.js";
+import { isRetryable } from "./status.js";
 import { sparkline } from "./plot.js";
 import { errorDetails } from "./task.js";
 import { taskListOptions, taskLookup, taskTypeColumn } from "./tasks.js";
@@ -146,9 +149,9 @@ export default {
           matches: (task) => task.status === "failed",
         },
       ),
-      tools: (tasks) => [["Retry", tasks.filter(act.isRetryable), act.retry], [
+      tools: (tasks) => [["Retry", tasks.filter(isRetryable), act.retry], [
         "Purge",
-        tasks.filter(act.isRetryable),
+        tasks.filter(isRetryable),
         act.purge,
         "needs-admin",
       ]],
@@ -159,7 +162,7 @@ export default {
       columns: [
         taskTypeColumn("errors"),
         column("detail", "Error", (task) => task.error && errorSummary(task.error)),
-        column("less", "Queue", (task) => nameLabel(task.queue)),
+        column("less", "Queue", (task) => nameLabel(queueName(task.queue))),
         column("num less", "Attempts", (task) => task.attempt),
         column("", "Failed", (task) => relativeTime(task.finished_at)),
         column("row-actions", "", deadLetterAction),
@@ -184,7 +187,7 @@ export default {
             query,
           ) => [
             routeLink("errors", errorSummary(e), withChanges(query, e.selector)),
-            h("div.second.cut", e.task_type, e.place && `, ${e.place}`),
+            h("div.second.cut", typeName(e.task_type), e.place && `, ${e.place}`),
           ],
         ),
         column("num", "Dead letters", (e) => h("b", formatNumber(e.failed)), "Dead letters", (e) => e.failed),

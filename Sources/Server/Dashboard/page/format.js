@@ -29,11 +29,18 @@ export function nameLabel(text) {
     : h("span.name", part());
 }
 
+// Writes control characters as escapes, since they would be invisible or reorder the text. Tabs and line feeds stay.
+export const visibleText = (text) =>
+  text.toWellFormed().replace(/(?![\t\n])[\p{Cc}\p{Bidi_Control}\u2028\u2029]/gu, (character) => {
+    const hex = character.charCodeAt(0).toString(16);
+    return hex.length > 2 ? `\\u${hex.padStart(4, "0")}` : `\\x${hex.padStart(2, "0")}`;
+  });
+
 // Returns a one-line summary of an error. Older nodes send no `cause`, so it is derived from the message: the last line
 // of a traceback, otherwise the first line.
 export function errorSummary({ type, cause, message = "" }) {
   const text = cause ?? message.trim().split("\n").at(message.startsWith("Traceback") ? -1 : 0);
-  return text.startsWith(type) ? text : `${type}${text && `: ${text}`}`;
+  return visibleText(text.startsWith(type) ? text : `${type}${text && `: ${text}`}`);
 }
 
 export function formatDuration(s) {
@@ -94,6 +101,11 @@ export const timeWithAge = (date) =>
     ]
     : NONE;
 export const formatTimeWithSeconds = (date) => formatDate(date, { second: "2-digit" });
+// Formats a past or future time, with its date unless that is near.
+export const formatDateTime = (date) =>
+  Math.abs(now() - new Date(date)) < 4e7
+    ? formatTimeWithSeconds(date)
+    : formatDate(date, { ...FULL_DATE, timeZoneName: undefined });
 // The full time, always with the name of its zone.
 export const formatTimestamp = (date) =>
   formatDate(date, { ...FULL_DATE, second: "2-digit", fractionalSecondDigits: 3 });
@@ -145,7 +157,11 @@ const SIGN = "M8 2l6.5 11.5h-13zM8 6.5v3M8 11.5v.1",
     expired: ["expired", "M4 2.5h8L4 13.5h8z"],
     warning: ["warning", SIGN],
     free: ["ready", RING],
-    delayed: ["delayed", CLOCK],
+    delayed: ["scheduled", CLOCK],
+    sleeping: ["sleeping", "M6.5 2.5a5.6 5.6 0 1 0 7 7 5.5 5.5 0 0 1-7-7z"],
+    steps: ["awaiting its steps", AFTER],
+    in_flight: ["in flight", BOX],
+    cancelling: ["cancelling", `${RING}M4 12L12 4`],
     retrying: ["retrying", "M13.5 8a5.5 5.5 0 1 1-2-4.2M12 1v3.5H8.5"],
     paused: ["paused", "M5.5 3v10M10.5 3v10"],
     limit: ["throttled", "M3 2.5h10M8 14V6M4.5 9.5L8 6l3.5 3.5"],

@@ -43,6 +43,31 @@ export function indent(text) {
   return result;
 }
 
+export function parseOrNull(text) {
+  try {
+    return JSON.parse(text);
+  } catch {
+    return null;
+  }
+}
+
+// Maps the keys of a JSON object to their values as JSON text, in their original order. Any other text has no members.
+export function members(text) {
+  const found = new Map();
+  if (!/^\s*\{/.test(text) || !parseOrNull(text)) return found;
+  let depth = 0, key, start, previous;
+  for (const [token, offset] of tokens(text)) {
+    if (depth === 1 && token === ":") [key, start] = [JSON.parse(previous), offset + 1];
+    else if (depth === 1 && start && (token === "," || token === "}")) found.set(key, text.slice(start, offset).trim());
+    depth += opens(token) - closes(token);
+    previous = token;
+  }
+  return found;
+}
+
+// Whether a client's codec has encoded this value.
+export const isEncoded = (text) => /^\{\s*"apus:encoded"\s*:/.test(text);
+
 // Validates the content of an editor; an empty editor means null. If only whitespace changed, the original bytes are kept.
 export function editedJSON(text, original) {
   const edited = text.trim() || "null";

@@ -4,6 +4,7 @@
 import { h, render } from "./dom.js";
 import { capitalize, formatDuration, formatNumber, formatShortDate, plural } from "./format.js";
 import { button, chip, errorBox, field, linkButton, mutedText, routeURL, withChanges } from "./components.js";
+import { apusQueueName, queueName } from "./names.js";
 import { dataTable, sidePanel } from "./table.js";
 import { live, on, onCleanup } from "./state.js";
 import { timeFilter } from "./timerange.js";
@@ -131,6 +132,7 @@ export function createList(
   // Applies a filter input. Searching is debounced, and refining a search adds no browser history entries.
   function handleFilterInput({ type, target: { name, value } }) {
     if (!name) return;
+    if (name === "queue") value = apusQueueName(value.trim());
     clearTimeout(debounceTimer);
     const run = () => {
       const hash = routeURL(page, withChanges(view.query, { [name]: value.trim() }));
@@ -204,6 +206,8 @@ export function createList(
         )
       ),
     );
+    const queueInput = bar.querySelector("[name=queue]");
+    if (queueInput && queueInput.value === query.get("queue")) queueInput.value = queueName(queueInput.value);
     const set = filters().filter(([name]) => name !== fields[0]?.[0]).length;
     render(filterToggle, set ? `Filters (${set})` : "Filters");
     render(actions, items?.length > 0 && bulkActions?.(query));

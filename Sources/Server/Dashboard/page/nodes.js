@@ -21,6 +21,7 @@ import {
   on,
   plural,
   poll,
+  queueName,
   relativeTime,
   render,
   routeLink,
@@ -86,7 +87,7 @@ function downNodeDetails(m) {
       "Last known tasks",
       lastSample && `${formatNumber(lastSample.open)} unfinished, ${runningCount(lastSample)} running`,
     ], [
-      "Since startup",
+      "Owned since startup",
       lastSample && `${formatNumber(lastSample.done)} completed, ${formatNumber(lastSample.failed)} failed`,
     ]]),
     failovers.length > 0 &&
@@ -111,11 +112,10 @@ function nodeDetails(m, worker) {
       ["Peer address", h("code", m.peer)],
       ["Tasks", `${formatNumber(m.load.open)} unfinished, ${formatNumber(m.load.ready)} ready`],
       [
-        "Since startup",
-        `${formatNumber(m.completed)} completed, ${formatNumber(m.failed)} failed, ${
-          formatNumber(m.stolen)
-        } stolen from other nodes`,
+        "Ran since startup",
+        `${formatNumber(m.ran)} completed in its slots, ${formatNumber(m.stolen)} stolen from other nodes`,
       ],
+      ["Owned since startup", `${formatNumber(m.completed)} completed, ${formatNumber(m.failed)} failed`],
       [
         "Last failover",
         lastFailover &&
@@ -137,7 +137,7 @@ function nodeDetails(m, worker) {
       ) => [
         i + 1,
         s.busy ? routeLink(["tasks", s.task_id], s.task_type) : mutedText("Idle"),
-        s.queue && nameLabel(s.queue),
+        s.queue && nameLabel(queueName(s.queue)),
         s.owner,
         s.since && formatElapsed(s.since),
       ]),
@@ -199,7 +199,12 @@ function openNodeList(main, app) {
       column("", "Status", memberStatus),
       column("less", "Voting", (m) => m.voter ? "Yes" : "No"),
       column("num less", "Journal size", (m) => formatBytes(m.disk?.journal_bytes)),
-      column("num less", "Completed", (m) => sample(m, (n) => formatNumber(n.done))),
+      column(
+        "num",
+        "Ran",
+        (m) => h("span", { title: "Tasks completed in this node's slots since it started" }, formatNumber(m.ran)),
+        "Ran",
+      ),
       column("num", "Busy slots", (m) => sample(m, (n) => `${runningCount(n)} of ${n.slots}`), "Busy slots"),
       column("num", "Unfinished tasks", (m) => sample(m, (n) => formatNumber(n.open)), "Unfinished"),
     ],

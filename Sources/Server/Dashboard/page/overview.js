@@ -17,6 +17,7 @@ import {
   on,
   plural,
   poll,
+  queueName,
   recentSeries,
   render,
   routeLink,
@@ -38,8 +39,8 @@ const statTile = (title, href, value, unit, hint) =>
 function longestWait(queues) {
   const [queue, longest] = longestWaitingQueue(live.sample.queues),
     paused = queues.find((q) => q.settings.paused && q.oldest_age_seconds > longest);
-  if (paused) return `Oldest: ${formatDuration(paused.oldest_age_seconds)} in ${paused.name} (paused)`;
-  return queue ? `Oldest: ${formatDuration(longest)} in ${queue}` : "No backlog of ready tasks";
+  if (paused) return `Oldest: ${formatDuration(paused.oldest_age_seconds)} in ${queueName(paused.name)} (paused)`;
+  return queue ? `Oldest: ${formatDuration(longest)} in ${queueName(queue)}` : "No backlog of ready tasks";
 }
 
 function workersTile(workers) {
@@ -59,8 +60,8 @@ function summaryTiles(queues, workers) {
     deadLetters = sum(liveNodes(), (n) => n.letters),
     reasons = waitingBreakdown(queues),
     waiting = sum(reasons, ([, n]) => n);
-  const onWorkers = sum(workers.filter((w) => w.state !== "silent"), (w) => w.busy),
-    onNodes = sum(liveNodes(), runningCount);
+  const running = sum(queues, (q) => q.depth.processing),
+    inFlight = sum(queues, (q) => q.settings.sqs_name ? q.depth.processing : 0);
   // The tasks of a node that does not respond are missing from the count.
   const incomplete = cluster?.members.some((m) => m.state === "suspect") ? "+" : "";
   return [
@@ -88,9 +89,14 @@ function summaryTiles(queues, workers) {
     statTile(
       "Running",
       "#tasks?status=processing",
-      formatNumber(onWorkers + onNodes),
-      onWorkers + onNodes === 1 ? "task" : "tasks",
-      `${formatNumber(onWorkers)} on workers, ${formatNumber(onNodes)} on nodes`,
+      formatNumber(running),
+      running === 1 ? "task" : "tasks",
+      [
+        inFlight > 0 && `${formatNumber(inFlight)} in flight, `,
+        `${formatNumber(sum(liveNodes(), runningCount))} of ${
+          plural(sum(liveNodes(), (n) => n.slots), "node slot")
+        } busy`,
+      ],
     ),
     workersTile(workers),
     h(
@@ -105,7 +111,9 @@ function summaryTiles(queues, workers) {
 let paused = {};
 on("sample", ({ queues }) => {
   for (const [name, q] of Object.entries(queues)) {
-    if (name in paused && paused[name] !== q.paused) logEvent(`Queue ${name} was ${q.paused ? "paused" : "resumed"}`);
+    if (name in paused && paused[name] !== q.paused) {
+      logEvent(`Queue ${queueName(name)} was ${q.paused ? "paused" : "resumed"}`);
+    }
   }
   paused = Object.fromEntries(Object.entries(queues).map(([name, q]) => [name, q.paused]));
 });

@@ -9,15 +9,16 @@ import {
   countBar,
   createList,
   errorBox,
-  fetchAll,
+  fetchQueues,
   formatDuration,
   formatNumber,
   h,
   mountListView,
   mutedText,
-  nameLabel,
   notice,
   poll,
+  queueLabel,
+  queueName,
   render,
   routeLink,
   settingsForm,
@@ -29,6 +30,7 @@ import {
   waitingByReason,
 } from "./common.js";
 import { historyCharts } from "./history.js";
+import { deadLetterCount, deadLetterLink, sqsQueueDetails } from "./sqs.js";
 
 // [setting, title, what an empty field means]
 const settings = [
@@ -55,7 +57,12 @@ function nestKeyLimits(fields) {
 
 function pauseButton({ name, settings: { paused } }, kind) {
   const action = paused ? "Resume" : "Pause";
-  return button(action, () => act.setQueuePaused(name, !paused), `needs-admin ${kind ?? ""}`, `${action} ${name}`);
+  return button(
+    action,
+    () => act.setQueuePaused(name, !paused),
+    `needs-admin ${kind ?? ""}`,
+    `${action} ${queueName(name)}`,
+  );
 }
 
 const waitingCount = ({ depth }) => depth.pending + depth.scheduled + depth.blocked;
@@ -67,11 +74,17 @@ export const waitingBreakdown = (queues) =>
     ["pending", "scheduled", "blocked"].map((status) => [status, sum(queues, (q) => q.depth[status]), { status }])
       .filter(([, n]) => n);
 
+// An SQS queue has dead letters of both kinds if Apus workers also handle its messages.
+function deadLetterCell(queue) {
+  const { name, depth: { failed } } = queue, moved = deadLetterLink(queue);
+  return failed ? [routeLink("errors", formatNumber(failed), { queue: name }), moved && [", ", moved]] : moved ?? "0";
+}
+
 // Creates the queue list. `order(queues)` receives all queues, and returns them in their default order.
 export function queueList(app, order, size, more) {
   let maxCounts;
   async function read(fetchJSON) {
-    const queues = await fetchAll("queues", fetchJSON);
+    const queues = await fetchQueues(fetchJSON);
     maxCounts = [waitingCount, (q) => q.depth.processing].map((f) => Math.max(...queues.map(f)));
     return order(queues);
   }
@@ -80,7 +93,7 @@ export function queueList(app, order, size, more) {
   return createList(app, {
     page: "queues",
     noun: "queue",
-    source: clientPagedSource(read, { size }),
+    source: clientPagedSource(read, { size, searchText: (q) => [q.name, queueName(q.name)] }),
     empty: () => [h("h2", "No queues yet"), h("p", "A queue is created when a task is first submitted to it.")],
     ...more,
     columns: [
@@ -90,9 +103,9 @@ export function queueList(app, order, size, more) {
         (
           { name, settings },
           query,
-        ) => [routeLink(["queues", name], nameLabel(name), query), settings.paused && h("span.badge", "Paused")],
+        ) => [routeLink(["queues", name], queueLabel(name), query), settings.paused && h("span.badge", "Paused")],
         null,
-        (q) => q.name,
+        (q) => queueName(q.name),
       ),
       column(
         "num count",
@@ -139,9 +152,9 @@ export function queueList(app, order, size, more) {
       column(
         "num wide",
         "Dead letters",
-        ({ name, depth }) => depth.failed ? routeLink("errors", formatNumber(depth.failed), { queue: name }) : "0",
+        deadLetterCell,
         null,
-        (q) => q.depth.failed,
+        (q) => q.depth.failed + deadLetterCount(q),
       ),
       column(
         "num less",
@@ -157,6 +170,7 @@ export function queueList(app, order, size, more) {
 
 function queuePanel(name) {
   const tool = h("span"),
+    title = h("span", queueLabel(name)),
     numbers = h("div.body"),
     settingsContainer = h("div.body"),
     plots = supports("past") && historyCharts(["queues", name], { queue: name }, ["done", "waiting", "wait"]);
@@ -165,6 +179,9 @@ function queuePanel(name) {
       { depth, recent: { wait, run }, held_task_types: held, missing, settings: saved } = queue;
     const tile = (page, n, status, query) =>
       routeLink(page, [h("b", formatNumber(n)), statusLabel(status)], { queue: name, ...query });
+    // The related queues of an SQS queue are only in the list.
+    if (saved.sqs_name) await fetchQueues(fetchJSON);
+    render(title, queueLabel(name));
     render(tool, pauseButton(queue, saved.paused ? "primary" : null));
     render(
       numbers,
@@ -175,8 +192,9 @@ function queuePanel(name) {
         "div.depths",
         waitingBreakdown([queue]).map(([reason, n, filter]) => tile("tasks", n, reason, filter)),
         tile("tasks", depth.processing, "processing", { status: "processing" }),
-        tile("errors", depth.failed, "failed"),
+        (!saved.sqs_name || depth.failed > 0) && tile("errors", depth.failed, "failed"),
       ),
+      sqsQueueDetails(queue),
       simpleTable(
         ["Last minute", "p50", "p95", "p99"],
         [["Wait time", wait], ["Run time", run]].map((
@@ -195,13 +213,18 @@ function queuePanel(name) {
         "per_key.rate_limit": saved.per_key?.rate_limit,
       },
       (changes) =>
-        act.updateSettings(["queues", name], nestKeyLimits(changes), before, `Saved the settings of queue ${name}`),
+        act.updateSettings(
+          ["queues", name],
+          nestKeyLimits(changes),
+          before,
+          `Saved the settings of queue ${queueName(name)}`,
+        ),
     )(settingsContainer);
   }, (error) => render(numbers, errorBox(error)));
   return h(
     "aside.card.panel",
-    { "aria-label": `Queue ${name}` },
-    cardHeader(name, tool),
+    { "aria-label": `Queue ${queueName(name)}` },
+    cardHeader(title, tool),
     numbers,
     plots && h("div.body", plots.bar, plots.element),
     settingsContainer,

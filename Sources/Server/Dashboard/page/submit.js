@@ -1,6 +1,7 @@
 // The dialog for submitting a task, with the equivalent curl command.
 
 import {
+  apusQueueName,
   clock,
   curlCommand,
   dialog,
@@ -60,9 +61,10 @@ export function openSubmitDialog(app, task = {}, title = task.task_type ? "Dupli
     return {
       task_type: type,
       ...(json.text === "null" ? {} : { payload: json }),
-      ...(queue && queue !== "default" ? { queue } : {}),
+      ...(queue && queue !== "default" ? { queue: apusQueueName(queue) } : {}),
       ...(priority === "5" ? {} : { priority: Number(priority) }),
       ...(when === "at" ? at && { run_at: fromInput(at) } : when && { delay: Number(when) }),
+      ...(task.delivery === "at_most_once" ? { delivery: task.delivery } : {}),
       ...(Object.keys(task.metadata ?? {}).length ? { metadata: task.metadata } : {}),
     };
   }

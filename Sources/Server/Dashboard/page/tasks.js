@@ -6,23 +6,18 @@ import {
   column,
   createList,
   curlCommand,
-  errorSummary,
-  fetchAll,
-  formatElapsed,
-  formatNumber,
-  formatPercent,
-  formatRelative,
+  fetchQueues,
   formatShortDate,
   h,
   mountListView,
   mutedText,
   nameLabel,
   poll,
+  queueName,
   relativeTime,
   routeLink,
   serverPagedSource,
   shellCommand,
-  statusLabel,
   statusText,
   sum,
   supports,
@@ -31,7 +26,18 @@ import {
   waitReasons,
   withChanges,
 } from "./common.js";
-import { awaitsApproval, displayStatus, signalButton, signalName } from "./approvals.js";
+import {
+  awaitsApproval,
+  describeStatus,
+  hasHandler,
+  isRetryable,
+  isUnfinished,
+  isWaiting,
+  markPlaceholders,
+  taskStatus,
+  taskTitle,
+} from "./status.js";
+import { signalButton } from "./approvals.js";
 import { taskPanel } from "./task.js";
 
 const WAITING_STATUSES = "pending,scheduled,blocked", FINAL_STATUSES = ["completed", "failed", "cancelled", "expired"];
@@ -42,11 +48,17 @@ export function submissionRange(query) {
   return { created_after: since, created_before: until };
 }
 
+export async function fetchTasks(fetchJSON, query) {
+  const response = await fetchJSON("/api/tasks", query);
+  await markPlaceholders(fetchJSON, response.tasks);
+  return response;
+}
+
 // Options that all task lists share. Rows from the task archive are marked `isArchived`; they never change and have no
 // actions.
 export const taskListOptions = (app) => ({ noun: "task", id: (task) => task.id, panel: (id) => taskPanel(app, id) });
 export const taskLookup = () =>
-  supports("search") && ((fetchJSON, ids) => fetchJSON("/api/tasks", { ids: String(ids), limit: 100 }));
+  supports("search") && ((fetchJSON, ids) => fetchTasks(fetchJSON, { ids: String(ids), limit: 100 }));
 export const taskTypeColumn = (page) =>
   column(
     "main",
@@ -55,54 +67,15 @@ export const taskTypeColumn = (page) =>
       task,
       query,
     ) => [
-      routeLink([page, task.id], nameLabel(task.task_type), query),
+      routeLink([page, task.id], nameLabel(taskTitle(task)), query),
       h("span.remark", Object.entries(task.metadata).map((pair) => pair.join("=")).join("  ")),
     ],
   );
 
-function blockedDetails(task) {
-  const dependencies = task.parents?.filter((parent) => !parent.status).length;
-  if (signalName(task)) return `Waiting for signal ${signalName(task)}`;
-  if (awaitsApproval(task)) return "Waiting to be approved or rejected";
-  if (dependencies) {
-    return `Waiting for ${formatNumber(dependencies)} ${dependencies === 1 ? "dependency" : "dependencies"}`;
-  }
-  if (task.after_group) return `Waiting for group ${task.after_group}`;
-  return task.ordering_key
-    ? `Waiting for an earlier task with ordering key ${task.ordering_key}`
-    : "Waiting for another task or a signal";
-}
-
-const waitDetails = {
-  paused: "Queue is paused",
-  limit: "Rate or concurrency limit reached",
-  breaker: "Too many tasks of this type failed in a row",
-  unserved: "No worker serves this task type and queue",
-  moving: "Being transferred to another node",
-};
-
-function describeStatus(task) {
-  const { status, error, progress, attempt, started_at: start, finished_at: end, run_at: due } = task,
-    ran = start && formatElapsed(start, end);
-  const worker = task.worker ? ` on ${task.worker}` : "";
-  if (status === "processing") {
-    return `${ran ? `Running for ${ran}` : "Starting"}${worker}${
-      progress ? `, ${formatPercent(progress.fraction)} ${progress.note ?? ""}` : ""
-    }`;
-  }
-  if (status === "completed") return ran ? `Took ${ran}${worker}${attempt > 1 ? ` (attempt ${attempt})` : ""}` : "";
-  if (!act.isWaiting(task)) return error ? errorSummary(error) : "";
-  if (waitDetails[task.waiting]) return waitDetails[task.waiting];
-  if (status === "blocked") return blockedDetails(task);
-  if (status === "pending") return "Waiting for a free slot";
-  const when = due ? formatRelative(due) : "later";
-  return error ? `Attempt ${attempt + 1} ${when}, after ${errorSummary(error)}` : `Starts ${when}`;
-}
-
 export const statusColumn = column(
   "",
   "Status",
-  (task) => task.gone ? mutedText("Removed") : statusLabel(displayStatus(task)),
+  (task) => task.gone ? mutedText("Removed") : taskStatus(task),
 );
 export const detailsColumn = column(
   "detail",
@@ -110,11 +83,11 @@ export const detailsColumn = column(
   (task) => h("span", { title: describeStatus(task) }, describeStatus(task)),
 );
 export const selectionActions = (tasks) => [
-  ["Retry", tasks.filter(act.isRetryable), act.retry],
-  ["Change priority", tasks.filter(act.isWaiting), act.changePriority],
-  ["Cancel", tasks.filter(act.isUnfinished), act.cancel],
+  ["Retry", tasks.filter(isRetryable), act.retry],
+  ["Change priority", tasks.filter(isWaiting).filter(hasHandler), act.changePriority],
+  ["Cancel", tasks.filter(isUnfinished), act.cancel],
 ];
-export const taskShortcuts = { r: (task) => act.isRetryable(task) && act.retry([task]) };
+export const taskShortcuts = { r: (task) => isRetryable(task) && act.retry([task]) };
 export const matchesFilter = (task, query) =>
   (query.get("status")?.includes(task.status) ?? true) && (query.get("waiting") ?? task.waiting) === task.waiting &&
   (!query.has("awaiting_approval") || awaitsApproval(task));
@@ -217,7 +190,7 @@ export default {
       columns: [
         statusColumn,
         taskTypeColumn("tasks"),
-        column("", "Queue", (task) => nameLabel(task.queue)),
+        column("", "Queue", (task) => nameLabel(queueName(task.queue))),
         column("wide", "Submitted", (task) => relativeTime(task.created_at)),
         detailsColumn,
       ],
@@ -226,7 +199,7 @@ export default {
         (fetchJSON, query, more) =>
           inArchive(query)
             ? searchArchive(fetchJSON, query, more)
-            : fetchJSON("/api/tasks", { ...taskFilter(query), ...more }),
+            : fetchTasks(fetchJSON, { ...taskFilter(query), ...more }),
         { lookUp: taskLookup(), matches: matchesFilter, afterSearch: appendArchivedMatches, isStatic: inArchive },
       ),
       fields: [
@@ -258,7 +231,7 @@ export default {
           ? reasonCounts(query).get(query.get("waiting"))
           : count(query, query.get("status") ?? `${WAITING_STATUSES},processing,${FINAL_STATUSES}`),
       bulkActions: (query) =>
-        canCancelAll(query) && tasks.view.state.items.some(act.isUnfinished) &&
+        canCancelAll(query) && tasks.view.state.items.some(isUnfinished) &&
         button("Cancel all", () => act.cancelAll(taskFilter(query))),
       empty: () => [
         h("h2", "No tasks yet"),
@@ -267,7 +240,7 @@ export default {
       ],
     });
     poll(2000, async (fetchJSON) => {
-      queues = await fetchAll("queues", fetchJSON);
+      queues = await fetchQueues(fetchJSON);
       tasks.draw();
     });
     return mountListView(main, "Tasks", tasks);

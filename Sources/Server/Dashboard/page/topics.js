@@ -13,6 +13,7 @@ import {
   mountListView,
   nameLabel,
   plural,
+  queueName,
   render,
   routeURL,
   send,
@@ -93,7 +94,7 @@ function subscriptionList(app, main) {
         (s) => h("code.topic", s.topic.split(/([*#])/).map((part, i) => i % 2 ? h("b", part) : part)),
       ),
       column("", "Task type", (s) => nameLabel(s.task.task_type), "Task type"),
-      column("less", "Queue", (s) => nameLabel(s.task.queue ?? "default")),
+      column("less", "Queue", (s) => nameLabel(queueName(s.task.queue ?? "default"))),
       column(
         "row-actions needs-admin",
         "",

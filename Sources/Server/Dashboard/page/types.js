@@ -30,6 +30,7 @@ import {
   sum,
   supports,
   timeWithAge,
+  typeName,
 } from "./common.js";
 import { failureRate, fetchHistory, historyCharts, spanAround } from "./history.js";
 
@@ -83,7 +84,7 @@ function openTypeList(main, app) {
   const rows = createList(app, {
     page: "types",
     noun: "task type",
-    source: clientPagedSource(read, { size: 20 }),
+    source: clientPagedSource(read, { size: 20, searchText: (t) => [t.name, typeName(t.name)] }),
     fields: [["text", "Search task types"]],
     empty: () => h("h2", "No tasks ran in this time range"),
     columns: [
@@ -91,7 +92,10 @@ function openTypeList(main, app) {
         "first",
         "Task type",
         (t, query) =>
-          routeLink(["types", t.name], nameLabel(t.name), { span: query.get("span"), until: query.get("until") }),
+          routeLink(["types", t.name], nameLabel(typeName(t.name)), {
+            span: query.get("span"),
+            until: query.get("until"),
+          }),
         null,
         (t) => t.name,
       ),
@@ -182,12 +186,13 @@ function openTypeDetails(main, name) {
       ),
       nodes.length > 0 && plural(nodes.length, "node"),
       settings?.endpoint,
+      typeName(name) !== name && "SQS consumers",
     ];
     render(
       top,
       h(
         "header.about",
-        h("h1", name),
+        h("h1", typeName(name)),
         h(
           "span.chips",
           [["Waiting tasks", "tasks", "pending,scheduled,blocked"], ["All tasks", "tasks"], ["Errors", "errors"]].map((
@@ -229,7 +234,7 @@ function openTypeDetails(main, name) {
         );
       },
     )(limits);
-  }, (error) => render(top, h("h1", name), errorBox(error)));
+  }, (error) => render(top, h("h1", typeName(name)), errorBox(error)));
   main.append(
     h("section.card", top),
     ...plots ? [plots.bar, below, plots.element] : [],

@@ -13,6 +13,7 @@ import {
   nameLabel,
   routeLink,
   shellCommand,
+  typeName,
 } from "./common.js";
 
 const lamps = { alive: "completed", stopping: "pending", silent: "failed" };
@@ -35,7 +36,7 @@ const runningTasks = (
   running.slice(0, 2).map((
     r,
     i,
-  ) => [i > 0 && ", ", routeLink(["tasks", r.task_id], r.task_type), " ", mutedText(formatElapsed(r.since))]),
+  ) => [i > 0 && ", ", routeLink(["tasks", r.task_id], typeName(r.task_type)), " ", mutedText(formatElapsed(r.since))]),
   busy > Math.min(2, running.length) && mutedText(`, ${busy - Math.min(2, running.length)} more`),
 ];
 
@@ -111,7 +112,7 @@ export default {
           column(
             "detail",
             "Task types",
-            (w) => w.task_types.map((type, i) => [i > 0 && ", ", routeLink(["types", type], type)]),
+            (w) => w.task_types.map((type, i) => [i > 0 && ", ", routeLink(["types", type], typeName(type))]),
           ),
           column(
             "num",

@@ -35,13 +35,15 @@ import {
   statusText,
   sum,
   supports,
+  timelineTrack,
   toast,
 } from "./common.js";
-import { approvalButtons, awaitsApproval } from "./approvals.js";
+import { awaitsApproval } from "./status.js";
+import { approvalButtons } from "./approvals.js";
 import { boxesFromTasks, compensationPrefix, countsByStatus, describeCounts, workflowGraph } from "./graph.js";
-import { timelineTrack } from "./task.js";
 import {
   detailsColumn,
+  fetchTasks,
   matchesFilter,
   selectionActions,
   statusColumn,
@@ -194,7 +196,7 @@ function openWorkflow(main, id, app) {
   let selectedID, namedStepCount;
   const offsetOf = (date) => date ? new Date(date) - createdAt : now() - createdAt;
   async function read(fetchJSON, query, more) {
-    const response = await fetchJSON("/api/tasks", {
+    const response = await fetchTasks(fetchJSON, {
       workflow: id,
       task_type: query.get("type"),
       status: query.get("status"),
