@@ -50,6 +50,30 @@ def test_an_invalid_setting_is_rejected_by_name(project, setting, message):
     assert message in project.manage("check", code=1)
 
 
+def test_the_worker_command_captures_log_lines(project, node) -> None:
+    source = """
+        import logging
+        import apus
+
+        log = logging.getLogger(__name__).info
+
+        @apus.task
+        def logs_and_fails() -> None:
+            log("plain")
+            raise KeyError
+
+        @apus.task
+        async def logs_in_a_step() -> None:
+            await apus.astep("log", log, "step")
+            raise KeyError
+    """
+    project.create({"shop/tasks.py": source}, APUS={"URL": node.url})
+    project.start("manage.py", "apus_worker", "--slots", "1", "--capture-logs")
+    for task_type, message in (("logs_and_fails", "plain"), ("logs_in_a_step", "step")):
+        (line,) = node.wait_for_task(node.submit(task_type, {}, max_retries=0))["error"]["logs"]
+        assert line.endswith(f" INFO shop.tasks: {message}")
+
+
 def test_environment_variables_take_precedence_and_override_settings_applies(project):
     project.create({}, APUS={"URL": ["http://a.invalid", "http://b.invalid"], "TOKEN": "apus_setting", "TIMEOUT": 2.5})
     project.environment["APUS_TOKEN"] = "apus_environment"

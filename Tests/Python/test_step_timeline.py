@@ -41,6 +41,7 @@ def test_saved_steps_and_sleeps_have_times_that_a_replay_keeps(cluster, job) -> 
     with unittest.mock.patch.object(_Lease, "save", autospec=True, side_effect=_Lease.save) as save:
         id = start(cluster, job)
         first = checkpoint_of(cluster, id)["apus:timeline"]
+        assert cluster.client.call("GET", f"/api/tasks/{id}/why")["detail"] == "Sleeping, and scheduled to resume in 60s."
         cluster.advance(seconds=60)
     any_duration = unittest.mock.ANY
     assert first == {"slow": [now, any_duration], "caught": [now, any_duration], "pause": [now]} and first["slow"][1] >= 20

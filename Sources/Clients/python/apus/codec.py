@@ -27,6 +27,10 @@ def is_encoded(value: typing.Any) -> bool:
 class PlainCodec:
     """The default codec, which leaves values unchanged. `use_codec` replaces it."""
 
+    def covers(self, task_type: typing.Any) -> bool:
+        """Whether the data of this task type is encoded."""
+        return False
+
     def write(self, task_type: str, value: typing.Any, label: str) -> typing.Any:
         """Encodes a payload, result or checkpoint. `label` names it in error messages."""
         return value
@@ -74,8 +78,8 @@ def use_codec(encode: _Transform, decode: _Transform, *, types: collections.abc.
     """Makes all clients and workers in this process encode task data: `apus.use_codec(zlib.compress, zlib.decompress)`.
 
     - `encode`: takes JSON as bytes, and returns any bytes. `decode` reverses it.
-    - `types`: the task types whose payloads, results and checkpoints are encoded, as names or patterns such as "pay.*". Built-in types are
-      never encoded. "apus.wait" stands for the values of `complete` and `signal`. Decoding applies to all types.
+    - `types`: the task types whose payloads, results, checkpoints and log lines are encoded, as names or patterns such as "pay.*". Built-in
+      types are never encoded. "apus.wait" stands for the values of `complete` and `signal`. Decoding applies to all types.
     """
     if not callable(encode) or not callable(decode):
         raise TypeError("use_codec takes two functions from bytes to bytes, such as zlib.compress and zlib.decompress")

@@ -15,6 +15,8 @@ FILE_TRANSFER_SECONDS = 60
 MAX_NAME_BYTES = 63
 #: Nodes keep 4096 bytes of an error message. Earlier versions keep the end of a longer one, which loses the cause.
 MAX_ERROR_BYTES = 4095
+#: For the `logs` of an error, as JSON. Nodes cannot shorten encoded lines, so they reject more.
+MAX_ENCODED_LOG_BYTES = 16 << 10
 MAX_RETRY_AFTER_SECONDS = 86_400
 MAX_JSON_DEPTH = 128
 #: Batches stay below the limits of a node, so that one large result does not delay the others.

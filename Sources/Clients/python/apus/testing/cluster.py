@@ -38,7 +38,7 @@ _POLL_SECONDS = 0.002
 class Cluster:
     """Handles the requests of all clients in this process during its `with` or `async with` block.
 
-    - `worker`: a worker whose functions run in addition to those of `apus.task`.
+    - `worker`: a worker whose functions run in addition to those of `apus.task`. Its `capture_logs` applies to all of them.
     - `now`: the initial time of its clock; by default the current time.
     """
 
@@ -57,7 +57,7 @@ class Cluster:
         self._known_functions = 0
         #: For tests that send their own requests.
         self.client = apus.Client(URL)
-        self._runner = Runner(self._ledger, self.client)
+        self._runner = Runner(self._ledger, self.client, captures_logs=isinstance(worker, apus.Worker) and worker.capture_logs)
         self._transport = Transport(self._respond, self._respond_async)
 
     def __enter__(self) -> Cluster:

@@ -49,7 +49,9 @@ def explain(task: Task, ledger: Ledger) -> JSON:
     elif reason == "running":
         detail = f"Running on {NODE}."
     elif reason == "not_due":
-        detail = f"Scheduled to start {_time_until(task, ledger)}."
+        attempt_events = [event["event"] for event in task.events if event["attempt"] and event["run"] == task.run]
+        state = "Sleeping, and scheduled to resume" if attempt_events[-1:] == ["suspended"] else "Scheduled to start"
+        detail = f"{state} {_time_until(task, ledger)}."
     elif reason == "retry_rest":
         detail = f"The last attempt failed ({_error_text(task)}). Next retry {_time_until(task, ledger)}."
     elif reason == "order":
@@ -145,7 +147,7 @@ def _signal(task: Task) -> _Blocker:
 
 
 def _blocker(task: Task, ledger: Ledger, *, with_wait_reason: bool = False) -> _Blocker:
-    """With `with_wait_reason`, a pending task is described as ready or paused."""
+    """With `with_wait_reason`, a ready task in a paused queue is described as paused."""
     name = task.ref if task.workflow and task.role == "step" else None
     fields = {
         "kind": "task",
@@ -168,7 +170,7 @@ def _blocker(task: Task, ledger: Ledger, *, with_wait_reason: bool = False) -> _
 
 def _activity(task: Task, ledger: Ledger, with_wait_reason: bool) -> str:
     if task.status == "pending":
-        return ("paused" if _reason(task, ledger) == "queue_paused" else "ready") if with_wait_reason else "pending"
+        return "paused" if with_wait_reason and _reason(task, ledger) == "queue_paused" else "ready"
     if task.status == "processing" or task.role == "root":
         return "running"
     if task.status == "scheduled":

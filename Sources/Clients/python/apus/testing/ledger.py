@@ -356,9 +356,9 @@ class Ledger:
         if task.is_cancel_requested:
             return self.end(task, "cancelled", of_attempt=True)
         task.error = error
-        task.failures += 1
-        if not error["retryable"] or task.failures > task.spec.max_retries or task.spec.delivery == "at_most_once":
+        if not error["retryable"] or task.failures >= task.spec.max_retries or task.spec.delivery == "at_most_once":
             return self.end(task, "failed", of_attempt=True)
+        task.failures += 1
         delay = task.spec.retry.delay(task.failures) if retry_after is None else min(int(retry_after * 1000), _MAX_RETRY_DELAY)
         task.note("attempt_failed", self.now, of_attempt=True, error=error)
         task.status, task.due = "scheduled", self.now + delay
@@ -447,7 +447,9 @@ class Ledger:
     def retry(self, task: Task, payload: str | None = None) -> None:
         """Starts a new run of a task that ended without completing."""
         if task.is_open:
-            raise Problem("wrong-state", f"task {task.id} has not finished (status {task.status}); to start it sooner, change its run_at", id=task.id)
+            raise Problem(
+                "wrong-state", f"task {task.id} has not finished (status {task.display_status}); to start it sooner, change its run_at", id=task.id
+            )
         if task.status == "completed":
             raise Problem("already-finished", f"task {task.id} has completed; to run it again, submit a new task", id=task.id)
         task.spec.payload = payload or task.spec.payload

@@ -13,6 +13,8 @@ from .problems import JSON, written
 NODE = "memory"
 ENDS = ("completed", "failed", "cancelled", "expired")
 STATUSES = ("scheduled", "blocked", "pending", "processing", *ENDS)
+#: The names of statuses in messages, where they differ from those in JSON.
+DISPLAY_NAMES = {"pending": "ready", "processing": "running"}
 PAYLOAD_BYTES = 1 << 20
 #: The cluster's own types that clients may submit.
 WAIT, NESTED = "apus.wait", "apus.workflow"
@@ -24,14 +26,17 @@ GATE = "(more)"
 _INLINE_RESULT_BYTES = 64 << 10
 #: The total size of the inline results that one task receives from its dependencies.
 _INLINE_RESULTS_BYTES = 256 << 10
+#: How many of a task's retried attempts keep their log lines.
+_RETRIED_ATTEMPTS_WITH_LOGS = 3
 UNKNOWN_END: JSON = {"status": None, "result_bytes": 0, "error": None}
 _PLACE = re.compile(r"  at (.+:\d+ in [^,\n]+)(?:, (.+))?(?:\n|$)")
 
 
-def explained(error: JSON | None) -> JSON | None:
+def explained(error: JSON | None, *, has_logs: bool = False) -> JSON | None:
     """Adds the fields that a node parses from an error message. Errors are not grouped here."""
     if error is None:
         return None
+    error = {name: value for name, value in error.items() if has_logs or name != "logs"}
     cause, _, rest = error["message"].partition("\n")
     found = _PLACE.match(rest)
     place, version = found.groups() if found else (None, None)
@@ -126,6 +131,7 @@ class Task:
     expires: int | None = None
     run: int = 1
     attempt: int = 0
+    #: The failed attempts of this run that were retried.
     failures: int = 0
     started_at: int | None = None
     finished_at: int | None = None
@@ -167,6 +173,10 @@ class Task:
     def worker(self) -> str | None:
         """The node that ran it, or that accepted a client's result."""
         return NODE if self.attempt or self.result else None
+
+    @property
+    def display_status(self) -> str:
+        return DISPLAY_NAMES.get(self.status, self.status)
 
     @property
     def is_suspended(self) -> bool:
@@ -211,7 +221,10 @@ class Task:
             }
             | more
         )
-        self.events[-1]["error"] = explained(self.events[-1]["error"])
+        self.events[-1]["error"] = explained(self.events[-1]["error"], has_logs=True)
+        if event in ("attempt_failed", "retried"):
+            for earlier in [each for each in self.events if "logs" in (each["error"] or ())][:-_RETRIED_ATTEMPTS_WITH_LOGS]:
+                del earlier["error"]["logs"]
 
     @property
     def outcome(self) -> JSON:
@@ -286,6 +299,7 @@ class Task:
             "expires_at": None if spec.expiry is None or is_early else time(self.created_at + spec.expiry),
             "worker": self.worker,
             "stolen_by": None,
+            "retries_used": self.failures,
             "max_retries": spec.max_retries,
             "retry": spec.retry.document,
             "timeout": spec.timeout / 1000,
@@ -301,7 +315,7 @@ class Task:
             "cancel_requested": self.is_cancel_requested,
             "duplicates_discarded": 0,
             "progress": self.progress if self.status == "processing" else None,
-            "error": explained(self.error),
+            "error": explained(self.error, has_logs=not is_summary),
             "depends_on": spec.depends_on,
             "workflow": self.workflow,
             "on_dependency_failure": spec.on_dependency_failure if spec.depends_on else None,

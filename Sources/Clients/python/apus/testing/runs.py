@@ -19,6 +19,7 @@ from apus.errors import leaf_exceptions
 from apus.worker.failure_log import FailedAttempt
 from apus.worker.handler_loops import HandlerLoops
 from apus.worker.job import chunk_task
+from apus.worker.log_capture import AttemptLog, active_log, install_log_capture
 from apus.worker.outcomes import Outcome
 
 from .fields import rfc3339, shown
@@ -103,6 +104,7 @@ class Attempt:
     context: apus.Context
     result: typing.Any = None
     error: BaseException | None = None
+    captured: AttemptLog | None = None
 
     def call(self, wait: Waiter | None = None) -> typing.Any:
         """As in a worker, the context variables that the function sets end with the attempt."""
@@ -112,6 +114,7 @@ class Attempt:
     def capturing_errors(self) -> collections.abc.Iterator[None]:
         """Lets through what is meant for the test and not for the task, such as Ctrl-C and `pytest.fail`."""
         token = _enclosing_tasks.set(_enclosing_tasks.get() | {task.id for task in self.tasks})
+        log_token = active_log.set(self.captured)
         try:
             yield
         except BaseException as error:
@@ -119,6 +122,7 @@ class Attempt:
                 raise
             self.error = error
         finally:
+            active_log.reset(log_token)
             _enclosing_tasks.reset(token)
 
     def outcomes(self) -> list[Outcome]:
@@ -136,7 +140,10 @@ def _ends_attempt(error: BaseException) -> bool:
 
 
 class Runner:
-    def __init__(self, ledger: Ledger, client: apus.Client) -> None:
+    def __init__(self, ledger: Ledger, client: apus.Client, *, captures_logs: bool) -> None:
+        if captures_logs:
+            install_log_capture()
+        self._captures_logs = captures_logs
         self.ledger = ledger
         self.client = client
         self.failures: list[Failure] = []
@@ -207,6 +214,8 @@ class Runner:
         if definition.chunk:
             attempt.leased = chunk_task(leased)
             attempt.context = self._context(attempt.leased, None)
+        if self._captures_logs:
+            attempt.captured = AttemptLog.of(leased, attempt.context, definition.name)
         try:
             yield attempt
         except asyncio.CancelledError:
@@ -239,6 +248,8 @@ class Runner:
             if error := outcome.get("error"):
                 self.failures.append(Failure(task.spec.task_type, task.attempt, error["type"], error["message"], task.id))
                 FailedAttempt.of(task.leased, error).write(attempt.error)
+                if attempt.captured and (logs := attempt.captured.serialize()):
+                    error["logs"] = json.loads(logs)
             with self.ledger.attempt_ended:
                 self.ledger.attempt_ended.notify_all()
                 self.ledger.apply_outcome(task, outcome, text.partition(":")[2] if "result" in outcome else None)

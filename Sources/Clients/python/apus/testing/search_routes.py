@@ -8,13 +8,13 @@ import typing
 from .explanations import REASONS, awaits_approval, waiting
 from .fields import HORIZON, NAME, NAME_RULE, Reader, instant, kind, rfc3339
 from .problems import JSON, NotInMemory, Problem, quoted
-from .records import ENDS, STATUSES, Task
+from .records import DISPLAY_NAMES, ENDS, STATUSES, Task
 from .route_base import Query, Response, RouteBase
 from .submissions import is_id
 
 _FILTERS = ("status", "queue", "task_type", "schedule", "since", "until", "created_after", "created_before", "text", "waiting", "workflow", "group")
 _LETTER_FILTERS = ("queue", "task_type", "age", "since", "until", "error", "group")
-_STATUS_FILTERS = [name for status in STATUSES for name in (("running", status) if status == "processing" else (status,))]
+_STATUS_FILTERS = {name: status for status in STATUSES for name in (DISPLAY_NAMES.get(status, status), status)}
 _PAGE = 1000
 
 
@@ -25,7 +25,7 @@ class SearchRoutes(RouteBase):
             raise NotInMemory("text search or error groups")
         if query.get("waiting", "free") not in REASONS:
             raise Problem.at("?waiting", f"must be one of {', '.join(REASONS)}, got {quoted(query['waiting'])}")
-        statuses = ["processing" if status == "running" else status for status in query["status"].split(",")] if "status" in query else STATUSES
+        statuses = [_STATUS_FILTERS.get(status, status) for status in query["status"].split(",")] if "status" in query else STATUSES
         for status in statuses:
             if status not in STATUSES:
                 raise Problem.at("?status", f"must be one or more of {', '.join(_STATUS_FILTERS)}, got {quoted(status)}")
@@ -147,7 +147,7 @@ class SearchRoutes(RouteBase):
         task = self.task(id)
         self.check(query)
         if task.status != "failed":
-            raise Problem("not-found", f"task {task.id} is not a dead letter (status {task.status})", id=task.id)
+            raise Problem("not-found", f"task {task.id} is not a dead letter (status {task.display_status})", id=task.id)
         return 200, task.document()
 
     def POST_dead_letters_x_retry(self, id: str, query: Query, _: typing.Any) -> Response:
@@ -168,7 +168,7 @@ class SearchRoutes(RouteBase):
 
     @staticmethod
     def _no_letter(task: Task) -> Problem:
-        return Problem("wrong-state", f"task {task.id} is not a dead letter (status {task.status})", id=task.id)
+        return Problem("wrong-state", f"task {task.id} is not a dead letter (status {task.display_status})", id=task.id)
 
     def POST_dead_letters_retry(self, query: Query, body: typing.Any) -> Response:
         return self._sweep(query, body, "retried", self.retry)

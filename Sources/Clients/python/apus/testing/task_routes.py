@@ -81,7 +81,9 @@ class TaskRoutes(RouteBase):
     def DELETE_tasks_x(self, id: str, query: Query, _: typing.Any) -> Response:
         task = self.task(id)
         if not task.is_open:
-            raise Problem("already-finished", f"task {task.id} has already finished (status {task.status}) and cannot be cancelled", id=task.id)
+            raise Problem(
+                "already-finished", f"task {task.id} has already finished (status {task.display_status}) and cannot be cancelled", id=task.id
+            )
         return 200 if self.cancel(task) else 202, task.document()
 
     def PATCH_tasks_x(self, id: str, query: Query, body: typing.Any) -> Response:

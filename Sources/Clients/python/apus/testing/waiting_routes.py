@@ -27,8 +27,11 @@ class WaitingRoutes(RouteBase):
         return self._resolve(id, query, written(self._members(body, "result", "result").get("result")), None)
 
     def POST_tasks_x_fail(self, id: str, query: Query, body: typing.Any) -> Response:
-        given = self._members(body, "error", "type", "message", "retryable", "retry_after")
-        return self._resolve(id, query, None, {"type": given.get("type") or "rejected", "message": given.get("message") or "", "retryable": False})
+        given = self._members(body, "error", "type", "message", "retryable", "retry_after", "logs")
+        logs = {"logs": given["logs"]} if given.get("logs") else {}
+        return self._resolve(
+            id, query, None, {"type": given.get("type") or "rejected", "message": given.get("message") or "", "retryable": False} | logs
+        )
 
     @staticmethod
     def _members(body: typing.Any, what: str, *names: str) -> JSON:

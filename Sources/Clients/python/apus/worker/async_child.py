@@ -37,6 +37,7 @@ class AsyncChild(Child):
                 for leased in [message] if kind == frames.CHUNK else [[each] for each in message]:
                     self._start(leased)
             elif job := self.jobs.get(message["lease"]):
+                self.send_logs(job)
                 self.runner.stop(job, message["reason"])
 
     def _start(self, leased: list[dict[str, typing.Any]]) -> None:

@@ -115,6 +115,8 @@ class SyncChild(Child):
             self.handle_signal()
         outcomes = self.variables.copy().run(job.run, self.loops.wait)
         self.job = None
+        if job.captured and job.context.stopped:
+            self.send_logs(job)
         seconds = time.perf_counter() - start
         return b"".join(frames.TimedOutcome(outcome, seconds).encode() for outcome in outcomes)
 

@@ -18,7 +18,8 @@ from apus.registry import default_registry
 from apus.worker import frames
 from apus.worker.claims import Claims
 from apus.worker.failure_log import FailedAttempt
-from apus.worker.job import JobEnvironment
+from apus.worker.job import Job, JobEnvironment
+from apus.worker.log_capture import install_log_capture
 from apus.worker.replacement_log import Replacement
 from apus.worker.settings import Settings
 from apus.worker.shared_page import SharedPage
@@ -67,7 +68,18 @@ class Child(ProcessLocal, abc.ABC):
             os.killpg(0, signal.SIGKILL)
 
     def job_environment(self, progress: ProgressSink) -> JobEnvironment:
-        return JobEnvironment(default_registry, Client(*self.settings.nodes), progress, lambda: self.page.is_stopping, self.settings.app)
+        settings = self.settings
+        if settings.capture_logs:
+            install_log_capture()
+        mirror = self.page.logs.append if self.page.logs else None
+        return JobEnvironment(
+            default_registry, Client(*settings.nodes), progress, lambda: self.page.is_stopping, settings.app, settings.capture_logs, mirror
+        )
+
+    def send_logs(self, job: Job) -> None:
+        """For a job that was told to stop. Only the supervisor knows which of its tasks have timed out, but only this process has the codec."""
+        if logs := job.captured_logs():
+            self.channel.send(frames.LOGS, json.dumps([list(job.tasks), logs.decode()]).encode())
 
     def receive(self) -> tuple[bytes, typing.Any] | None:
         """The next frame with its parsed body, or None at the end. Logs the failures that the supervisor passes on."""

@@ -55,6 +55,7 @@ def add(parser: argparse.ArgumentParser) -> None:
         choices=["DEBUG", "INFO", "WARNING", "ERROR"],
         help=("log level, which overrides the application's (default: INFO)"),
     )
+    option("--capture-logs", action="store_true", help="store the last `logging` lines of each failed attempt with its task")
     parser.set_defaults(run=run)
 
 
@@ -87,6 +88,7 @@ def run(options: argparse.Namespace) -> int:
             health=options.health,
             reload=options.reload,
             app=options.app,
+            capture_logs=options.capture_logs,
         )
     )
 

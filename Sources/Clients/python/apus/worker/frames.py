@@ -37,6 +37,8 @@ IMPORT_FAILED = b"x"
 READY = b"r"
 #: JSON: a `Replacement`. It precedes `LAST_OUTCOMES`.
 REPLACEMENT = b"m"
+#: JSON: the leases of a job that was told to stop, and its captured log lines. It precedes the job's outcomes.
+LOGS = b"g"
 #: `TimedOutcome`s. The process can take more tasks.
 OUTCOMES = b"o"
 #: The same, while the process is still working through its batch.

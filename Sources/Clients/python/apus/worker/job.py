@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextvars
 import dataclasses
+import functools
 import json
 import os
 import threading
@@ -16,6 +17,7 @@ from apus.progress import LeaseHandle, ProgressSink
 from apus.registry import Registry
 from apus.worker.exiting import exit_now
 from apus.worker.failure_log import FailedAttempt, FailureLog
+from apus.worker.log_capture import AttemptLog, active_log
 from apus.worker.outcomes import Outcome, error_document
 
 
@@ -29,6 +31,9 @@ class JobEnvironment:
     is_stopping: typing.Callable[[], bool]
     #: The name and version of the application, for error messages.
     app: str
+    captures_logs: bool = False
+    #: The `AttemptLog.mirror` of all jobs. It takes the job's first lease and a line.
+    log_mirror: typing.Callable[[str, str], None] | None = None
 
 
 def timeout_error(task: dict[str, typing.Any]) -> dict[str, typing.Any]:
@@ -61,6 +66,8 @@ class Job:
     `run` and `run_async` must be called in a new copy of the context variables, so that none that the function sets reach another job.
     """
 
+    captured: AttemptLog | None = None
+
     def __init__(self, leased: list[dict[str, typing.Any]], environment: JobEnvironment, **context_fields: typing.Any) -> None:
         self.tasks: dict[str, dict[str, typing.Any]] = {each["lease"]: each["task"] for each in leased}
         self.definition = environment.registry.definition(leased[0]["task"]["task_type"])
@@ -78,12 +85,18 @@ class Job:
         self._log = FailureLog()
         #: The leases whose interruption is not logged yet. The function's thread and the session may both report one.
         self._unlogged_interruptions = dict.fromkeys(self.tasks, True)
+        if environment.captures_logs:
+            self.captured = AttemptLog.of(self.tasks.values(), self.context, self.definition.name)
+            if self.captured and environment.log_mirror:
+                self.captured.mirror = functools.partial(environment.log_mirror, leased[0]["lease"])
 
     @property
     def name(self) -> str:
         return f"the handler of {self.context.task_type!r} ({f'task {self.context.id}' if self.context.id else 'a chunk'})"
 
     def run(self, wait: Waiter) -> list[Outcome]:
+        if self.captured:
+            active_log.set(self.captured)
         with isolate_shared_variables():
             try:
                 try:
@@ -99,6 +112,8 @@ class Job:
             return self._returned(result)
 
     async def run_async(self) -> list[Outcome]:
+        if self.captured:
+            active_log.set(self.captured)
         self._log.loop_thread = threading.get_ident()
         outcomes = await self._await_function()
         await self._log.flush()
@@ -114,6 +129,10 @@ class Job:
                 return self._raised(error)
             return self._returned(result)
 
+    def captured_logs(self) -> bytes:
+        """See `AttemptLog.serialize`."""
+        return self.captured.serialize() if self.captured else b""
+
     def log_timeout(self, error: BaseException | None = None, stack: str | None = None) -> None:
         """Logs where the function was when it timed out, once."""
         if not self.has_logged_timeout:
@@ -128,7 +147,7 @@ class Job:
         document = interruption_error(reason)
         if self._unlogged_interruptions.pop(lease, False):
             self._log.write(FailedAttempt.of(self.tasks[lease], document), error)
-        return Outcome.failed(lease, document)
+        return Outcome.failed(lease, document).with_logs(self.captured_logs())
 
     def _returned(self, result: typing.Any) -> list[Outcome]:
         self._exit_forked_copy(None)
@@ -148,7 +167,7 @@ class Job:
     def _failure_outcomes(self, error: BaseException) -> list[Outcome]:
         if self.context.stopped == "timeout" and not self.definition.chunk:
             self.log_timeout(error)
-            return [Outcome.failed(lease, timeout_error(self.task)) for lease in self.tasks]
+            return [Outcome.failed(lease, timeout_error(self.task)).with_logs(self.captured_logs()) for lease in self.tasks]
         if self.context.stopped and not self.has_started:
             return [Outcome.unstarted(lease, task) for lease, task in self.tasks.items()]
         if self.context.stopped in ("cancelled", "timeout"):
@@ -167,6 +186,7 @@ class Job:
             return self.interrupted(outcome.lease, self.context.stopped or "", error)
         if outcome.kind == "error":
             self._log.write(FailedAttempt.of(self.tasks[outcome.lease], json.loads(outcome.text)["error"]), error)
+            return outcome.with_logs(self.captured_logs())
         return outcome
 
     def _exit_forked_copy(self, error: BaseException | None) -> None:

@@ -16,6 +16,8 @@ from apus.worker.tracebacks import format_error
 
 _UNSTARTED_RELEASE = b'"release":true,"started":false'
 _STARTED_RELEASE = b'"release":true,"started":true'
+#: Precedes the last member of an error. It cannot occur in a JSON string, where quotes are escaped.
+_LOGS_PREFIX = b',"logs":'
 
 
 def is_at_most_once(task: dict[str, typing.Any]) -> bool:
@@ -86,6 +88,18 @@ class Outcome:
         """For nodes that run Apus 1.3, which reject that field."""
         return dataclasses.replace(self, member=Outcome.released(self.lease).member) if self.has_started_field else self
 
+    def with_logs(self, logs: bytes) -> Outcome:
+        """For a failure. `logs` is JSON, or empty if there are no lines."""
+        return dataclasses.replace(self, member=self.member[:-1] + _LOGS_PREFIX + logs + b"}") if logs else self
+
+    @property
+    def has_logs(self) -> bool:
+        return self.kind == "error" and _LOGS_PREFIX in self.member
+
+    def without_logs(self) -> Outcome:
+        """For nodes that run Apus 1.3, which reject that field."""
+        return dataclasses.replace(self, member=self.member.partition(_LOGS_PREFIX)[0] + b"}") if self.has_logs else self
+
     def would_repeat(self, task: dict[str, typing.Any]) -> bool:
         """Whether this outcome of a started attempt would let an at-most-once task start again."""
         return is_at_most_once(task) and self.kind == "release" and not self.has_started_field
@@ -126,6 +140,8 @@ class Outcome:
         """What to report after a node rejected this outcome, since the attempt must end anyway."""
         if self.has_started_field:
             return self.without_started_field()
+        if self.has_logs:
+            return self.without_logs()
         return Outcome.failed(self.lease, error_document("result_refused", rejection, self.is_retryable), is_replacement=True)
 
 

@@ -61,6 +61,15 @@ class ProcessSession(LeaseSession):
     async def send_progress(self, attempt: Attempt) -> None:
         """Sends the attempt's progress, unless its process does that."""
 
+    def mirrored_logs(self, attempt: Attempt) -> bytes:
+        process: Process | None = attempt.executor
+        return process.page.logs.serialize(attempt.chunk_lease or attempt.lease) if process and process.page.logs else b""
+
+    def collect_timeout_logs(self, attempt: Attempt) -> None:
+        # The async process responds to an interrupt with the job's own buffer, from which other jobs cannot displace lines.
+        if self.role == SYNC or self.is_needed(attempt):
+            self.report_timeout_logs(attempt, self.mirrored_logs(attempt))
+
     def attempts_of(self, process: Process) -> list[Attempt]:
         return [attempt for attempt in self.attempts.values() if attempt.executor is process]
 
@@ -121,6 +130,11 @@ class ProcessSession(LeaseSession):
             self.on_import_failure(body.decode())
         elif kind == frames.REPLACEMENT:
             self.table.replacements.record(Replacement(*json.loads(body)))
+        elif kind == frames.LOGS:
+            leases, logs = json.loads(body)
+            for attempt in filter(None, map(self.attempts.get, leases)):
+                if attempt.has_timed_out:
+                    self.report_timeout_logs(attempt, logs.encode())
         elif kind != frames.READY:
             self.handle_outcomes(process, kind, frames.TimedOutcome.decode_all(body))
         elif process.is_retiring:
@@ -153,7 +167,7 @@ class ProcessSession(LeaseSession):
             return self.finish(Outcome.released(attempt.lease))
         error = error_document("killed" if "killed" in reason else "exited", reason)
         self.log_failure(FailedAttempt.of(attempt.task, error))
-        self.finish(Outcome.failed(attempt.lease, error))
+        self.finish(Outcome.failed(attempt.lease, error).with_logs(self.mirrored_logs(attempt)))
 
     def log_failure(self, failure: FailedAttempt) -> None:
         """Has a child log it, because only there is the application's logging configured, and its error tracker."""
@@ -216,6 +230,9 @@ class ProcessSession(LeaseSession):
         process.channel.send(kind, f"[{','.join(attempt.text for attempt in attempts)}]".encode())
         for attempt in attempts:
             attempt.executor = process
+        if kind == frames.CHUNK:
+            for attempt in attempts:
+                attempt.chunk_lease = attempts[0].lease
 
 
 class SyncSession(ProcessSession):

@@ -66,7 +66,7 @@ class Process:
         self.exit_ticks = 0
         self.killed_at = math.inf
         own_end, self._child_end = socket.socketpair()
-        self._page_descriptor = SharedPage.create_descriptor()
+        self._page_descriptor = SharedPage.create_descriptor(has_logs=table.settings.capture_logs)
         self.page = SharedPage(self._page_descriptor)
         self.claims = Claims.create()
         self.channel = frames.SupervisorChannel(own_end, self._handle_frame, self._handle_close)

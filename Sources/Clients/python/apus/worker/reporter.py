@@ -98,6 +98,9 @@ class Reporter:
         if error.status == 422 and "/started" in f"{error}" and any(outcome.has_started_field for outcome in batch):
             self.requeue([outcome.without_started_field() for outcome in batch])
             return self.wakeup.set()
+        if error.status == 422 and "/logs" in f"{error}" and any(outcome.has_logs for outcome in batch):
+            self.requeue([outcome.without_logs() for outcome in batch])
+            return self.wakeup.set()
         log.error("the cluster rejected task results: %s", error)
         if len(batch) == 1:
             batch = [] if batch[0].is_replacement else [batch[0].replacement(error)]

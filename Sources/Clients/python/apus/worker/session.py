@@ -33,6 +33,8 @@ from apus.worker.responses import LeaseResponse
 _RENEWAL_DELAY_SECONDS = 0.5
 #: The most and the least time that a node has to respond once the `wait` of a lease request is over.
 _MAX_RESPONSE_SECONDS, _MIN_RESPONSE_SECONDS = 10, 3
+#: How much earlier than the worker's deadline a node's may be, because the node starts the timeout before it sends the lease.
+_DEADLINE_LEAD_SECONDS = 1
 
 
 @dataclasses.dataclass(frozen=True)
@@ -72,6 +74,14 @@ class Attempt:
     #: For a child that runs one job at a time: which of its jobs this is, and the progress that was last sent.
     job_number: int = 0
     sent_progress: bytes = b""
+    #: For a task of a chunk in a child: the first lease of that chunk.
+    chunk_lease: str = ""
+    has_reported_logs: bool = False
+
+    @property
+    def has_timed_out(self) -> bool:
+        """A node reports the lease of such an attempt as lost once the retry has started."""
+        return self.stop_reason == "timeout" or self.stop_reason == "lost" and time.monotonic() > self.deadline - _DEADLINE_LEAD_SECONDS
 
     @property
     def name(self) -> str:
@@ -139,6 +149,24 @@ class LeaseSession(abc.ABC):
     def interrupt(self, attempt: Attempt) -> None:
         """Stops the function that runs the attempt."""
 
+    @abc.abstractmethod
+    def collect_timeout_logs(self, attempt: Attempt) -> None:
+        """Passes the captured lines of a running attempt to `report_timeout_logs`, now or soon."""
+
+    def mirrored_logs(self, attempt: Attempt) -> bytes:
+        """The captured lines for a failure that the attempt's job has not reported itself."""
+        return b""
+
+    def report_timeout_logs(self, attempt: Attempt, logs: bytes) -> None:
+        """Does not wait for the attempt's outcome, because the function may hang, or return a result that comes too late.
+
+        The node has already recorded the timeout, and takes only the lines from this report.
+        """
+        if logs and not attempt.has_reported_logs:
+            attempt.has_reported_logs = True
+            outcome = Outcome.failed(attempt.lease, timeout_error(attempt.task)).with_logs(logs)
+            self.reporter.add(dataclasses.replace(outcome, is_listed=False))
+
     def rebalance(self, leases: typing.Iterable[str]) -> None:  # noqa: B027
         """Makes those of the attempts that wait behind another one in their executor available to all executors."""
 
@@ -163,7 +191,7 @@ class LeaseSession(abc.ABC):
         """Logs and returns the outcome of an at-most-once attempt that was stopped after it may have started."""
         error = interruption_error(attempt.stop_reason)
         self.log_failure(FailedAttempt.of(attempt.task, error))
-        return Outcome.failed(attempt.lease, error)
+        return Outcome.failed(attempt.lease, error).with_logs(self.mirrored_logs(attempt))
 
     # Requests
 
@@ -360,8 +388,10 @@ class LeaseSession(abc.ABC):
             return
         attempt.stop_reason = reason
         if attempt.executor is None:
-            self.finish(Outcome.released(attempt.lease))
-        elif not self.is_needed(attempt):
+            return self.finish(Outcome.released(attempt.lease))
+        if attempt.has_timed_out:
+            self.collect_timeout_logs(attempt)
+        if not self.is_needed(attempt):
             self.interrupt(attempt)
 
     def is_needed(self, attempt: Attempt) -> bool:
@@ -394,6 +424,8 @@ class LeaseSession(abc.ABC):
             self._chunk_due = self._chunk_due if self.waiting else math.inf
         if outcome.kind == "release":
             outcome = self._stopped_outcome(attempt, outcome)
+        if attempt.has_reported_logs:
+            outcome = outcome.without_logs()
         self.outcome_counts[attempt.task["task_type"], outcome.kind] += 1
         self.reporter.add(outcome)
         if attempt.is_lost:
@@ -407,7 +439,7 @@ class LeaseSession(abc.ABC):
         """What to report for an attempt that ended without a result. Every release passes through here."""
         if attempt.stop_reason == "timeout":
             self.log_failure(FailedAttempt.of(attempt.task, error := timeout_error(attempt.task)))
-            return Outcome.failed(attempt.lease, error)
+            return Outcome.failed(attempt.lease, error).with_logs(self.mirrored_logs(attempt))
         if attempt.executor is None:
             is_listed = attempt.request_number < self._request_count and not attempt.is_prefetched
             return dataclasses.replace(Outcome.unstarted(attempt.lease, attempt.task), is_listed=is_listed)

@@ -30,6 +30,7 @@ class Settings:
     health: str = ""
     reload: bool = False
     app: str = ""
+    capture_logs: bool = False
 
 
 class TypeGroup(typing.TypedDict):

@@ -10,6 +10,7 @@ import tempfile
 import zlib
 
 from apus.worker.frames import TimedOutcome
+from apus.worker.log_ring import LogRing
 
 _STOP_REASONS = ("", "cancelled", "timeout", "lost", "shutdown")
 
@@ -18,7 +19,7 @@ class SharedPage:
     """For data that needs no notification: a write costs no system call, and it survives the child's death.
 
     The supervisor writes which job must stop. The child writes its progress, and the outcomes of a batch that it has not sent yet.
-    Checksums detect a read during a write.
+    Checksums detect a read during a write. With log capture, a `LogRing` follows the page.
     """
 
     SIZE = 65536
@@ -30,16 +31,17 @@ class SharedPage:
     _OUTCOMES_AT = 16384
 
     def __init__(self, descriptor: int) -> None:
-        self.memory = mmap.mmap(descriptor, self.SIZE)
+        self.memory = mmap.mmap(descriptor, 0)
+        self.logs = LogRing(self.memory, self.SIZE) if len(self.memory) > self.SIZE else None
 
     @staticmethod
-    def create_descriptor() -> int:
+    def create_descriptor(*, has_logs: bool = False) -> int:
         if hasattr(os, "memfd_create"):
             descriptor = os.memfd_create("apus")
         else:
             with tempfile.TemporaryFile() as file:
                 descriptor = os.dup(file.fileno())
-        os.ftruncate(descriptor, SharedPage.SIZE)
+        os.ftruncate(descriptor, SharedPage.SIZE + (LogRing.SIZE if has_logs else 0))
         return descriptor
 
     def request_stop(self, job_number: int, reason: str) -> None:

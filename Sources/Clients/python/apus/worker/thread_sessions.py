@@ -6,6 +6,7 @@ import asyncio
 import collections.abc
 import concurrent.futures
 import contextlib
+import functools
 import math
 import sys
 import threading
@@ -68,6 +69,19 @@ class ThreadSession(LeaseSession):
         # An `async` function that takes a `Context` is expected to poll it, and is cancelled only once it is overdue.
         takes_context = job.definition.has_payload and len(job.definition.signature.parameters) > 1
         self.runner.stop(job, attempt.stop_reason, cancels=not takes_context)
+
+    def collect_timeout_logs(self, attempt: Attempt) -> None:
+        job: Job = attempt.executor
+
+        def report(logs: bytes) -> None:
+            # The loop is closed if the worker has stopped.
+            with contextlib.suppress(RuntimeError):
+                self.loop.call_soon_threadsafe(self.report_timeout_logs, attempt, logs)
+
+        if job.captured:
+            # The application's codec must not delay the leases.
+            with _loop_hidden():
+                self.runner.threads.submit(lambda: functools.partial(report, job.captured_logs()))
 
     def fail_as_interrupted(self, attempt: Attempt) -> Outcome:
         job: Job = attempt.executor

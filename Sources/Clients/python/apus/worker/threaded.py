@@ -31,6 +31,7 @@ from apus.transport.blocking import Transport
 from apus.transport.nodes import NodeList
 from apus.worker.exiting import exit_by, exit_now
 from apus.worker.job import JobEnvironment
+from apus.worker.log_capture import install_log_capture
 from apus.worker.runner import Runner
 from apus.worker.session import SessionConfig
 from apus.worker.startup import describe_skipped_hooks, sanitize_worker_name, scheduled_types, warn_of_undeclared_schedules
@@ -47,6 +48,7 @@ class Worker(Registry, ProcessLocal):
     - `stop_seconds`: how long `stop` waits for running functions.
     - `app`: the name and version of the application, such as "shop 41".
     - `token`: the API token; the default is `APUS_TOKEN`.
+    - `capture_logs`: stores the last `logging` lines of each failed attempt with its task. The levels of your loggers apply.
     """
 
     def __init__(
@@ -59,6 +61,7 @@ class Worker(Registry, ProcessLocal):
         stop_seconds: float = 25,
         app: str = "",
         token: str | None = None,
+        capture_logs: bool = False,
     ) -> None:
         Registry.__init__(self)
         self.slots = slots
@@ -67,6 +70,7 @@ class Worker(Registry, ProcessLocal):
         self.lease_seconds = lease_seconds
         self.stop_seconds = stop_seconds
         self.app = app
+        self.capture_logs = capture_logs
         self._urls = nodes
         self._token = token
         self._generated_name = ""
@@ -158,6 +162,8 @@ class Worker(Registry, ProcessLocal):
             raise ValueError(f"slots must be between 1 and 1000, got {self.slots!r}")
         fork_guard.check()
         add_task_id_to_records()
+        if self.capture_logs:
+            install_log_capture()
         with contextlib.ExitStack() as stack:
             with logging_setup:
                 stack.enter_context(self._lifespan.enter())
@@ -176,7 +182,7 @@ class Worker(Registry, ProcessLocal):
     def _serve(self, runner: Runner) -> None:
         self._client = Client(*self._urls, token=self._token)
         nodes, progress = NodeList(self._urls, self._token), ProgressSender(Transport(self._urls, self._token))
-        environment = JobEnvironment(self, self._client, progress, lambda: self._stop_at is not None, self.app)
+        environment = JobEnvironment(self, self._client, progress, lambda: self._stop_at is not None, self.app, self.capture_logs)
         log.info("worker %s serves %s", self._process_name(), ", ".join(sorted(self.handlers)))
         if skipped := describe_skipped_hooks(self):
             log.info("%s", skipped)
