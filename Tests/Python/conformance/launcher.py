@@ -14,6 +14,17 @@ from .cluster import PROGRAMS
 from .kinds import Program
 
 PREVIOUS_RELEASE = (PROJECT / "Tests/Support/previous-release").read_text().split()[1]
+JAVASCRIPT_COMMAND = ("node", "--expose-gc")
+
+
+def javascript_worker(replacements: dict[str, str]) -> str:
+    """The source in the manual, with the handler `plain`. Frequent garbage collection reveals a timeout that nothing references."""
+    page = (PROJECT / "Sources/Apus/Documentation.docc/Workers.md").read_text()
+    source, handlers = re.search(r"```js\n(// worker\.mjs.*?)```", page, re.DOTALL)[1], "const handlers = {\n"
+    for old, new in [(handlers, handlers + (PROGRAMS / "handler.mjs.txt").read_text()), *replacements.items()]:
+        assert source.count(old) == 1, old
+        source = source.replace(old, new)
+    return "setInterval(gc, 3000).unref();\n" + source
 
 
 @functools.cache
@@ -34,7 +45,7 @@ class Launcher:
         if program is Program.SWIFT:
             return [SWIFT_PROGRAMS / "ConformanceWorker", f"{stop_seconds}"], environment
         if program is Program.JAVASCRIPT:
-            return ["node", self._write_javascript_worker(stop_seconds), url], environment
+            return [*JAVASCRIPT_COMMAND, self._write_javascript_worker(stop_seconds), url], environment
         if not program.has_child_processes:
             return [sys.executable, "-B", PROGRAMS / "tasks.py", f"{stop_seconds}"], environment
         environment["PYTHONPATH"] += f"{os.pathsep}{PROGRAMS}"
@@ -53,8 +64,5 @@ class Launcher:
     def _write_javascript_worker(self, stop_seconds):
         path = self.directory / f"worker-{stop_seconds}.mjs"
         if not path.exists():
-            page = (PROJECT / "Sources/Apus/Documentation.docc/Workers.md").read_text()
-            source = re.search(r"```js\n(// worker\.mjs.*?)```", page, re.DOTALL)[1]
-            source = source.replace("const handlers = {\n", "const handlers = {\n" + (PROGRAMS / "handler.mjs.txt").read_text())
-            path.write_text(source.replace("const stopSeconds = 25;", f"const stopSeconds = {stop_seconds};"))
+            path.write_text(javascript_worker({"const stopSeconds = 25;": f"const stopSeconds = {stop_seconds};"}))
         return path
