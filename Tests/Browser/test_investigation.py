@@ -229,7 +229,7 @@ def test_busy_worker_stays_online_and_a_killed_worker_is_listed_first(shop, page
         assert "web-1" in page.rows()[0]
         page.navigate("#overview")
         page.await_text(".stats", "Workers 2 online 2 of 4 slots busy")
-        page.await_text(".stats", "Running 3 tasks 2 on workers, 1 on nodes")
+        page.await_text(".stats", "Running 3 tasks 1 of 12 node slots busy")
         page.navigate("#workers")
         page.click("shop 42")
         page.await_text(".foot", "1 worker")

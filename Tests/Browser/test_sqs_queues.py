@@ -89,4 +89,8 @@ def test_dead_letters_are_linked_and_can_be_moved_back(cluster: Cluster, sqs: ty
     page.await_text(".panel", "Moved 1 message")
     assert "Duplicate" not in page.buttons()
     assert (count_ready(sqs, "Orders"), count_ready(sqs, "OrdersDLQ")) == (5, 0)
+    received: list[str] = []
+    while len(set(received)) == len(received):
+        received.append(sqs.receive_message(QueueUrl="Orders", VisibilityTimeout=0, WaitTimeSeconds=20)["Messages"][0]["MessageId"])
+    page.open_task(cluster, received[-1], "The next receive moves it to OrdersDLQ")
     assert page.errors() == []

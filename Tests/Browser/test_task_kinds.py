@@ -31,12 +31,15 @@ def test_nested_workflow_is_linked_and_uses_no_retry(cluster: Cluster, page: Pag
 def test_returned_lease_is_no_attempt_and_a_cancellation_request_is_shown(cluster: Cluster, page: Page) -> None:
     (id,) = cluster.submit([{"task_type": "returned", "queue": "kinds"}])
     cluster.request("node-1", "/api/leases/outcomes", [{"lease": cluster.lease("returned").split("/")[-1], "release": True, "started": False}])
-    page.open_task(cluster, id, "3 events")
+    page.open_task(cluster, id, "Returned to the queue 1 time")
     assert not page.find(".attempt")
+    cluster.request("node-1", "/api/leases/outcomes", [{"lease": cluster.lease("returned").split("/")[-1], "release": True, "started": True}])
+    page.await_text(".attempts", "interrupted")
+    page.await_text(".panel", "Retries 0 of 3")
     lease = cluster.lease("returned")
     cluster.request("node-1", f"/api/tasks/{id}", method="DELETE")
     page.await_text(".panel h2", "Running (cancelling)")
-    page.await_text(".panel", "1 attempt ")
+    page.await_text(".panel", "2 attempts")
     cluster.request("node-1", lease + "/release", {})
 
 

@@ -40,11 +40,13 @@ const messageLabels = {
 const eventLabel = (task, event) => (isMessage(task) ? messageLabels : eventLabels)[event] ?? event;
 const attemptEndEvents = ["attempt_failed", "interrupted", "suspended", "completed", "failed", "cancelled", "expired"];
 
-// A lease that ended before the task started, such as that of a prefetched task, is not an attempt.
+// A lease that ended before its start was confirmed, such as that of a prefetched task, is not an attempt.
 const withReturns = (events) =>
   events.map((e, i) =>
     e.event === "interrupted" && !e.counts && events[i - 1]?.event === "leased" ? { ...e, event: "returned" } : e
   );
+
+export const countReturns = (events) => sum(withReturns(events), (e) => e.event === "returned");
 
 function attemptsFromEvents({ events, cut }) {
   const list = [];
@@ -71,7 +73,7 @@ export function attemptTimeline(task, history) {
   const maxWait = Math.max(1000, ran * .6 / spans.length ** .5),
     drawn = (a) => Math.min(a.waited, maxWait),
     percent = 100 / Math.max(1, ran + sum(spans, drawn));
-  const total = (key) => formatDuration(sum(all, (a) => a[key]) / 1000),
+  const total = (key) => formatDuration(sum(all, (a) => key === "ran" && a.end === "leased" ? 0 : a[key]) / 1000),
     [noun, verb] = isMessage(task) ? ["receive", "in flight"] : ["attempt", "ran"];
   let offset = 0, lastShownError = task.error && errorSummary(task.error);
   function attemptRow(a, i) {

@@ -52,7 +52,7 @@ import {
   taskTitle,
 } from "./status.js";
 import { approvalButtons, signalButton } from "./approvals.js";
-import { attemptLogs, attemptTimeline, eventList } from "./attempts.js";
+import { attemptLogs, attemptTimeline, countReturns, eventList } from "./attempts.js";
 import { messageBody, messageFacts, messageNotice, moveFacts } from "./sqs.js";
 import { stepTimeline } from "./steps.js";
 import { stepReader } from "./stepstore.js";
@@ -64,13 +64,18 @@ const searchLink = (text) => text && routeLink("tasks", text, { text });
 const workflowLink = (id) => id && routeLink(["workflows", id], shortID(id));
 
 function handlerFacts(task, events) {
-  const isAtMostOnce = task.delivery === "at_most_once";
+  const isAtMostOnce = task.delivery === "at_most_once", returns = countReturns(events);
   // Nodes of release 1.3 do not report the retries.
   const retries = task.retries_used ?? events.filter((e) => e.event === "attempt_failed" && e.run === task.run).length;
   return {
     Priority: String(task.priority),
-    Retries: !isAtMostOnce && (task.status !== "completed" || retries > 0) && `${retries} of ${task.max_retries}`,
+    Retries: !isAtMostOnce && (task.status !== "completed" || retries > 0) &&
+      [
+        `${retries} of ${task.max_retries}`,
+        task.status === "failed" && task.error?.retryable === false && " (error is not retryable)",
+      ],
     Interruptions: task.interruptions,
+    "Returned to the queue": returns > 0 && `${plural(returns, "time")}, without a confirmed start`,
     Timeout: task.timeout !== 300 && formatDuration(task.timeout),
     Delivery: isAtMostOnce && "At most once, so never retried automatically",
   };
@@ -201,10 +206,12 @@ function blockerItem({ kind, id, name, task_type: type, queue, status, error, ru
   );
 }
 
-// Replaces the server's text where that suggests CLI commands, or cannot know that the task sleeps.
+// Replaces the server's text where that suggests CLI commands, or lacks the terms of SQS or the name of the sleep.
 function waitSentence(task, sleep) {
   if (awaitsApproval(task)) return "Waiting for approval.";
-  if (signalName(task) || isFile(task)) return `${describeStatus(task)}.`;
+  if (signalName(task) || isFile(task) || isMessage(task) && task.status !== "pending") {
+    return `${describeStatus(task)}.`;
+  }
   if (task.status !== "scheduled" || !task.run_at) return;
   if (!isSleeping(task)) return [task.error ? "Next retry " : "Scheduled to start ", relativeTime(task.run_at), "."];
   if (isMove(task)) return "Moving messages, one batch per second.";
