@@ -189,7 +189,7 @@ let package = Package(
             [
                 "ApusPrimitives", "ApusDigests", "ApusTaskLedger", "ApusViews", "ApusSchedules", "ApusEventLoop",
                 "ApusWebServer", "ApusService", "ApusTaskExecution",
-                "ApusAPIModel", "ApusAPIReports", "ApusDashboard", "ApusSecurity", "ApusHistory",
+                "ApusAPIModel", "ApusAPIReports", "ApusDashboard", "ApusSecurity", "ApusHistory", "ApusSQS",
                 httpTypes,
                 logging,
             ]),

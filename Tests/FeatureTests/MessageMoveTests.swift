@@ -58,6 +58,22 @@ import Testing
         #expect(try cluster.takeAllMessages(of: "dead").isEmpty)
     }
 
+    @Test func httpRouteStartsTheSameMove() throws {
+        try fail(["a", "b"], in: "Mail")
+        let source = try cluster.request("GET", "/api/queues/bills")
+        #expect(source["sqs.dead_letter_queue"] == "dead" && source["sqs.max_receive_count"] == "1")
+        for name in ["other", "missing"] {
+            #expect(try cluster.request("POST", "/api/queues/\(name)/redrive").status == 409)
+        }
+        _ = try cluster.request("PATCH", "/api/queues/message-moves", #"{"paused": true}"#)
+        let id = try cluster.post("/api/queues/dead/redrive")
+        #expect(try list()["Results.0.TaskHandle"] == id)
+        #expect(try cluster.request("POST", "/api/queues/dead/redrive").status == 409 && start().status == 400)
+        _ = try cluster.request("PATCH", "/api/queues/message-moves", #"{"paused": false}"#)
+        try cluster.wait(for: id, toBe: "completed")
+        #expect(try cluster.takeAllMessages(of: "Mail").map(\.body).sorted() == ["a", "b"])
+    }
+
     @Test func fifoGroupKeepsItsOrder() throws {
         try cluster.createQueue("q.fifo", deadLetters: "dead.fifo")
         let bodies = (0..<12).map(String.init)

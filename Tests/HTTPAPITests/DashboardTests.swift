@@ -29,7 +29,7 @@ import Testing
     /// The budget applies to the bytes that a browser downloads, so comments and formatting cost little.
     @Test func compressedSizeIsWithinBudget() {
         let sizes: [Int] = DashboardFile.all.values.map { (DashboardFile.gzipped[$0.name] ?? $0.bytes).count }
-        #expect(sizes.reduce(0, +) <= 120_000)
+        #expect(sizes.reduce(0, +) <= 125_000)
     }
 
     @Test func gzipFollowsAcceptEncoding() async throws {

@@ -57,6 +57,7 @@ import Testing
         "admin": [
             "DELETE /api/tasks", "POST /api/dead-letters/retry", "POST /api/dead-letters/purge",
             "POST /api/dead-letters/{id}/retry", "POST /api/dead-letters/{id}/purge", "PATCH /api/queues/{queue}",
+            "POST /api/queues/{queue}/redrive",
             "PATCH /api/task-types/{type}", "DELETE /api/task-types/{type}", "PUT /api/apps/{app}",
             "DELETE /api/apps/{app}", "PUT /api/schedules/{schedule}", "DELETE /api/schedules/{schedule}",
             "PUT /api/subscriptions/{subscription}", "DELETE /api/subscriptions/{subscription}",

@@ -30,9 +30,11 @@ public struct TaskDocument: Hashable, Sendable, Decodable {
         /// The ID of the group of similar errors in `GET /api/errors`. Nil if this error is a dependency's error
         /// instead of the task's own.
         public var group: String?
+        /// The attempt's last log lines, which can hold secrets. Nil except in the task's own document and events.
+        public var logs: AttemptLogs?
 
         enum CodingKeys: String, CodingKey {
-            case type, message, cause, codeLocation = "place", version, trace, group
+            case type, message, cause, codeLocation = "place", version, trace, group, logs
             case isRetryable = "retryable"
         }
     }
@@ -100,6 +102,8 @@ public struct TaskDocument: Hashable, Sendable, Decodable {
     public var run: UInt32
     public var interruptions: UInt32
     public var maxRetries: Int
+    /// The number of automatic retries that the current run has used. Nil in the response of an older node.
+    public var retriesUsed: UInt32?
     public var retry: Retry
     /// The time limit for each attempt, in seconds.
     public var timeout: Double
@@ -130,6 +134,10 @@ public struct TaskDocument: Hashable, Sendable, Decodable {
     /// The node or worker that ran the latest attempt in place of the task's owner. Nil if the owner ran the attempt,
     /// or no attempt has started.
     public var stolenBy: String?
+    /// True if `stolenBy` is a node, as opposed to a worker. Otherwise nil, and omitted from the JSON.
+    public var isStolen: Bool?
+    /// When the visibility timeout ends. Nil, and omitted from the JSON, unless an SQS consumer holds the task.
+    public var visibleAt: Timestamp?
     public var isCancelRequested: Bool
     public var duplicatesDiscarded: UInt32
     /// The running attempt's progress. Nil if no attempt is running, or its handler has reported no progress.
@@ -183,6 +191,9 @@ public struct TaskDocument: Hashable, Sendable, Decodable {
         case startedAt = "started_at"
         case finishedAt = "finished_at"
         case stolenBy = "stolen_by"
+        case isStolen = "stolen"
+        case visibleAt = "visible_at"
+        case retriesUsed = "retries_used"
         case isCancelRequested = "cancel_requested"
         case duplicatesDiscarded = "duplicates_discarded"
     }
@@ -228,12 +239,15 @@ public struct TaskDocument: Hashable, Sendable, Decodable {
         finishedAt = task.finishedAt
         worker = task.worker?.rawValue
         stolenBy = task.stolenBy?.rawValue
+        isStolen = task.isStolen ? true : nil
+        visibleAt = task.visibleAt
+        retriesUsed = task.retriesUsed
         isCancelRequested = task.isCancelRequested
         duplicatesDiscarded = task.duplicatesDiscarded
         progress = task.progress.map {
             Progress(fraction: Double($0.thousandths) / 1000, note: $0.note, at: $0.at)
         }
-        error = task.failure.map { Failure($0, of: spec.type) }
+        error = task.failure.map { Failure($0, of: spec.type, includesLogs: !isSummary) }
         workflow = spec.workflow?.workflow
         waiting = task.waiting?.name
         dependsOn = spec.dependencies.parents
@@ -271,7 +285,10 @@ extension TaskDocument: JSONWritable {
             object.writeMember(.expiresAt, expiresAt)
             object.writeMember(.worker, worker)
             object.writeMember(.stolenBy, stolenBy)
+            if let isStolen { object.writeMember(.isStolen, isStolen) }
+            if let visibleAt { object.writeMember(.visibleAt, visibleAt) }
             object.writeMember(.maxRetries, maxRetries)
+            if let retriesUsed { object.writeMember(.retriesUsed, retriesUsed) }
             object.writeMember(.retry, retry)
             object.writeMember(.timeout, timeout)
             object.writeMember(.delivery, delivery)
@@ -378,12 +395,13 @@ extension TaskDocument.Callback: JSONWritable {
 }
 
 extension TaskDocument.Failure: JSONWritable {
-    package init(_ failure: TaskFailure, of taskType: String? = nil) {
+    package init(_ failure: TaskFailure, of taskType: String? = nil, includesLogs: Bool = false) {
         let error = ErrorCause(of: failure)
         self.init(
             type: failure.type, message: failure.message, isRetryable: failure.isRetryable, cause: error.cause,
             codeLocation: error.location?.text, version: error.version, trace: error.trace,
-            group: taskType.map { error.errorGroupID(forTaskType: $0).description })
+            group: taskType.map { error.errorGroupID(forTaskType: $0).description },
+            logs: includesLogs && !failure.logs.isEmpty ? AttemptLogs(json: failure.logs) : nil)
     }
 
     /// A one-line summary for tables, such as `PaymentError: card expired`.
@@ -399,114 +417,7 @@ extension TaskDocument.Failure: JSONWritable {
             object.writeMember(.version, version)
             object.writeMember(.trace, trace)
             object.writeMember(.group, group)
+            if let logs { object.writeMember(.logs, logs) }
         }
     }
-}
-
-extension Schemas {
-    package static let task = object(
-        taskProperties.merging([
-            "payload": anyJSON,
-            "checkpoint": described(anyJSON, "State that an attempt saved for the next attempt."),
-            "result": described(
-                anyJSON,
-                "The task's result. If it is null while `result_bytes` is not, the nodes in `result_holders` are unreachable; if "
-                    + "`result_holders` is empty, the result was lost with their disks."
-            ),
-            "result_bytes": nullable(count),
-            "result_holders": described(
-                array(string),
-                "The nodes that store a large result. Empty if the result is stored with the task or was lost."),
-        ]) { $1 }, optional: optionalTaskFields)
-
-    package static let taskSummary = object(
-        taskProperties.merging([
-            "waiting": described(nullable(waitReason), "Why the task is waiting, or null if it is not.")
-        ]) { $1 },
-        optional: optionalTaskFields)
-
-    private static let taskProperties: [String: JSONValue] = echoedFields.merging([
-        "id": uuid, "status": status, "node": described(nullable(string), "The node that owns the task."),
-        "attempt": described(count, "The number of attempts started in the current run."),
-        "run": described(count, "The run number, starting at 1. Each manual retry starts a new run."),
-        "interruptions": described(
-            count, "Attempts that were interrupted, for example because their node or worker died."),
-        "created_at": time,
-        "run_at": nullable(time), "started_at": nullable(time), "finished_at": nullable(time),
-        "expires_at": nullable(time),
-        "worker": described(nullable(string), "The worker or node that is running or ran the latest attempt."),
-        "stolen_by": described(
-            nullable(string), "The same as `worker` if the task ran outside the node that owns it; otherwise null."),
-        "idempotency_key": nullable(string), "ordering_key": nullable(string),
-        "schedule": described(nullable(string), "The schedule that created the task, if any."),
-        "scheduled_for": described(nullable(time), "The scheduled time of the run that created the task."),
-        "cancel_requested": boolean,
-        "workflow": described(nullable(uuid), "The workflow that the task belongs to, if any."),
-        "duplicates_discarded": described(
-            count, "The number of duplicate results that were discarded because the task had already finished."),
-        "error": nullable(failure),
-        "progress": described(
-            nullable(
-                object([
-                    "fraction": number, "note": nullable(string),
-                    "at": described(time, "When the progress was reported."),
-                ])), "Progress reported by the running attempt, or null if there is none."),
-        "depends_on": array(uuid),
-        "on_dependency_failure": nullable(stringEnum(TaskDependencies.FailurePolicy.allCases.map(\.name))),
-        "parents": described(
-            array(parent),
-            "The state of each task in `depends_on`. `status` is null until the dependency finishes. A result that is too large "
-                + "to pass on inline is omitted."),
-        "callback": described(
-            nullable(object(["url": string, "task_id": nullable(uuid), "status": nullable(status)])),
-            "The webhook. `task_id` is the delivery task, which is created when this task finishes. `status` is the delivery "
-                + "task's status; it is null in lists and after either task has been evicted."),
-        "unique": object([
-            "key": string, "on_repeat": string,
-            "requests": described(count, "The number of submissions whose payloads were merged into the task."),
-        ]),
-        "awaited": described(
-            array(parent),
-            "The tasks and signals that this task has waited for. An entry's `status` is null until its task finishes or its signal is sent."
-        ),
-        "group": string, "after_group": string,
-    ]) { $1 }
-
-    private static let optionalTaskFields: Set<String> = ["unique", "awaited", "group", "after_group"]
-
-    private static let anyJSON: JSONValue = [:]
-
-    /// The schemas of the submitted fields that both task and schedule responses include.
-    package static let echoedFields: [String: JSONValue] = [
-        "task_type": string, "queue": string, "priority": count, "max_retries": count, "retry": retryPolicy,
-        "timeout": number, "delivery": stringEnum(TaskSpec.Delivery.allCases.map(\.name)), "result_ttl": number,
-        "metadata": ["type": "object", "additionalProperties": string], "fairness_key": nullable(string),
-        "submitted_by": nullable(string),
-    ]
-
-    package static let retryPolicy = object(["backoff": string, "base": number, "max": number, "jitter": number])
-
-    static let parent = object(
-        [
-            "id": uuid, "status": nullable(stringEnum(ParentOutcome.End.allCases.map(\.name))), "result_bytes": count,
-            "result": [:], "error": nullable(failure), "signal": string, "ref": string,
-        ], optional: ["result", "signal", "ref"])
-
-    static let failure = object([
-        "type": string, "message": string, "retryable": boolean,
-        "cause": described(string, "The line of the error message that states the cause."),
-        "place": described(
-            nullable(string), "Where the error occurred in your application's code: file, line and function."),
-        "version": described(nullable(string), "The worker's app version, if the error message includes it."),
-        "trace": described(nullable(string), "The rest of the error message, usually a stack trace."),
-        "group": described(nullable(errorGroup), "The error's group in /api/errors. Set only for a task's own error."),
-    ])
-}
-
-extension TaskDocument.Retry: FieldValue {
-    public static var schema: JSONValue { Schemas.retryPolicy }
-}
-
-extension TaskDocument.Failure: FieldValue {
-    public static var schema: JSONValue { Schemas.failure }
 }

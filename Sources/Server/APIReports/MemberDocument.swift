@@ -102,6 +102,9 @@ public struct MemberDocument: ResponseDocument {
     /// The number of completed tasks that the member has recorded since its process started. Nil if the member did not
     /// respond.
     @Field("completed") public var completed: UInt64?
+    @Field(
+        "ran", "Tasks that completed in the node's slots since it started. `completed` counts the tasks that it owns.")
+    public var ran: UInt64?
     @Field("failed") public var failed: UInt64?
     @Field("duplicates_discarded") public var duplicatesDiscarded: UInt64?
     /// The number of tasks that the member has run on behalf of other nodes (work stealing). Nil if the member did not
@@ -145,6 +148,7 @@ public struct MemberDocument: ResponseDocument {
         busy = status?.busy.count
         load = Load(member.load)
         completed = status?.completed
+        ran = status?.ran
         failed = status?.failed
         duplicatesDiscarded = status?.duplicatesDiscarded
         stolen = status?.stolen

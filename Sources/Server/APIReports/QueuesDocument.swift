@@ -17,8 +17,8 @@ public struct QueuesDocument: ResponseDocument {
 
     public init() {}
 
-    public init(_ queues: [QueueSummary]) {
-        self.queues = queues.map(QueueDocument.init)
+    public init(_ queues: [QueueDocument]) {
+        self.queues = queues
         agingSeconds = Limits.agingWeight.secondsValue
         overtakenSeconds = (Limits.agingWeight * 9).secondsValue
     }
@@ -40,6 +40,8 @@ public struct QueueDocument: ResponseDocument {
     /// How long the oldest ready task has been waiting. Nil if no task is ready.
     @Field("oldest_age_seconds") public var oldestAgeSeconds: Double?
     @Field("settings") public var settings: QueueSettingsDocument
+    @Field("sqs", "The queue's SQS attributes, if an SQS client has created it.", whenNil: .omitted)
+    public var sqs: SQSAttributes?
     @Field("recent", "Statistics for the last minute. Durations are accurate to 6.3%.") public var recent: Recent
     @Field(
         "held_task_types", "Task types in this queue that are blocked by an open circuit breaker. See /api/task-types.",
@@ -64,6 +66,19 @@ public struct QueueDocument: ResponseDocument {
 }
 
 extension QueueDocument {
+    public struct SQSAttributes: ResponseDocument {
+        @Field("name") public var name: String
+        @Field("fifo") public var isFIFO: Bool
+        @Field("visibility_timeout", "The default visibility timeout, in seconds.") public var visibilitySeconds: Int
+        @Field("retention_seconds") public var retentionSeconds: Int
+        @Field("max_receive_count", "The number of receives after which a message moves to the dead-letter queue.")
+        public var maxReceiveCount: Int?
+        @Field("dead_letter_queue", "The dead-letter queue's name in this API.") public var deadLetterQueue: String?
+        @Field("dead_letter_sqs_name") public var deadLetterSQSName: String?
+
+        public init() {}
+    }
+
     /// The queue's statistics for the last minute. The period is shorter if the nodes started less than a minute ago.
     public struct Recent: ResponseDocument {
         /// Percentiles and the mean of a duration, in seconds. The values are nil if there were no samples.

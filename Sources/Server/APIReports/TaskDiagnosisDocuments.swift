@@ -57,7 +57,7 @@ extension TaskEventsDocument.Event {
         term = transition.term?.rawValue
         priority = transition.priority.map { Int($0.rawValue) }
         counts = transition.kind == .interrupted ? transition.isBlamed : nil
-        error = transition.failure.map { TaskDocument.Failure($0) }
+        error = transition.failure.map { TaskDocument.Failure($0, includesLogs: true) }
     }
 }
 

@@ -167,6 +167,8 @@ public struct HandlerError: Error, Hashable, Sendable, CustomStringConvertible {
     /// The delay before the next attempt, such as a server's `Retry-After`. Overrides the task's retry policy and is
     /// capped at one day. Nil uses the policy's delay. The attempt still counts as one of the task's retries.
     public var retryAfter: Duration?
+    /// The attempt's last log lines, in the format of `TaskFailure.logs`.
+    package var logs: [UInt8] = []
 
     public init(type: String, message: String, isRetryable: Bool, retryAfter: Duration? = nil) {
         self.type = type

@@ -36,7 +36,7 @@ private struct MixedDocument: ResponseDocument {
         #expect(try decode(cluster, as: ClusterDocument.self) == cluster)
         let workers = WorkersDocument(Samples.workerList)
         #expect(try decode(workers, as: WorkersDocument.self) == workers)
-        let queues = QueuesDocument(Samples.queues)
+        let queues = QueuesDocument(Samples.queues.map { QueueDocument($0) })
         #expect(try decode(queues, as: QueuesDocument.self) == queues)
         let health = HealthDocument(Samples.health)
         #expect(try decode(health, as: HealthDocument.self) == health)

@@ -22,6 +22,7 @@ private func violations(_ value: JSONValue, _ schema: JSONValue, at path: String
         if !fits { return ["\(path): fits no choice"] }
     }
     var found: [String] = []
+    if case .array(let parts) = schema["allOf"] { found += parts.flatMap { violations(value, $0, at: path) } }
     if let type = schema["type"] {
         let types: [JSONValue] = if case .array(let types) = type { types } else { [type] }
         if !types.contains(where: { isType(value, $0) }) { found.append("\(path): is not \(types)") }
@@ -108,6 +109,11 @@ private func isType(_ value: JSONValue, _ type: JSONValue) -> Bool {
                 state.settings?.requiresTokens = false
                 // The scaling route fails if any node is unreachable.
                 state.workers = Samples.workers.filter(\.isReachable)
+            }
+            if path.hasSuffix("redrive") {
+                var sqs = SQSQueueSettings(name: "mail", generation: 1, createdAt: Samples.id.createdAt)
+                sqs.attributes["RedrivePolicy"] = #"{"deadLetterTargetArn": "arn:mail", "maxReceiveCount": 1}"#
+                _ = await api.service.changeSettings(.queue("mail", [.sqs(.create(sqs))]))
             }
             let body = Self.sampleBody(operation["requestBody"]?["content"]?["application/json"]?["schema"])
             // Bulk cancel requires a filter or `all=true`.

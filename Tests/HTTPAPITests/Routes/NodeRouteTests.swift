@@ -14,7 +14,9 @@ import Testing
             try await api(.get, "/api/cluster").decoded(as: ClusterDocument.self) == ClusterDocument(Samples.cluster))
         #expect(
             try await api(.get, "/workers").decoded(as: WorkersDocument.self) == WorkersDocument(Samples.workerList))
-        #expect(try await api(.get, "/queues").decoded(as: QueuesDocument.self) == QueuesDocument(Samples.queues))
+        #expect(
+            try await api(.get, "/queues").decoded(as: QueuesDocument.self)
+                == QueuesDocument(Samples.queues.map { QueueDocument($0) }))
         #expect(try await api(.get, "/api/queues/mail").decoded(as: QueueDocument.self).depth["pending"] == 3)
         #expect(try await api(.get, "/api/queues/none").problem().status == 404)
         #expect(try await api(.get, "/health").decoded(as: HealthDocument.self) == HealthDocument(Samples.health))

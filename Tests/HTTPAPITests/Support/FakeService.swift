@@ -114,7 +114,7 @@ final class FakeService: ClusterService, SubmissionService, TaskService, DeadLet
 
     var submitted: [TaskSpec] { update { $0.submitted } }
 
-    func messageCounts(ofQueue queue: String) async -> MessageCounts? { nil }
+    func messageCounts(ofQueue queue: String) async -> MessageCounts? { MessageCounts() }
     func liveStats() async -> ClusterLiveStats { update { $0.liveStats } }
     func metricsHistory(matching query: HistoryQuery) async -> HistoryReport { update { $0.historyReport } }
     func archivedTasks(matching query: ArchiveQuery) async -> ArchiveReport {

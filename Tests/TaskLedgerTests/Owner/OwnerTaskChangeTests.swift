@@ -36,7 +36,10 @@ import Testing
         (.change(priority: .high, delay: nil), [.done, .done, .running, .ended, .ended, .ended, .ended]),
         (.change(priority: nil, delay: 9000), [.done, .done, .running, .ended, .ended, .ended, .ended]),
         (.retry, [.notEnded, .notEnded, .notEnded, .completed, .done, .done, .done]),
-        (.purge, [.notEnded, .notEnded, .notEnded, .notDeadLetter, .done, .notDeadLetter, .notDeadLetter]),
+        (
+            .purge,
+            [.notDeadLetter, .notDeadLetter, .notDeadLetter, .notDeadLetter, .done, .notDeadLetter, .notDeadLetter]
+        ),
     ]
 
     @Test(arguments: table.indices) func eachChangeGetsTheExpectedDecisionInEveryState(row: Int) throws {

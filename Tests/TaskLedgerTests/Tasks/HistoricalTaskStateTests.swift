@@ -17,6 +17,7 @@ import Testing
         state.run = record.run
         state.attempt = record.startedAttempts
         state.interruptions = record.interruptions
+        state.retriesUsed = record.retriesUsed
         state.startedAt = record.startedAt
         state.worker = record.worker
         state.finishedAt = record.finishedAt
@@ -104,7 +105,9 @@ import Testing
             case .found(let state):
                 foundCount += 1
                 #expect(state.status == expected.status && state.run == expected.run)
-                if expected.run == record.run { #expect(state.attempt == expected.attempt) }
+                if expected.run == record.run {
+                    #expect(state.attempt == expected.attempt && state.retriesUsed == expected.retriesUsed)
+                }
                 #expect(state.priority == expected.priority)
             case .notRetained(let since): #expect(since > time)
             case .notAccepted: Issue.record("the first event must be the acceptance")

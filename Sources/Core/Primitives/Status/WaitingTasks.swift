@@ -34,7 +34,7 @@ public enum WaitReason: UInt8, Sendable, CaseIterable, Comparable {
     public static func < (a: Self, b: Self) -> Bool { a.rawValue < b.rawValue }
 
     private static let names: [(name: String, words: String)] = [
-        ("free", "ready"), ("delayed", "delayed"), ("retrying", "retrying"), ("paused", "paused"),
+        ("free", "ready"), ("delayed", "scheduled"), ("retrying", "retrying"), ("paused", "paused"),
         ("limit", "throttled"), ("breaker", "circuit breaker open"), ("others", "blocked"),
         ("unserved", "no worker"), ("moving", "moving between nodes"),
     ]

@@ -102,6 +102,8 @@ public enum LedgerEvent: Hashable, Sendable {
     case released(TaskID, at: Timestamp)
     /// The holder of a fixed lease changed its deadline. See `TaskOwner+FixedLeases.swift`.
     case leaseDeadlineChanged(TaskID, FencingToken, deadline: Instant)
+    /// The log lines of an attempt arrived after its failure was recorded. See `TaskRecord+Logs.swift`.
+    case logsAttached(TaskID, FencingToken, [UInt8])
 
     /// The task to which the event applies, or nil if it applies to none.
     public var task: TaskID? {
@@ -118,7 +120,7 @@ public enum LedgerEvent: Hashable, Sendable {
             .changed(let id, _, _, _), .retried(let id, _, _, _, _), .dependencyEnded(let id, _, _, _),
             .resultMoved(let id, _, _), .callbackCreated(let id, _), .amended(let id, _),
             .suspended(let id, _, _, _, _),
-            .released(let id, _), .leaseDeadlineChanged(let id, _, _):
+            .released(let id, _), .leaseDeadlineChanged(let id, _, _), .logsAttached(let id, _, _):
             id
         case .keysBound: nil
         }
@@ -139,11 +141,12 @@ public enum LedgerEvent: Hashable, Sendable {
         case .restored(let record): record.cost
         case .callbackCreated(_, let acceptance): 176 + acceptance.spec.cost
         case .acceptedTogether(let acceptances): acceptances.reduce(0) { $0 + 160 + $1.spec.cost }
-        case .workflowEnded(_, _, let failure, _, _): 64 + (failure?.message.utf8.count ?? 0)
+        case .workflowEnded(_, _, let failure, _, _): 64 + (failure?.cost ?? 0)
         case .checkpointSaved(_, _, let checkpoint, _): 64 + checkpoint.count
         case .completed(_, _, let result, _, _): 64 + result.cost
         case .resultMoved(_, _, let holders): 64 + 64 * holders.count
-        case .failed(_, _, let failure, _, _), .rescheduled(_, _, let failure, _, _): 64 + failure.message.utf8.count
+        case .failed(_, _, let failure, _, _), .rescheduled(_, _, let failure, _, _): 64 + failure.cost
+        case .logsAttached(_, _, let logs): 64 + logs.count
         case .dependencyEnded(_, _, let outcome, _): 64 + outcome.cost
         case .amended(_, let change): change.cost
         case .suspended(_, _, let suspension, _, _): suspension.cost

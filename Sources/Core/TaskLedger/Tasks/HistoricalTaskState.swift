@@ -12,6 +12,7 @@ public struct HistoricalTaskState: Hashable, Sendable {
     /// The number of attempts of the current run that had started by the requested time.
     public var attempt: UInt32 = 0
     public var interruptions: UInt32 = 0
+    public var retriesUsed: UInt32 = 0
     public var startedAt: Timestamp?
     public var worker: NodeName?
     public var finishedAt: Timestamp?
@@ -119,6 +120,8 @@ extension TaskRecord {
         guard state.run == run else { return }
         let blamed = history.steps.count { $0.run == run && $0.kind == .interrupted(isBlamed: true) }
         state.interruptions = interruptions >= blamed ? interruptions - UInt32(blamed) : 0
+        let retried = UInt32(history.steps.count { $0.run == run && $0.isFailedAttempt })
+        state.retriesUsed = retriesUsed >= retried ? retriesUsed - retried : 0
         let startedCount = history.steps.count { step in
             guard step.run == run, step.leasedAt != nil else { return false }
             if case .interrupted = step.kind { return step.startedAt != nil }
@@ -149,6 +152,7 @@ extension HistoricalTaskState {
     private mutating func apply(_ step: TaskHistory.Step, toWallClock wallClock: (Instant) -> Timestamp) {
         switch step.kind {
         case .attemptFailed(let failure):
+            retriesUsed += 1
             countAttemptIfStartWasUnreported()
             self.failure = failure
             markPendingOrScheduled(due: step.due.map(wallClock))

@@ -53,11 +53,29 @@ public struct TaskHistory: Hashable, Sendable {
             self.due = due
         }
 
-        var failure: TaskFailure? {
+        /// Setting it has no effect on a step that did not fail.
+        fileprivate(set) var failure: TaskFailure? {
+            get {
+                switch kind {
+                case .attemptFailed(let failure): failure
+                case .ended(_, let failure): failure
+                case .interrupted, .retried, .changed, .cancelRequested, .released, .suspended: nil
+                }
+            }
+            set {
+                switch kind {
+                case .attemptFailed(let failure): kind = .attemptFailed(newValue ?? failure)
+                case .ended(let status, _): kind = .ended(status, newValue)
+                case .interrupted, .retried, .changed, .cancelRequested, .released, .suspended: break
+                }
+            }
+        }
+
+        /// Whether `failure` is the step's own. A cancelled or expired run keeps the error of an earlier attempt.
+        var isFailedAttempt: Bool {
             switch kind {
-            case .attemptFailed(let failure): failure
-            case .ended(_, let failure): failure
-            case .interrupted, .retried, .changed, .cancelRequested, .released, .suspended: nil
+            case .attemptFailed, .ended(.failed, _?): true
+            case .ended, .interrupted, .retried, .changed, .cancelRequested, .released, .suspended: false
             }
         }
     }
@@ -72,32 +90,25 @@ public struct TaskHistory: Hashable, Sendable {
         self.truncatedCount = truncatedCount
     }
 
-    var cost: Int { steps.reduce(0) { $0 + 96 + ($1.failure?.message.utf8.count ?? 0) } }
+    var cost: Int { steps.reduce(0) { $0 + 96 + ($1.failure?.cost ?? 0) } }
 
     mutating func append(_ step: Step) {
-        var step = step
-        switch step.kind {
-        case .attemptFailed(let failure): step.kind = .attemptFailed(failure.truncated)
-        case .ended(let status, let failure): step.kind = .ended(status, failure?.truncated)
-        case .interrupted, .retried, .changed, .cancelRequested, .released, .suspended: break
-        }
         if steps.count >= Limits.historySteps {
             steps.removeFirst(steps.count - Limits.historySteps + 1)
             truncatedCount &+= 1
         }
         steps.append(step)
+        guard let failure = step.failure else { return }
+        steps[steps.count - 1].failure = failure.truncated
+        if step.isFailedAttempt, !failure.logs.isEmpty { setLogs(failure.logs, ofStepAt: steps.count - 1) }
     }
-}
 
-extension TaskFailure {
-    /// A copy whose message is limited to `Limits.historyErrorBytes`, as stored in a history.
-    var truncated: TaskFailure {
-        guard message.utf8.count > Limits.historyErrorBytes else { return self }
-        var copy = self
-        var bytes = message.utf8.prefix(Limits.historyErrorBytes)
-        while String(bytes) == nil { bytes = bytes.dropLast() }
-        copy.message = String(bytes) ?? ""
-        return copy
+    /// Sets the logs of a failed attempt, and drops all but the newest `Limits.historyLogs` logs.
+    mutating func setLogs(_ logs: [UInt8], ofStepAt index: Int) {
+        steps[index].failure?.logs = logs
+        for older in steps.indices.filter({ steps[$0].failure?.logs.isEmpty == false }).dropLast(Limits.historyLogs) {
+            steps[older].failure?.logs = []
+        }
     }
 }
 
@@ -236,4 +247,6 @@ extension Limits {
     public static let historySteps = 32
     /// The maximum bytes of an error message in a history. Longer messages are truncated.
     public static let historyErrorBytes = 1024
+    /// The maximum number of attempts whose logs a history keeps.
+    public static let historyLogs = 3
 }

@@ -15,7 +15,8 @@ struct ExecutionState: Boxable {
     var leasedAt: Timestamp?
     var finishedAt: Timestamp?
     var result: TaskResult?
-    var failure: TaskFailure?
+    /// At most one element. It is stored out of line, because most tasks never fail.
+    var failure: [TaskFailure] = []
     var finalToken: FencingToken?
     var failedBy: TaskID?
     var checkpoint: [UInt8] = []
@@ -164,8 +165,10 @@ extension TaskRecord {
     /// The error of the last failed attempt. Nil if there is none, or the task has since completed, been suspended or
     /// been retried.
     public package(set) var failure: TaskFailure? {
-        get { executionState.readField { $0.failure } }
-        set { executionState.updateValue(isSettingDefault: newValue == nil) { $0.failure = newValue } }
+        get { executionState.readField { $0.failure.first } }
+        set {
+            executionState.updateValue(isSettingDefault: newValue == nil) { $0.failure = newValue.map { [$0] } ?? [] }
+        }
     }
     /// The fencing token of the attempt that most recently finished the task, in this run or the previous run. Nil if
     /// the task was not finished by an attempt.

@@ -6,6 +6,12 @@ extension TaskRecord {
     /// Whether the task is suspended and waits for other tasks or signals.
     public var isSuspended: Bool { status == .blocked && awaited.contains(where: \.isOpen) }
 
+    /// Whether the task is suspended and waits only for a time. It is false for a record without its history.
+    public var isSleeping: Bool {
+        status == .scheduled
+            && history.steps.last { $0.token != nil && $0.run == run }?.kind == .suspended(isBlocked: false)
+    }
+
     /// Whether the task is blocked for a reason other than its dependencies or its ordering key. Such a task waits for
     /// a client or a step group, is suspended, or is a workflow's root record.
     var staysBlocked: Bool {

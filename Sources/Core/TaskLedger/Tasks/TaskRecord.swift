@@ -61,13 +61,14 @@ public struct TaskRecord: Hashable, Sendable {
         spec.dependencies.removeDuplicateParents(andTheirOutcomes: &parents)
     }
 
-    /// A copy of the record without its payload, result and history, for listings. A page of full records could take a
+    /// A copy of the record without its payload, result, logs and history, for listings. A page of full records could take a
     /// gigabyte.
     public var summary: TaskRecord {
         var copy = self
         copy.spec.payload = []
         copy.result = nil
         copy.checkpoint = []
+        if failure != nil { copy.failure?.logs = [] }
         copy.parents = parents.map { $0?.withoutResult }
         if !awaited.isEmpty {
             copy.awaited = awaited.map {
@@ -91,11 +92,12 @@ public struct TaskRecord: Hashable, Sendable {
         return copy
     }
 
-    /// A copy of the record without its payload and result, but with its history. This is enough to explain why the
+    /// A copy of the record without its payload and result, but with its history and logs. This is enough to explain why the
     /// task waits and what has happened to it.
     public var summaryWithHistory: TaskRecord {
         var copy = summary
         copy.history = history
+        copy.failure = failure
         return copy
     }
 
@@ -123,6 +125,9 @@ public struct TaskRecord: Hashable, Sendable {
 
     /// Whether a retryable failure of the current attempt leads to another attempt.
     var hasRetriesLeft: Bool { failures < spec.retry.maxRetries && spec.delivery == .atLeastOnce }
+
+    /// The number of automatic retries that this run has used. The failure that ends the run uses none.
+    public var retriesUsed: UInt32 { status == .failed && failures > 0 ? failures - 1 : failures }
 
     /// Whether the task is in backoff after a failed attempt.
     var isRetrying: Bool { status == .scheduled && failures > 0 && attempts > 0 && failure != nil }
@@ -162,7 +167,7 @@ public struct TaskRecord: Hashable, Sendable {
 
     /// The approximate size in bytes.
     public var cost: Int {
-        400 + spec.cost + (result?.cost ?? 0) + (failure?.message.utf8.count ?? 0) + history.cost + checkpoint.count
+        400 + spec.cost + (result?.cost ?? 0) + (failure?.cost ?? 0) + history.cost + checkpoint.count
             + parents.reduce(0) { $0 + ($1?.cost ?? 0) } + (rareFields?.awaited.reduce(0) { $0 + $1.cost } ?? 0)
     }
 
@@ -202,6 +207,7 @@ public struct TaskRecord: Hashable, Sendable {
 
     private mutating func applyWithoutInvariantCheck(_ event: LedgerEvent) {
         if case .duplicateDiscarded = event { duplicatesDiscarded &+= 1 }
+        if case .logsAttached(_, let token, let logs) = event { attachLogs(logs, toAttempt: token) }
         guard !status.isFinal else {
             switch event {
             case .retried(_, let run, let enqueuedAt, let at, let timing):
@@ -216,7 +222,7 @@ public struct TaskRecord: Hashable, Sendable {
         switch event {
         case .accepted, .acceptedTogether, .keysBound, .duplicateDiscarded, .evicted, .resultMoved, .callbackCreated:
             break
-        case .restored: break
+        case .restored, .logsAttached: break
         case .retried(_, let run, _, let at, _):
             guard spec.isWorkflow, run == self.run &+ 1 else { return }
             self.run = run

@@ -231,29 +231,6 @@ public struct TaskSpec: Hashable, Sendable {
     }
 }
 
-/// The error with which an attempt failed.
-public struct TaskFailure: Hashable, Sendable {
-    /// A stable, machine-readable code, such as `timeout`, `unknown_task_type`, `invalid_payload` or `handler_error`.
-    public var type: String
-    /// A human-readable description, at most `Limits.errorBytes` of UTF-8.
-    public var message: String
-    /// Whether a retry may succeed.
-    public var isRetryable: Bool
-    /// The backoff before the next attempt in milliseconds, at most `Limits.retryAfterMilliseconds`. Nil uses the
-    /// task's retry policy.
-    public var retryAfter: UInt32?
-
-    /// The failure `type` for an attempt whose process died. Used only if that process was not a cluster node.
-    public static let processEnded = "process_ended"
-
-    public init(type: String, message: String, isRetryable: Bool, retryAfter: UInt32? = nil) {
-        self.type = type
-        self.message = message
-        self.isRetryable = isRetryable
-        self.retryAfter = retryAfter
-    }
-}
-
 /// The lifecycle state of a task.
 public enum TaskStatus: UInt8, Sendable, CaseIterable {
     /// The task is not due yet, because of a delay or the backoff before a retry.
@@ -284,6 +261,9 @@ public enum TaskStatus: UInt8, Sendable, CaseIterable {
         case .expired: "expired"
         }
     }
+
+    /// The status's name in text for people. The dashboard and the manual use the same names.
+    public var displayName: String { self == .pending ? "ready" : self == .processing ? "running" : name }
 
     public init?(name: some StringProtocol) {
         guard let status = Self.allCases.first(where: { $0.name == name }) else { return nil }

@@ -27,6 +27,7 @@ extension ByteWriter {
         case .interrupted(_, _, _, _, let retractsStart):
             writeField(4, retractsStart, unlessEqualTo: false) { $0.writeBool($1) }
         case .checkpointSaved(_, _, _, let sequence): writeField(5, sequence, unlessEqualTo: 0) { $0.writeVarint($1) }
+        case .logsAttached(_, _, let logs): writeField(6, logs) { $0.writeByteString($1) }
         default: break
         }
         writeEndOfFields()
@@ -79,6 +80,9 @@ extension ByteWriter {
         case .checkpointSaved(_, let token, let checkpoint, _):
             self.writeFencingToken(token)
             writeByteString(checkpoint)
+        case .logsAttached(_, let token, _):
+            self.writeFencingToken(token)
+            writeByteString([])
         case .leaseDeadlineChanged(_, let token, let deadline):
             self.writeFencingToken(token)
             writeInstant(deadline)
@@ -139,6 +143,8 @@ extension ByteReader {
                 entry.event = .interrupted(id, token, isBlamed: isBlamed, at: at, retractsStart: try reader.readBool())
             case (5, .checkpointSaved(let id, let token, let checkpoint, _)):
                 entry.event = .checkpointSaved(id, token, checkpoint, sequence: try reader.readVarint())
+            case (6, .checkpointSaved(let id, let token, _, _)):
+                entry.event = .logsAttached(id, token, try reader.readAttemptLogs())
             default: return false
             }
             return true
@@ -230,7 +236,8 @@ extension LedgerEvent {
         case .restored: 40
         case .keysBound: 15
         case .callbackCreated: 26
-        case .checkpointSaved: 27
+        // Earlier releases read `logsAttached` as a checkpoint of an attempt that has ended, which they ignore.
+        case .checkpointSaved, .logsAttached: 27
         case .amended: 28
         case .suspended: 29
         case .released: 30

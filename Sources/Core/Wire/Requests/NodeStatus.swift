@@ -245,6 +245,9 @@ public struct NodeStatus: Hashable, Sendable {
     public var featureLevel: UInt64 = 0
     /// The node's waiting tasks, counted by reason. Nil if the node runs an earlier release.
     public var waiting: [WaitingTasks]?
+    /// The number of tasks that completed in the node's slots, whereas `completed` counts those that the node owns. Nil
+    /// if the node runs an earlier release.
+    public var ran: UInt64?
 
     public init(
         node: NodeID, viewNumber: UInt64, viewDigest: UInt64, load: LoadDigest, slotCount: UInt32, busy: [Slot],
@@ -370,6 +373,7 @@ extension ByteWriter {
         writeField(16, value.ledgers.compactMap(\.counts), unlessEqualTo: []) {
             $0.writeArray($1) { $0.writeTaskCounts($1) }
         }
+        writeField(17, value.ran) { $0.writeVarint($1) }
     }
 }
 
@@ -437,6 +441,7 @@ extension ByteReader {
                     throw .invalid("counts")
                 }
                 for index in status.ledgers.indices { status.ledgers[index].counts = try reader.readTaskCounts() }
+            case 17: status.ran = try reader.readVarint()
             case 13:
                 status.newTypes = try reader.readStrings(
                     upTo: Limits.servedTypes, "new types", eachUpTo: Limits.nameBytes, "task type")

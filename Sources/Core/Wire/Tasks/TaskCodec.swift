@@ -61,6 +61,7 @@ extension ByteWriter {
         } else {
             writeBool(value.isRetryable)
         }
+        writeField(1, value.logs, unlessEqualTo: []) { $0.writeByteString($1) }
         writeEndOfFields()
     }
 
@@ -260,8 +261,16 @@ extension ByteReader {
                 try readBoundedVarint(upTo: UInt64(Limits.retryAfterMilliseconds), "retry delay"))
         default: throw .invalid("whether a failure is retryable")
         }
-        try skipFields()
+        try readFields { reader, number throws(WireError) in
+            guard number == 1 else { return false }
+            failure.logs = try reader.readAttemptLogs()
+            return true
+        }
         return failure
+    }
+
+    mutating func readAttemptLogs() throws(WireError) -> [UInt8] {
+        try readByteString(upTo: Limits.attemptLogBytes, "logs of an attempt")
     }
 
     mutating func readOptionalTaskFailure() throws(WireError) -> TaskFailure? {

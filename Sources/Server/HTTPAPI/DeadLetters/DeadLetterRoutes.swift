@@ -50,7 +50,7 @@ enum DeadLetterRoutes {
             operation: Operation(
                 id: "retryDeadLetter", summary: "Retry a dead letter.", parameters: [.id],
                 responses: [
-                    .init(status: 200, description: "The retried task, which is pending again.", schema: "Task")
+                    .init(status: 200, description: "The retried task, which is ready again.", schema: "Task")
                 ],
                 problems: [.notFound, .wrongState, .alreadyFinished, .invalidInput, .full, .unavailable, .unconfirmed]),
             handler: { try await $0.handleRetryDeadLetter($1) }),
@@ -123,7 +123,7 @@ extension API {
             try await service.tasks.task(id, wait: nil).requireSnapshot()
         }
         guard task.status == .failed else {
-            throw Problem(.notFound, "task \(id) is not a dead letter (status \(task.status.name))", id: id)
+            throw Problem(.notFound, "task \(id) is not a dead letter (status \(task.status.displayName))", id: id)
         }
         return jsonResponse(TaskDocument(task), reservingBytes: 1024 + task.spec.payload.count)
     }
@@ -140,7 +140,7 @@ extension API {
         // this route is only for dead letters.
         if case .found(let task) = await service.tasks.task(id, wait: nil), task.status.isFinal, task.status != .failed
         {
-            throw Problem(.wrongState, "task \(id) is not a dead letter (status \(task.status.name))", id: id)
+            throw Problem(.wrongState, "task \(id) is not a dead letter (status \(task.status.displayName))", id: id)
         }
 
         return try await applyChange(.retry, toTask: id)

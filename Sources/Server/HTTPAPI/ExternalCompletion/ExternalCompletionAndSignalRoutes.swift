@@ -22,7 +22,8 @@ enum ExternalCompletionAndSignalRoutes {
         ) { body throws(Problem) in
             var failure = try LeaseParser.parseFailure(body.isEmpty ? Array("{}".utf8) : body)
             if failure.type == "handler_error" { failure.type = "rejected" }
-            return .failure(TaskFailure(type: failure.type, message: failure.message, isRetryable: false))
+            return .failure(
+                TaskFailure(type: failure.type, message: failure.message, isRetryable: false, logs: failure.logs))
         },
         Route(
             method: .post, path: "/api/signals/{signal}", scope: .submit,
@@ -82,7 +83,8 @@ extension Schemas {
     static let externalCompletionSchemas: [String: JSONValue] = [
         "SignalValue": described([:], "Any JSON value. An empty body means null."),
         "Answer": ExternalCompletionDocument.objectSchema,
-        "File": FileDocument.objectSchema,
+        // Generated clients have a type `File` of their own.
+        "File": FileDocument.objectSchema.settingMember("title", to: "StoredFile"),
     ]
 }
 

@@ -40,6 +40,8 @@ enum OpenAPI {
         return paths.mapValues { .object($0) }
     }()
 
+    private static let binaryContent: JSONValue = ["schema": ["type": "string", "format": "binary"]]
+
     private static func operationObject(for route: Route, at path: String) -> JSONValue {
         let operation = route.operation
         let isAlias = path != route.path
@@ -69,8 +71,7 @@ enum OpenAPI {
             }
             members["requestBody"] = ["required": .bool(!operation.isBodyOptional), "content": .object(content)]
         } else if operation.acceptsRawBytes {
-            let bytes: JSONValue = ["schema": ["type": "string", "format": "binary"]]
-            members["requestBody"] = ["required": false, "content": ["application/octet-stream": bytes]]
+            members["requestBody"] = ["required": false, "content": ["application/octet-stream": binaryContent]]
         }
         return .object(members)
     }
@@ -94,7 +95,10 @@ enum OpenAPI {
             let schema = declared.schema.map(Schemas.reference) ?? other
             var response: [String: JSONValue] = ["description": .string(declared.description)]
             if declared.status != 204, declared.status != 101 {
-                response["content"] = .object([declared.mediaType: ["schema": schema]])
+                var content: [String: JSONValue] = [declared.mediaType: ["schema": schema]]
+                // Client generators ignore a response that has only a wildcard.
+                if declared.mediaType == "*/*" { content["application/octet-stream"] = binaryContent }
+                response["content"] = .object(content)
             }
             if route.isJSONRead { response["headers"] = ["Server-Timing": timing] }
             responses[String(declared.status)] = .object(response)

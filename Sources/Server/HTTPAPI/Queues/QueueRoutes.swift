@@ -45,6 +45,17 @@ enum QueueRoutes {
                     .olderMember, .unavailable,
                 ]),
             handler: { try await $0.handleChangeQueue($1) }),
+        Route(
+            method: .post, path: "/api/queues/{queue}/redrive", scope: .admin,
+            operation: Operation(
+                id: "redriveQueue",
+                summary: "Move the messages of an SQS dead-letter queue back to the queues that they came from.",
+                parameters: [queueParameter],
+                responses: [.init(status: 202, description: "The move has started.", schema: "MessageMove")],
+                problems: [
+                    .invalidInput, .wrongState, .unavailable, .unconfirmed, .diskFull, .keyPending, .olderMember,
+                ]),
+            handler: { try await $0.handleRedriveQueue($1) }),
     ]
 
     private static let queueParameter = Operation.Parameter(
@@ -64,7 +75,8 @@ extension API {
             throw Problem.invalid(at: "?overview", "must be true or false, got \(quoted(overviewText))")
         }
         let queues = await service.monitoring.queueSummaries()
-        return jsonResponse(QueuesDocument(isOverview ? queues.overview : queues))
+        return jsonResponse(
+            QueuesDocument((isOverview ? queues.overview : queues).map(QueueDocument.init(withSQSAttributes:))))
     }
 
     /// Handles `GET /api/queues/{queue}`.
@@ -76,7 +88,7 @@ extension API {
                 .notFound,
                 "queue \(quoted(request.pathParameter)) not found; a queue exists once it has tasks or settings")
         }
-        return jsonResponse(QueueDocument(queue))
+        return jsonResponse(QueueDocument(withSQSAttributes: queue))
     }
 
     /// Handles `PATCH /api/queues/{queue}`.
@@ -97,6 +109,7 @@ extension Schemas {
     static let queueSchemas: [String: JSONValue] = [
         "Queue": QueueDocument.objectSchema, "Queues": QueuesDocument.objectSchema, "QueueChange": queueChange,
         "QueueSettings": QueueSettingsDocument.objectSchema,
+        "MessageMove": object(["id": described(uuid, "The task that moves the messages.")]),
     ]
 
     static let retry: JSONValue = [

@@ -22,7 +22,7 @@ extension API {
             query.schedule = name
         }
         for name in parameters["status"]?.split(separator: ",", omittingEmptySubsequences: false) ?? [] {
-            guard let status = name == "running" ? TaskStatus.processing : TaskStatus(name: name) else {
+            guard let status = TaskStatus.allCases.first(where: { $0.name == name || $0.displayName == name }) else {
                 let names = TaskStatus.statusFilterValues(for: TaskStatus.allCases).joined(separator: ", ")
                 throw Problem.invalid(at: "?status", "must be one or more of \(names), got \(quoted(name))")
             }
@@ -170,7 +170,7 @@ extension API {
 extension TaskStatus {
     /// Returns the values that a `status` filter accepts for these statuses.
     static func statusFilterValues(for statuses: [TaskStatus]) -> [String] {
-        statuses.flatMap { $0 == .processing ? ["running", $0.name] : [$0.name] }
+        statuses.flatMap { $0.displayName == $0.name ? [$0.name] : [$0.displayName, $0.name] }
     }
 }
 

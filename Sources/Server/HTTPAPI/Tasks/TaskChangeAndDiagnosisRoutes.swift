@@ -30,7 +30,7 @@ enum TaskChangeAndDiagnosisRoutes {
                     "Retry a failed, cancelled or expired task. Retrying a step also resumes its workflow.",
                 parameters: [.id], body: "TaskRetry", isBodyOptional: true,
                 responses: [
-                    .init(status: 200, description: "The retried task, which is pending again.", schema: "Task")
+                    .init(status: 200, description: "The retried task, which is ready again.", schema: "Task")
                 ],
                 problems: [
                     .notFound, .wrongState, .alreadyFinished, .invalidInput, .full, .unavailable, .unconfirmed,
@@ -119,7 +119,7 @@ extension API {
 
     private func taskChangeProblem(for decision: TaskChangeDecision, task: TaskSnapshot?, taskID id: TaskID) -> Problem
     {
-        let status = task?.status.name ?? "unknown"
+        let status = task?.status.displayName ?? "unknown"
         switch decision {
         case .running:
             return Problem(.wrongState, "task \(id) is running; only a waiting task can be changed", id: id)

@@ -76,7 +76,8 @@ enum TaskQueryRoutes {
                     "type": "array", "items": Schemas.stringEnum(TaskStatus.statusFilterValues(for: allowedStatuses)),
                     "minItems": 1,
                 ],
-                "Only tasks with one of these comma-separated statuses. `running` is an alias of `processing`."),
+                "Only tasks with one of these comma-separated statuses. `ready` is an alias of `pending`, and `running` of `processing`."
+            ),
             .query("queue", ["type": "string"], "Only tasks in this queue."),
             .query("task_type", ["type": "string"], "Only tasks of this type."),
             .query("schedule", ["type": "string"], "Only tasks submitted by this schedule."),

@@ -33,10 +33,14 @@ extension Schemas {
             ["required": [.string(name)], "properties": .object([name: ["type": "string"]])]
         }
         return [
-            "type": "object", "additionalProperties": false, "oneOf": .array(typeAlternatives),
+            "type": "object", "additionalProperties": false, "allOf": exactlyOne(of: typeAlternatives),
             "properties": .object(properties.merging(extraProperties) { $1 }),
         ]
     }
+
+    /// Returns the value of `allOf` for an object that must match one alternative. With `oneOf` directly beside
+    /// `properties`, client generators drop the properties.
+    static func exactlyOne(of alternatives: [JSONValue]) -> JSONValue { [["oneOf": .array(alternatives)]] }
 
     static let change: JSONValue = [
         "type": "object", "additionalProperties": false, "minProperties": 1,

@@ -12,7 +12,7 @@ struct LeaseParser {
     ]
     private static let outcomeNames = ["lease", "result", "error", "release", "wait", "started"]
     private static let waitNames = ["seconds", "signals", "tasks", "any", "checkpoint"]
-    private static let errorNames = ["type", "message", "retryable", "retry_after"]
+    private static let errorNames = ["type", "message", "retryable", "retry_after", "logs"]
 
     private static let progressNames = ["progress", "note", "checkpoint"]
 
@@ -345,6 +345,7 @@ struct LeaseParser {
                 failure.type =
                     try reader.readBoundedString(at: fieldPointer, maxBytes: Limits.nameBytes) ?? failure.type
             case "message": failure.message = Self.truncatedInMiddle(try reader.readString(at: fieldPointer) ?? "")
+            case "logs": failure.logs = try reader.readAttemptLogs(at: fieldPointer)
             case "retryable": failure.isRetryable = try reader.readBool(at: fieldPointer) ?? true
             default:
                 failure.retryAfter = try reader.readSecondsAsMilliseconds(

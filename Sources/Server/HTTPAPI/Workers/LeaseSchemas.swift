@@ -58,12 +58,15 @@ extension Schemas {
     static let leaseOutcomes = arraySchema(
         of: [
             "type": "object", "additionalProperties": false, "required": ["lease"],
-            "oneOf": [
+            "allOf": exactlyOne(of: [
                 ["required": ["result"]], ["required": ["error"]], ["required": ["release"]], ["required": ["wait"]],
-            ],
+            ]),
             "properties": [
                 "lease": lease, "result": described([:], "Any JSON value."), "error": leaseError, "wait": leaseWait,
-                "release": ["const": true, "description": "Returns the task to its queue without using a retry."],
+                "release": [
+                    "type": "boolean", "const": true,
+                    "description": "Returns the task to its queue without using a retry.",
+                ],
                 "started": described(
                     nullable(["type": "boolean"]),
                     "With `release`, whether the attempt has started. By default, it has if the lease was listed in `holding`. "
@@ -98,6 +101,10 @@ extension Schemas {
                 description: "A stable, machine-readable error type.", maxBytes: Limits.nameBytes),
             "message": described(nullable(string), "The error message. A long message is truncated in the middle."),
             "retryable": described(nullable(boolean), "Whether the task should be retried. Defaults to true."),
+            "logs": described(
+                nullable(AttemptLogs.schema),
+                "The attempt's last log lines, oldest first, or their encoded form. The last \(Limits.attemptLogBytes) bytes are kept."
+            ),
             "retry_after": secondsSchema(
                 description: "Seconds to wait before the retry.", maxSeconds: Int(Limits.retryAfterMilliseconds / 1000)),
         ],

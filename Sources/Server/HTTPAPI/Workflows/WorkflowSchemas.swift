@@ -22,7 +22,10 @@ extension Schemas {
         "description": "How many dependencies must complete: `all`, `any`, or a number.",
     ]
 
-    static let followUp = submissionSchema(in: .followUp)
+    /// Released schemas list two fields that the parser accepts only as null.
+    static let followUp = submissionSchema(
+        in: .followUp, extraProperties: ["fairness_key": onlyNull, "callback_url": onlyNull])
+    private static let onlyNull = described(["type": "null"], "Not supported in this kind of task.")
 
     static let workflowTask = submissionSchema(
         in: .workflow,

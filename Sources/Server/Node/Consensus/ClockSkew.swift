@@ -45,7 +45,7 @@ struct ClockSkew {
             ? "the clocks of \(name) and \(others.map(\.rawValue).joined()) differ by \(size)"
             : "the clock of \(name) is \(size) \(error > .zero ? "ahead of" : "behind") most other nodes"
         return which
-            + ", so delayed tasks and schedules may start at the wrong time; enable time synchronization "
+            + ", so scheduled tasks and cron schedules may start at the wrong time; enable time synchronization "
             + "(`timedatectl set-ntp true`)"
     }
 }

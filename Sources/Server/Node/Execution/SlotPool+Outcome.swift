@@ -51,7 +51,7 @@ extension SlotPool {
                     isRetryable: error.isRetryable,
                     retryAfter: error.retryAfter.map { delay in
                         UInt32(clamping: min(delay.milliseconds, Int64(Limits.retryAfterMilliseconds)))
-                    }))
+                    }, logs: error.logs.count <= Limits.attemptLogBytes ? error.logs : []))
         } catch is CancellationError {
             return .stopped
         } catch {

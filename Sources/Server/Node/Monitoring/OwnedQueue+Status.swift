@@ -54,6 +54,7 @@ extension OwnedQueue {
             return NodeStatus.Breaker(
                 taskType: type, cooldown: remaining, queues: Array(queues.prefix(Limits.heldQueues)))
         }
+        status.ran = slots.onLoop { $0.completedCount }
         status.types = taskTypeStats()
         status.warnings = node.health.warnings(on: self).filter {
             !$0.kind.isReportedClusterWide && !$0.kind.isApplicationProblem

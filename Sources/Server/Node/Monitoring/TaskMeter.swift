@@ -163,7 +163,8 @@ struct TaskMeter: Sendable {
                     else { continue }
                     countFinishedTask(record, status: record.status)
                 case .checkpointSaved, .cancelRequested, .duplicateDiscarded, .evicted, .changed, .keysBound, .retried,
-                    .workflowFailing, .workflowEnded, .resultMoved, .amended, .released, .leaseDeadlineChanged:
+                    .workflowFailing, .workflowEnded, .resultMoved, .amended, .released, .leaseDeadlineChanged,
+                    .logsAttached:
                     break
                 }
             }

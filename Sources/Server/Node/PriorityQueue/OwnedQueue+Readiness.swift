@@ -41,7 +41,7 @@ extension OwnedQueue {
         }
         return
             "the cluster is at its limit of \(view.ledgers.count) ledgers (task partitions). A removed node's ledger counts toward the limit while it holds dead "
-            + "letters or delayed tasks. To free a ledger, purge its dead letters and cancel its delayed tasks. Alternatively, restart a removed node with its data directory"
+            + "letters or scheduled tasks. To free a ledger, purge its dead letters and cancel its scheduled tasks. Alternatively, restart a removed node with its data directory"
     }
 
     /// Why this node's state may be outdated, or nil if it is known to be current.

@@ -171,6 +171,8 @@ final class OutcomeWriter: @unchecked Sendable {
     {
         let view = node.view
         var snapshot = TaskSnapshot(record, owner: node.name, in: view, at: node.now, timestamp: node.timestamp)
+        // The document outlives a purge or an eviction, which must delete the logs.
+        snapshot.failure?.logs = []
         // A document in the registry never refers to a result file. It either contains the result or marks it as lost.
         if let bytes = result?.inline {
             snapshot.result = bytes

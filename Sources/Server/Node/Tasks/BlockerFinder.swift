@@ -159,7 +159,7 @@ struct BlockerFinder: Sendable {
         blocker.runAt = task.status == .scheduled ? task.dueAt : nil
         switch task.status {
         case .processing: blocker.activity = "running"
-        case .pending: blocker.activity = waitReason?.displayName ?? "pending"
+        case .pending: blocker.activity = waitReason?.displayName ?? task.status.displayName
         case .scheduled:
             blocker.activity =
                 (task.failure == nil ? "starting " : "retrying ")

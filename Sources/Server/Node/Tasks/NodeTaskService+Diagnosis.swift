@@ -46,6 +46,7 @@ extension TaskSnapshot {
             result: isLast ? result : nil, failure: state.failure, isCancelRequested: state.isCancelRequested,
             duplicatesDiscarded: isLast ? duplicatesDiscarded : 0)
         earlier.spec.priority = state.priority
+        earlier.retriesUsed = state.retriesUsed
         return earlier
     }
 }

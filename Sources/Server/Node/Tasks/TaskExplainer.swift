@@ -25,6 +25,11 @@ struct TaskExplainer: Sendable {
             }
             return Explanation(
                 reason: .ended, detail: "The task has finished with status \(task.status.name).\(webhook ?? "")")
+        case .running where task.visibleAt != nil:
+            return Explanation(
+                reason: .running,
+                detail: "In flight to an SQS consumer. Unless the message is deleted, it is visible again "
+                    + "\(MessageText.timeUntil(task.visibleAt, from: node.timestamp)).", until: task.visibleAt)
         case .running:
             let link = await missingLinkWarning(from: owner, to: task.worker).map { " However, \($0)." } ?? ""
             return Explanation(reason: .running, detail: "Running on \(task.worker?.rawValue ?? "a node").\(link)")
@@ -33,8 +38,9 @@ struct TaskExplainer: Sendable {
                 reason: .granted,
                 detail: "Leased to \(task.worker?.rawValue ?? "a node"), which has not yet confirmed the start.")
         case .notDue:
+            let state = inspection.record.isSleeping ? "Sleeping, and scheduled to resume" : "Scheduled to start"
             return Explanation(
-                reason: .notDue, detail: "Scheduled to start \(MessageText.timeUntil(due, from: node.timestamp)).",
+                reason: .notDue, detail: "\(state) \(MessageText.timeUntil(due, from: node.timestamp)).",
                 until: due)
         case .retryBackoff:
             let error = task.failure.map { " (\(ErrorCause(of: $0).summaryLine))" } ?? ""
@@ -293,6 +299,7 @@ extension MessageText {
     /// Formats the time until `time`, such as `in 8m`. Returns `now` if `time` is nil or has passed.
     static func timeUntil(_ time: Timestamp?, from now: Timestamp) -> String {
         guard let time, time > now else { return "now" }
-        return "in \(formatDuration(time - now + .milliseconds(999)))"
+        // Rounding down would turn a delay of 14 days into `13d` after a second.
+        return "in \(formatDuration(time - now + .milliseconds(999), roundsToNearest: true))"
     }
 }

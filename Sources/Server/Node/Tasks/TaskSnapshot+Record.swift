@@ -12,6 +12,9 @@ extension TaskSnapshot {
     ///     original owner does not count as stolen, even if the ledger has since moved to another node.
     ///   - now: the monotonic time that corresponds to `timestamp`, used to convert the due time to wall-clock time.
     init(_ record: TaskRecord, owner: NodeName, in view: View?, at now: Instant, timestamp: Timestamp) {
+        func wallClockTime(of instant: Instant) -> Timestamp {
+            Timestamp(milliseconds: timestamp.milliseconds + (instant - now).milliseconds)
+        }
         let worker = record.worker
         let founder = view?.ledgers.first { TaskID.tag(of: $0.id) == record.id.ledgerTag }?.founder.name
         self.init(
@@ -19,7 +22,7 @@ extension TaskSnapshot {
             run: record.run, interruptions: record.interruptions, worker: worker,
             stolenBy: worker == owner || worker == founder ? nil : worker,
             createdAt: record.id.createdAt, startedAt: record.startedAt, finishedAt: record.finishedAt,
-            dueAt: record.due.map { Timestamp(milliseconds: timestamp.milliseconds + ($0 - now).milliseconds) },
+            dueAt: record.due.map(wallClockTime),
             result: record.result?.inline, finalToken: record.finalToken, detached: record.result?.detached,
             failure: record.failure, isCancelRequested: record.isCancelRequested,
             duplicatesDiscarded: record.duplicatesDiscarded, parents: record.parents, progress: record.progress,
@@ -27,5 +30,8 @@ extension TaskSnapshot {
         awaited = record.awaited
         groups = record.groups
         isBeingRestored = record.isBeingRestored
+        retriesUsed = record.retriesUsed
+        isStolen = stolenBy.map { name in view?.members.contains { $0.id.name == name } == true } ?? false
+        visibleAt = record.lease?.deadline.map(wallClockTime)
     }
 }

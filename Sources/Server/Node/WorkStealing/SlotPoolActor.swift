@@ -40,6 +40,9 @@ actor SlotPool {
     private var newlyStarted: [AttemptID] = []
     /// Progress that has not been sent to the owners yet.
     var progress: [AttemptID: TaskProgress] = [:]  // Bound: at most one entry per running attempt.
+    /// The number of attempts that have succeeded here.
+    private(set) var completedCount: UInt64 = 0
+    /// The number of stolen tasks started here. A task that is returned unstarted does not count.
     private(set) var stolenCount: UInt64 = 0
     /// The number of stolen tasks started here, by owner. Former members are removed.
     private(set) var tasksRunByOwner: [NodeName: UInt64] = [:]  // Bound: at most one entry per member.
@@ -208,7 +211,6 @@ actor SlotPool {
     /// The tasks are declined immediately, so that none is lost, in three cases: this node is draining, it has no
     /// permit to start tasks, or it has released all of its leases since the view in which the tasks were granted.
     func acceptStolenTasks(_ grant: Grant, from victim: NodeID) {
-        stolenCount += UInt64(grant.assignments.count)
         thief.recordGrant(taskCount: grant.assignments.count, from: victim, load: grant.load)
         var effects: [LeaseEffect] = []
         if isDraining || holder.isFenced || grant.view < lastReleaseView {
@@ -235,6 +237,7 @@ actor SlotPool {
         var mayCrashProcess = false
         for case .run(let assignment) in effects where !isOwnLedger(assignment.ledger) {
             newlyStarted.append(assignment.attempt)
+            stolenCount += 1
             if let owner = owner(of: assignment.ledger) { tasksRunByOwner[owner, default: 0] += 1 }
             mayCrashProcess = mayCrashProcess || isolableTypes.contains(assignment.spec.type)
         }
@@ -311,11 +314,8 @@ actor SlotPool {
         }
     }
 
-    private func timeoutOutcome(for spec: TaskSpec) -> AttemptOutcome {
-        .failed(
-            TaskFailure(
-                type: "timeout", message: spec.timeoutMessage,
-                isRetryable: true))
+    private func timeoutOutcome(for spec: TaskSpec, logs: [UInt8] = []) -> AttemptOutcome {
+        .failed(TaskFailure(type: "timeout", message: spec.timeoutMessage, isRetryable: true, logs: logs))
     }
 
     /// Cancels an attempt's handler if its timeout has elapsed, and otherwise schedules another check. If the handler
@@ -377,9 +377,14 @@ actor SlotPool {
             if run.isTimedOut, let spec = running.first(where: { $0.assignment.attempt == attempt })?.assignment.spec {
                 // Report a timeout, unless the handler succeeded. A late success is still accepted, because no other
                 // attempt of the task has started yet.
-                if case .completed = outcome {} else { outcome = timeoutOutcome(for: spec) }
+                switch outcome {
+                case .completed: break
+                case .failed(let failure): outcome = timeoutOutcome(for: spec, logs: failure.logs)
+                case .stopped, .released, .suspended: outcome = timeoutOutcome(for: spec)
+                }
             }
         }
+        if case .completed = outcome { completedCount += 1 }
         if case .stopped = outcome,
             holder.running.first(where: { $0?.assignment.attempt == attempt })??.isStopped != true
         {

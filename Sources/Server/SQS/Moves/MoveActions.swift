@@ -8,8 +8,7 @@ import ApusViews
 enum MoveActions {
     static func start(_ call: SQSCall) async throws(SQSError) -> SQSValue? {
         let source = try queue(in: "SourceArn", of: call)
-        let queues = try call.settings().queues.compactMap(SQSQueue.init)
-        guard queues.contains(where: { $0.redrivePolicy?.targetName == source.sqs.name }) else {
+        guard var starter = MoveStarter(deadLetterQueue: source.settings.name, in: try call.settings()) else {
             throw .invalid("Source queue must be configured as a Dead Letter Queue.")
         }
         let destination =
@@ -18,22 +17,21 @@ enum MoveActions {
         if let destination, destination.isFIFO != source.isFIFO || destination.sqs.name == source.sqs.name {
             throw .invalid("The destination must be another queue of the same type as the source, FIFO or standard.")
         }
-        let rate = try call.parameters.integer("MaxNumberOfMessagesPerSecond", in: 1...Limits.sqsMoveRate)
-        let move = MessageMove(
-            source: source, destination: destination?.sqs.name, rate: rate,
-            total: try await call.messageCounts(of: source).visible)
-        var spec = move.taskSpec(from: source, submittedBy: call.token?.name)
-        // The key lets the node resend the submission after a failover, without finding its own move in the way.
-        spec.idempotency = TaskSpec.Idempotency(
-            key: String(call.endpoint.randomNumber()), seconds: Limits.sqsDeduplicationSeconds)
-        switch await call.service.submission.submit([spec]).first {
-        case .accepted(let task)? where task.isCoalesced:
-            throw .invalid(
-                "There is already a task running. Only one active task is allowed for a source queue arn at a given time."
-            )
-        case .accepted(let task)?: return SQSValue(["TaskHandle": .text(task.id.description)])
-        case .rejected(let rejection)?: throw SQSError(rejection)
-        case nil: throw .unavailable("the move could not be routed to a node; try again")
+        starter.destination = destination?.sqs.name
+        starter.rate = try call.parameters.integer("MaxNumberOfMessagesPerSecond", in: 1...Limits.sqsMoveRate)
+        do {
+            let id = try await starter.start(
+                on: call.service, submittedBy: call.token?.name, requestID: String(call.endpoint.randomNumber()))
+            return SQSValue(["TaskHandle": .text(id.description)])
+        } catch {
+            switch error {
+            case .alreadyRunning:
+                throw .invalid(
+                    "There is already a task running. Only one active task is allowed for a source queue arn at a given time."
+                )
+            case .rejected(let rejection): throw SQSError(rejection)
+            case .unavailable(let reason): throw .unavailable(reason)
+            }
         }
     }
 

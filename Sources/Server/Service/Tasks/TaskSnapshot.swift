@@ -16,7 +16,7 @@ public struct TaskSnapshot: Sendable, Hashable {
     public var interruptions: UInt32
     /// The node or worker that is running, or ran, the last attempt. Nil if there has been no attempt.
     public var worker: NodeName?
-    /// The node that stole the last attempt. Nil if the attempt ran on the task's owner.
+    /// The same as `worker`, but nil if the last attempt ran on the task's owner.
     public var stolenBy: NodeName?
     public var createdAt: Timestamp
     /// When the last attempt started. Nil if no attempt has started.
@@ -54,6 +54,12 @@ public struct TaskSnapshot: Sendable, Hashable {
     public var groups: [GroupCounts] = []
     /// Whether this is a workflow whose steps have not all arrived from a backup.
     public var isBeingRestored = false
+    /// The number of automatic retries that the current run has used.
+    public var retriesUsed: UInt32 = 0
+    /// Whether `stolenBy` is a node, as opposed to a worker.
+    public var isStolen = false
+    /// When the visibility timeout ends. Nil unless an SQS consumer holds the task.
+    public var visibleAt: Timestamp?
 
     public init(
         id: TaskID, spec: TaskSpec, status: TaskStatus, owner: NodeName?, attempt: UInt32 = 0,

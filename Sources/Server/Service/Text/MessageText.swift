@@ -8,11 +8,11 @@ package enum MessageText {
     }
 
     /// Formats a duration as `67s`, `8m`, `2h` or `3d`, rounded down. A negative duration is `0s`.
-    package static func formatDuration(_ duration: Duration) -> String {
+    package static func formatDuration(_ duration: Duration, roundsToNearest: Bool = false) -> String {
         let seconds = max(0, duration.milliseconds / 1000)
-        if seconds < 120 { return "\(seconds)s" }
-        if seconds < 7200 { return "\(seconds / 60)m" }
-        return seconds < 172_800 ? "\(seconds / 3600)h" : "\(seconds / 86_400)d"
+        let (unit, symbol): (Int64, String) =
+            seconds < 120 ? (1, "s") : seconds < 7200 ? (60, "m") : seconds < 172_800 ? (3600, "h") : (86_400, "d")
+        return "\((seconds + (roundsToNearest ? unit / 2 : 0)) / unit)\(symbol)"
     }
 
     /// Joins items as `a`, `a and b`, or `a, b and c`.

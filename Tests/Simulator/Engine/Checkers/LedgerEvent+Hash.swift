@@ -62,6 +62,10 @@ extension LedgerEvent {
         case .leaseDeadlineChanged(_, let token, _):
             mix(27)
             mix(token)
+        case .logsAttached(_, let token, let logs):
+            mix(28)
+            mix(token)
+            for byte in logs { mix(UInt64(byte)) }
         case .cancelled: mix(10)
         case .expired: mix(11)
         case .duplicateDiscarded: mix(12)

@@ -276,6 +276,11 @@ struct LedgerHistory {
         case .cancelRequested: history.isCancelRequested = true
         case .started, .duplicateDiscarded, .resultMoved, .callbackCreated, .keysBound:
             break
+        case .logsAttached(_, let token, _):
+            // Earlier releases would apply it to the current attempt as an empty checkpoint.
+            guard history.lease != token || history.end != nil else {
+                return (.staleFailure, "logs were attached to \(token) of \(id), which is still running")
+            }
         case .leaseDeadlineChanged(_, let token, _):
             guard history.lease == token || isLeaseUnknown(for: id, history: history) else {
                 return (

@@ -18,6 +18,9 @@ struct ListChecker {
         if listed.count < page.tasks.count {
             return Violation(.falseList, "node \(node) listed a task twice", at: world.now)
         }
+        if page.tasks.contains(where: { $0.failure?.logs.isEmpty == false }) {
+            return Violation(.falseList, "node \(node) listed a task with its logs", at: world.now)
+        }
         guard page.missing.isEmpty, page.next == nil, submissions.lastBulkRetry == nil else { return nil }
         for node in world.nodes where node.isUp && !groundTruth.wasAffectedByFault(node.index, since: requestedAt) {
             let open = StepMeter.withoutCounting {

@@ -252,7 +252,7 @@ final class ResponseChecker: @unchecked Sendable {
             }
             run = transition.run
         }
-        if let problem = problemWithReportedBlockers(in: diagnosis) {
+        if let problem = problemWithReportedBlockers(in: diagnosis) ?? LogChecker.problem(in: diagnosis) {
             return Violation(
                 .impossibleOutcome, "node \(node) returned a wrong diagnosis for \(id): \(problem)", at: world.now)
         }
@@ -378,6 +378,9 @@ final class ResponseChecker: @unchecked Sendable {
     private func checkSnapshot(
         of id: TaskID, snapshot: TaskSnapshot, fromNode node: Int, requestedAt: Instant, confirmsChange: Bool = false
     ) -> Violation? {
+        if let problem = LogChecker.problem(in: snapshot) {
+            return Violation(.impossibleOutcome, "node \(node) returned \(id), but \(problem)", at: world.now)
+        }
         // Treat the task as possibly uncommitted. Unlike real clients, simulated clients can look up task IDs that no
         // response has returned yet.
         if let violation = submissions.checkTaskMatchesSubmission(

@@ -183,7 +183,7 @@ final class SimulatedWorkers: @unchecked Sendable {
             return switchToNextNode(workerIndex: workerIndex)
         }
         guard case .tasks(let tasks, let stopped) = response else { return switchToNextNode(workerIndex: workerIndex) }
-        for stopped in stopped { cancelTask(stopped.lease, onWorkerAt: workerIndex) }
+        for stopped in stopped { cancelTask(stopped, onWorkerAt: workerIndex) }
         for task in tasks where !task.isPrefetched { startTask(task, onWorkerAt: workerIndex, leasedFrom: node) }
         if tasks.last?.isPrefetched == true {
             holdPrefetched(tasks.filter(\.isPrefetched), workerIndex: workerIndex, from: node)
@@ -226,7 +226,7 @@ final class SimulatedWorkers: @unchecked Sendable {
             guard case .tasks(let more, let stopped) = response else { return }
             prefetchChecker.checkResponse(more, to: request, viewAtRequest: view)
             guard workers[workerIndex].requestNumber == worker.requestNumber else { return }
-            for stopped in stopped { cancelTask(stopped.lease, onWorkerAt: workerIndex) }
+            for stopped in stopped { cancelTask(stopped, onWorkerAt: workerIndex) }
             workers[workerIndex].prefetchedAhead = more
         }
         startOrReturn(tasks, workerIndex: workerIndex, from: node)
@@ -314,12 +314,15 @@ final class SimulatedWorkers: @unchecked Sendable {
         }
     }
 
-    private func cancelTask(_ lease: WorkerLease, onWorkerAt workerIndex: Int) {
+    private func cancelTask(_ stopped: StoppedLease, onWorkerAt workerIndex: Int) {
+        let lease = stopped.lease
         guard let held = workers[workerIndex].held[lease], !held.isFinished else { return }
         world.observations.recordRunEnd(held.run, .cancelled)
         workers[workerIndex].held[lease]?.isFinished = true
+        let timeout = LogChecker.failure(of: lease.attempt, type: "timeout", isRetryable: true)
         reportOutcome(
-            for: lease, outcome: .released, workerIndex: workerIndex, to: workers[workerIndex].node,
+            for: lease, outcome: stopped.reason == .timeout ? .failed(timeout) : .released, workerIndex: workerIndex,
+            to: workers[workerIndex].node,
             incarnation: workers[workerIndex].incarnation)
     }
 
@@ -335,7 +338,7 @@ final class SimulatedWorkers: @unchecked Sendable {
             world.observations.recordRunEnd(held.run, .completed)
         case (nil, _):
             let isRetryable = held.script.outcome != .failsPermanently || isFailing
-            outcome = .failed(TaskFailure(type: "scripted", message: "the script says so", isRetryable: isRetryable))
+            outcome = .failed(LogChecker.failure(of: lease.attempt, type: "scripted", isRetryable: isRetryable))
             world.observations.recordRunEnd(held.run, .failed(isRetryable: isRetryable))
         }
         let worker = workers[workerIndex]

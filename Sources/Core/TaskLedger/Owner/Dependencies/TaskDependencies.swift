@@ -103,7 +103,7 @@ public struct ParentOutcome: Hashable, Sendable {
     /// A copy without the result bytes.
     var withoutResult: ParentOutcome { ParentOutcome(end: end, resultBytes: resultBytes, failure: failure) }
 
-    public var cost: Int { 64 + (result?.count ?? 0) + (failure?.message.utf8.count ?? 0) }
+    public var cost: Int { 64 + (result?.count ?? 0) + (failure?.cost ?? 0) }
 }
 
 extension Limits {

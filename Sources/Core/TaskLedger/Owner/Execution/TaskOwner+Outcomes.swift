@@ -31,7 +31,7 @@ public struct AttemptReport: Hashable, Sendable {
     public var cost: Int {
         switch outcome {
         case .completed(let result): 128 + result.cost
-        case .failed(let failure): 128 + failure.message.utf8.count
+        case .failed(let failure): 128 + failure.cost
         case .suspended(let suspension): 128 + suspension.cost
         case .stopped, .released: 128
         }
@@ -44,6 +44,7 @@ public struct AttemptReport: Hashable, Sendable {
 /// | --- | --- | --- |
 /// | completed | the task is unfinished, for any attempt of this run | `completed`; any other executor is stopped |
 /// | failed | it is the current attempt | `rescheduled`, or `failed` if the error is not retryable or no retries remain |
+/// | failed, with logs | the attempt has already failed without logs | `logsAttached` |
 /// | stopped | it is the current attempt | `cancelled` if requested; otherwise ready again, or `failed` if `at_most_once` |
 /// | released | it is the current attempt | `cancelled` if requested; otherwise ready again, without blame |
 /// | suspended | it is the current attempt | `cancelled` if requested; otherwise `suspended` |
@@ -64,6 +65,12 @@ extension TaskOwner {
         guard let record = ledgers[index].primary.state[attempt.id] else {
             discardReportForEvictedTask(report, from: executor, inLedgerAt: index)
             return
+        }
+        if case .failed(let failure) = report.outcome, !failure.logs.isEmpty,
+            record.lacksLogs(ofAttempt: attempt.token, on: executor.name)
+        {
+            appendEvent(.logsAttached(attempt.id, attempt.token, failure.logs), inLedgerAt: index)
+            return ledgers[index].primary.whenCommitted(.settle(attempt, executor))
         }
         // Ignore the report of a workflow step while the ledger is being scanned after a failover. The executor will
         // resend it. The step must get a later end time than all steps that finished before it, and only the completed

@@ -285,7 +285,7 @@ extension TaskOwner {
 
     func stopReason(for attempt: AttemptID, task record: TaskRecord) -> StoppedLease.Reason {
         if record.status == .cancelled { return .cancelled }
-        return record.lease == nil && record.failure?.type == Self.timeoutType ? .timeout : .lost
+        return record.failure(ofAttempt: attempt.token)?.type == Self.timeoutType ? .timeout : .lost
     }
 
     private mutating func revokeLeasesNotListed(

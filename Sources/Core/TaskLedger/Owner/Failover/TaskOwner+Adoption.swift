@@ -165,7 +165,7 @@ extension TaskOwner {
                 .cancelled, .expired, .duplicateDiscarded, .evicted, .changed, .retried, .dependencyEnded,
                 .acceptedTogether, .workflowFailing, .workflowEnded, .resultMoved, .callbackCreated, .checkpointSaved,
                 .amended,
-                .suspended, .released, .leaseDeadlineChanged:
+                .suspended, .released, .leaseDeadlineChanged, .logsAttached:
                 break
             }
         }

@@ -124,7 +124,6 @@ extension TaskOwner {
     mutating func purgeDeadLetter(_ record: TaskRecord, inLedgerAt index: Int) -> TaskChangeDecision {
         guard isVisible(record), !record.hasPendingCallback else { return .unsettled }
         if record.spec.isWorkflow || ledgers[index].isRetainedByWorkflow(record) { return .inWorkflow }
-        guard record.status.isFinal else { return .notEnded }
         guard record.isDeadLetter else { return .notDeadLetter }
         evict(record, inLedgerAt: index)
         return .done

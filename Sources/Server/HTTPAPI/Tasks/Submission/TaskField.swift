@@ -51,10 +51,8 @@ enum TaskField: String, CaseIterable {
 
     func isAllowed(in context: Context) -> Bool {
         switch self {
-        case .taskType, .payload, .priority, .queue, .maxRetries, .retry, .timeout, .fairnessKey, .callbackURL,
-            .delivery, .resultTTL:
-            true
-        case .expiresIn, .metadata, .submittedBy: context != .followUp
+        case .taskType, .payload, .priority, .queue, .maxRetries, .retry, .timeout, .delivery, .resultTTL: true
+        case .expiresIn, .metadata, .submittedBy, .fairnessKey, .callbackURL: context != .followUp
         case .delay: context == .subscription || context == .workflow
         case .runAt, .expiresAt, .dependsOn, .onDependencyFailure: context == .workflow
         case .idempotencyKey, .idempotencyWindow, .orderingKey, .unique: false
@@ -66,25 +64,29 @@ extension Schemas {
     /// A task with the default value in every field.
     private static let defaultSpec = TaskSpec(type: "")
 
-    /// Returns the schema of a field in a submission request.
+    /// Returns the schema of a field in a submission request. It has no `default`, because generated clients would send
+    /// that value and so override the defaults of the task type and the queue.
     static func requestSchema(for field: TaskField) -> JSONValue {
         switch field {
         case .taskType:
             described(nullable(name), "The task type, which selects the handler. Aliases: `name`, `type`.")
         case .payload: ["description": "Any JSON value up to 1 MiB, stored byte for byte. Alias: `data`."]
-        case .priority: priority.settingMember("default", to: .integer(Int64(defaultSpec.priority.rawValue)))
+        case .priority:
+            described(
+                priority, "From 1 (lowest) to 10 (highest), or a name. Defaults to \(defaultSpec.priority.rawValue).")
         case .queue:
             [
                 "type": ["string", "null"], "pattern": "^[a-z0-9][a-z0-9._-]{0,62}$",
-                "default": .string(defaultSpec.queue),
-                "description": "The task's queue, which is created on first use.",
+                "description": .string(
+                    "The task's queue, which is created on first use. Defaults to `\(defaultSpec.queue)`."),
             ]
         case .maxRetries:
             [
                 "type": ["integer", "null"], "minimum": 0, "maximum": .integer(Int64(Limits.retries)),
-                "default": .integer(Int64(defaultSpec.retry.maxRetries)),
                 "description":
-                    "Maximum number of retries after the first attempt. The queue or the declared task type can set a different default.",
+                    .string(
+                        "Maximum number of retries after the first attempt. Defaults to \(defaultSpec.retry.maxRetries), unless the queue or the declared task type sets a default."
+                    ),
             ]
         case .retry: retry
         case .timeout:
