@@ -19,6 +19,14 @@ import Testing
         #expect(fields == [["lease", "release", "started"], ["lease", "release"], ["error", "lease"]])
     }
 
+    @Test func aFailureIsRepeatedWithoutTheLogsThatOlderNodesReject() throws {
+        let failure = HandlerOutcome.failed(
+            type: "busy", message: "", isRetryable: true, after: nil, logs: try RawJSON(encoding: ["a"]))
+        let errors = try reports(startingWith: failure).map { $0["error"] as? [String: Any] }
+        #expect(errors.map { $0?["type"] as? String } == ["busy", "busy", "result_refused"])
+        #expect(errors.map { $0?["logs"] as? [String] } == [["a"], nil, nil])
+    }
+
     @Test func aRejectedResultBecomesOneFailure() throws {
         let reports = try reports(startingWith: .completed(Data("1".utf8)))
         #expect(reports.count == 2)

@@ -19,6 +19,35 @@ import Testing
         #expect(await run.failureTypes == ["Outage"])
     }
 
+    @Test func timelineDistinguishesStepsFromSleeps() async throws {
+        let sleeping = handlers { context in
+            _ = try await context.step("count") { 1_799_769_584_596 }
+            try? await context.step("card") { () -> Void in throw Outage() }
+            try await context.sleep("trial", for: .seconds(60))
+            return ""
+        }
+        let checkpoint = try #require(try await ScriptedNode().run(sleeping, "")[0]["wait"]?["checkpoint"])
+        let times = try #require(checkpoint["apus:timeline"]).decode([String: [Int64]].self)
+        #expect(times.mapValues(\.count) == ["count": 2, "card": 2, "trial": 1])
+        let end = try #require(checkpoint["apus:steps"]?["trial"]).decode(Int64.self)
+        #expect(times["trial"] == [end - 60_000])
+    }
+
+    @Test func timelineDoesNotFailAWorkerThatCannotStoreFiles() async throws {
+        let uploads = Effects()
+        let node = ScriptedNode { request in
+            guard request.path.hasPrefix("/api/files") else { return #"{"recorded": true}"# }
+            uploads.record("upload")
+            throw Refused(status: 403, detail: "restricted")
+        }
+        let many = handlers { context in
+            for number in 1...120 { _ = try await context.step("step \(number)") { 1 } }
+            return "done"
+        }
+        #expect(try await node.run(many, "")[0]["result"]?.string == "done")
+        #expect(uploads.all.count == 1)
+    }
+
     @Test func stepKeyNamesTheTaskAndTheInnermostStep() async throws {
         let run = try await JobRun { context, _ in
             try await context.step("outer") {

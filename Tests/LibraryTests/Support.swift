@@ -67,7 +67,10 @@ final class ScriptedNode: ClusterTransport {
     }
 
     /// Runs one attempt of a `Job` for each entry of `members`, which completes the leased task's JSON.
-    func run(_ handlers: Handlers, codec: PayloadCodec? = nil, isStopping: Bool = false, _ members: String...)
+    func run(
+        _ handlers: Handlers, codec: PayloadCodec? = nil, isStopping: Bool = false, capturesLogs: Bool = false,
+        _ members: String...
+    )
         async throws -> [RawJSON]
     {
         let leases = members.map {
@@ -78,7 +81,8 @@ final class ScriptedNode: ClusterTransport {
         }
         var logger = Logger(label: "test")
         logger.logLevel = .error
-        let runner = AttemptRunner(handlers: handlers, client: Client(cluster: self, codec: codec), logger: logger)
+        let runner = AttemptRunner(
+            handlers: handlers, client: Client(cluster: self, codec: codec), logger: logger, capturesLogs: capturesLogs)
         if isStopping { runner.stopFlag.set() }
         return try await runner.runTasks(in: Data(#"{"leases": [\#(leases.joined(separator: ","))]}"#.utf8)).map(
             RawJSON.init(validating:))

@@ -20,9 +20,10 @@ struct HandlerAdapter: TaskHandler {
             var message: String
             var retryable: Bool
             var retryAfter: Double?
+            var logs: Apus.RawJSON?
 
             enum CodingKeys: String, CodingKey {
-                case type, message, retryable
+                case type, message, retryable, logs
                 case retryAfter = "retry_after"
             }
         }
@@ -40,6 +41,9 @@ struct HandlerAdapter: TaskHandler {
         let response = JSONWriter.encodedBytes(of: LeasesDocument([task], stopped: []))
         var runner = runner
         runner.client.cluster = AttemptTransport(attempt: attempt, cluster: cluster)
+        runner.hasTimedOut = { [end = attempt.deadline] in
+            Date.now.timeIntervalSince1970 * 1000 >= Double(end.milliseconds)
+        }
         // Decoding the payload is user code too.
         let outcomes = try await withTaskExecutorPreference(runner.executor) { [runner] in
             try await runner.runTasks(in: Data(response))
@@ -49,9 +53,11 @@ struct HandlerAdapter: TaskHandler {
         }
         let end = try JSON.decode(EncodedOutcome.self, from: text)
         if let error = end.error {
-            throw HandlerError(
+            var failure = HandlerError(
                 type: error.type, message: error.message, isRetryable: error.retryable,
                 retryAfter: error.retryAfter.map { .seconds($0) })
+            failure.logs = error.logs.map { Array($0.data) } ?? []
+            throw failure
         }
         if end.release == true { throw CancellationError() }
         if let wait = end.wait { throw AttemptSuspended(try Suspension(wait)) }

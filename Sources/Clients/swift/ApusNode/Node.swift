@@ -63,7 +63,8 @@ public final class Node: Sendable {
         client = Client(cluster: direct, codec: options.codec)
         slots = configuration.slots
         let runner = AttemptRunner(
-            handlers: handlers, client: client, logger: logger, executor: HandlerExecutor(slots: slots))
+            handlers: handlers, client: client, logger: logger, executor: HandlerExecutor(slots: slots),
+            capturesLogs: options.capturesLogs)
         stopFlag = runner.stopFlag
         core = try ApusNodeCore.Node(
             configuration, registry: registry,

@@ -32,6 +32,9 @@ public struct NodeOptions: Sendable {
     public var slots: Int?
     /// Encodes and decodes the values of this node's handlers and of `Node.client`. The default is no codec.
     public var codec: PayloadCodec?
+    /// Whether a failed attempt is stored with the last lines of its `TaskContext.logger`. Anyone who may read the task
+    /// can read them, unless `codec` encodes them. The default is false, because logs can hold secrets.
+    public var capturesLogs = false
 
     /// Creates options for a single node on loopback.
     public init() {}

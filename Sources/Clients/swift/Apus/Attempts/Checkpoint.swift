@@ -3,7 +3,7 @@
 /// | Member | Content |
 /// | --- | --- |
 /// | any JSON | The value of `TaskContext.save` |
-/// | `apus:steps`, `apus:failures`, `apus:parents`, `apus:file` | Steps and sleeps: see `StepLog` |
+/// | `apus:steps`, `apus:failures`, `apus:parents`, `apus:timeline`, `apus:file` | Steps and sleeps: see `StepLog` |
 /// | `apus:waits` | In addition to one of the above: see `WaitCounter` |
 /// | `apus:checkpoint` | A saved value that is not an object, while `apus:waits` is needed |
 struct Checkpoint: Sendable {

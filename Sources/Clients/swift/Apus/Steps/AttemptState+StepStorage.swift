@@ -70,13 +70,22 @@ extension AttemptState {
         if case let whole = try checkpoint(with: inline), inline.isEmpty || whole.data.count <= Self.maxInlineBytes {
             return (whole, version)
         }
+        let required = inline.filter { $0.key.section != .timeline }
+        func checkpointIfFitting(with entries: [StepLog.Entry]) throws -> RawJSON? {
+            let json = try checkpoint(with: entries)
+            return json.data.count <= Self.maxInlineBytes ? json : nil
+        }
+        if log.omitsTimeline, let json = try checkpointIfFitting(with: required) { return (json, version) }
         do {
             try await moveToFiles(inline, after: log.file, lifetime: lifetime)
             return (try checkpoint(with: []), version)
-        } catch let error as Refused where error.status == 403 {
+        } catch  where error is Refused || error is Unavailable {
+            steps?.log.omitsTimeline = true
+            if let json = try checkpointIfFitting(with: required) { return (json, version) }
             // A restricted token cannot store files, and a long error message is no reason to fail the task.
-            let abridged = try checkpoint(with: inline.map(\.abridged))
-            guard abridged.data.count <= Self.maxInlineBytes else { throw error }
+            guard (error as? Refused)?.status == 403,
+                let abridged = try checkpointIfFitting(with: required.map(\.abridged))
+            else { throw error }
             return (abridged, version)
         }
     }

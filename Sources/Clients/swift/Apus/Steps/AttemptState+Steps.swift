@@ -1,3 +1,5 @@
+import Foundation
+
 /// The course of a step: `reach`, and unless the step is replayed, `prepareToRun` and then `complete` or `fail`.
 extension AttemptState {
     private static let maxNameLength = 200
@@ -37,6 +39,7 @@ extension AttemptState {
     }
 
     func complete(_ step: RunningStep, result: RawJSON) async throws {
+        await recordTimes(of: step)
         waits.forget(steps?.waitKeys.removeValue(forKey: step.name) ?? [])
         steps?.settle(after: nil, inside: step.name)
         steps?.log.setResult(result, of: step.name)
@@ -49,6 +52,7 @@ extension AttemptState {
     /// Records a failure, and returns the error to throw.
     func fail(_ step: RunningStep, with error: any Error) async -> any Error {
         defer { steps?.running.remove(step.name) }
+        await recordTimes(of: step)
         guard !isInterruption(error), let stepsStart = steps?.startedAt else { return error }
         steps?.settle(after: error, inside: step.name)
         var (record, thrown): (StepFailureRecord, any Error) = (StepFailureRecord(), CancellationError())
@@ -71,6 +75,12 @@ extension AttemptState {
         record.waits = steps?.waitKeys.removeValue(forKey: step.name).flatMap { $0.isEmpty ? nil : $0 }
         steps?.add(record, of: step, error: thrown)
         return thrown
+    }
+
+    private func recordTimes(of step: RunningStep) async {
+        let duration = Int64(((.now - step.startedAt).seconds * 1000).rounded())
+        let start = await attempt.client.cluster.unixMilliseconds - duration
+        steps?.log.pendingTimes[step.name] = RawJSON(unchecked: Data("[\(start),\(duration)]".utf8))
     }
 
     func sleep(_ step: RunningStep, for duration: Duration) async throws {
@@ -152,9 +162,9 @@ extension AttemptState {
         try checkAttemptContinues()
         steps?.running.insert(name)
         defer { steps?.running.remove(name) }
-        let end =
-            await attempt.client.cluster.unixMilliseconds
-            + Int64((min(max(duration.seconds, 0), 1e12) * 1000).rounded())
+        let start = await attempt.client.cluster.unixMilliseconds
+        steps?.log.pendingTimes[name] = try RawJSON(encoding: [start])
+        let end = start + Int64((min(max(duration.seconds, 0), 1e12) * 1000).rounded())
         steps?.log.setResult(try RawJSON(encoding: end), of: name)
         try await saveSteps(subject: "the end of sleep \"\(name)\"")
         return end

@@ -1,20 +1,21 @@
-/// The results, failures and nesting of one task's steps, as JSON by step name. The Python library has the same format.
+/// The results, failures, nesting and times of one task's steps, as JSON by step name. The Python library has the same format.
 ///
 /// The latest entries are in the checkpoint. When that exceeds 3 KiB, they move to a new file, which links to the
 /// previous file. Each entry is therefore uploaded once, and the checkpoint has a constant size:
 ///
 ///     checkpoint: {"apus:steps": {NAME: RESULT}, "apus:failures": {NAME: FAILURE}, "apus:parents": {NAME: NAME},
-///                  "apus:file": {"id": ID, "expires": UNIX_SECONDS}}
-///     file:       {"steps": {NAME: RESULT}, "failures": {NAME: FAILURE}, "parents": {NAME: NAME}, "previous": ID or null}
+///                  "apus:timeline": {NAME: TIMES}, "apus:file": {"id": ID, "expires": UNIX_SECONDS}}
+///     file:       {"steps": {NAME: RESULT}, "failures": {NAME: FAILURE}, "parents": {NAME: NAME},
+///                  "timeline": {NAME: TIMES}, "previous": ID or null}
 ///
 /// The newest entry of a name applies, and a FAILURE of null removes an older one. The RESULT of a sleep is its end in
-/// Unix milliseconds.
+/// Unix milliseconds. TIMES is only for display: `[START_UNIX_MS, DURATION_MS]` for a step, `[START_UNIX_MS]` for a sleep.
 struct StepLog: Sendable {
     /// Still fits into one file after a codec has added a third for base64.
     static let maxEntryBytes = 8 << 20
     private static let memberPrefix = "apus:", fileMember = "apus:file"
 
-    enum Section: String, CaseIterable { case steps, failures, parents }
+    enum Section: String, CaseIterable { case steps, failures, parents, timeline }
 
     struct Key: Hashable {
         let section: Section
@@ -48,6 +49,10 @@ struct StepLog: Sendable {
     /// The version of the latest durable checkpoint.
     var savedVersion = 0
     private var failuresVersion = 0
+    /// The times that enter the timeline once their step has a stored result or failure.
+    var pendingTimes: [String: RawJSON] = [:]
+    /// Whether an upload has failed, so that this attempt tries no other for the sake of the timeline.
+    var omitsTimeline = false
 
     init() {}
 
@@ -68,7 +73,10 @@ struct StepLog: Sendable {
 
     func result(of name: String) -> RawJSON? { values[Key(section: .steps, name: name)] }
 
-    mutating func setResult(_ result: RawJSON, of name: String) { put(result, at: Key(section: .steps, name: name)) }
+    mutating func setResult(_ result: RawJSON, of name: String) {
+        put(result, at: Key(section: .steps, name: name))
+        updateTimeline(of: name)
+    }
 
     /// A failure is obsolete once the step has a result, unless it occurred after that.
     func failure(of name: String) -> StepFailureRecord? {
@@ -84,6 +92,17 @@ struct StepLog: Sendable {
         guard value != values[key] ?? .null else { return }
         put(value.data.count > Self.maxEntryBytes ? record?.abridged.json ?? .null : value, at: key)
         failuresVersion = version
+        updateTimeline(of: name)
+    }
+
+    private mutating func updateTimeline(of name: String) {
+        let key = Key(section: .timeline, name: name)
+        if result(of: name) == nil, failure(of: name) == nil {
+            values[key] = nil
+            inline.removeAll { $0.key == key }
+        } else if let times = pendingTimes.removeValue(forKey: name) {
+            put(times, at: key)
+        }
     }
 
     func parent(of name: String) -> String? { values[Key(section: .parents, name: name)]?.string }

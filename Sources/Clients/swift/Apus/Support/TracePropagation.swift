@@ -34,7 +34,7 @@ package enum TracePropagation {
             span.attributes["apus.queue"] = task.queue
             span.attributes["apus.attempt"] = task.attempt
             let outcome = await handler()
-            if case .failed(let type, let message, _, _) = outcome {
+            if case .failed(let type, let message, _, _, _) = outcome {
                 span.attributes["error.type"] = type
                 span.setStatus(SpanStatus(code: .error, message: message))
             }

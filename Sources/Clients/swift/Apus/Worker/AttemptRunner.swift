@@ -19,8 +19,14 @@ package struct AttemptRunner: Sendable {
     package let executor: HandlerExecutor?
     /// Set when the worker or node is shutting down.
     package let stopFlag = AtomicFlag()
+    private let capturesLogs: Bool
+    /// Returns whether a cancelled attempt was cancelled for its timeout. It is needed only to capture logs.
+    package var hasTimedOut: (@Sendable () -> Bool)?
 
-    package init(handlers: Handlers, client: Client, logger: Logger, executor: HandlerExecutor? = nil) {
+    package init(
+        handlers: Handlers, client: Client, logger: Logger, executor: HandlerExecutor? = nil, capturesLogs: Bool = false
+    ) {
+        self.capturesLogs = capturesLogs
         (self.handlers, self.client, self.logger, self.executor) = (handlers, client, logger, executor)
     }
 
@@ -57,12 +63,13 @@ package struct AttemptRunner: Sendable {
         _ leased: GrantedLease, _ invocation: Result<Invocation, any Error>, batchPosition: (place: Int, count: Int)?
     ) async -> HandlerOutcome {
         let task = leased.task
-        return await LibraryMetrics.measureAttempt(ofType: task.taskType) {
+        let logs = capturesLogs ? LogBuffer() : nil
+        let outcome = await LibraryMetrics.measureAttempt(ofType: task.taskType) {
             await TracePropagation.withHandlerSpan(for: task) {
                 do {
                     let invocation = try invocation.get()
                     let output = try await call(
-                        invocation, context: context(of: leased, invocation, batchPosition: batchPosition))
+                        invocation, context: context(of: leased, invocation, batchPosition: batchPosition, logs: logs))
                     return try .completion(with: output, hasTextDates: invocation.hasTextDates) {
                         try client.encoded($0, forType: task.taskType).data
                     }
@@ -73,6 +80,36 @@ package struct AttemptRunner: Sendable {
                 }
             }
         }
+        return logs.map { attaching($0, to: outcome, of: task) } ?? outcome
+    }
+
+    /// Adds the log lines to the outcome of an attempt that has failed or timed out.
+    private func attaching(_ logs: LogBuffer, to outcome: HandlerOutcome, of task: LeasedTask) -> HandlerOutcome {
+        switch outcome {
+        case .failed(let type, let message, let isRetryable, let delay, _):
+            return .failed(
+                type: type, message: message, isRetryable: isRetryable, after: delay, logs: encoded(logs, of: task))
+        case .released, .releasedAfterStart:
+            guard hasTimedOut?() == true, let lines = encoded(logs, of: task) else { return outcome }
+            return .failed(
+                type: "timeout", message: "the attempt timed out", isRetryable: true, after: nil, logs: lines)
+        case .completed, .suspended: return outcome
+        }
+    }
+
+    /// Returns nil if there are no lines or the codec fails, because the attempt's own error must still be reported.
+    private func encoded(_ logs: LogBuffer, of task: LeasedTask) -> RawJSON? {
+        guard let json = logs.json else { return nil }
+        let reason: String
+        do {
+            let lines = try client.encoded(json, forType: task.taskType)
+            if lines.data.count <= LogBuffer.maxEncodedBytes { return lines }
+            reason = "the codec's output is too large"
+        } catch {
+            reason = "\(error)"
+        }
+        logger(for: task).warning("cannot report the attempt's log lines", metadata: ["reason": "\(reason)"])
+        return nil
     }
 
     private func call(_ invocation: Invocation, context: TaskContext) async throws -> any Codable & Sendable {
@@ -110,14 +147,18 @@ package struct AttemptRunner: Sendable {
         return logger
     }
 
-    private func context(of leased: GrantedLease, _ invocation: Invocation, batchPosition: (place: Int, count: Int)?)
+    private func context(
+        of leased: GrantedLease, _ invocation: Invocation, batchPosition: (place: Int, count: Int)?, logs: LogBuffer?
+    )
         -> TaskContext
     {
         let task = leased.task
+        var logger = logger(for: task)
+        if let logs { logger.captureBuffers = [logs] }
         let attempt = Attempt(
             leased: leased, registration: invocation.registration, deadline: .now + .seconds(task.timeout),
             client: client,
-            logger: logger(for: task), executor: executor, stopFlag: stopFlag)
+            logger: logger, executor: executor, stopFlag: stopFlag)
         return TaskContext(
             id: task.id, taskType: task.taskType, queue: task.queue, attempt: task.attempt, token: task.token,
             deadline: attempt.deadline, metadata: task.metadata,

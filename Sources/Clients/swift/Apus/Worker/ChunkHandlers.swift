@@ -141,6 +141,10 @@ private actor ChunkCollector<Parameters: TaskParameters> {
         guard let first = members.first else { return }
         var logger = first.context.logger
         (logger[metadataKey: "task"], logger[metadataKey: "attempt"]) = (nil, nil)
+        // The lines may be about any task of the chunk, and a token may be restricted to one of their queues.
+        logger.captureBuffers =
+            !logger.captureBuffers.isEmpty && members.allSatisfy { $0.context.queue == first.context.queue }
+            ? members.flatMap(\.context.logger.captureBuffers) : []
         let context = ChunkContext(
             tasks: members.map(\.context), deadline: members.map(\.context.deadline).min() ?? first.context.deadline,
             logger: logger, client: first.context.client)

@@ -15,7 +15,7 @@ struct AttemptFailure: Error, Codable, CustomStringConvertible {
 enum HandlerOutcome: Sendable {
     /// The handler returned this result, encoded as JSON.
     case completed(Data)
-    case failed(type: String, message: String, isRetryable: Bool, after: Duration?)
+    case failed(type: String, message: String, isRetryable: Bool, after: Duration?, logs: RawJSON? = nil)
     /// The attempt was cancelled, or gave up its lease so that the task can start again.
     case released
     /// Like `released`, for a prefetched task whose handler was called. A node would otherwise assume that the task had
@@ -66,7 +66,7 @@ enum HandlerOutcome: Sendable {
         self = .failed(type: type, message: message, isRetryable: isRetryable, after: delay)
     }
 
-    var isFinalFailure: Bool { if case .failed(_, _, isRetryable: false, _) = self { true } else { false } }
+    var isFinalFailure: Bool { if case .failed(_, _, isRetryable: false, _, _) = self { true } else { false } }
 
     /// The outcome of an attempt that was stopped after its handler had started.
     static func interruption(of leased: GrantedLease) -> HandlerOutcome {
@@ -108,11 +108,11 @@ enum HandlerOutcome: Sendable {
             // Dropped: the encoding error, which cannot occur for strings and numbers.
             let text = (try? JSON.encode(suspension)) ?? Data("{}".utf8)
             return start + Data("\"wait\":".utf8) + text + Data("}".utf8)
-        case .failed(let type, let message, let isRetryable, let retryAfter):
+        case .failed(let type, let message, let isRetryable, let retryAfter, let logs):
             let type = String(decoding: type.utf8.prefix(Self.maxErrorTypeBytes), as: UTF8.self)
             let error = Failure(
                 type: type, message: Self.truncatedMessage(message), retryable: isRetryable,
-                retryAfter: retryAfter.map { min(max($0.seconds, 0), Self.maxRetryDelaySeconds) })
+                retryAfter: retryAfter.map { min(max($0.seconds, 0), Self.maxRetryDelaySeconds) }, logs: logs)
             // Dropped: the encoding error, which cannot occur for strings and numbers.
             let text = (try? JSON.encode(error)) ?? Data("{}".utf8)
             return start + Data("\"error\":".utf8) + text + Data("}".utf8)
@@ -133,9 +133,10 @@ enum HandlerOutcome: Sendable {
         var message: String
         var retryable: Bool
         var retryAfter: Double?
+        var logs: RawJSON?
 
         enum CodingKeys: String, CodingKey {
-            case type, message, retryable
+            case type, message, retryable, logs
             case retryAfter = "retry_after"
         }
     }

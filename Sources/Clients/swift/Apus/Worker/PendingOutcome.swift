@@ -15,6 +15,15 @@ struct PendingOutcome {
         if json == HandlerOutcome.releasedAfterStart.encodedJSON(lease: lease) {
             return PendingOutcome(lease: lease, json: HandlerOutcome.released.encodedJSON(lease: lease))
         }
+        // Such a node also rejects log lines.
+        if let error = RawJSON(unchecked: json)["error"]?.members, error["logs"] != nil,
+            // Dropped: the encoding error, which cannot occur for strings.
+            let plain = try? RawJSON.object([
+                ("lease", RawJSON(encoding: lease)), ("error", .object(error.filter { $0.name != "logs" })),
+            ])
+        {
+            return PendingOutcome(lease: lease, json: plain.data)
+        }
         let failure = HandlerOutcome.failed(
             type: "result_refused", message: rejection.detail, isRetryable: false, after: nil)
         return PendingOutcome(lease: lease, json: failure.encodedJSON(lease: lease), reportsRejection: true)

@@ -32,6 +32,9 @@ public struct Worker: Sendable {
     public var shutdownTimeout = Duration.seconds(25)
     /// Decodes payloads, and encodes results, checkpoints and the tasks that handlers submit. The default is no codec.
     public var codec: PayloadCodec?
+    /// Whether a failed attempt is stored with the last lines of its `TaskContext.logger`. Anyone who may read the task
+    /// can read them, unless `codec` encodes them. The default is false, because logs can hold secrets.
+    public var capturesLogs = false
 
     /// Creates a worker. Call `run()` or `runUntilSignal()` to start it.
     ///

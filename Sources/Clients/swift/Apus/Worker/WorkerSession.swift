@@ -13,6 +13,8 @@ actor WorkerSession {
         let task: String
         /// What to report if the worker stops before the handler returns.
         let interruption: HandlerOutcome
+        /// Set when the cluster has timed the attempt out. Nil unless the worker captures logs.
+        let timeoutFlag: AtomicFlag?
         let work: Task<Void, Never>
         /// The time at which the attempt times out or, if the attempt was stopped, the time of the stop. The handler
         /// may keep running after this time.
@@ -91,7 +93,9 @@ actor WorkerSession {
         self.worker = worker
         nodes = worker.nodes.withOwnConnections()
         executor = HandlerExecutor(slots: worker.slots)
-        runner = AttemptRunner(handlers: worker.handlers, client: client, logger: worker.logger, executor: executor)
+        runner = AttemptRunner(
+            handlers: worker.handlers, client: client, logger: worker.logger, executor: executor,
+            capturesLogs: worker.capturesLogs)
         descriptor = WorkerDescriptor(of: worker)
         prefetcher = Prefetcher(slots: worker.slots)
     }
@@ -157,6 +161,7 @@ actor WorkerSession {
                 backoff = .milliseconds(50)
                 for stopped in response.stop {
                     guard var attempt = running[stopped.lease] else { continue }
+                    if stopped.reason == "timeout" { attempt.timeoutFlag?.set() }
                     attempt.work.cancel()
                     attempt.deadline = min(attempt.deadline, .now)
                     attempt.isLost = attempt.isLost || stopped.reason != "cancelled"
@@ -346,8 +351,11 @@ actor WorkerSession {
 
     private func startAttempt(_ leased: GrantedLease) {
         busySlots += 1
+        var runner = runner
+        let timeoutFlag = worker.capturesLogs ? AtomicFlag() : nil
+        if let timeoutFlag { runner.hasTimedOut = { timeoutFlag.isSet } }
         running[leased.lease] = RunningAttempt(
-            task: leased.task.id, interruption: .interruption(of: leased),
+            task: leased.task.id, interruption: .interruption(of: leased), timeoutFlag: timeoutFlag,
             work: Task(executorPreference: executor) { @Sendable [runner, executor] in
                 let start = ContinuousClock.now
                 let outcome = await runner.run(leased).encodedJSON(lease: leased.lease)
