@@ -4,11 +4,12 @@ import concurrent.futures
 import contextlib
 import hashlib
 import json
+import subprocess
 import threading
 
 import pytest
 from clusters import Nodes
-from harness import free_port, until
+from harness import BINARY, free_port, until
 
 with contextlib.suppress(ModuleNotFoundError):
     import boto3
@@ -182,3 +183,22 @@ def test_message_move_returns_dead_letters_to_their_queue(connect):
     assert not ids & {each["MessageId"] for each in messages} and count(dead) == 0
     assert error_code(sqs.cancel_message_move_task, TaskHandle=handle) == "ResourceNotFoundException"
     assert error_code(connect("not-admin", ["submit", "work"]).start_message_move_task, SourceArn=arn) == "AccessDenied"
+
+
+def test_command_line_shows_and_accepts_sqs_names(endpoint, connect):
+    def cli(*arguments):
+        url = f"http://127.0.0.1:{endpoint[0].http['a']}"
+        return subprocess.run([BINARY, *arguments, "--node", url], capture_output=True, text=True, timeout=60, check=True).stdout
+
+    sqs = connect("operator", ["admin"])
+    sqs.create_queue(QueueName="BillsDLQ")
+    policy = json.dumps({"deadLetterTargetArn": "arn:aws:sqs:eu-west-1:000000000000:BillsDLQ", "maxReceiveCount": 2})
+    url = sqs.create_queue(QueueName="Bills", Attributes={"RedrivePolicy": policy})["QueueUrl"]
+    id = sqs.send_message(QueueUrl=url, MessageBody="a")["MessageId"]
+    sqs.receive_message(QueueUrl=url, VisibilityTimeout=600)
+    queues = cli("queues")
+    assert "\nBills (SQS) " in queues and "\nBills: messages move to BillsDLQ after 2 receives" in queues and "bills-" not in queues
+    assert id in cli("list", "--queue", "Bills")
+    assert "received  1 time from this queue, visible again at " in cli("get", id)
+    cli("queues", "pause", "Bills")
+    assert json.loads(cli("queues", "get", "Bills", "--json"))["settings"]["paused"]

@@ -22,7 +22,7 @@ import Testing
     }
 
     private func statusText(from queues: [QueueSummary]) -> [String?] {
-        let documents = QueuesDocument(queues).queues
+        let documents = queues.map { QueueDocument($0) }
         let counts: [String: UInt64] = [WaitReason.limit.name: 2, WaitReason.unserved.name: 4]
         return [LongestWait(documents)?.text, TaskCountText.waitReasonSummary(counts, in: documents)]
     }

@@ -72,6 +72,21 @@ import Testing
         #expect(!later.renderLines(isWide: false, terminal: terminal).contains { $0.contains("Failovers") })
     }
 
+    @Test func eachOfTheLastThreeFailuresNamesWhereItsTasksWent() throws {
+        var cluster = SampleCluster()
+        cluster.failovers = (4...7).flatMap { number in
+            let moved = failoverJSON(#", "was_running": \#(number)"#).replacing("node-2", with: "node-\(number)")
+                .replacing(SampleCluster.time(2.18), with: SampleCluster.time(Double(number)))
+            let empty = moved.replacing(#"412, "was_running": \#(number)"#, with: "0").replacing(
+                "node-3", with: "node-1")
+            return [moved, empty]
+        }
+        let now = Date(timeIntervalSince1970: Double(try time(20).milliseconds) / 1000)
+        #expect(
+            FailoverSummary.recent(of: try cluster.document().failovers, at: now).map { $0.displayText(at: now) }
+                == [7, 6, 5].map { "node-\($0) failed \(20 - $0)s ago: 412 tasks moved to node-3 (\($0) interrupted)" })
+    }
+
     @Test func theLongestWaitNamesItsQueueIfKnown() throws {
         let sample = try SampleCluster().sample(at: 0)
         var report = StatusReport(cluster: sample.cluster)

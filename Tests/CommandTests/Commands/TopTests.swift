@@ -121,7 +121,7 @@ import Testing
         let nodes = lines(data, &state)
         #expect(nodes[1].hasPrefix("node-2 dead 4s  node-1"), "lost nodes are listed first")
         #expect(rowNames(nodes) == ["node-1", "node-2", "node-3"])
-        #expect(nodes[5].contains("■■□□") && nodes[5].contains("2/4    50.0"))
+        #expect(nodes[5].contains("■■□□") && nodes[5].contains("2/4    25.0"))
         #expect(nodes[6].contains("dead") && !nodes[6].contains("0"), "the node's activity is unknown")
     }
 

@@ -37,6 +37,7 @@ struct SampleCluster {
                  "load": {"ready": 10, "open": 20, "head_priority": 5, "oldest_age_seconds": 1.8, "free_slots": 2,
                           "draining": false},
                  "completed": \#(isAlive ? "\(node.completed)" : "null"), "failed": 0, "duplicates_discarded": 0,
+                 "ran": \#(isAlive ? "\(node.completed / 2)" : "null"),
                  "stolen": 7, "view": {"number": 7, "digest": "0011223344556677"}, "voter": true, "data_age_seconds": 0,
                  "registry": {"connected": true, "unwritten_results": 0}}
                 """#

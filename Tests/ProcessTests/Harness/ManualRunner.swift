@@ -79,9 +79,9 @@ struct ManualRunner {
         var (actual, printed) = try await runInBash(command)
         func mismatch() -> String? {
             if actual != code { return "exits with \(actual), not \(code)" }
-            // Whether a task is still pending when `submit` prints it depends on timing.
+            // Whether a task is still ready when `submit` prints it depends on timing.
             let expected =
-                command.hasPrefix("./cluster submit") ? step.output.replacing("pending", with: "") : step.output
+                command.hasPrefix("./cluster submit") ? step.output.replacing("ready", with: "") : step.output
             return Self.missingWord(in: printed, expected: expected).map { "does not print \"\($0)\"" }
         }
         if followsBackgroundCommand || Self.isReadOnly(command) {

@@ -22,17 +22,18 @@ struct QueuesCommand: AsyncParsableCommand {
         ofQueue queue: String, fields: [String: JSONValue], options: CommonOptions, confirmationWord: String,
         rejectsTypos: Bool = false
     ) async throws {
-        let path = try escapedPathSegment(queue, objectKind: "queue")
-        let client = try options.cluster.makeClient()
+        let (client, path) = try await locate(queue: queue, options: options)
         // Dropped: the error from listing queues, because the list only detects typos and must not block the change.
-        let known = try? await client.request(.get, "/api/queues", as: QueuesDocument.self).0.queues.map(\.name)
+        let known = try? await client.request(.get, "/api/queues", as: QueuesDocument.self).0.queues.flatMap {
+            [$0.name, $0.displayName]
+        }
         if rejectsTypos, let known, !known.contains(queue), let nearest = nearestName(to: queue, among: known) {
             throw CommandFailure(
                 "queue `\(queue)` does not exist; did you mean `\(nearest)`? To pause a queue before its first task, add --new",
                 code: 64)
         }
         let (settings, response) = try await client.request(
-            .patch, "/api/queues/\(path)", body: JSONWriter.encodedBytes(of: JSONValue.object(fields)),
+            .patch, path, body: JSONWriter.encodedBytes(of: JSONValue.object(fields)),
             timeout: .seconds(12),
             as: QueueSettingsDocument.self)
         let summary = formatSettings(settings)
@@ -44,6 +45,20 @@ struct QueuesCommand: AsyncParsableCommand {
             let hint = nearestName(to: queue, among: known).map { "; did you mean `\($0)`?" } ?? ""
             printWarning("queue `\(queue)` has not received any task yet\(hint)")
         }
+    }
+
+    /// Returns a client, and the path of a queue that may be given by its SQS name.
+    private static func locate(queue: String, options: CommonOptions) async throws -> (ClusterClient, path: String) {
+        let segment = try escapedPathSegment(queue, objectKind: "queue")
+        let client = try options.cluster.makeClient()
+        let name = await client.resolveQueueName(queue)
+        return (client, "/api/queues/\(name == queue ? segment : name)")
+    }
+
+    /// Describes the redrive policy of an SQS queue. Returns nil if the queue has none.
+    private static func formatRedrivePolicy(of queue: QueueDocument) -> String? {
+        guard let target = queue.sqs?.deadLetterSQSName, let count = queue.sqs?.maxReceiveCount else { return nil }
+        return "messages move to \(target) after \(pluralize(count, "receive"))"
     }
 
     /// Formats the non-default settings in the syntax of `queues set`.
@@ -106,7 +121,10 @@ extension QueuesCommand {
             ]
             table.columns.append(.init(title: "settings"))
             for queue in queues.queues {
-                var cells = [Table.Cell(truncateText(queue.name, to: 24))]
+                var cells = [
+                    Table.Cell(
+                        truncateText(queue.displayName, to: 24) + (queue.settings.sqsName == nil ? "" : " (SQS)"))
+                ]
                 for status in Self.statusColumns { cells.append(Table.Cell(queue.depth[status] ?? 0)) }
                 cells.append(Table.Cell(queue.oldestAgeSeconds.map(formatAge) ?? "-"))
                 cells.append(Table.Cell(Self.formatRounded(queue.recent.arrivalRate)))
@@ -118,14 +136,16 @@ extension QueuesCommand {
             }
             var lines = table.renderLines(width: terminal.columns ?? 120, terminal: terminal)
             for queue in queues.queues {
-                guard let text = TaskCountText.waitReasonSummary(queue.waiting ?? [:]) else { continue }
-                lines += wordWrap("\(truncateText(queue.name, to: 24)): \(text)", width: terminal.columns)
+                let text = [TaskCountText.waitReasonSummary(queue.waiting ?? [:]), formatRedrivePolicy(of: queue)]
+                    .compactMap(\.self).joined(separator: "; ")
+                guard !text.isEmpty else { continue }
+                lines += wordWrap("\(truncateText(queue.displayName, to: 24)): \(text)", width: terminal.columns)
             }
             let missing = Set(queues.queues.flatMap(\.missing)).sorted()
             for queue in queues.queues {
                 guard let types = queue.heldTypes, !types.isEmpty else { continue }
                 lines += wordWrap(
-                    "\(queue.name): circuit breaker open for \(types.joined(separator: ", ")) after repeated failures",
+                    "\(queue.displayName): circuit breaker open for \(types.joined(separator: ", ")) after repeated failures",
                     width: terminal.columns)
             }
             lines += wordWrap(
@@ -145,8 +165,8 @@ extension QueuesCommand {
         @OptionGroup var options: CommonOptions
 
         func run() async throws {
-            let (document, response) = try await options.cluster.makeClient().request(
-                .get, "/api/queues/\(try escapedPathSegment(queue, objectKind: "queue"))", as: QueueDocument.self)
+            let (client, path) = try await locate(queue: queue, options: options)
+            let (document, response) = try await client.request(.get, path, as: QueueDocument.self)
             options.printResponse(response, orLines: Self.renderLines(of: document))
         }
 
@@ -163,7 +183,7 @@ extension QueuesCommand {
             let settings = QueuesCommand.formatSettings(queue.settings)
             let breakers = (queue.heldTypes ?? []).joined(separator: ", ")
             return alignedFieldLines([
-                ("name", queue.name), ("SQS name", queue.settings.sqsName),
+                ("name", queue.name), ("SQS name", queue.settings.sqsName), ("redrive", formatRedrivePolicy(of: queue)),
                 ("status", queue.settings.isPaused ? "paused" : "active"),
                 ("tasks", counts.isEmpty ? "none" : counts.joined(separator: ", ")),
                 ("waiting", TaskCountText.waitReasonSummary(queue.waiting ?? [:])),

@@ -10,6 +10,8 @@ struct FailoverSummary: Equatable {
     var successors: [String]
     var at: Timestamp
     var recovered: UInt64
+    /// The number of attempts that were running on the failed node.
+    var interrupted: UInt64
     /// Seconds from when the node was last seen until the first of its tasks started elsewhere. Nil if none has started
     /// or the times are unknown.
     var downtimeSeconds: Double?
@@ -19,14 +21,27 @@ struct FailoverSummary: Equatable {
     /// Failovers from the same node within this window count as one failure.
     private static let groupingWindowMilliseconds: Int64 = 10_000
 
-    /// Summarizes the most recent node failure. Returns nil if there was none in the last day.
-    static func latest(of failovers: [FailoverDocument], at now: Date) -> FailoverSummary? {
-        guard let last = failovers.max(by: { $0.at.milliseconds < $1.at.milliseconds }),
-            now.timeIntervalSince1970 - Double(last.at.milliseconds) / 1000 < maxAgeSeconds
-        else { return nil }
-        let related = failovers.filter {
-            $0.from == last.from && last.at.milliseconds - $0.at.milliseconds < groupingWindowMilliseconds
+    private static let maxCount = 3
+
+    /// Summarizes the most recent node failures of the last day, newest first.
+    static func recent(of failovers: [FailoverDocument], at now: Date) -> [FailoverSummary] {
+        var remaining = failovers.filter {
+            now.timeIntervalSince1970 - Double($0.at.milliseconds) / 1000 < maxAgeSeconds
         }
+        var summaries: [FailoverSummary] = []
+        while summaries.count < maxCount, let last = remaining.max(by: { $0.at < $1.at }) {
+            let start = remaining.partition {
+                $0.from == last.from && last.at.milliseconds - $0.at.milliseconds < groupingWindowMilliseconds
+            }
+            summaries.append(summary(of: remaining[start...], endingWith: last))
+            remaining.removeSubrange(start...)
+        }
+        return summaries
+    }
+
+    private static func summary(of related: ArraySlice<FailoverDocument>, endingWith last: FailoverDocument)
+        -> FailoverSummary
+    {
         // The node that took over the tasks records both `lastHeard` and `firstStart`, so clock differences between
         // nodes do not affect the downtime.
         let downtimes = related.compactMap { failover -> Double? in
@@ -34,15 +49,17 @@ struct FailoverSummary: Equatable {
             return Double(max(0, start.milliseconds - lastSeen.milliseconds)) / 1000
         }
         return FailoverSummary(
-            node: last.from, successors: Set(related.map(\.to)).sorted(), at: last.at,
-            recovered: related.reduce(0) { $0 &+ $1.recovered }, downtimeSeconds: downtimes.min())
+            node: last.from, successors: Set(related.filter { $0.recovered > 0 }.map(\.to)).sorted(), at: last.at,
+            recovered: related.reduce(0) { $0 &+ $1.recovered },
+            interrupted: related.reduce(0) { $0 &+ ($1.wasRunning ?? 0) }, downtimeSeconds: downtimes.min())
     }
 
     func displayText(at now: Date) -> String {
         let ago = formatAge(seconds: now.timeIntervalSince1970 - Double(at.milliseconds) / 1000)
         guard recovered > 0 else { return "\(node) failed \(ago) ago with no unfinished tasks" }
+        let interruptions = interrupted > 0 ? " (\(interrupted) interrupted)" : ""
         let resumed = downtimeSeconds.map { ", work resumed after \(formatSeconds($0))" } ?? ""
         return
-            "\(node) failed \(ago) ago: \(pluralize(recovered, "task")) moved to \(successors.joined(separator: " and "))\(resumed)"
+            "\(node) failed \(ago) ago: \(pluralize(recovered, "task")) moved to \(successors.joined(separator: " and "))\(interruptions)\(resumed)"
     }
 }

@@ -18,7 +18,7 @@ struct LongestWait: Equatable {
                 ($0.oldestAgeSeconds ?? 0, $1.name) < ($1.oldestAgeSeconds ?? 0, $0.name)
             })
         else { return nil }
-        queue = first.name
+        queue = first.displayName
         seconds = first.oldestAgeSeconds ?? 0
         isPaused = active.isEmpty
     }

@@ -26,7 +26,7 @@ struct MemberTable {
             .init(title: "address", dropPriority: 4),
             .init(title: "busy", isRightAligned: true), .init(title: "ready", isRightAligned: true),
             .init(title: "unfinished", isRightAligned: true, dropPriority: 2),
-            .init(title: "completed", isRightAligned: true, dropPriority: 1),
+            .init(title: "ran", isRightAligned: true, dropPriority: 1),
             .init(title: "stolen", isRightAligned: true, dropPriority: 3),
             .init(title: "journal", isRightAligned: true, dropPriority: 5),
         ]
@@ -39,7 +39,7 @@ struct MemberTable {
             Table.Cell(member.http),
             Table.Cell(member.busy.map { "\($0)/\(member.slots)" } ?? "-"),
             isAlive ? Table.Cell(member.load.ready) : "-", isAlive ? Table.Cell(member.load.open) : "-",
-            Table.Cell(member.completed), Table.Cell(member.stolen),
+            Table.Cell(member.ran), Table.Cell(member.stolen),
             member.disk?.isFull == true
                 ? Table.Cell("disk full", .red) : Table.Cell(member.disk.map { formatBytes($0.journalBytes) } ?? "-"),
         ]
@@ -54,7 +54,8 @@ struct MemberTable {
 
     private static var wideColumns: [Table.Column] {
         [
-            .init(title: "failed", isRightAligned: true), .init(title: "duplicates", isRightAligned: true),
+            .init(title: "owned completed", isRightAligned: true),
+            .init(title: "owned failed", isRightAligned: true), .init(title: "duplicates", isRightAligned: true),
             .init(title: "sync"), .init(title: "last sync", isRightAligned: true),
             .init(title: "slowest sync", isRightAligned: true), .init(title: "result storage", isRightAligned: true),
             .init(title: "work files", isRightAligned: true), .init(title: "loop typical/max", isRightAligned: true),
@@ -84,7 +85,8 @@ struct MemberTable {
             yesOrNo(member.reachesMajority), yesOrNo(member.isVoter), view, member.gossip, "\(member.generation)",
             "\(formatAge(seconds: member.dataAgeSeconds)) ago",
         ]
-        return [Table.Cell(member.failed), Table.Cell(member.duplicatesDiscarded)] + texts.map { Table.Cell($0 ?? "-") }
+        return [member.completed, member.failed, member.duplicatesDiscarded].map { Table.Cell($0) }
+            + texts.map { Table.Cell($0 ?? "-") }
     }
 }
 

@@ -44,7 +44,8 @@ struct StatusReport {
             sections = [
                 summaryFields(for: cluster, terminal: terminal).flatMap { Self.renderField($0, width: width) },
                 MemberTable(members: cluster.members, isWide: isWide, now: now).renderLines(
-                    width: width, terminal: terminal),
+                    width: width, terminal: terminal)
+                    + (TaskCountText.completionsOutsideTable(of: cluster).map { wordWrap($0, width: width) } ?? []),
                 warningMessages(for: cluster).flatMap {
                     Self.wrappedMessageLines(label: "Warning:", text: $0, width: width, terminal: terminal)
                 },
@@ -192,10 +193,8 @@ struct StatusReport {
                 "\(pluralize(cluster.recovered, "task")) recovered, \(terminal.colorize(lost, cluster.lost == 0 ? nil : .red))"
             )
         }
-        if let latest = FailoverSummary.latest(of: cluster.failovers, at: now) {
-            lines.append(latest.displayText(at: now))
-        }
-        return lines
+        let recent = FailoverSummary.recent(of: cluster.failovers, at: now)
+        return lines + recent.map { $0.displayText(at: now) }
     }
 
     /// Returns one line for each node whose tasks are lost.

@@ -14,7 +14,7 @@ enum TaskCountText {
             let affectedQueues = queues.filter { $0.waiting?[reason.name] ?? 0 > 0 }
             let queueSuffix =
                 affectedQueues.count == 1 && queues.count > 1
-                ? " (\(truncateText(affectedQueues[0].name, to: 24)))" : ""
+                ? " (\(truncateText(affectedQueues[0].displayName, to: 24)))" : ""
             return "\(count) \(phrase(for: reason))\(queueSuffix)"
         }
         return parts.isEmpty ? nil : parts.joined(separator: ", ")
@@ -28,6 +28,20 @@ enum TaskCountText {
         case .breaker: "held by a circuit breaker"
         default: reason.displayName
         }
+    }
+
+    /// Explains why the column `RAN` adds up to less than the completed tasks. Returns nil if it does not, or if a node is
+    /// too old to report its count.
+    static func completionsOutsideTable(of cluster: ClusterDocument) -> String? {
+        guard let totals = cluster.tasks, cluster.members.allSatisfy({ $0.ran != nil || $0.completed == nil }) else {
+            return nil
+        }
+        let ran = cluster.members.reduce(0 as UInt64) { $0 &+ ($1.ran ?? 0) }
+        // The nodes respond at slightly different times, between which the running tasks may have completed.
+        guard totals.completed > ran, totals.completed - ran > totals.running else { return nil }
+        let silent = cluster.members.filter { $0.ran == nil }.prefix(3).map { "on \($0.name), " }.joined()
+        return
+            "RAN omits \(pluralize(totals.completed - ran, "completed task")), such as those that ran \(silent)on workers or before a restart."
     }
 
     /// Formats the totals by status: `368 waiting, 12 running, 4620 completed (5000 total)`.

@@ -1,5 +1,6 @@
 import ApusAPIModel
 import ApusPrimitives
+import ApusTaskLedger
 import Foundation
 
 /// The output of `get`: one line per field, omitting fields that do not apply.
@@ -14,17 +15,7 @@ struct TaskReport {
             ("queue", "\(task.queue), priority \(task.priority)"),
         ]
         if let node = task.node { fields.append(("owner", node)) }
-        if let worker = task.worker {
-            fields.append(("worker", worker + (task.stolenBy == nil ? "" : " (stolen)")))
-        }
-        var attempts = String(task.attempt)
-        if task.interruptions > 0 { attempts += ", " + pluralize(task.interruptions, "interruption") }
-        if task.duplicatesDiscarded > 0 {
-            attempts += ", \(pluralize(task.duplicatesDiscarded, "duplicate result")) discarded"
-        }
-        let retries =
-            task.maxRetries == 0 ? "no retries" : "up to " + pluralize(task.maxRetries, "retry", plural: "retries")
-        fields.append(("attempts", "\(attempts) (\(retries))"))
+        fields += attemptFields
         fields.append(("created", LocalTime.format(task.createdAt)))
         if let due = task.runAt, !isFinalStatus(task.status) { fields.append(("due", LocalTime.format(due))) }
         if let expiry = task.expiresAt, !isFinalStatus(task.status) {
@@ -65,6 +56,7 @@ struct TaskReport {
                         + (error.isRetryable ? "" : " (not retryable)")
                 ))
         }
+        fields += (task.error?.logs?.displayLines ?? []).enumerated().map { ($0 == 0 ? "logs" : "", $1) }
         return fields.flatMap { name, value in
             // Stack traces and formatted JSON keep their lines, indented so that none can be mistaken for a field.
             let lines =
@@ -74,6 +66,27 @@ struct TaskReport {
                 ($0 == 0 ? name : "").padding(toLength: 10, withPad: " ", startingAt: 0) + $1
             }
         }
+    }
+
+    /// The fields that say where and how often the task has run.
+    private var attemptFields: [(String, String)] {
+        // The retry policy applies to an SQS message only if an Apus worker takes it.
+        let hasWorker = task.error != nil || task.status == "processing" && task.visibleAt == nil
+        if task.taskType == "sqs." + task.queue, !hasWorker {
+            let flight = task.visibleAt.map { ", visible again at \(LocalTime.format($0))" } ?? ""
+            return [("received", "\(pluralize(task.attempt, "time")) from this queue\(flight)")]
+        }
+        var attempts = String(task.attempt)
+        if task.interruptions > 0 { attempts += ", " + pluralize(task.interruptions, "interruption") }
+        if task.duplicatesDiscarded > 0 {
+            attempts += ", \(pluralize(task.duplicatesDiscarded, "duplicate result")) discarded"
+        }
+        let limit = pluralize(task.maxRetries, "retry", plural: "retries")
+        let retries =
+            task.maxRetries == 0 || task.delivery == TaskSpec.Delivery.atMostOnce.name
+            ? "no retries" : task.retriesUsed.map { "\($0) of \(limit) used" } ?? "up to \(limit)"
+        let worker = task.worker.map { [("worker", $0 + (task.isStolen == true ? " (stolen)" : ""))] } ?? []
+        return worker + [("attempts", "\(attempts) (\(retries))")]
     }
 
     /// The fields that identify the task or link it to workflows, schedules and other tasks.
@@ -125,8 +138,19 @@ struct TaskReport {
     }
 }
 
-/// Returns a task status for display. The API calls a running task `processing`.
-func statusDisplayText(_ status: String) -> String { status == "processing" ? "running" : status }
+/// Converts a task status from its name in the API to its display name.
+func statusDisplayText(_ status: String) -> String { TaskStatus(name: status)?.displayName ?? status }
+
+extension AttemptLogs {
+    /// The lines to print. Their control characters are escaped on output, like those of all task data.
+    var displayLines: [String] {
+        switch self {
+        case .lines(let lines):
+            lines.flatMap { $0.replacing("\t", with: "    ").split { $0 == "\n" || $0 == "\r\n" }.map(String.init) }
+        case .encoded: ["(encoded; read the task with a client that has the worker's codec)"]
+        }
+    }
+}
 
 /// Returns one line for each field that has a value, with the values aligned.
 func alignedFieldLines(_ fields: [(name: String, value: String?)]) -> [String] {

@@ -61,17 +61,13 @@ extension TopTable {
         columns = [
             .nameColumn("QUEUE"), .numberColumn("MAX WAIT", width: 9),
             .numberColumn("READY", width: 6, jsonKey: "ready"),
-            .numberColumn("BUSY", width: 5, jsonKey: "running"),
+            .numberColumn("RUNNING", width: 8, jsonKey: "running"),
             .numberColumn("IN/S", width: 6, dropPriority: 2, jsonKey: "arrivals_per_second"),
             .numberColumn("OUT/S", width: 6, dropPriority: 1, jsonKey: "finished_per_second"),
             .numberColumn("P95 WAIT", width: 9, jsonKey: "p95_wait_seconds"),
             .numberColumn("P95 RUN", width: 8, jsonKey: "p95_run_seconds"),
         ]
         defaultSortColumn = 1
-        // Count each queue's running tasks from the busy slots. The running count that a queue reports is too high,
-        // because it includes tasks that a node has leased but not started.
-        let busy = Dictionary(
-            (sample?.workers.nodes ?? []).flatMap(\.slots).compactMap { $0.queue.map { ($0, 1) } }, uniquingKeysWith: +)
         rows = (sample?.queues ?? []).map { queue in
             let wait: Cell =
                 queue.settings.isPaused
@@ -79,7 +75,8 @@ extension TopTable {
             return Row(
                 name: queue.name,
                 cells: [
-                    .textCell(queue.name), wait, .countCell(queue.depth["pending"]), .countCell(busy[queue.name] ?? 0),
+                    .textCell(queue.displayName), wait, .countCell(queue.depth["pending"]),
+                    .countCell(queue.depth["processing"]),
                     .rateCell(queue.recent.arrivalRate), .rateCell(queue.recent.completionRate),
                     .durationCell(seconds: queue.recent.wait.p95),
                     .durationCell(seconds: queue.recent.run.p95),
@@ -91,7 +88,8 @@ extension TopTable {
         columns = [
             .nameColumn("NODE"), .textColumn("STATE", width: 9...9),
             .barColumn("SLOTS"), .numberColumn("BUSY", width: 6, jsonKey: "running"),
-            .numberColumn("OUT/S", width: 6, jsonKey: "finished_per_second"),
+            .numberColumn("RAN/S", width: 6, jsonKey: "ran_per_second"),
+            .numberColumn("OUT/S", width: 6, dropPriority: 3, jsonKey: "finished_per_second"),
             .numberColumn("READY", width: 6, jsonKey: "ready"),
             .numberColumn("UNFINISHED", width: 11, jsonKey: "unfinished"),
             .numberColumn("STOLEN/S", width: 9, dropPriority: 1, jsonKey: "stolen_per_second"),
@@ -113,6 +111,7 @@ extension TopTable {
                         sortValue: member.busy.map { Double($0) / Double(max(1, member.slots)) }, color: .cyan),
                     .textCell(
                         member.busy.map { "\($0)/\(member.slots)" } ?? "-", sortValue: member.busy.map { Double($0) }),
+                    .rateCell(history.ratePerSecond(ofNode: member.name, counter: \.ran)),
                     .rateCell(finishRate), .countCell(isReporting ? member.load.ready : nil),
                     .countCell(isReporting ? member.load.open : nil),
                     .rateCell(isReporting ? history.ratePerSecond(ofNode: member.name, counter: \.stolen) : nil),

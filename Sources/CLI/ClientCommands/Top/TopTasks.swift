@@ -160,7 +160,7 @@ extension TopTable {
                     isFailed
                         ? .durationCell(seconds: secondsSince(task.finishedAt))
                         : .textCell(
-                            task.status == "processing" ? "running" : task.status, sortValue: Double(position),
+                            statusDisplayText(task.status), sortValue: Double(position),
                             color: TaskReport.color(forStatus: task.status)),
                     .textCell(task.queue),
                     isFailed

@@ -11,7 +11,8 @@ struct StatusCommand: AsyncParsableCommand {
             application problems, such as a task type without a worker, and do not affect the exit code.
 
             In the table of nodes, BUSY is the number of slots in use, READY and UNFINISHED count the tasks that the node \
-            owns, STOLEN counts the tasks that it took from other nodes, and JOURNAL is the size of its journal on disk.
+            owns, RAN counts the tasks that completed in its slots, STOLEN counts the tasks that it took from other nodes and \
+            started, and JOURNAL is the size of its journal on disk. RAN and STOLEN start at 0 when the node starts.
             """)
 
     @Flag(help: "Refresh continuously and list recent cluster events.")

@@ -151,7 +151,7 @@ extension DeadLettersCommand {
             switch try await bulk.resolveSelection(using: client) {
             case .task(let id):
                 let response = try await BulkOptions.retryOrPurgeTask(id, action: "retry", client: client)
-                if !isSilent { bulk.options.printResponse(response, orMessage: "Task \(id) is pending again.") }
+                if !isSilent { bulk.options.printResponse(response, orMessage: "Task \(id) is ready again.") }
                 guard wait else { return }
                 let (task, body) = try await client.waitForOutcome(of: id)
                 bulk.options.printTask(task, responseBody: body)

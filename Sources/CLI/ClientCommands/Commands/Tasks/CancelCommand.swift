@@ -47,7 +47,7 @@ struct CancelCommand: AsyncParsableCommand {
     private func cancelMatchingTasks(using client: ClusterClient) async throws {
         let selection =
             all
-            ? [URLQueryItem(name: "all", value: "true")] : try await filter.queryWithResolvedWorkflowID(using: client)
+            ? [URLQueryItem(name: "all", value: "true")] : try await filter.resolvedQuery(using: client)
         var total: CancelledDocument?
         var cursor: TaskID?
         repeat {

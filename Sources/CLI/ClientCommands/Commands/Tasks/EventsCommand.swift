@@ -57,6 +57,7 @@ struct EventsText {
                         $0.offset == 0 ? "  " + $0.element : $0.element
                     }
             }
+            lines += (event.error?.logs?.displayLines ?? []).map { "  | " + $0 }
         }
         if history.droppedCount > 0 {
             lines.append(

@@ -82,7 +82,7 @@ struct RejectCommand: AsyncParsableCommand {
 extension ExternalCompletionDocument {
     fileprivate func confirmationMessage(forAction action: String) -> String {
         recorded
-            ? "Task \(id) \(action); its status is now \(status)."
+            ? "Task \(id) \(action); its status is now \(statusDisplayText(status))."
             : "Task \(id) has already finished (\(status)); nothing was changed."
     }
 }

@@ -18,7 +18,7 @@ struct ListCommand: AsyncParsableCommand {
 
     func run() async throws {
         let client = try options.cluster.makeClient()
-        var query = try await filter.queryWithResolvedWorkflowID(using: client)
+        var query = try await filter.resolvedQuery(using: client)
         if awaitingApproval { query.append(URLQueryItem(name: "awaiting_approval", value: "true")) }
         let (page, json) = try await client.fetchAndMergePages(
             "/api/tasks", filter: query, limit: limit, as: TaskListDocument.self)

@@ -1,4 +1,5 @@
 import ApusPrimitives
+import ApusTaskLedger
 import ArgumentParser
 import Foundation
 
@@ -6,7 +7,7 @@ import Foundation
 struct TaskFilter: ParsableArguments {
     @Option(
         help:
-            "Filter by status: scheduled, blocked, pending, running, completed, failed, cancelled or expired. Separate several with commas."
+            "Filter by status: scheduled, blocked, ready, running, completed, failed, cancelled or expired. Separate several with commas."
     )
     var status: String?
 
@@ -32,7 +33,7 @@ struct TaskFilter: ParsableArguments {
 
     @Option(
         help: ArgumentHelp(
-            "Filter by the reason that the task is waiting: \(WaitReason.allCases.map(\.name).joined(separator: ", ")).",
+            "Filter by the reason that the task is waiting: \(WaitReason.allCases.map { $0.displayName.contains(" ") ? $0.name : $0.displayName }.joined(separator: ", ")).",
             valueName: "reason"))
     var waiting: String?
 
@@ -52,15 +53,22 @@ struct TaskFilter: ParsableArguments {
     /// The query parameters for `/api/tasks`, without the workflow filter. Their names and values are ones that nodes
     /// of version 1.2 also accept.
     var query: [URLQueryItem] {
-        queryItems([
-            ("status", status?.replacing("running", with: "processing")), ("queue", queue), ("task_type", type),
+        let statuses = status?.components(separatedBy: ",").map { name in
+            TaskStatus.allCases.first { $0.displayName == name }?.name ?? name
+        }
+        let waiting = WaitReason.allCases.first { $0.displayName == self.waiting }?.name ?? self.waiting
+        return queryItems([
+            ("status", statuses?.joined(separator: ",")), ("queue", queue), ("task_type", type),
             ("schedule", schedule), ("text", text), ("waiting", waiting), ("created_after", since?.rfc3339),
             ("created_before", until?.rfc3339),
         ]) + metadata.map { URLQueryItem(name: "metadata.\($0.key)", value: $0.value) }
     }
 
-    /// Returns all query parameters. The workflow may be given by a short ID, which takes a request to resolve.
-    func queryWithResolvedWorkflowID(using client: ClusterClient) async throws -> [URLQueryItem] {
+    /// Returns all query parameters. A short workflow ID or an SQS queue name takes a request to resolve.
+    func resolvedQuery(using client: ClusterClient) async throws -> [URLQueryItem] {
+        var filter = self
+        if let queue { filter.queue = await client.resolveQueueName(queue) }
+        let query = filter.query
         guard let workflow else { return query }
         let id = try await client.resolveWorkflowID(fullOrShort: workflow)
         return query + [URLQueryItem(name: "workflow", value: id.description)]
