@@ -66,8 +66,6 @@ class Job:
     `run` and `run_async` must be called in a new copy of the context variables, so that none that the function sets reach another job.
     """
 
-    captured: AttemptLog | None = None
-
     def __init__(self, leased: list[dict[str, typing.Any]], environment: JobEnvironment, **context_fields: typing.Any) -> None:
         self.tasks: dict[str, dict[str, typing.Any]] = {each["lease"]: each["task"] for each in leased}
         self.definition = environment.registry.definition(leased[0]["task"]["task_type"])
@@ -85,6 +83,7 @@ class Job:
         self._log = FailureLog()
         #: The leases whose interruption is not logged yet. The function's thread and the session may both report one.
         self._unlogged_interruptions = dict.fromkeys(self.tasks, True)
+        self.captured: AttemptLog | None = None
         if environment.captures_logs:
             self.captured = AttemptLog.of(self.tasks.values(), self.context, self.definition.name)
             if self.captured and environment.log_mirror:

@@ -51,7 +51,7 @@ class ProcessListener(typing.Protocol):
 class Process:
     """One child process, which leads a process group of its own."""
 
-    def __init__(self, role: str, table: ProcessTable, listener: ProcessListener) -> None:
+    def __init__(self, role: str, table: ProcessTable, listener: ProcessListener, *, has_logs: bool = False) -> None:
         self.role = role
         self.table = table
         self.listener = listener
@@ -66,7 +66,7 @@ class Process:
         self.exit_ticks = 0
         self.killed_at = math.inf
         own_end, self._child_end = socket.socketpair()
-        self._page_descriptor = SharedPage.create_descriptor(has_logs=table.settings.capture_logs)
+        self._page_descriptor = SharedPage.create_descriptor(has_logs=has_logs)
         self.page = SharedPage(self._page_descriptor)
         self.claims = Claims.create()
         self.channel = frames.SupervisorChannel(own_end, self._handle_frame, self._handle_close)
@@ -151,7 +151,7 @@ class ProcessTable:
         asyncio.get_running_loop().add_signal_handler(signal.SIGCHLD, self._reap)
 
     def start(self, role: str, listener: ProcessListener) -> Process:
-        process = Process(role, self, listener)
+        process = Process(role, self, listener, has_logs=self.settings.capture_logs)
         try:
             if self.template and self.template.channel.is_open and role != TEMPLATE:
                 process.fork_from(self.template)

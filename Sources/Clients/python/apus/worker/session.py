@@ -422,11 +422,12 @@ class LeaseSession(abc.ABC):
         if attempt.executor is None:
             self.waiting.remove(attempt)
             self._chunk_due = self._chunk_due if self.waiting else math.inf
-        if outcome.kind == "release":
+        if (kind := outcome.kind) == "release":
             outcome = self._stopped_outcome(attempt, outcome)
+            kind = outcome.kind
         if attempt.has_reported_logs:
             outcome = outcome.without_logs()
-        self.outcome_counts[attempt.task["task_type"], outcome.kind] += 1
+        self.outcome_counts[attempt.task["task_type"], kind] += 1
         self.reporter.add(outcome)
         if attempt.is_lost:
             self.pacer.wakeup.set()
