@@ -8,8 +8,8 @@ import Testing
 
     init() throws { cluster = try APICluster(nodes: 3) }
 
-    private func lease() throws -> String {
-        let body = #"{"worker": "w", "task_types": ["work"], "lease_seconds": 600, "wait": 5, "max": 10}"#
+    private func lease(type: String = "work") throws -> String {
+        let body = #"{"worker": "w", "task_types": ["\#(type)"], "lease_seconds": 600, "wait": 5, "max": 10}"#
         return try #require(try cluster.request("POST", "/api/leases", body)["leases.0.lease"])
     }
 
@@ -56,6 +56,16 @@ import Testing
         #expect(try firstLines(of: id) == ["1", "2", "3"])
         let task = try cluster.get(id)
         #expect(task["error.type"] == "timeout" && task["checkpoint"] == "7" && task["duplicates_discarded"] == "0")
+    }
+
+    @Test func timedOutFIFOMessageGetsItsLines() throws {
+        try cluster.createQueue("q.fifo")
+        _ = try cluster.request("PATCH", "/api/queues/q.fifo", #"{"timeout": 1}"#)
+        let id = try cluster.send("a", to: "q.fifo", group: "g")
+        let held = try lease(type: "sqs.q.fifo")
+        try cluster.wait(for: "the timeout") { try cluster.get(id)["error.type"] == "timeout" }
+        try fail(held, logs: #"["late"]"#)
+        #expect(try firstLines(of: id) == ["late"])
     }
 
     @Test func linesAppearOnlyInTheirTaskAndAreDeletedWithIt() throws {

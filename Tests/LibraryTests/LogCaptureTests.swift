@@ -47,7 +47,7 @@ import Testing
         let outcome = try await ScriptedNode().run(failing, codec: codec, capturesLogs: true, "")[0]
         #expect(outcome["error"]?["type"]?.string == "Outage" && !outcome.description.contains("secret"))
         #expect(
-            try lines(of: PayloadCodec.decoded(outcome, with: codec, subject: "logs")).count == (codecFails ? 0 : 1))
+            try lines(of: PayloadCodec.decoded(outcome, with: codec, subject: "logs")).count == (codecFails ? 0 : 2))
     }
 
     @Test(arguments: ["default", "other"]) func linesOfAChunkStayInOneQueue(secondQueue: String) async throws {

@@ -198,7 +198,8 @@ def test_command_line_shows_and_accepts_sqs_names(endpoint, connect):
     sqs.receive_message(QueueUrl=url, VisibilityTimeout=600)
     queues = cli("queues")
     assert "\nBills (SQS) " in queues and "\nBills: messages move to BillsDLQ after 2 receives" in queues and "bills-" not in queues
-    assert id in cli("list", "--queue", "Bills")
+    assert {id, "Bills"} <= set(cli("list", "--queue", "Bills").split())
     assert "received  1 time from this queue, visible again at " in cli("get", id)
     cli("queues", "pause", "Bills")
+    assert 'Queue "Bills" is paused' in cli("why", sqs.send_message(QueueUrl=url, MessageBody="b")["MessageId"])
     assert json.loads(cli("queues", "get", "Bills", "--json"))["settings"]["paused"]

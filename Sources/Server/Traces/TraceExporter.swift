@@ -70,7 +70,7 @@ public final class TraceExporter: Sendable {
             now.milliseconds - end.milliseconds < Self.maxAgeMilliseconds
         else { return }
         let spans = 3 + 2 * record.history.steps.count
-        let outline = record.summaryWithHistory
+        let outline = record.summaryWithHistory.withoutLogs
         mailbox.withLock { box in
             let run = Run(task: record.id, number: record.run)
             guard !box.formerlyKnown.contains(run), box.known.insert(run).inserted else { return }

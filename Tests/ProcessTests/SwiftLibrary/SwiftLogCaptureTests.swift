@@ -41,8 +41,8 @@ extension ProcessTests {
                     let failed = await #expect(throws: TaskFailed.self) { try await task.result(timeout: .seconds(60)) }
                     #expect(failed?.failure?.type == (hangs ? "timeout" : "permanent"))
                     try await cluster.waitUntil("the task has its log line") {
-                        let document = try await client.call("GET", "/api/tasks/\(task.id)")
-                        return String(decoding: document, as: UTF8.self).contains("calling the bank")
+                        let error = await #expect(throws: TaskFailed.self) { try await task.result() }
+                        return error?.logs.last?.hasSuffix("calling the bank") == true
                     }
                 }
                 running.cancel()

@@ -178,6 +178,27 @@ import Testing
         }
     }
 
+    @Test func logLinesDoNotDisplaceTheResultOfAnAtMostOnceStep() {
+        var tasks = (1...402 as ClosedRange<UInt64>).map { Sample.acceptance($0, TaskSpec(type: "t")) }
+        for index in tasks.indices {
+            tasks[index].spec.workflow = WorkflowPart(
+                workflow: Sample.task(1), ref: "\(index)", role: index == 0 ? .root(WorkflowPlan()) : .step)
+        }
+        tasks[401].spec.delivery = .atMostOnce
+        let bytes = [UInt8](repeating: 0x31, count: Limits.attemptLogBytes)
+        let failure = TaskFailure(type: "e", message: "", isRetryable: false, logs: bytes)
+        let success = LedgerEvent.completed(
+            tasks[401].id, Sample.token(1), result: .inline(bytes), by: Sample.replica("b").name, at: Sample.timestamp)
+        let failures = tasks[1...400].map {
+            LedgerEvent.failed($0.id, Sample.token(1), failure, by: nil, at: Sample.timestamp)
+        }
+        var copy = LedgerCopy(id: Sample.ledger)
+        for event in [.acceptedTogether(tasks)] + failures + [success] {
+            copy.apply(LedgerEntry(position: LogPosition(term: .first, sequence: copy.last.sequence + 1), event: event))
+        }
+        #expect(Self.adoptionBatches(of: copy, tasks: 1000).joined().contains { $0.event == success })
+    }
+
     /// The client got an error and may have retried, so the key may already be bound to another task.
     @Test(arguments: [1, 100]) func uncommittedTaskWithAnIdempotencyKeyIsNotOffered(perStep: Int) throws {
         let harness = KeyedSubmissionTests.makeHarness()

@@ -6,13 +6,15 @@ import Foundation
 /// The output of `get`: one line per field, omitting fields that do not apply.
 struct TaskReport {
     var task: TaskDocument
+    /// The display name of the queue, if it is known.
+    var queueName: String?
 
     func renderLines(terminal: Terminal) -> [String] {
         var fields: [(String, String)] = [
             ("id", task.id.description),
             ("status", terminal.colorize(statusDisplayText(task.status), Self.color(forStatus: task.status))),
             ("type", task.taskType),
-            ("queue", "\(task.queue), priority \(task.priority)"),
+            ("queue", "\(queueName ?? task.queue), priority \(task.priority)"),
         ]
         if let node = task.node { fields.append(("owner", node)) }
         fields += attemptFields
@@ -72,7 +74,7 @@ struct TaskReport {
     private var attemptFields: [(String, String)] {
         // The retry policy applies to an SQS message only if an Apus worker takes it.
         let hasWorker = task.error != nil || task.status == "processing" && task.visibleAt == nil
-        if task.taskType == "sqs." + task.queue, !hasWorker {
+        if task.isSQSMessage, !hasWorker {
             let flight = task.visibleAt.map { ", visible again at \(LocalTime.format($0))" } ?? ""
             return [("received", "\(pluralize(task.attempt, "time")) from this queue\(flight)")]
         }

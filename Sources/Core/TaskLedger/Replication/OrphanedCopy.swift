@@ -301,7 +301,8 @@ public struct OrphanedCopy: Sendable {
         var budget = Bound.workflowAdoption.budget
         _ = budget.tryReserve(bytes: parts[0][0].cost)
         for step in steps {
-            let outcome = Self.outcomeEvents(of: step, in: copy, at: now)
+            // Log lines must not use up the budget that the outcomes of later steps need.
+            let outcome = Self.outcomeEvents(of: step.withoutLogs, in: copy, at: now)
             guard let end = outcome.first else { continue }
             let isAtMostOnce = step.spec.delivery == .atMostOnce
             if end.isUnsuccessfulOutcome || !step.status.isFinal || isAtMostOnce || step.spec.group != nil,

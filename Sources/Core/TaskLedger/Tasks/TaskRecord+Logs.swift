@@ -1,8 +1,18 @@
 import ApusPrimitives
 
-/// Log lines that arrive after their attempt's failure was recorded. That is the normal order for a timeout, which the
+/// The log lines of failed attempts. They can arrive after the failure, which is the normal order for a timeout that the
 /// owner records before it tells the worker to stop.
 extension TaskRecord {
+    /// A copy without any log lines.
+    public var withoutLogs: TaskRecord {
+        var copy = self
+        if failure?.logs.isEmpty == false { copy.failure?.logs = [] }
+        for index in history.steps.indices where history.steps[index].failure?.logs.isEmpty == false {
+            copy.history.setLogs([], ofStepAt: index)
+        }
+        return copy
+    }
+
     /// Returns nil if the attempt has not failed, or is no longer in the history.
     func failure(ofAttempt token: FencingToken) -> TaskFailure? {
         isFinalFailure(token) ? failure : history.steps.first { $0.isFailedAttempt && $0.token == token }?.failure

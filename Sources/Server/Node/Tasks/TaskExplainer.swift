@@ -64,7 +64,8 @@ struct TaskExplainer: Sendable {
                 until: until.map { timestamp(of: $0) })
         case .queuePaused:
             return limitExplanation(
-                .queuePaused, detail: "Queue \"\(queue)\" is paused. Resume it to run the task.", queue: queue)
+                .queuePaused, detail: "Queue \"\(displayName(ofQueue: queue))\" is paused. Resume it to run the task.",
+                queue: queue)
         case .queueLimited(let shortage): return await explainLimit(shortage, ofQueue: queue)
         case .keyLimited(let isRateLimit): return explainKeyLimit(of: task.spec, isRateLimit: isRateLimit)
         case .breakerOpen(let state): return explainCircuitBreaker(state, ofTaskType: type, at: owner)
@@ -82,6 +83,10 @@ struct TaskExplainer: Sendable {
         case .awaitingIsolation, .behind, .next:
             return await explainReadyTaskWait(inspection.cause, of: task, owner: owner)
         }
+    }
+
+    private func displayName(ofQueue queue: String) -> String {
+        node.settings?.queueSettings(named: queue).sqs?.name ?? queue
     }
 
     private func timestamp(of instant: Instant) -> Timestamp {
@@ -228,7 +233,8 @@ struct TaskExplainer: Sendable {
             : "at its concurrency limit of \(MessageText.formatCount(concurrency, "task"))"
         return limitExplanation(
             isRateLimit ? .rateLimit : .concurrency,
-            detail: "Key \"\(spec.fairnessKey ?? "")\" of queue \"\(spec.queue)\" is \(state).", queue: spec.queue,
+            detail: "Key \"\(spec.fairnessKey ?? "")\" of queue \"\(displayName(ofQueue: spec.queue))\" is \(state).",
+            queue: spec.queue,
             limitValue: isRateLimit ? rate : Double(concurrency))
     }
 
@@ -243,7 +249,7 @@ struct TaskExplainer: Sendable {
         switch shortage {
         case .rate:
             let perSecond = rate ?? 0
-            var detail = "Queue \"\(queue)\" is \(Self.rateLimitText(perSecond: perSecond))."
+            var detail = "Queue \"\(displayName(ofQueue: queue))\" is \(Self.rateLimitText(perSecond: perSecond))."
             let ready =
                 await reportBuilder.queueSummaries(from: fanOut.collectStatuses()).first { $0.name == queue }?.depth[
                     .pending] ?? 0
@@ -260,12 +266,13 @@ struct TaskExplainer: Sendable {
             return limitExplanation(
                 .concurrency,
                 detail:
-                    "Queue \"\(queue)\" is at its concurrency limit of \(MessageText.formatCount(maximum, "task")).",
+                    "Queue \"\(displayName(ofQueue: queue))\" is at its concurrency limit of \(MessageText.formatCount(maximum, "task")).",
                 queue: queue, limitValue: Double(maximum))
         case .learning, .noHome:
             var explanation = Explanation(
                 reason: .homeUnreachable,
-                detail: "The node that enforces the limits of queue \"\(queue)\" is unreachable or still counting "
+                detail:
+                    "The node that enforces the limits of queue \"\(displayName(ofQueue: queue))\" is unreachable or still counting "
                     + "running tasks. The queue resumes when that node is ready.")
             let values: [(Explanation.Reason, Double?)] = [
                 (.rateLimit, rate), (.concurrency, limits?.concurrency.map { Double($0) }),

@@ -13,12 +13,17 @@ enum LogChecker {
     }
 
     private static func logs(of id: TaskID, token: FencingToken) -> [UInt8] {
-        Array("[\"\(id) \(token.run) \(token.attempt)\"]".utf8)
+        Array("[\"\(id) \(token.attempt)\"]".utf8)
+    }
+
+    /// A workflow that is adopted from an orphaned replica leaves its logs behind.
+    private static func mustHaveLogs(_ failure: TaskFailure, of task: TaskSnapshot) -> Bool {
+        failure.message == message && task.spec.workflow == nil
     }
 
     static func problem(in task: TaskSnapshot) -> String? {
         if let failure = task.failure {
-            if failure.logs.isEmpty, failure.message == message { return "the logs of the last error are missing" }
+            if failure.logs.isEmpty, mustHaveLogs(failure, of: task) { return "the logs of the last error are missing" }
             if !failure.logs.isEmpty, !failure.logs.dropFirst(2).starts(with: task.id.description.utf8) {
                 return "it has the logs of another task"
             }
@@ -34,7 +39,7 @@ enum LogChecker {
         }
         for transition in failures.suffix(Limits.historyLogs) {
             guard let failure = transition.failure, let term = transition.term, let attempt = transition.attempt,
-                failure.message == message || !failure.logs.isEmpty
+                mustHaveLogs(failure, of: diagnosis.task) || !failure.logs.isEmpty
             else { continue }
             let token = FencingToken(run: transition.run, term: term, attempt: attempt)
             if failure.logs != logs(of: diagnosis.task.id, token: token) { return "\(token) lacks its own logs" }

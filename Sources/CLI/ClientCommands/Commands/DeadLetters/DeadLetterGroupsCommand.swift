@@ -29,9 +29,10 @@ extension DeadLettersCommand {
             guard grouped || !listing.options.json, listing.filter.appliesToGroups else {
                 return try await listing.printTasks()
             }
+            let client = try listing.options.cluster.makeClient()
             let response = try await ClusterClient.send(
-                .get, requestTarget(path: "/api/errors", query: listing.filter.query),
-                to: try await listing.options.cluster.makeClient().findReachableNodeURL(), timeout: .seconds(10))
+                .get, requestTarget(path: "/api/errors", query: listing.filter.resolved(using: client).query),
+                to: try await client.findReachableNodeURL(), timeout: .seconds(10))
             // Nodes of earlier versions do not support error groups.
             guard grouped || response.status != 404 else { return try await listing.printTasks() }
             let errors = try response.decodeSuccessBody(as: ErrorsDocument.self)

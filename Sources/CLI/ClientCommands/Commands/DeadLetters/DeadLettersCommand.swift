@@ -47,6 +47,13 @@ struct DeadLetterFilter: ParsableArguments {
 
     var isEmpty: Bool { query.isEmpty }
 
+    /// Returns the filter with an SQS queue name replaced by its name in the API.
+    func resolved(using client: ClusterClient) async -> Self {
+        var filter = self
+        if let queue { filter.queue = await client.resolveQueueName(queue) }
+        return filter
+    }
+
     /// Whether the filter can be applied to error groups. The `/api/errors` route supports only the queue and task type
     /// filters.
     var appliesToGroups: Bool { query.allSatisfy { $0.name == "queue" || $0.name == "task_type" } }
@@ -78,8 +85,10 @@ extension DeadLettersCommand {
         @OptionGroup var options: CommonOptions
 
         func printTasks() async throws {
-            let (page, json) = try await options.cluster.makeClient().fetchAndMergePages(
-                "/api/dead-letters", filter: filter.query, limit: limit, as: TaskListDocument.self)
+            let client = try options.cluster.makeClient()
+            let (page, json) = try await client.fetchAndMergePages(
+                "/api/dead-letters", filter: filter.resolved(using: client).query, limit: limit,
+                as: TaskListDocument.self)
             if options.json { return printJSON(json) }
             printOutput(ListDeadLettersCommand.renderLines(of: page, terminal: .output))
         }
@@ -232,7 +241,7 @@ extension DeadLettersCommand {
         /// hexadecimal digits can be a short task ID or the ID of an error group, so this method searches the dead
         /// letters to find out which.
         func resolveSelection(using client: ClusterClient) async throws -> Selection {
-            guard let id else { return .matching(filter) }
+            guard let id else { return .matching(await filter.resolved(using: client)) }
             guard id.count == 8, id.allSatisfy(\.isHexDigit), let short = ShortID(id) else {
                 return .task(try await client.resolveTaskID(fullOrShort: id))
             }

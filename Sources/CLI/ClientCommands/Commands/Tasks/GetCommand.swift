@@ -36,14 +36,15 @@ struct GetCommand: AsyncParsableCommand {
         }
         let target = requestTarget(path: "/api/tasks/\(id)", query: queryItems([("at", at?.rfc3339)]))
         let (task, response) = try await client.request(.get, target, as: TaskDocument.self)
-        options.printTask(task, responseBody: response.body)
+        options.printTask(
+            task, responseBody: response.body, queueName: await client.queueDisplayNames(for: [task])[task.queue])
     }
 }
 
 extension CommonOptions {
-    func printTask(_ task: TaskDocument, responseBody: [UInt8]) {
+    func printTask(_ task: TaskDocument, responseBody: [UInt8], queueName: String? = nil) {
         guard !json else { return ApusClientCommands.printJSON(responseBody) }
-        ApusClientCommands.printOutput(TaskReport(task: task).renderLines(terminal: .output))
+        ApusClientCommands.printOutput(TaskReport(task: task, queueName: queueName).renderLines(terminal: .output))
     }
 }
 

@@ -29,6 +29,7 @@ struct ListCommand: AsyncParsableCommand {
             .init(title: "priority", isRightAligned: true, dropPriority: 2), .init(title: "worker", dropPriority: 3),
             .init(title: "age", isRightAligned: true), .init(title: "reason", dropPriority: 1),
         ])
+        let queueNames = await client.queueDisplayNames(for: page.tasks)
         let now = Date.now.timeIntervalSince1970
         table.rows = page.tasks.map { task in
             let seconds = now - Double(task.createdAt.milliseconds) / 1000
@@ -37,7 +38,8 @@ struct ListCommand: AsyncParsableCommand {
             return [
                 Table.Cell(task.id.description),
                 Table.Cell(statusDisplayText(task.status), TaskReport.color(forStatus: task.status)),
-                Table.Cell(truncateText(task.taskType, to: 20)), Table.Cell(truncateText(task.queue, to: 16)),
+                Table.Cell(truncateText(task.taskType, to: 20)),
+                Table.Cell(truncateText(queueNames[task.queue] ?? task.queue, to: 16)),
                 Table.Cell(task.priority),
                 Table.Cell(truncateText(task.worker ?? "", to: 16)), Table.Cell(formatAge(seconds: seconds)),
                 Table.Cell(reason ?? truncateText(task.error?.summaryLine ?? "", to: 24)),

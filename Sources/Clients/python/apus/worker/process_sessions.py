@@ -133,7 +133,7 @@ class ProcessSession(LeaseSession):
         elif kind == frames.LOGS:
             leases, logs = json.loads(body)
             for attempt in filter(None, map(self.attempts.get, leases)):
-                if attempt.has_timed_out:
+                if attempt.stop_reason == "timeout":
                     self.report_timeout_logs(attempt, logs.encode())
         elif kind != frames.READY:
             self.handle_outcomes(process, kind, frames.TimedOutcome.decode_all(body))

@@ -33,8 +33,6 @@ from apus.worker.responses import LeaseResponse
 _RENEWAL_DELAY_SECONDS = 0.5
 #: The most and the least time that a node has to respond once the `wait` of a lease request is over.
 _MAX_RESPONSE_SECONDS, _MIN_RESPONSE_SECONDS = 10, 3
-#: How much earlier than the worker's deadline a node's may be, because the node starts the timeout before it sends the lease.
-_DEADLINE_LEAD_SECONDS = 1
 
 
 @dataclasses.dataclass(frozen=True)
@@ -77,11 +75,6 @@ class Attempt:
     #: For a task of a chunk in a child: the first lease of that chunk.
     chunk_lease: str = ""
     has_reported_logs: bool = False
-
-    @property
-    def has_timed_out(self) -> bool:
-        """A node reports the lease of such an attempt as lost once the retry has started."""
-        return self.stop_reason == "timeout" or self.stop_reason == "lost" and time.monotonic() > self.deadline - _DEADLINE_LEAD_SECONDS
 
     @property
     def name(self) -> str:
@@ -389,7 +382,7 @@ class LeaseSession(abc.ABC):
         attempt.stop_reason = reason
         if attempt.executor is None:
             return self.finish(Outcome.released(attempt.lease))
-        if attempt.has_timed_out:
+        if attempt.stop_reason == "timeout":
             self.collect_timeout_logs(attempt)
         if not self.is_needed(attempt):
             self.interrupt(attempt)

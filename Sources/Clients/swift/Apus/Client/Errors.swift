@@ -34,6 +34,8 @@ public struct TaskFailed: Error, Sendable, CustomStringConvertible {
     public let status: String
     /// The task's machine-readable error type and its error message.
     public let failure: (type: String, message: String)?
+    /// The failed attempt's last log lines. Empty unless its worker captures logs and this client can decode them.
+    public internal(set) var logs: [String] = []
 
     /// A message for logs.
     public var description: String {

@@ -20,7 +20,10 @@ public struct TaskHandle<Parameters: TaskParameters>: Sendable {
             // Only the `result_lost` error distinguishes the two cases.
             if state.status == "completed", state.error?.type != "result_lost" { return state.result ?? .null }
             guard ["completed", "failed", "cancelled", "expired"].contains(state.status) else { return nil }
-            throw TaskFailed(id: id, status: state.status, failure: state.error.map { ($0.type, $0.message) })
+            // Dropped: the error of a missing codec, which must not hide the task's own error.
+            let logs = try? state.error?.logs.map { try client.decoded($0, subject: "logs").decode([String].self) }
+            throw TaskFailed(
+                id: id, status: state.status, failure: state.error.map { ($0.type, $0.message) }, logs: logs ?? [])
         }
         return try client.decoded(result, subject: "result").decode(Parameters.Output.self)
     }
@@ -48,6 +51,7 @@ private struct TaskState: Decodable {
     struct Failure: Decodable {
         var type: String
         var message: String
+        var logs: RawJSON?
     }
     var status: String
     var result: RawJSON?

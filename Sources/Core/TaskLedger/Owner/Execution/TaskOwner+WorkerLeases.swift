@@ -419,7 +419,8 @@ extension TaskOwner {
                 stopTrackingLease(of: attempt.id, inLedgerAt: index)
             } else if record.spec.isFIFOMessage, !record.status.isFinal {
                 // Completing the message would release its successor while another consumer may be processing it.
-                return true
+                // A late failure only adds its log lines.
+                guard case .failed = report.outcome else { return true }
             }
         }
         receive(report, from: holder, at: now, timestamp: timestamp, into: &effects)
