@@ -24,8 +24,9 @@ struct TaskReport {
             fields.append(("expires", LocalTime.format(expiry)))
         }
         if let start = task.startedAt {
-            fields.append(
-                ("started", "\(LocalTime.format(start)) (waited \(formatInterval(from: task.createdAt, to: start)))"))
+            let interval = formatInterval(from: task.createdAt, to: start)
+            let note = task.attempt > 1 || task.run > 1 ? "\(interval) after submission" : "waited \(interval)"
+            fields.append(("started", "\(LocalTime.format(start)) (\(note))"))
         }
         if let end = task.finishedAt {
             fields.append(

@@ -82,7 +82,7 @@ struct SubmitCommand: AsyncParsableCommand {
         let replicas = task.durability.holders.filter { $0 != task.node }
         let replication = replicas.isEmpty ? "not replicated" : "replicated to " + replicas.joined(separator: ", ")
         let note = task.durability.level == "degraded" ? " (degraded: fewer replicas than configured)" : ""
-        return ["\(task.id)  \(statusDisplayText(task.status)) on \(task.node), \(replication)\(note)"]
+        return ["\(task.id)  \(statusDisplayText(task.status)), owned by \(task.node), \(replication)\(note)"]
             + (task.isCoalesced == true ? ["Merged into an existing task with the same deduplication key."] : [])
     }
 
