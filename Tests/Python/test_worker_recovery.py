@@ -149,7 +149,7 @@ def test_short_tasks_that_waited_for_a_process_are_not_queued_behind_a_long_one(
 def test_a_lifespan_that_fails_is_retried_and_holds_no_task(start_worker, node):
     worker = start_worker(
         """
-        import apus, os, threading
+        import apus, os, threading, time
 
         @apus.lifespan
         def connect():
@@ -160,7 +160,11 @@ def test_a_lifespan_that_fails_is_retried_and_holds_no_task(start_worker, node):
             yield
             stop.set()
 
-        apus.task("outage")(lambda is_down: open("down", "w").close() if is_down else None)
+        @apus.task("outage")
+        def outage(is_down):
+            if is_down:
+                open("down", "w").close()
+                time.sleep(1)  # The next lease request is then waiting, and the node refills the slot.
         """,
         "--slots",
         "1",
@@ -169,7 +173,9 @@ def test_a_lifespan_that_fails_is_retried_and_holds_no_task(start_worker, node):
     )
     first, second = node.submit("outage", True), node.submit("outage", False, max_retries=0)
     node.wait_for_task(first)
-    until(lambda: worker.output.count("a lifespan hook has failed") >= 2, "the start is retried")
+    until(lambda: worker.output.count("a lifespan hook has failed") >= 5, "the start is retried")
+    # A request that was waiting at the first failure can get the task once more.
+    assert sum(event["event"] == "leased" for event in node.request("GET", f"/api/tasks/{second}/events")["events"]) <= 2
     until(lambda: node.task(second)["status"] == "pending", "other workers can take the task")
     (worker.directory / "down").unlink()
     assert node.wait_for_task(second)["status"] == "completed"

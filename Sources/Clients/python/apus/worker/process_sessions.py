@@ -85,6 +85,7 @@ class ProcessSession(LeaseSession):
         log.error("a process could not start, retrying in 1 s: %s", reason)
         asyncio.get_running_loop().call_later(1, self.start_missing_processes)
         if not any(process.is_ready and not process.is_retiring for process in self.processes):
+            self.lacks_executors = True
             # Another worker can run them meanwhile.
             for attempt in list(self.waiting):
                 self.stop(attempt, "shutdown")
@@ -140,6 +141,7 @@ class ProcessSession(LeaseSession):
         elif process.is_retiring:
             self.retire(process)
         else:
+            self.lacks_executors = False
             self.available.append(process)
             self._pass_on_failures()
             self.handle_new_capacity()

@@ -106,6 +106,8 @@ class LeaseSession(abc.ABC):
         self.poller = Poller(nodes, self._headers())
         self.reporter = Reporter(nodes)
         self.is_draining = False
+        #: Whether no executor can be started. A node would otherwise replace each released lease, often with the same task.
+        self.lacks_executors = False
         self.last_response_at = -math.inf
         #: Why the last request failed.
         self.last_error = ""
@@ -228,17 +230,18 @@ class LeaseSession(abc.ABC):
         outcomes = [] if self._is_drained else self.reporter.take_batch()
         capacity, holding, unstarted = self._offered_capacity, self._held_leases(), len(self.pacer.prefetched)
         wait, timeout = self._request_times(capacity, holding, outcomes, has_unstarted=bool(unstarted))
-        body = self._request_body(0 if self.is_draining else min(len(holding) + capacity, 1000), holding, wait)
+        is_closed = self.is_draining or self.lacks_executors
+        body = self._request_body(0 if is_closed else min(len(holding) + capacity, 1000), holding, wait)
         if outcomes:
             body = body[:-1] + b',"outcomes":[' + b",".join(outcome.text for outcome in outcomes) + b"]}"
-        prefetch = max(0, min(self.prefetch.next_size(), 1000 - len(holding) - capacity)) if capacity or unstarted else 0
+        prefetch = max(0, min(self.prefetch.next_size(), 1000 - len(holding) - capacity)) if capacity or unstarted and not is_closed else 0
         headers = {name: f"{count}" for name, count in (("Apus-Prefetch", prefetch), ("Apus-Unstarted", unstarted)) if count}
         sent_at = time.monotonic()
         # A request with unstarted tasks does not wait, so later outcomes can go with the next one.
         self.reporter.hold(sent_at + (HOLD_SECONDS if unstarted else 0))
         self._request_count += 1
-        self._refillable = frozenset(() if self.is_draining or capacity else holding)
-        may_be_granted = not self.is_draining and bool(capacity or prefetch or outcomes or not self.reporter.is_idle)
+        self._refillable = frozenset(() if is_closed or capacity else holding)
+        may_be_granted = not is_closed and bool(capacity or prefetch or outcomes or not self.reporter.is_idle)
         try:
             response = await self.poller.request(body, timeout, headers or None, may_be_granted=may_be_granted)
         except Refused as error:
