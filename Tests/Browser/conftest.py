@@ -1,6 +1,6 @@
 """Fixtures for dashboard tests: clusters of real processes, and a headless Chromium.
 
-    APUS_TEST_BINARY=.build/release/apus python3 -m pytest Tests/Browser
+    APUS_TEST_BINARY=.build/release-build/release/apus python3 -m pytest Tests/Browser
 
 Needs pytest, boto3, selenium, chromium and chromium-driver. Tests poll for conditions instead of sleeping, with timeouts that are
 long enough for a busy machine.

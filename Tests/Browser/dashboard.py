@@ -15,7 +15,7 @@ import urllib.request
 from selenium import webdriver
 from selenium.webdriver.support.select import Select
 
-BINARY = os.path.abspath(os.environ.get("APUS_TEST_BINARY", ".build/release/apus"))
+BINARY = os.path.abspath(os.environ.get("APUS_TEST_BINARY", ".build/release-build/release/apus"))
 HERE = pathlib.Path(__file__).parent
 
 

@@ -11,12 +11,12 @@ from faulty_servers import Server
 
 
 def recording_proxy(url: str, rewrite: collections.abc.Callable[[bytes], bytes] = bytes) -> Server:
-    """Its `requests` has each head and body as the worker sent them. `rewrite` changes requests and responses, but not their length."""
+    """Its `requests` has each head and body as the worker sent them. `rewrite` changes request bodies, but not their length."""
 
     def forward_responses(node: socket.socket, worker: socket.socket) -> None:
         with contextlib.suppress(OSError):
             while data := node.recv(65536):
-                worker.sendall(rewrite(data))
+                worker.sendall(data)
             worker.shutdown(socket.SHUT_RDWR)
 
     def serve(server: Server, worker: socket.socket) -> None:

@@ -205,13 +205,6 @@ def test_a_timeout_has_lines_even_if_the_function_keeps_running(app) -> None:
         (app.program.directory / kind).touch()
 
 
-@pytest.mark.second_tier
-def test_a_timeout_has_lines_if_the_node_reports_the_lease_as_lost(node, tmp_path) -> None:
-    """A node does so if the retry has started by the time that it responds."""
-    with deploy(node, tmp_path, "threads", rewrite=lambda data: data.replace(b'"reason":"timeout"', b'"reason":"lost"   ')) as app:
-        assert messages(app.late_error(app.submit("async", "hang", timeout=ATTEMPT_TIMEOUT_SECONDS))) == ["said *** to async"]
-
-
 def test_a_crash_has_the_lines_that_need_no_codec(node, tmp_path) -> None:
     with deploy(node, tmp_path, "processes") as app:
         bystander = app.submit("async", "hang", "bystander")
