@@ -12,6 +12,7 @@ import sys
 import time
 import urllib.request
 
+from deadlines import until
 from selenium import webdriver
 from selenium.webdriver.support.select import Select
 
@@ -33,13 +34,7 @@ LAYOUT_PROBLEMS = """const seen = e => e.checkVisibility() && !e.closest(".hidde
 def wait_until(condition, description, seconds=30):
     """Polls `condition` until it returns a truthy value. Returns that value and the elapsed seconds."""
     started = time.monotonic()
-    while True:
-        value = condition()
-        elapsed = time.monotonic() - started
-        if value:
-            return value, elapsed
-        assert elapsed < seconds, f"not within {seconds} s: {description}"
-        time.sleep(0.01)
+    return until(condition, description, seconds), time.monotonic() - started
 
 
 def parse_timestamp(text):

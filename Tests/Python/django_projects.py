@@ -116,9 +116,10 @@ class Project:
 def project_fixture(tmp_path):
     project = Project(tmp_path)
     yield project
+    exit_codes = [process.poll() for process in project.processes]
     project.stop()
     # pytest shows this output if the test fails.
-    print(project.log)
+    print(f"{project.log}exit codes before the teardown: {exit_codes}")
 
 
 @pytest.fixture(name="postgres", scope="module")

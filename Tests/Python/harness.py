@@ -12,12 +12,12 @@ import socket
 import subprocess
 import sys
 import textwrap
-import time
 import unittest.mock
 import urllib.error
 import urllib.request
 
 from apus.registry import default_registry
+from deadlines import until
 
 PROJECT = pathlib.Path(__file__).resolve().parents[2]
 #: The directory that contains the package.
@@ -27,19 +27,6 @@ SWIFT_PROGRAMS = pathlib.Path(os.environ.get("APUS_TEST_SWIFT_PROGRAMS", PROJECT
 BINARY = os.path.abspath(os.environ.get("APUS_TEST_BINARY", PROJECT / ".build/debug/apus"))
 #: For an attempt that must time out inside its function. The timeout starts with the lease, and a busy machine delays the function.
 ATTEMPT_TIMEOUT_SECONDS = 3
-
-
-def until(condition, description, seconds=30):
-    """Polls `condition` until it returns a truthy value, and returns that value. Fails after `seconds`.
-
-    `description` may be a function, to describe the state at the deadline.
-    """
-    deadline = time.monotonic() + seconds
-    while not (result := condition()):
-        assert time.monotonic() < deadline, f"not within {seconds} s: {description() if callable(description) else description}"
-        time.sleep(0.02)
-    return result
-
 
 RESERVED_SOCKETS = []
 
@@ -187,10 +174,8 @@ class Program:
 
     def wait_for_exit(self, seconds=60):
         """Waits for the program to exit and returns its exit code."""
-        try:
-            return self.process.wait(seconds)
-        except subprocess.TimeoutExpired:
-            raise AssertionError(f"the program did not exit within {seconds} s:\n{self.output}") from None
+        until(lambda: self.process.poll() is not None, lambda: f"the program exits:\n{self.output}", seconds)
+        return self.process.returncode
 
     def kill(self):
         """Kills the program's process group, which includes its child processes."""

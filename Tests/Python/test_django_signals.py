@@ -32,6 +32,7 @@ FILES = {
     "shop/tasks.py": """
         import asyncio, contextlib, json, os, time
         import apus, apus.django, sentry_sdk
+        from sentry_sdk.integrations.django import DjangoIntegration
         from shop.framework import signals, task
         from shop.records import record
 
@@ -40,7 +41,8 @@ FILES = {
                 if event := envelope.get_event():
                     record("event", json.dumps([event.get(name) for name in ("logentry", "message", "extra")], default=str))
 
-        sentry_sdk.init("http://key@127.0.0.1:1/1", transport=Transport)
+        # By default, the SDK would import every framework that other tests have installed, which doubles the worker's start-up time.
+        sentry_sdk.init("http://key@127.0.0.1:1/1", transport=Transport, integrations=[DjangoIntegration()], auto_enabling_integrations=False)
 
         def act(how):
             attempt = apus.current.attempt

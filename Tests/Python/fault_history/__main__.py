@@ -12,7 +12,7 @@ import tempfile
 
 # When Python runs a directory, neither the package nor the harness is on the module path.
 TESTS = pathlib.Path(__file__).resolve().parents[1]
-sys.path[:1] = [str(TESTS), str(TESTS.parents[1] / "Sources/Clients/python")]
+sys.path[:1] = [str(TESTS), str(TESTS.parent / "Support/python"), str(TESTS.parents[1] / "Sources/Clients/python")]
 
 from fault_history.network import can_separate_machines  # noqa: E402
 from fault_history.plan import make_plan  # noqa: E402
