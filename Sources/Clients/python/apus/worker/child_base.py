@@ -73,7 +73,14 @@ class Child(ProcessLocal, abc.ABC):
             install_log_capture()
         mirror = self.page.logs.append if self.page.logs else None
         return JobEnvironment(
-            default_registry, Client(*settings.nodes), progress, lambda: self.page.is_stopping, settings.app, settings.capture_logs, mirror
+            default_registry,
+            Client(*settings.nodes),
+            progress,
+            lambda: self.page.is_stopping,
+            settings.app,
+            settings.capture_logs,
+            mirror,
+            lambda lease, is_logged: self.channel.send(frames.TIMEOUT_LOG, json.dumps([lease, is_logged]).encode()),
         )
 
     def send_logs(self, job: Job) -> None:

@@ -73,10 +73,14 @@ class FailureLog:
         self._deferred: list[collections.abc.Callable[[], None]] = []
 
     def write(self, failure: FailedAttempt, error: BaseException | None = None, stack: str | None = None) -> None:
+        self.call_in_order(functools.partial(failure.write, error, stack))
+
+    def call_in_order(self, function: collections.abc.Callable[[], None]) -> None:
+        """Calls `function` once the earlier records of this thread are written."""
         if threading.get_ident() == self.loop_thread:
-            self._deferred.append(functools.partial(contextvars.copy_context().run, failure.write, error, stack))
+            self._deferred.append(functools.partial(contextvars.copy_context().run, function))
         else:
-            failure.write(error, stack)
+            function()
 
     async def flush(self) -> None:
         """Cannot be cancelled, because the function has ended, and the process may exit as soon as the job has."""

@@ -39,6 +39,8 @@ READY = b"r"
 REPLACEMENT = b"m"
 #: JSON: the leases of a job that was told to stop, and its captured log lines. It precedes the job's outcomes.
 LOGS = b"g"
+#: JSON: a lease, and False before the process logs its timeout or True afterwards.
+TIMEOUT_LOG = b"w"
 #: `TimedOutcome`s. The process can take more tasks.
 OUTCOMES = b"o"
 #: The same, while the process is still working through its batch.

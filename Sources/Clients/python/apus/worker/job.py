@@ -34,6 +34,8 @@ class JobEnvironment:
     captures_logs: bool = False
     #: The `AttemptLog.mirror` of all jobs. It takes the job's first lease and a line.
     log_mirror: typing.Callable[[str, str], None] | None = None
+    #: Takes a lease, and False before its timeout is logged or True afterwards.
+    on_timeout_log: typing.Callable[[str, bool], None] = dataclasses.field(default=lambda *_: None)
 
 
 def timeout_error(task: dict[str, typing.Any]) -> dict[str, typing.Any]:
@@ -80,6 +82,7 @@ class Job:
         self.thread: int | None = None
         self.has_started = False
         self.has_logged_timeout = False
+        self._on_timeout_log = environment.on_timeout_log
         self._log = FailureLog()
         #: The leases whose interruption is not logged yet. The function's thread and the session may both report one.
         self._unlogged_interruptions = dict.fromkeys(self.tasks, True)
@@ -139,7 +142,10 @@ class Job:
             document = timeout_error(self.task)
             # An error tracker names the event after the exception, and `CancelledError` would hide the cause.
             timeout = None if error is None else TimeoutError(document["message"]).with_traceback(error.__traceback__)
+            (lease,) = self.tasks
+            self._on_timeout_log(lease, False)
             self._log.write(FailedAttempt.of(self.task, document), timeout, stack)
+            self._log.call_in_order(functools.partial(self._on_timeout_log, lease, True))
 
     def interrupted(self, lease: str, reason: str, error: BaseException | None = None) -> Outcome:
         """Fails an at-most-once task instead of releasing it, and logs that once."""

@@ -9,6 +9,7 @@ import contextlib
 import json
 import math
 import signal
+import time
 
 from apus.encoding import to_json
 from apus.errors import Refused, Unavailable
@@ -69,6 +70,15 @@ class ProcessSession(LeaseSession):
         # The async process responds to an interrupt with the job's own buffer, from which other jobs cannot displace lines.
         if self.role == SYNC or self.is_needed(attempt):
             self.report_timeout_logs(attempt, self.mirrored_logs(attempt))
+
+    def has_logged_timeout(self, attempt: Attempt) -> bool:
+        return attempt.is_timeout_logged
+
+    def _handle_timeout_log(self, lease: str, is_logged: bool) -> None:
+        """A handler that sends an email may be slow. If its process were killed, all handlers would get the record again."""
+        if attempt := self.attempts.get(lease):
+            attempt.is_timeout_logged = is_logged
+            attempt.logging_deadline = -math.inf if is_logged else time.monotonic() + self.table.settings.stop_seconds
 
     def attempts_of(self, process: Process) -> list[Attempt]:
         return [attempt for attempt in self.attempts.values() if attempt.executor is process]
@@ -131,6 +141,8 @@ class ProcessSession(LeaseSession):
             self.on_import_failure(body.decode())
         elif kind == frames.REPLACEMENT:
             self.table.replacements.record(Replacement(*json.loads(body)))
+        elif kind == frames.TIMEOUT_LOG:
+            self._handle_timeout_log(*json.loads(body))
         elif kind == frames.LOGS:
             leases, logs = json.loads(body)
             for attempt in filter(None, map(self.attempts.get, leases)):
@@ -194,8 +206,8 @@ class ProcessSession(LeaseSession):
         """Kills the processes of functions that do not stop."""
         self.stop_timed_out()
         self._pass_on_failures()
-        limit = KILL_AFTER_SECONDS / TICK_SECONDS
-        overdue = [attempt for attempt in self.attempts.values() if attempt.stop_reason and not self.is_needed(attempt)]
+        limit, now = KILL_AFTER_SECONDS / TICK_SECONDS, time.monotonic()
+        overdue = [each for each in self.attempts.values() if each.stop_reason and not self.is_needed(each) and now > each.logging_deadline]
         for attempt in overdue:
             attempt.overdue_ticks += 1
         stuck = [attempt for attempt in overdue if attempt.overdue_ticks >= limit]

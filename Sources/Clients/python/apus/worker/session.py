@@ -75,6 +75,9 @@ class Attempt:
     #: For a task of a chunk in a child: the first lease of that chunk.
     chunk_lease: str = ""
     has_reported_logs: bool = False
+    #: For an attempt in a child: whether the child has logged its timeout, and until when the log handlers may work on that.
+    is_timeout_logged: bool = False
+    logging_deadline: float = -math.inf
 
     @property
     def name(self) -> str:
@@ -147,6 +150,10 @@ class LeaseSession(abc.ABC):
     @abc.abstractmethod
     def collect_timeout_logs(self, attempt: Attempt) -> None:
         """Passes the captured lines of a running attempt to `report_timeout_logs`, now or soon."""
+
+    @abc.abstractmethod
+    def has_logged_timeout(self, attempt: Attempt) -> bool:
+        """Whether the attempt's job has logged the timeout. In a thread, it does so while the function is still running."""
 
     def mirrored_logs(self, attempt: Attempt) -> bytes:
         """The captured lines for a failure that the attempt's job has not reported itself."""
@@ -435,7 +442,9 @@ class LeaseSession(abc.ABC):
     def _stopped_outcome(self, attempt: Attempt, release: Outcome) -> Outcome:
         """What to report for an attempt that ended without a result. Every release passes through here."""
         if attempt.stop_reason == "timeout":
-            self.log_failure(FailedAttempt.of(attempt.task, error := timeout_error(attempt.task)))
+            error = timeout_error(attempt.task)
+            if not self.has_logged_timeout(attempt):
+                self.log_failure(FailedAttempt.of(attempt.task, error))
             return Outcome.failed(attempt.lease, error).with_logs(self.mirrored_logs(attempt))
         if attempt.executor is None:
             is_listed = attempt.request_number < self._request_count and not attempt.is_prefetched

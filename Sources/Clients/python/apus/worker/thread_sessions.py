@@ -83,6 +83,10 @@ class ThreadSession(LeaseSession):
             with _loop_hidden():
                 self.runner.threads.submit(lambda: functools.partial(report, job.captured_logs()))
 
+    def has_logged_timeout(self, attempt: Attempt) -> bool:
+        job: Job | None = attempt.executor
+        return job is not None and job.has_logged_timeout
+
     def fail_as_interrupted(self, attempt: Attempt) -> Outcome:
         job: Job = attempt.executor
         return job.interrupted(attempt.lease, attempt.stop_reason)
