@@ -12,7 +12,6 @@ import contextlib
 import gc
 import logging
 import os
-import signal
 import subprocess
 import sys
 import unittest.mock
@@ -21,6 +20,7 @@ import pytest
 from apus import logs, operations
 from apus.process_state import process_state
 from apus.registry import default_registry
+from apus_pytest import INTERRUPT_CALLBACKS
 from clusters import Nodes
 from harness import BINARY, LIBRARY, PROJECT, RESERVED_SOCKETS, Node, Program, kill_sessions, only_tasks
 
@@ -31,14 +31,7 @@ REGISTERED_TASKS = pytest.StashKey()
 def pytest_configure():
     # Otherwise each program of each test would compile the library, which doubles its start-up time.
     assert compileall.compile_dir(LIBRARY / "apus", quiet=1)
-    signal.signal(signal.SIGTERM, interrupt_once)
-
-
-def interrupt_once(*_):
-    """Ends the run as Ctrl-C does, so that fixtures clean up. Those that need a node fail, because the signal has stopped it too."""
-    signal.signal(signal.SIGTERM, lambda *_: None)
-    kill_sessions()
-    raise KeyboardInterrupt
+    INTERRUPT_CALLBACKS.append(kill_sessions)
 
 
 @pytest.hookimpl(wrapper=True)

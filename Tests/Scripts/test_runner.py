@@ -162,3 +162,16 @@ def test_only_field_tests_are_skipped_without_root(tmp_path):
     )
     reasons = {test.name.split(".")[0]: test.skip_reason for test in run(tmp_path, step).results["both"].tests}
     assert reasons == {"test_clocks": "needs root, because machines are network namespaces", "test_runner": None}
+
+
+def test_a_stopped_pytest_step_ends_its_fixtures(tmp_path):
+    (tmp_path / "test_stopped.py").write_text(
+        "import pathlib, signal\n"
+        "def test_stopped(request):\n"
+        "    request.addfinalizer(pathlib.Path('cleaned').touch)\n"
+        "    signal.raise_signal(signal.SIGTERM)\n"
+    )
+    configuration = pathlib.Path(__file__).resolve().parents[2] / ".pytest.ini"
+    command = [sys.executable, "-m", "pytest", "-c", configuration, "--rootdir=.", "--confcutdir=.", "test_stopped.py"]
+    assert subprocess.run(command, cwd=tmp_path, timeout=120, check=False).returncode == pytest.ExitCode.INTERRUPTED
+    assert (tmp_path / "cleaned").exists()
