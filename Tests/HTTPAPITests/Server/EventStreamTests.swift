@@ -189,7 +189,7 @@ import Testing
     @Test func stalledClientIsDisconnectedWithoutAffectingOthers() async throws {
         var settings = ServerSettings()
         // The client that keeps reading may also be slow on a loaded machine.
-        settings.transferGrace = .seconds(1)
+        settings.transferGrace = .seconds(5)
         settings.minimumRate = 100 << 20
         try await withServer(settings: settings) { server in
             // Large samples fill the socket buffers of the client that does not read.
@@ -203,10 +203,15 @@ import Testing
                 try await slow.pauseReading()
                 try await server.withConnection { other in
                     _ = try await Self.openStream(other)
-                    for _ in 0..<12 { _ = try await Self.nextEvent("sample", of: other) }
+                    _ = try await eventually {
+                        _ = try await Self.nextEvent("sample", of: other)
+                        // A client that does not read notices the disconnect only when a write fails.
+                        await slow.sendWithoutWaiting(" ")
+                        return slow.isClosed ? true : nil
+                    }
+                    for _ in 0..<3 { _ = try await Self.nextEvent("sample", of: other) }
+                    #expect(!other.isClosed)
                 }
-                try await slow.resumeReading()
-                _ = try await eventually { slow.isClosed ? true : nil }
             }
         }
     }

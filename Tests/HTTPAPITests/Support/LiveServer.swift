@@ -2,6 +2,7 @@ import ApusEventLoop
 import ApusPrimitives
 import ApusService
 import ApusWebServer
+import Foundation
 import HTTPTypes
 import Logging
 import Synchronization
@@ -153,7 +154,8 @@ final class RawClient: Sendable {
     func read(upTo text: String) async throws -> String {
         try await eventually {
             try self.receiver.state.withLock { state in
-                if let range = state.bytes.firstRange(of: Array(text.utf8)) {
+                // The client cannot receive during the search, and `firstRange` is very slow in a debug build.
+                if let range = Data(state.bytes).range(of: Data(text.utf8)) {
                     defer { state.bytes.removeFirst(range.upperBound) }
                     return String(decoding: state.bytes[..<range.upperBound], as: UTF8.self)
                 }
