@@ -29,6 +29,10 @@ public struct NodeConfiguration: Sendable {
     public var queues: [String] = []
     public var maxQueued: Int
     public var maxQueuedBytes: Int
+    /// The limit on the process's resident memory, or nil if there is none.
+    public var maxMemoryBytes: Int?
+    /// The node's failure zone, or nil if it has none. Replicas and voters are spread across zones.
+    public var zone: String?
     /// The number of replicas of each task. Only the value of the node that bootstraps the cluster applies.
     public var copies: UInt8
     /// The minimum number of replicas for a new task. The node rejects submissions while it has fewer replicas.
