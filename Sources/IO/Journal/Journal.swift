@@ -72,7 +72,9 @@ public final class Journal: @unchecked Sendable {
     var bufferedBytes = 0
     var waiters = 0
 
-    var isBusy = false
+    /// When the step in progress started. Nil while the journal waits for no disk operation.
+    var stepStartedAt: Instant?
+    var isBusy: Bool { stepStartedAt != nil }
     var isFlushScheduled = false
     var wasLastStepRemoval = false
     var deferredSteps: DeferredSteps = []
@@ -225,7 +227,7 @@ public final class Journal: @unchecked Sendable {
             bytesWritten: counters.bytes, groups: counters.groups, records: counters.records, syncs: counters.syncs,
             snapshots: counters.snapshots, outOfSpaceErrors: counters.outOfSpaceErrors, lastSync: counters.lastSync,
             maxSyncTime: counters.maxSyncTime, averageSyncTime: counters.averageSyncTime, isFull: isFull,
-            isSnapshotOpen: isSnapshotOpen, failure: failure)
+            isSnapshotOpen: isSnapshotOpen, failure: failure, pendingSince: stepStartedAt)
     }
 
     /// The number of additional bytes that the journal is guaranteed to be able to write, because disk space is already

@@ -95,6 +95,8 @@ public struct JournalStatus: Hashable, Sendable {
     public var isSnapshotOpen: Bool
     /// The error that stopped the journal. Nil while the journal is healthy.
     public var failure: SystemError?
+    /// When the disk operation in progress started. Nil if there is none.
+    public var pendingSince: Instant?
 
     /// The average number of records per group. Zero before the first group is written.
     public var meanRecordsPerGroup: Double { groups == 0 ? 0 : Double(records) / Double(groups) }

@@ -88,11 +88,11 @@ extension Journal {
     // MARK: - Performing a step
 
     private func perform(_ step: Step) {
-        isBusy = true
         if case .remove = step { wasLastStepRemoval = true } else { wasLastStepRemoval = false }
         let startedAt = scheduler.now
+        stepStartedAt = startedAt
         volume.perform(prepareFileOperations(for: step)) { [self] result in
-            isBusy = false
+            stepStartedAt = nil
             switch result {
             case .success: recordSuccess(of: step, duration: scheduler.now - startedAt)
             case .failure(let failure): retryOrFailJournal(after: step, failure: failure)
