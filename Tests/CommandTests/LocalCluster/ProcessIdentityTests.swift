@@ -76,4 +76,29 @@ struct ProcessIdentityTests {
         }
         #expect(try String(contentsOfFile: log, encoding: .utf8) == "one\ntwo\n")
     }
+
+    @Test func processIsAliveUntilItsLastThreadExits() async throws {
+        let process = try launch(
+            "exec python3 -c 'import ctypes, threading; threading.Timer(60, int).start(); ctypes.CDLL(None).pthread_exit(0)'"
+        )
+        defer { process.sendSignal(SIGKILL) }
+        let isZombie = try await pollUntil(within: .seconds(30), every: .milliseconds(10)) {
+            try String(contentsOfFile: "/proc/\(process.pid)/stat", encoding: .utf8).contains(") Z ")
+        }
+        #expect(isZombie && process.isAlive)
+    }
+
+    @Test(arguments: ["TERM", "USR1"]) func shutdownRequestUsesASignalThatTheProcessHandles(name: String) async throws {
+        let directory = try TemporaryDirectory()
+        let log = directory.path + "/log"
+        let process = try launch(
+            "trap 'echo handled; exit' \(name); echo ready; while sleep 0.05; do :; done", log: log)
+        defer { process.sendSignal(SIGKILL) }
+        _ = try await pollUntil(within: .seconds(30), every: .milliseconds(10)) {
+            try String(contentsOfFile: log, encoding: .utf8) == "ready\n"
+        }
+        process.requestNodeShutdown()
+        #expect(try await process.waitForExit(within: .seconds(30)))
+        #expect(try String(contentsOfFile: log, encoding: .utf8) == "ready\nhandled\n")
+    }
 }

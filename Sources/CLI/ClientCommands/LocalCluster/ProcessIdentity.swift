@@ -7,7 +7,7 @@ struct ProcessIdentity: Codable, Hashable, Sendable {
         case running
         /// Suspended by SIGSTOP.
         case stopped
-        /// The process has exited. A zombie counts as exited.
+        /// The process has exited. A zombie counts as exited once all its threads are gone.
         case exited
     }
 
@@ -29,7 +29,8 @@ struct ProcessIdentity: Codable, Hashable, Sendable {
             return .exited
         }
         switch status.letter {
-        case "Z", "X", "x": return .exited
+        // The letter describes only the main thread. The process holds its ports and locks until the last thread exits.
+        case "Z", "X", "x": return status.threadCount > 1 ? .running : .exited
         case "T", "t": return .stopped
         default: return .running
         }
@@ -41,6 +42,19 @@ struct ProcessIdentity: Codable, Hashable, Sendable {
     @discardableResult
     func sendSignal(_ number: Int32) -> Bool {
         isAlive && kill(pid, number) == 0
+    }
+
+    /// Asks a node to shut down gracefully, without interrupting a shutdown that is already in progress.
+    func requestNodeShutdown() {
+        // A node of an earlier release would be killed by the repeatable signal.
+        sendSignal(handlesSignal(repeatableShutdownSignal) ? repeatableShutdownSignal : SIGTERM)
+        // A suspended process handles the request only after it is resumed.
+        sendSignal(SIGCONT)
+    }
+
+    private func handlesSignal(_ number: Int32) -> Bool {
+        let caught = Self.readFile(at: "/proc/\(pid)/status")?.firstMatch(of: /SigCgt:\s*(\w+)/)
+        return caught.flatMap { UInt64($0.1, radix: 16) }.map { $0 >> (number - 1) & 1 == 1 } ?? false
     }
 
     /// Waits for the process to exit. Returns false on timeout.
@@ -59,14 +73,14 @@ struct ProcessIdentity: Codable, Hashable, Sendable {
 
     private static var currentBootID: String? { readFile(at: "/proc/sys/kernel/random/boot_id")?.trimmed }
 
-    private static func readProcStat(of pid: Int32) -> (letter: Character, startTicks: UInt64)? {
+    private static func readProcStat(of pid: Int32) -> (letter: Character, threadCount: Int, startTicks: UInt64)? {
         // The program name is in parentheses and may contain any character, so parse from the last parenthesis.
         guard let text = readFile(at: "/proc/\(pid)/stat"), let parenthesis = text.lastIndex(of: ")") else {
             return nil
         }
         let fields = text[text.index(after: parenthesis)...].split(separator: " ")
         guard fields.count > 19, let letter = fields[0].first, let ticks = UInt64(fields[19]) else { return nil }
-        return (letter, ticks)
+        return (letter, Int(fields[17]) ?? 1, ticks)
     }
 
     private static func readFile(at path: String) -> String? {

@@ -26,6 +26,7 @@ struct NodeLifecycle {
     /// The maximum time for which a leaving node keeps its HTTP port open after handing over its tasks, so that a load
     /// balancer can stop sending it requests.
     private static let loadBalancerDelay = Duration.seconds(4)
+    private static let shutdownSignals = [repeatableShutdownSignal, SIGTERM, SIGINT]
 
     func run() async throws {
         // Open the HTTP ports before joining, because a node that clients cannot reach should not join.
@@ -73,7 +74,7 @@ struct NodeLifecycle {
         var none = sigset_t()
         sigemptyset(&none)
         pthread_sigmask(SIG_SETMASK, &none, nil)
-        for number in [SIGTERM, SIGINT] { signal(number, SIG_DFL) }
+        for number in Self.shutdownSignals { signal(number, SIG_DFL) }
         var path = [CChar](repeating: 0, count: Int(PATH_MAX) + 1)
         if readlink("/proc/self/exe", &path, Int(PATH_MAX)) > 0 { execv(path, CommandLine.unsafeArgv) }
     }
@@ -99,7 +100,12 @@ struct NodeLifecycle {
     /// conventional code of 128 plus the signal number.
     private func shutDownOnTerminationSignal() async {
         var isLeaving = false
-        for await number in terminationSignals() {
+        for await number in terminationSignals(Self.shutdownSignals) {
+            if number == repeatableShutdownSignal {
+                logger.info("received SIGUSR1, shutting down gracefully")
+                node.cancelWaitForStopReason()
+                continue
+            }
             if isLeaving { _exit(128 + number) }
             isLeaving = true
             logger.info(

@@ -5,8 +5,8 @@ struct DownCommand: AsyncParsableCommand {
     static let configuration = CommandConfiguration(
         commandName: "down", abstract: "Stop the local cluster.",
         discussion: """
-            Stops the nodes and the Redis server that `up` started. Nodes get SIGTERM and are killed if they are still \
-            running after 30s. Logs and data are kept unless you pass --wipe.
+            Stops the nodes and the Redis server that `up` started. Nodes shut down gracefully, and are killed if they \
+            are still running after 30s. Logs and data are kept unless you pass --wipe.
             """)
 
     @Flag(help: "Also delete logs and data. Backups are kept.")
@@ -40,11 +40,7 @@ struct DownCommand: AsyncParsableCommand {
             output.printMessage("No nodes are running.")
             return
         }
-        for node in alive {
-            node.process?.sendSignal(SIGTERM)
-            // A suspended process handles SIGTERM only after it is resumed.
-            node.process?.sendSignal(SIGCONT)
-        }
+        for node in alive { node.process?.requestNodeShutdown() }
         let progress = ProgressLine()
         let startTime = ContinuousClock.now
         _ = try await pollUntil(within: Self.shutdownTimeout, every: .milliseconds(50)) {

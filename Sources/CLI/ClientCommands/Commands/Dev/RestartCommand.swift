@@ -4,7 +4,7 @@ import Foundation
 struct RestartCommand: AsyncParsableCommand {
     static let configuration = CommandConfiguration(
         commandName: "restart", abstract: "Restart a local node, or start a stopped one.",
-        discussion: "A running node gets SIGTERM and is killed if it is still running after 30s.")
+        discussion: "A running node shuts down gracefully, and is killed if it is still running after 30s.")
 
     @Argument(help: "Node number or name: 2 or node-2.")
     var index: LocalNodeIndex
@@ -55,8 +55,7 @@ struct RestartCommand: AsyncParsableCommand {
             return
         }
         let startTime = ContinuousClock.now
-        process.sendSignal(SIGTERM)
-        process.sendSignal(SIGCONT)
+        process.requestNodeShutdown()
         if try await process.waitForExit(within: Self.shutdownTimeout) {
             output.printMessage("Stopped \(node.name) in \(formatDuration(ContinuousClock.now - startTime)).")
         } else {
