@@ -3,10 +3,14 @@ import Testing
 
 @testable import ApusEventLoop
 
-/// Tests the CPU and file descriptor limits that containers and service managers set for a process.
+/// Tests the CPU, memory and file descriptor limits that containers and service managers set for a process.
 @Suite struct SystemLimitsTests {
-    /// Returns the processor count for a fake `/proc` and `/sys` that contain the given files.
     private func processorCount(with files: [String: String]) throws -> Int {
+        try withRoot(containing: files, Processors.availableCPUCount)
+    }
+
+    /// Calls `body` with the root of a fake `/proc` and `/sys` that contain the given files.
+    private func withRoot<Value>(containing files: [String: String], _ body: (String) -> Value) throws -> Value {
         let root = FileManager.default.temporaryDirectory.path + "/apus-limits-\(UUID().uuidString)"
         // Dropped: a failed cleanup is harmless, since the system also clears its temporary directory.
         defer { try? FileManager.default.removeItem(atPath: root) }
@@ -15,7 +19,7 @@ import Testing
             try FileManager.default.createDirectory(atPath: directory, withIntermediateDirectories: true)
             try text.write(toFile: root + path, atomically: false, encoding: .utf8)
         }
-        return Processors.availableCPUCount(fileSystemRoot: root)
+        return body(root)
     }
 
     private let unlimitedCount = Processors.availableCPUCount(fileSystemRoot: "/nowhere")
@@ -54,6 +58,20 @@ import Testing
         #expect(
             try processorCount(with: files.merging(["/sys/fs/cgroup/cpu/cpu.cfs_quota_us": "-1"]) { $1 })
                 == unlimitedCount)
+    }
+
+    @Test func lowestMemoryLimitOfOwnAndParentCgroupsApplies() throws {
+        func limit(_ groups: String, _ values: [String: String]) throws -> Int? {
+            var files = ["/proc/self/cgroup": groups]
+            for (path, value) in values { files["/sys/fs/cgroup/" + path] = value + "\n" }
+            return try withRoot(containing: files) { ControlGroups(fileSystemRoot: $0).lowestMemoryLimit }
+        }
+        #expect(try limit("0::/", ["memory.max": "4096", "memory.high": "max"]) == 4096)
+        #expect(try limit("0::/", ["memory.max": "8192", "memory.high": "4096"]) == 4096)
+        #expect(try limit("0::/a/b", ["a/memory.max": "4096", "a/b/memory.max": "8192", "c/memory.max": "1"]) == 4096)
+        #expect(try limit("4:memory:/docker/7f3a\n0::/", ["memory/memory.limit_in_bytes": "4096"]) == 4096)
+        #expect(try limit("4:memory:/", ["memory/memory.limit_in_bytes": "9223372036854771712"]) == nil)
+        #expect(try limit("0::/", ["memory.max": "max"]) == nil)
     }
 
     /// Clients, requests and subprocesses together must leave some file descriptors for the node itself.

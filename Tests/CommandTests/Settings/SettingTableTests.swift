@@ -25,7 +25,9 @@ import Testing
 
     @Test func helpStatesTheDefaultsOfTheTable() throws {
         let defaults = try NodeSettings(SettingSources(), processors: 1)
-        let computed: Set<NodeSetting> = [.gossip, .advertise, .httpCertificateKey, .data, .work, .backups, .slots]
+        let computed: Set<NodeSetting> = [
+            .gossip, .advertise, .httpCertificateKey, .data, .work, .backups, .slots, .maxMemory,
+        ]
         for setting in NodeSetting.all where !computed.contains(setting) {
             let expected = setting.display(defaults) ?? (setting == .queues ? "all" : "none")
             let help = options.first { $0.key == setting.key }?.help

@@ -1,3 +1,4 @@
+import ApusPrimitives
 import Testing
 
 @testable import ApusClientCommands
@@ -47,5 +48,26 @@ import Testing
     @Test func printedSettingsHaveUnitsAndConventionalNames() throws {
         let lines = try #require(settings([:])).displayValues.map { "\($0.setting.key) = \($0.value)" }
         #expect(Set(lines).isSuperset(of: ["file-retention = 30d", "archive-size = 256M", "max-queued-bytes = 1G"]))
+    }
+
+    @Test func memoryLimitDefaultsToThatOfTheContainer() throws {
+        func limit(_ flags: [NodeSetting: String]) throws -> Int? {
+            try NodeSettings(SettingSources(flags: flags), processors: 1, memoryLimit: 1 << 30).configuration
+                .maxMemoryBytes
+        }
+        #expect(try limit([:]) == 1 << 30)
+        #expect(try limit([.maxMemory: "0"]) == nil)
+        for text in ["128M", "128Mi", "134217728"] { #expect(try limit([.maxMemory: text]) == 128 << 20) }
+        for text in ["134217727", "512", "-1", "50%", "65T"] { #expect(settings([.maxMemory: text]) == nil) }
+    }
+
+    @Test func zoneAcceptsCloudNamesAndKubernetesLabels() {
+        for zone in ["us-east-1a", "1", "Uocm:PHX-AD-1", "dc1/Rack_2.b", String(repeating: "z", count: 63)] {
+            #expect(settings([.zone: zone])?.configuration.zone == zone)
+        }
+        #expect(settings([.zone: ""])?.configuration.zone == .some(nil))
+        for zone in ["a,b", "a b", "$(ZONE)", "a\n", "zürich", String(repeating: "z", count: 64)] {
+            #expect(settings([.zone: zone]) == nil)
+        }
     }
 }

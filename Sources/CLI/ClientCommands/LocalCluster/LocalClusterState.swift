@@ -10,6 +10,8 @@ struct LocalClusterState: Codable, Equatable, Sendable {
     var cluster = "local"
     /// True if the cluster has a key and requires API tokens. Nil otherwise.
     var isPrivate: Bool?
+    /// The number of zones that the nodes are assigned to in turn. Nil if they have no zones.
+    var zoneCount: Int?
     var redis: Redis?
     /// The nodes, in ascending order of index.
     var nodes: [Node] = []
@@ -53,6 +55,13 @@ struct LocalClusterState: Codable, Equatable, Sendable {
     }
 
     func node(number index: Int) -> Node? { nodes.first { $0.index == index } }
+
+    func zone(of node: Node) -> String? { zoneCount.map { "zone-\((node.index - 1) % max(1, $0) + 1)" } }
+
+    /// The settings that all nodes have in common, which a new node inherits. Nil if the first node has none.
+    var commonSettings: [String: String]? {
+        nodes.first?.settings?.filter { key, value in nodes.allSatisfy { $0.settings?[key] == value } }
+    }
 
     mutating func insertOrReplace(_ node: Node) {
         if let position = nodes.firstIndex(where: { $0.index == node.index }) {

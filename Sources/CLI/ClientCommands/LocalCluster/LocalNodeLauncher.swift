@@ -1,3 +1,4 @@
+import ApusEventLoop
 import Foundation
 
 /// Assigns ports to the nodes of a local cluster, starts their processes, and waits until they are ready.
@@ -20,7 +21,7 @@ struct LocalNodeLauncher {
         else {
             throw CommandFailure("no free peer port for node-\(index) at or above \(preferredPeerPort)")
         }
-        return LocalClusterState.Node(index: index, httpPort: http, peerPort: peer)
+        return LocalClusterState.Node(index: index, httpPort: http, peerPort: peer, settings: state.commonSettings)
     }
 
     /// Checks that the ports of a stopped node are still free. If they are in use, assigns new ports under `--ports
@@ -71,12 +72,21 @@ struct LocalNodeLauncher {
             environment[LocalNodeSetting.redis.releasedEnvironmentName] =
                 "redis://:\(password)@127.0.0.1:\(redis.port)/0"
         }
+        // The default goes into the environment, so that a saved `--max-memory` overrides it.
+        if !isSetInEnvironment(.maxMemory), let limit = ControlGroups.memoryLimit {
+            environment[LocalNodeSetting.maxMemory.environmentName] = String(
+                Self.memoryShare(of: limit, nodeCount: state.nodes.count))
+        }
         node.process = try launchDetached(
             executable: executable, arguments: launchArguments(for: node, in: state), environment: environment,
             logPath: home.logFile(of: node))
         node.startedAt = .now
         node.lastAction = nil
     }
+
+    /// Divides a container's memory limit, which each node would otherwise assume to be its own. One share is left for
+    /// Redis and other programs. The result is at least the lowest limit that a node accepts.
+    static func memoryShare(of limit: Int, nodeCount: Int) -> Int { max(128, (limit >> 20) / (nodeCount + 1)) << 20 }
 
     /// Returns the command-line arguments that start the node. Renamed settings use their original names, which every
     /// version accepts.
@@ -88,6 +98,7 @@ struct LocalNodeLauncher {
             "--cluster",
             state.cluster,
         ]
+        if let zone = state.zone(of: node) { arguments += ["--zone", zone] }
         if let port = node.sqsPort { arguments += ["--sqs", "127.0.0.1:\(port)"] }
         if state.isPrivate == true {
             arguments += ["--cluster-key", home.keyFile, "--tokens", "required"]
@@ -110,11 +121,7 @@ struct LocalNodeLauncher {
         return arguments
     }
 
-    private func isSetInEnvironment(_ setting: LocalNodeSetting) -> Bool {
-        [setting.environmentName, setting.releasedEnvironmentName].contains {
-            ProcessInfo.processInfo.environment[$0]?.isEmpty == false
-        }
-    }
+    private func isSetInEnvironment(_ setting: LocalNodeSetting) -> Bool { setting.environmentValue != nil }
 
     /// Waits until `/readyz` returns 200 on all `nodes`, and calls `progress` with the number of ready nodes. Throws if
     /// a node exits or the timeout elapses.

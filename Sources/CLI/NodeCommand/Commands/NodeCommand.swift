@@ -14,6 +14,7 @@ struct NodeCommand: AsyncParsableCommand {
             in all three places. The node does not start with invalid or conflicting settings.
 
             On SIGTERM or SIGINT, the node hands its tasks to other nodes and exits. A second signal exits immediately.
+            SIGUSR1 starts the same shutdown, and is safe to repeat.
             """)
 
     @OptionGroup(title: "Cluster") var cluster: ClusterFlags
@@ -73,7 +74,8 @@ struct NodeCommand: AsyncParsableCommand {
         let sources = SettingSources(options: options, environment: ProcessInfo.processInfo.environment, file: file)
         var settings: NodeSettings
         do {
-            settings = try NodeSettings(sources, processors: Processors.available)
+            settings = try NodeSettings(
+                sources, processors: Processors.available, memoryLimit: ControlGroups.memoryLimit)
         } catch {
             for warning in sources.warnings { printWarning(warning) }
             throw error

@@ -42,6 +42,14 @@ struct ClusterFlags: SettingFlags {
 
     @Option(
         help: ArgumentHelp(
+            """
+            Failure zone of this node, such as its availability zone or rack. Replicas and voters are spread across \
+            zones. (default: none)
+            """, valueName: "name"))
+    var zone: String?
+
+    @Option(
+        help: ArgumentHelp(
             "Comma-separated gossip addresses (HOST:PORT) of nodes to join. (default: none)", valueName: "addresses"))
     var seeds: String?
 
@@ -254,6 +262,14 @@ struct TaskFlags: SettingFlags {
             (default: 1G)
             """, valueName: "size"))
     var maxQueuedBytes: String?
+
+    @Option(
+        help: ArgumentHelp(
+            """
+            Memory limit of this node, at least 128M, or 0 for none. Submissions are rejected with 503 early enough \
+            to leave room for a failover. (default: the limit of the container or service)
+            """, valueName: "size"))
+    var maxMemory: String?
 
     @Option(
         help: ArgumentHelp(

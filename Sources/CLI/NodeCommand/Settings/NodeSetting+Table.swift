@@ -16,8 +16,8 @@ extension NodeSetting {
     static let all: [NodeSetting] = [
         name, http, peer, gossip, advertise, readOnly, sqs, httpCertificate, httpCertificateKey, publicURL,
         data, work, backups,
-        redis, seeds, cluster, clusterKey, trustedNetwork,
-        slots, queues, sync, ioUring, replicas, minReplicas, maxQueued, maxQueuedBytes, onPartition,
+        redis, seeds, cluster, zone, clusterKey, trustedNetwork,
+        slots, queues, sync, ioUring, replicas, minReplicas, maxQueued, maxQueuedBytes, maxMemory, onPartition,
         tokens, outbound, webhookSecrets, smtp, programs, secrets,
         fileRetention, archiveSize, grafana, metricsQueues, logLevel, logFormat,
     ]
@@ -36,6 +36,7 @@ extension NodeSetting {
 
     static let name = NodeSetting("name", \.configuration.name, .nodeName, default: NodeSettings.defaultName)
     static let cluster = NodeSetting("cluster", \.configuration.cluster, .clusterName, default: "default")
+    static let zone = NodeSetting("zone", \.configuration.zone, .zone, default: nil)
     static let seeds = NodeSetting("seeds", \.configuration.seeds, .seeds, default: [])
     static let redis = NodeSetting("redis", alias: "registry", \.redis, .redisURL, default: ValueOrFile())
     static let replicas = NodeSetting(
@@ -107,6 +108,8 @@ extension NodeSetting {
         "max-queued", \.configuration.maxQueued, .integerFormat(in: 1...100_000_000), default: 1_000_000)
     static let maxQueuedBytes = NodeSetting(
         "max-queued-bytes", \.configuration.maxQueuedBytes, .byteSizeFormat(in: 65_536...(1 << 40)), default: 1 << 30)
+    static let maxMemory = NodeSetting(
+        "max-memory", \.configuration.maxMemoryBytes, .memoryLimit, defaultFrom: { $0.memoryLimit })
     static let smtp = NodeSetting("smtp", \.mailServer, .mailServer, default: ValueOrFile())
     static let programs = NodeSetting("programs", \.programs, .existingDirectory, default: nil)
 

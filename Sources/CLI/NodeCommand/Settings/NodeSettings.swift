@@ -43,8 +43,8 @@ struct NodeSettings: Sendable {
 extension NodeSettings {
     /// Parses and validates the given values, and applies defaults for the rest. Throws one error that lists every
     /// problem.
-    init(_ sources: SettingSources, processors: Int) throws(SettingsError) {
-        var reader = SettingReader(sources, processors: processors)
+    init(_ sources: SettingSources, processors: Int, memoryLimit: Int? = nil) throws(SettingsError) {
+        var reader = SettingReader(sources, processors: processors, memoryLimit: memoryLimit)
         self = try reader.parseAllSettings()
     }
 

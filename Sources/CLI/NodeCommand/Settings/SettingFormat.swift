@@ -105,6 +105,16 @@ extension SettingFormat<Int> {
     }
 }
 
+extension SettingFormat<Int?> {
+    /// A memory limit. 0 means no limit, which is stored as nil.
+    static var memoryLimit: Self {
+        let size = SettingFormat<Int>.byteSizeFormat(in: NodeConfiguration.memoryLimits, allowsZero: true)
+        return Self(
+            parse: { input, reader in size.parse(input, &reader).map { bytes -> Int? in bytes == 0 ? nil : bytes } },
+            display: { size.display($0 ?? 0) }, plainNumber: { String($0 ?? 0) })
+    }
+}
+
 extension SettingFormat<Duration?> {
     /// A retention period. A number without a unit means days, and 0 means forever, which is stored as nil.
     static var retention: Self {
@@ -165,6 +175,17 @@ extension SettingFormat<NodeName> {
 
 extension SettingFormat<String> {
     static var clusterName: Self { Self(expected: "a name (\(nameRule))", parse: { NodeName.isValid($0) ? $0 : nil }) }
+}
+
+extension SettingFormat<String?> {
+    /// A failure zone. An empty value means no zone, because that is what Kubernetes passes for a missing label.
+    static var zone: Self {
+        Self(
+            expected: "a zone name (\(NodeConfiguration.zoneRule))",
+            parse: { text -> String?? in
+                NodeConfiguration.isValidZone(text) ? .some(text.isEmpty ? nil : text) : .none
+            }, display: { $0 })
+    }
 }
 
 extension SettingFormat<[String]> {

@@ -23,12 +23,15 @@ struct SettingReader {
     var settings = NodeSettings.placeholder
     /// The number of CPU cores available to the node.
     let processors: Int
+    /// The memory limit of the node's cgroup in bytes, or nil if there is none.
+    let memoryLimit: Int?
     private let sources: SettingSources
     private var problems: [String]
 
-    init(_ sources: SettingSources, processors: Int) {
+    init(_ sources: SettingSources, processors: Int, memoryLimit: Int?) {
         self.sources = sources
         self.processors = processors
+        self.memoryLimit = memoryLimit
         problems = sources.problems
     }
 

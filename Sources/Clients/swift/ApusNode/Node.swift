@@ -161,6 +161,18 @@ extension NodeConfiguration {
             maxQueued: 1_000_000)
         isTrustedNetwork = options.isTrustedNetwork
         alwaysRequiresTokens = options.requiresTokens
+        if let text = options.zone, !text.isEmpty {
+            guard Self.isValidZone(text) else {
+                throw InvalidOption(description: "zone: expected \(Self.zoneRule), got \"\(text)\"")
+            }
+            zone = text
+        }
+        if let text = options.maxMemory, ByteSize.parse(text) != 0 {
+            guard let bytes = ByteSize.parse(text), Self.memoryLimits.contains(bytes) else {
+                throw InvalidOption(description: "maxMemory: expected 0 or a size from 128M to 64T, got \"\(text)\"")
+            }
+            maxMemoryBytes = bytes
+        }
         guard let setting = options.clusterKey else { return }
         do throws(KeyRing.Invalid) { keys = try KeyRing.load(fromPathOrKeys: setting) } catch {
             throw InvalidOption(description: "clusterKey: the key file \(error)")

@@ -22,6 +22,8 @@ public struct NodeOptions: Sendable {
     public var seeds: [String] = []
     /// The cluster name. Nodes with a different cluster name are rejected.
     public var cluster = "default"
+    /// The node's failure zone, such as its availability zone. Replicas and voters are spread across zones.
+    public var zone: String?
     /// The path of a key file created by `apus key new`, or the key itself. A file is reloaded every 10 seconds.
     public var clusterKey: String?
     /// Whether the network is trusted, which silences the warning about a missing cluster key.
@@ -30,6 +32,9 @@ public struct NodeOptions: Sendable {
     public var requiresTokens = false
     /// The maximum number of tasks that this node runs concurrently. The default is twice the number of CPU cores.
     public var slots: Int?
+    /// The memory limit of the whole process, such as `512M`, which the node keeps by rejecting submissions. The
+    /// default is no limit, even in a container, because the node cannot know how much memory your program needs.
+    public var maxMemory: String?
     /// Encodes and decodes the values of this node's handlers and of `Node.client`. The default is no codec.
     public var codec: PayloadCodec?
     /// Whether a failed attempt is stored with the last lines of its `TaskContext.logger`. Anyone who may read the task
@@ -43,7 +48,7 @@ public struct NodeOptions: Sendable {
     ///
     /// The variables are `APUS_NAME`, `APUS_HTTP`, `APUS_PUBLIC_URL`, `APUS_PEER`, `APUS_ADVERTISE`, `APUS_DATA`,
     /// `APUS_REDIS` (or `APUS_REGISTRY`), `APUS_SEEDS`, `APUS_CLUSTER`, `APUS_CLUSTER_KEY`, `APUS_TRUSTED_NETWORK` (or
-    /// `APUS_OPEN`), `APUS_TOKENS` and `APUS_SLOTS`.
+    /// `APUS_OPEN`), `APUS_TOKENS`, `APUS_SLOTS`, `APUS_ZONE` and `APUS_MAX_MEMORY`.
     public static func fromEnvironment() -> NodeOptions { from(environment: ProcessInfo.processInfo.environment) }
 
     package static func from(environment: [String: String]) -> NodeOptions {
@@ -70,6 +75,8 @@ public struct NodeOptions: Sendable {
             apusEnvironmentValue(named: "TRUSTED_NETWORK") ?? apusEnvironmentValue(named: "OPEN"))
         options.requiresTokens = apusEnvironmentValue(named: "TOKENS") == "required"
         options.slots = apusEnvironmentValue(named: "SLOTS").flatMap(Int.init)
+        options.zone = apusEnvironmentValue(named: "ZONE")
+        options.maxMemory = apusEnvironmentValue(named: "MAX_MEMORY")
         return options
     }
 }

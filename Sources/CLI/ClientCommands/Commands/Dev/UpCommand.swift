@@ -26,6 +26,12 @@ struct UpCommand<Validator: NodeSettingsValidator>: AsyncParsableCommand {
 
     @Option(
         help: ArgumentHelp(
+            "Assign the nodes in turn to this many failure zones. (default: the current number, or none)",
+            valueName: "n"))
+    var zones: Int?
+
+    @Option(
+        help: ArgumentHelp(
             "Number of tasks that each node runs concurrently. (default: 2 per CPU core)", valueName: "n"))
     var slots: String?
 
@@ -50,6 +56,11 @@ struct UpCommand<Validator: NodeSettingsValidator>: AsyncParsableCommand {
             "Approximate size of unfinished tasks per node before submissions are rejected with 503. (default: 1G)",
             valueName: "size"))
     var maxQueuedBytes: String?
+
+    @Option(
+        help: ArgumentHelp(
+            "Memory limit of each node, or 0 for none. (default: a share of the container's limit)", valueName: "size"))
+    var maxMemory: String?
 
     @Option(
         help: ArgumentHelp(
@@ -104,7 +115,7 @@ struct UpCommand<Validator: NodeSettingsValidator>: AsyncParsableCommand {
             let options: [String: String?] = [
                 "slots": slots, "sync": sync, "replicas": replicas, "max-queued": maxQueued,
                 "max-queued-bytes": maxQueuedBytes, "on-partition": onPartition, "outbound": outbound,
-                "copies": aliases.copies, "on-split": aliases.onSplit,
+                "max-memory": maxMemory, "copies": aliases.copies, "on-split": aliases.onSplit,
             ]
             do {
                 return try Validator.backwardCompatibleSettings(from: options.compactMapValues { $0 })
@@ -146,33 +157,7 @@ struct UpCommand<Validator: NodeSettingsValidator>: AsyncParsableCommand {
         let settings = try nodeSettings
         let requestedPorts = try portChoice
         let ports = requestedPorts ?? .inferred(from: state.nodes)
-        func existingClusterError(problem: String) -> CommandFailure {
-            CommandFailure("\(problem); delete the cluster in \(home.path) with `apus down --wipe` first")
-        }
-        if let cluster {
-            guard state.nodes.isEmpty || state.cluster == cluster else {
-                throw existingClusterError(problem: "cannot rename the existing cluster \(state.cluster)")
-            }
-            state.cluster = cluster
-        }
-        guard settings[LocalNodeSetting.replicas.releasedKey] == nil || state.nodes.isEmpty else {
-            throw existingClusterError(problem: "cannot change the number of replicas of an existing cluster")
-        }
-        if isPrivate, state.isPrivate != true {
-            guard state.nodes.isEmpty, state.redis == nil else {
-                throw existingClusterError(problem: "cannot add --private to an existing cluster")
-            }
-            try home.setUpPrivateCluster()
-            state.isPrivate = true
-            output.printMessage(
-                "Access is limited to users who can read \(home.keyFile). Create API tokens for programs with "
-                    + "`\(programName) tokens create`.")
-        }
-
-        if sqs, let node = state.nodes.first(where: { $0.sqsPort == nil && $0.process?.isAlive == true }) {
-            throw CommandFailure(
-                "\(node.name) is running without --sqs; run `\(programName) down` first, which keeps all tasks")
-        }
+        try applyClusterOptions(to: &state, in: home)
         let nodes = try LocalNodeLauncher(home: home)
         var planned = state
         var nodesToStart: [LocalClusterState.Node] = []
@@ -197,6 +182,7 @@ struct UpCommand<Validator: NodeSettingsValidator>: AsyncParsableCommand {
             }
         }
         if !running.isEmpty { output.printMessage("Already running: \(running.joined(separator: ", ")).") }
+        warnAboutIgnoredSettings(settings, of: state.nodes)
         if let count, count < running.count {
             output.printMessage(
                 "`up` does not stop nodes. Use `\(programName) dismiss` to remove one, or `\(programName) down` to stop all."
@@ -227,6 +213,66 @@ struct UpCommand<Validator: NodeSettingsValidator>: AsyncParsableCommand {
         let endpoints = planned.nodes.compactMap(\.sqsPort).map { "http://127.0.0.1:\($0)" }
         if !endpoints.isEmpty { output.printMessage("SQS endpoints: \(endpoints.joined(separator: ", "))") }
         return planned
+    }
+
+    /// Applies the options that describe the whole cluster. Repeating an option with its current value is always allowed.
+    private func applyClusterOptions(to state: inout LocalClusterState, in home: LocalClusterDirectory) throws {
+        if let zones, zones != state.zoneCount {
+            guard Self.countRange.contains(zones) else {
+                throw CommandFailure("--zones: invalid value `\(zones)`; expected 1 to \(Self.countRange.upperBound)")
+            }
+            if let node = state.nodes.first(where: { $0.process?.isAlive == true }) {
+                throw CommandFailure(
+                    "\(node.name) is running without --zones \(zones); run `\(programName) down` first, which keeps all tasks"
+                )
+            }
+            state.zoneCount = zones
+        }
+        func existingClusterError(problem: String) -> CommandFailure {
+            CommandFailure("\(problem); delete the cluster in \(home.path) with `apus down --wipe` first")
+        }
+        if let cluster {
+            guard state.nodes.isEmpty || state.cluster == cluster else {
+                throw existingClusterError(problem: "cannot rename the existing cluster \(state.cluster)")
+            }
+            state.cluster = cluster
+        }
+        let replicas = LocalNodeSetting.replicas
+        if let requested = try nodeSettings[replicas.releasedKey], let first = state.nodes.first {
+            let current = first.settings?[replicas.releasedKey] ?? replicas.environmentValue ?? "2"
+            guard Int(requested) == Int(current) else {
+                throw existingClusterError(
+                    problem:
+                        "cannot change the number of replicas of an existing cluster from \(current) to \(requested)")
+            }
+        }
+        if isPrivate, state.isPrivate != true {
+            guard state.nodes.isEmpty, state.redis == nil else {
+                throw existingClusterError(problem: "cannot add --private to an existing cluster")
+            }
+            try home.setUpPrivateCluster()
+            state.isPrivate = true
+            output.printMessage(
+                "Access is limited to users who can read \(home.keyFile). Create API tokens for programs with "
+                    + "`\(programName) tokens create`.")
+        }
+
+        if sqs, let node = state.nodes.first(where: { $0.sqsPort == nil && $0.process?.isAlive == true }) {
+            throw CommandFailure(
+                "\(node.name) is running without --sqs; run `\(programName) down` first, which keeps all tasks")
+        }
+    }
+
+    /// Warns about options that have no effect on a node because it is already running.
+    private func warnAboutIgnoredSettings(_ settings: [String: String], of nodes: [LocalClusterState.Node]) {
+        let unchanged = nodes.filter { node in
+            node.process?.isAlive == true
+                && settings.contains { $0 != LocalNodeSetting.replicas.releasedKey && node.settings?[$0] != $1 }
+        }
+        guard !unchanged.isEmpty else { return }
+        output.printMessage(
+            "The new settings do not apply to \(unchanged.map(\.name).joined(separator: ", ")). To change running "
+                + "nodes, run `\(programName) down` first, which keeps all tasks.")
     }
 
     /// Generates a random cluster name. A new local cluster may reuse the ports of another cluster's dead nodes, and so
