@@ -39,7 +39,7 @@ public enum ReplicationEffect: Sendable {
 /// If a learner fails while its promotion is pending, a new view is created even if nothing else changes, because only
 /// a new view lets commits stop waiting for that learner.
 public struct LedgerPrimary<Action: Sendable>: Sendable {
-    public private(set) var copy: LedgerCopy
+    public internal(set) var copy: LedgerCopy
     public let term: Term
     public private(set) var viewNumber: UInt64
     public private(set) var committed: UInt64
