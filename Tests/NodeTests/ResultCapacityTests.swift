@@ -55,4 +55,10 @@ import Testing
         capacity.recordFreeBytes(1500 << 20)
         #expect(capacity.fileQuota(replicaCount: 2, isAlsoInRegistry: false).bytes == 300 << 20)
     }
+
+    @Test(arguments: [0, 100 << 20, 5 << 30]) func freeingTheMissingBytesEndsTheWarning(bytes: Int) {
+        let enough = 26 << 20 + Self.makeCapacity(bytes, freeBytes: 26 << 20).missingBytes
+        #expect(!Self.makeCapacity(bytes, freeBytes: enough).isNearlyFull)
+        #expect(Self.makeCapacity(bytes, freeBytes: enough - 8).isNearlyFull)
+    }
 }

@@ -29,6 +29,9 @@ struct ResultCapacity: Sendable {
     /// Whether too little space remains to be sure that another result fits.
     var isNearlyFull: Bool { !hasSpace(forBytes: max(Limits.resultBytes, limit / 16)) }
 
+    /// The disk space that must be freed for `isNearlyFull` to end, unless the number of results is the cause.
+    var missingBytes: Int { 2 * max(0, bytes + max(Limits.resultBytes, bytes / 15) - limit) }
+
     /// Returns the maximum number and total size of the large results of this node's tasks, if each result has
     /// `replicaCount` replicas. Assumes that other nodes have the same capacity as this node.
     ///

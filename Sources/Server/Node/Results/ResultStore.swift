@@ -281,10 +281,14 @@ final class ResultStore: @unchecked Sendable {
             !node.registry.storesResults
             ? ", or use a shorter result_ttl"
             : node.registry.isConnected ? "" : ", or restore Redis so that results can move there"
+        let action =
+            capacity.missingBytes > 0
+            ? "free up disk space (\(capacity.missingBytes >> 20 + 1) MiB more is needed)"
+            : "a node stores at most \(Limits.storedResults) results, so add nodes"
         return [
-            "\(node.name) has no disk space for more large results (\(MessageText.formatCount(stored.count, "result")) in \(capacity.bytes >> 20) MiB; the same amount "
-                + "is reserved for the journal). Tasks with a result over \(node.configuration.inlineResultBytes >> 10) KiB "
-                + "fail with result_not_kept unless another node has space; free up disk space\(remedy)"
+            "\(node.name) has no disk space for more large results (\(MessageText.formatCount(stored.count, "result")) in \(capacity.bytes >> 20) MiB, "
+                + "of \(capacity.limit >> 20) MiB allowed). Tasks with a result over \(node.configuration.inlineResultBytes >> 10) KiB that "
+                + "does not fit fail with result_not_kept unless another node has space; \(action)\(remedy)"
         ]
     }
 
