@@ -83,6 +83,17 @@ import Testing
         }
     }
 
+    @Test func aRestartedNodeHoldsRequestsUntilItHasRejoined() throws {
+        let cluster = try APICluster(nodes: 3)
+        cluster.world.nodes[0].leave()
+        try cluster.wait(for: "the node to leave") { cluster.world.runningNodes.count == 2 }
+        cluster.world.nodes[0].start()
+        for _ in 0..<10_000 where cluster.world.nodes[0].state != .up { cluster.world.run(for: .milliseconds(1)) }
+        #expect(try cluster.request("GET", "/readyz", at: 0).status == 503)
+        let response = try cluster.request("POST", "/api/tasks", #"{"task_type": "run_number"}"#, at: 0)
+        #expect(response["durability.level"] == "replicated", "\(response.text)")
+    }
+
     @Test func submissionsAreRejectedBelowMinReplicas() throws {
         let cluster = try APICluster(nodes: 2) { $0.minCopies = 2 }
         try cluster.submit(at: 0)

@@ -126,7 +126,10 @@ public final class Node: Sendable {
     ///
     /// - Parameter beforeLeaving: Runs while the node is still a member and can still forward requests.
     public func leave(within timeout: Duration, beforeLeaving: () async -> Void = {}) async {
-        await core.leave(within: timeout, beforeLeaving: beforeLeaving)
+        await core.leave(within: timeout) {
+            await NodeHealthService(node: core.context).waitForLoadBalancers()
+            await beforeLeaving()
+        }
     }
 
     /// Replaces the seeds with newly resolved addresses and contacts them.

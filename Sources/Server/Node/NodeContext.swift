@@ -26,6 +26,9 @@ final class NodeContext: Sendable {
     let permit = PermitWindow()
     let unauthenticatedPeers = UnauthenticatedPeerLog()
     let startupReadiness = StartupReadiness()
+    /// Whether a request has found the node ready, after which no request waits for its startup.
+    let hasStarted = Atomic(false)
+    let readinessProbes = Mutex(ReadinessProbes())
     let typeSearch = TypeLookupLimiter()
     let fullDisks = FullDiskCache()
     let startedAt: Instant

@@ -78,8 +78,8 @@ package final class SQSEndpoint: Sendable {
         // Any web page can make a browser post a form to this address. Browsers add `Origin` to every POST request.
         guard request.headers[.origin] == nil else { throw .accessDenied("requests from web pages are not allowed") }
         let signature = try RequestSignature(of: request)
-        // The port opens before the node has joined, and some clients exit if a receive fails.
-        if !service.security.hasLatestSettings { await service.settings.waitForSettingsDuringStartup() }
+        // Wait longer than the HTTP API does, because some clients exit if a receive fails.
+        await service.health.waitForStartup(untilUptime: .seconds(10))
         call.region = signature.region
         call.token = try authenticate(request, signedWith: signature)
         (call.actionName, call.parameters) =
@@ -121,6 +121,7 @@ package final class SQSEndpoint: Sendable {
         )
         if request.head.path == "/readyz" {
             (status, text) = await service.health.notReadyReason().map { (.serviceUnavailable, $0) } ?? (.ok, "ready")
+            service.health.recordReadinessProbe(isReady: status == .ok)
         }
         return Response(
             status: status, headers: [.contentType: "text/plain; charset=utf-8", .allow: "POST"],

@@ -327,7 +327,6 @@ final class FakeService: ClusterService, SubmissionService, TaskService, DeadLet
         .finished(.completed, isRecorded: true)
     }
 
-    func waitForSettingsDuringStartup() async {}
     func raiseFeatureLevel() async -> SubmissionRejection? { nil }
     func idsOfGroupedSteps(named refs: [String], inWorkflow workflow: TaskID) async throws(TaskLookupError) -> [String:
         TaskID]
@@ -439,6 +438,8 @@ final class FakeService: ClusterService, SubmissionService, TaskService, DeadLet
     func isLive() async -> Bool { update { $0.isLive } }
     func notReadyReason() async -> String? { update { $0.notReadyReason } }
     func replicaShortage() async -> String? { nil }
+    func waitForStartup(untilUptime limit: Duration) async {}
+    func recordReadinessProbe(isReady: Bool) {}
     func rollingRestartBlocker() async -> String? { update { $0.rollingRestartBlocker } }
     func recoveryReport() async -> ApusService.RecoveryReport? { update { $0.recovery } }
     func forceRecovery(abandoningLedgers: Bool) async -> RecoveryOutcome {

@@ -123,7 +123,8 @@ public final class Node: Sendable {
             }
             throw InvalidOption(description: "node \(core.name) stopped after a fatal error: \(reason)")
         }
-        await core.leave(within: Self.shutdownTimeout)
+        // Close the port while the node is still a member, because only a member can forward submissions.
+        await core.leave(within: Self.shutdownTimeout) { await server.shutdown() }
         await server.shutdown()
         await core.stop()
     }

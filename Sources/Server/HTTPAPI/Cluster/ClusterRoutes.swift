@@ -166,9 +166,12 @@ extension API {
 
     /// Handles `GET /readyz`.
     func handleReadinessProbe(_ request: APIRequest) async throws -> Response {
+        var isReady = false
+        defer { service.health.recordReadinessProbe(isReady: isReady) }
         if let reason = await service.health.notReadyReason() { throw Problem.unavailable(reason) }
         if let reason = await service.health.replicaShortage() { throw Problem.unavailable(reason) }
         if let reason = await service.health.rollingRestartBlocker() { throw Problem.unavailable(reason) }
+        isReady = true
         return jsonResponse(StatusDocument(status: "ready", node: service.nodeName.rawValue))
     }
 }

@@ -10,6 +10,10 @@ struct APIResponder: Sendable {
     let api: API
     let routes: RouteTable
 
+    /// How long after its start a node holds requests instead of rejecting them. A client could use another node, so
+    /// this is not much longer than rejoining takes.
+    private static let startupWait = Duration.seconds(4)
+
     func respond(to request: Request) async -> Response {
         guard api.logger.logLevel <= .debug else { return await checkOriginAndRespond(to: request) }
         let clock = ContinuousClock()
@@ -72,6 +76,10 @@ struct APIResponder: Sendable {
                     .readOnly,
                     "this address of \(api.service.nodeName) is read-only; send changes to the node's main HTTP address"
                 )
+            }
+            // Probes and monitoring report on a starting node at once.
+            if route.scope != .none, route.scope != .any, route.scope != .watch {
+                await api.service.health.waitForStartup(untilUptime: Self.startupWait)
             }
             return try await api.authorizeAndDispatch(
                 APIRequest(request: request, pathParameter: parameter, requestOrigin: requestOrigin), to: route)

@@ -1,5 +1,7 @@
+import ApusEventLoop
 import ApusPrimitives
 import ApusService
+import Synchronization
 
 /// Reports this node's liveness and readiness.
 struct NodeHealthService: HealthService {
@@ -27,6 +29,26 @@ struct NodeHealthService: HealthService {
     func notReadyReason() async -> String? { await components.queue.notReadyReason }
 
     func replicaShortage() async -> String? { await components.queue.replicaShortage }
+
+    func waitForStartup(untilUptime limit: Duration) async {
+        while !node.hasStarted.load(ordering: .relaxed), node.now - node.startedAt < limit {
+            let isReady = await notReadyReason() == nil ? await replicaShortage() == nil : false
+            if await components.queue.isDraining || isReady { return node.hasStarted.store(true, ordering: .relaxed) }
+            await node.scheduler.sleep(for: .milliseconds(20))
+        }
+    }
+
+    func recordReadinessProbe(isReady: Bool) {
+        if isReady { node.hasStarted.store(true, ordering: .relaxed) }
+        node.readinessProbes.withLock { $0.record(isReady: isReady, at: node.now) }
+    }
+
+    /// Waits until load balancers have had time to notice that this node is no longer ready.
+    func waitForLoadBalancers() async {
+        while node.readinessProbes.withLock({ $0.mayReceiveRequests(at: node.now) }) {
+            await node.scheduler.sleep(for: .milliseconds(100))
+        }
+    }
 
     func rollingRestartBlocker() async -> String? {
         guard !node.isStartupWaitOver else { return nil }

@@ -34,12 +34,6 @@ struct NodeSettingsService: SettingsService {
         return await components.queue.currentSettings
     }
 
-    func waitForSettingsDuringStartup() async {
-        while node.now - node.startedAt < Limits.startupSettingsWait, await currentSettings() == nil {
-            await node.scheduler.sleep(for: Limits.changeInterval)
-        }
-    }
-
     func changeSettings(_ operation: SettingsOperation) async -> SettingsOutcome {
         let outcome = await applyChange(operation)
         switch outcome {
@@ -165,6 +159,5 @@ struct NodeSettingsService: SettingsService {
 }
 
 extension Limits {
-    fileprivate static let startupSettingsWait = Duration.seconds(10)
     fileprivate static let featureLevelCheckTimeout = Duration.seconds(2)
 }

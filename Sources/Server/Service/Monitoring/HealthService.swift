@@ -15,4 +15,11 @@ public protocol HealthService: Sendable {
     /// Returns the reason why a rolling restart must not stop the next node yet, or nil if the restart can continue.
     /// This node may already accept submissions while a reason remains.
     func rollingRestartBlocker() async -> String?
+
+    /// Waits until a starting node accepts submissions, but not beyond the given uptime. The ports open before the node
+    /// has joined, and a proxy that has not noticed the restart sends requests at once.
+    func waitForStartup(untilUptime limit: Duration) async
+
+    /// Records the response to a readiness probe, from which the node learns that it is behind a load balancer.
+    func recordReadinessProbe(isReady: Bool)
 }

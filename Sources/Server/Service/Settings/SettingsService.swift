@@ -8,9 +8,6 @@ public protocol SettingsService: Sendable {
     /// - Returns: the reason why the level cannot be raised now, or nil on success.
     func raiseFeatureLevel() async -> SubmissionRejection?
 
-    /// Waits until the settings are current, but only during the first seconds after the node has started.
-    func waitForSettingsDuringStartup() async
-
     /// The cluster-wide settings as last seen by this node. Nil if the node is not a member of a cluster.
     var lastSeen: ClusterSettings? { get }
 
