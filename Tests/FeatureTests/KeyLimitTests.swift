@@ -141,8 +141,8 @@ import Testing
         let running = try cluster.leaseReadyTasks()
         cluster.world.run(for: .seconds(70))
         for task in running { try cluster.reportOutcome(task.lease, .completed([0x31])) }
-        let response = try cluster.request("GET", "/api/scaling")
-        #expect(try #require(response["slots_wanted"].flatMap(Double.init), "\(response.text)") < 10)
+        let response = try cluster.request("GET", "/api/scaling?queue=crawl")
+        #expect(try #require(response["queues.0.slots_wanted"].flatMap(Double.init), "\(response.text)") < 10)
     }
 
     @Test func messageGroupIsTheKeyOfAnSQSMessage() throws {

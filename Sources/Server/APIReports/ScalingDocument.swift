@@ -39,7 +39,8 @@ public struct ScalingDocument: ResponseDocument {
     }
 
     @Field("slots", "Total slots on the nodes that responded.") public var slots: Int
-    @Field("slots_wanted") public var slotsWanted: Int
+    @Field("slots_wanted", "Slots needed on the nodes. Excludes the tasks of workers, SQS consumers and endpoints.")
+    public var slotsWanted: Int
     @Field("nodes") public var nodes: Int
     @Field(
         "nodes_wanted",

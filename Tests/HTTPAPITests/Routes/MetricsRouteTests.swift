@@ -121,7 +121,7 @@ import Testing
     @Test func longTasksKeepTheirSlots() {
         let quiet = queue(depth: [.processing: 2])
         #expect(slotsWanted(quiet, running: [.seconds(4000), .seconds(90)]) == 2)
-        // The tasks run on external workers, whose slots the nodes do not report.
+        // The tasks run on external workers.
         #expect(slotsWanted(quiet) == 2)
         #expect(slotsWanted(queue()) == 0)
     }

@@ -35,6 +35,14 @@ public struct DurationSketch: Hashable, Sendable {
         }
     }
 
+    /// Returns the sketch without the samples of `part`.
+    public func subtracting(_ part: DurationSketch) -> DurationSketch {
+        var rest = self
+        for (bucket, count) in zip(counts.indices, part.counts) { rest.counts[bucket] -= min(count, counts[bucket]) }
+        while rest.counts.last == 0 { rest.counts.removeLast() }
+        return rest
+    }
+
     /// Returns the duration that `fraction` (0...1) of the samples do not exceed, or nil if the sketch is empty.
     public func quantile(_ fraction: Double) -> Duration? {
         let total = total

@@ -12,6 +12,8 @@ public struct QueueStatistics: Hashable, Sendable {
     public var runs = DurationSketch()
     /// The length of the measurement period.
     public var span = Duration.zero
+    /// The part that ran outside the nodes. Empty if the owner runs an earlier release.
+    public var workers = WorkerActivity()
 
     public init() {}
 
@@ -26,6 +28,7 @@ public struct QueueStatistics: Hashable, Sendable {
         completions &+= other.completions
         waits.add(other.waits)
         runs.add(other.runs)
+        workers.add(other.workers)
         span = max(span, other.span)
     }
 }

@@ -374,6 +374,14 @@ extension ByteWriter {
             $0.writeArray($1) { $0.writeTaskCounts($1) }
         }
         writeField(17, value.ran) { $0.writeVarint($1) }
+        let activities = value.queues.compactMap { $0.statistics?.workers }
+        writeField(30, activities.allSatisfy { $0 == WorkerActivity() } ? nil : activities) { writer, activities in
+            for activity in activities {
+                writer.writeArray(activity.runs.counts) { $0.writeVarint(UInt64($1)) }
+                writer.writeVarint(activity.longRunning)
+                writer.writeOptional(activity.oldestAge) { $0.writeDuration($1) }
+            }
+        }
     }
 }
 
@@ -445,6 +453,10 @@ extension ByteReader {
             case 13:
                 status.newTypes = try reader.readStrings(
                     upTo: Limits.servedTypes, "new types", eachUpTo: Limits.nameBytes, "task type")
+            case 30:
+                for index in status.queues.indices where status.queues[index].statistics != nil {
+                    status.queues[index].statistics?.workers = try reader.readWorkerActivity()
+                }
             default: return false
             }
             return true
@@ -532,6 +544,14 @@ extension ByteReader {
         statistics.runs = try readDurationSketch()
         statistics.span = try readDuration()
         return statistics
+    }
+
+    private mutating func readWorkerActivity() throws(WireError) -> WorkerActivity {
+        var activity = WorkerActivity()
+        activity.runs = try readDurationSketch()
+        activity.longRunning = try readBoundedVarint(upTo: Limits.counterValue, "long-running attempts")
+        activity.oldestAge = try readOptionalDuration()
+        return activity
     }
 
     mutating func readDurationSketch() throws(WireError) -> DurationSketch {

@@ -117,6 +117,9 @@ struct MetricsBuilder: Sendable {
                 .number($0.now.isPaused ? 1 : 0)
             },
             perQueueMetric(
+                name: "apus_sqs_dead_letters", kind: .gauge, help: "Ready messages in SQS dead-letter queues."
+            ) { .number(Double($0.now.sqsDeadLetters)) },
+            perQueueMetric(
                 name: "apus_task_wait_seconds", kind: .histogram,
                 help: "Time from when a task is due until its first attempt starts."
             ) {

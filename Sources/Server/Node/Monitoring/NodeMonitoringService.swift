@@ -30,7 +30,9 @@ struct NodeMonitoringService: MonitoringService {
 
     func scalingReport(at now: Timestamp) async -> ScalingReport {
         let statuses = await fanOut.collectStatuses(within: Limits.scalingStatusTimeout)
-        return ScalingReport(reportBuilder.queueSummaries(from: statuses), statuses.nodeSlots, at: now)
+        return ScalingReport(
+            reportBuilder.queueSummaries(from: statuses), statuses.nodeSlots,
+            readyForNodes: waitReasons.readyTaskCountsForNodes(from: statuses), at: now)
     }
 
     func workerList() async -> WorkerList { await fanOut.collectStatuses().workerList }

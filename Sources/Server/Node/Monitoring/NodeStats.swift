@@ -1,6 +1,7 @@
 import ApusJournal
 import ApusMembership
 import ApusPrimitives
+import ApusService
 import ApusTaskLedger
 import ApusViews
 
@@ -12,6 +13,8 @@ struct NodeStats: Sendable {
         var depth = [Int](repeating: 0, count: TaskStatus.allCases.count)
         var oldestAge = Duration.zero
         var isPaused = false
+        /// The number of ready messages in an SQS dead-letter queue.
+        var sqsDeadLetters = 0
     }
 
     /// The cluster as this node sees it.
@@ -95,10 +98,11 @@ extension OwnedQueue {
     /// `other`.
     ///
     /// The entry `other` counts as paused if all of its queues with ready tasks are paused. Its age ignores paused
-    /// queues, so that a paused queue does not look stuck.
+    /// queues and SQS dead-letter queues, so that they do not look stuck.
     private func queueStatsForMetrics() -> (queues: [NodeStats.Queue], together: Int) {
         let settings = view?.settings.queues ?? []
         let paused = Set(settings.lazy.filter(\.isPaused).map(\.name))
+        let deadLetterQueues = settings.sqsDeadLetterQueues
         var queues: [NodeStats.Queue] = []
         var ready = (paused: 0, others: 0)
         var together: Set<String> = []
@@ -115,6 +119,10 @@ extension OwnedQueue {
                     for (status, count) in counts.enumerated() { queue.depth[status] += count }
                 }
                 guard counts[Int(TaskStatus.pending.rawValue)] > 0 else { continue }
+                if deadLetterQueues.contains(name) {
+                    updateQueueStats(at: index) { $0.sqsDeadLetters += counts[Int(TaskStatus.pending.rawValue)] }
+                    if index == 0 { continue }
+                }
                 if index == 0 {
                     if paused.contains(name) {
                         ready.paused += 1

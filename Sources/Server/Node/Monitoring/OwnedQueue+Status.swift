@@ -33,12 +33,8 @@ extension OwnedQueue {
             unwrittenResults: node.registry.storesResults ? UInt64(owner.unwrittenCount) : 0,
             isRegistryConnected: node.components.registry.onLoop { $0.isConnected },
             ledgers: servedLedgers,
-            queues: owner.inspector.statusCountsByQueue().prefix(Limits.reportedQueues).map { depth in
-                NodeStatus.Queue(
-                    name: depth.queue, counts: depth.counts.map { UInt64(max(0, $0)) },
-                    oldestAge: owner.oldestReadyTaskAge(inQueue: depth.queue, at: node.now),
-                    statistics: owner.statistics(ofQueue: depth.queue, at: node.now))
-            }, failovers: failoverReports, disk: diskStatus, readiness: readiness, deadLetters: deadLetterStats,
+            queues: queueStatuses, failovers: failoverReports, disk: diskStatus, readiness: readiness,
+            deadLetters: deadLetterStats,
             retention: NodeStatus.Retention(
                 outcomes: UInt64(owner.inspector.outcomeSummary.count),
                 outcomeBytes: UInt64(owner.inspector.outcomeSummary.cost),
@@ -76,6 +72,28 @@ extension OwnedQueue {
         status.keys = NodeStatus.Keys(
             count: UInt64(keys.count), bytes: UInt64(keys.bytes), limit: UInt64(keys.limit))
         return status
+    }
+
+    private var queueStatuses: [NodeStatus.Queue] {
+        let now = node.timestamp
+        var runningOnWorkers: [String: WorkerActivity] = [:]
+        for ledger in owner.ownedLedgers {
+            for id in owner.ledgerCopy(of: ledger)?.state.leased ?? [] {
+                guard let record = owner.task(id), let lease = record.lease, lease.workerLeaseMilliseconds != nil
+                else { continue }
+                runningOnWorkers[record.spec.queue, default: WorkerActivity()].addRunningAttempt(age: now - lease.at)
+            }
+        }
+        return owner.inspector.statusCountsByQueue().prefix(Limits.reportedQueues).map { depth in
+            var statistics = owner.statistics(ofQueue: depth.queue, at: node.now)
+            if let running = runningOnWorkers[depth.queue] {
+                statistics = statistics ?? QueueStatistics()
+                statistics?.workers.add(running)
+            }
+            return NodeStatus.Queue(
+                name: depth.queue, counts: depth.counts.map { UInt64(max(0, $0)) },
+                oldestAge: owner.oldestReadyTaskAge(inQueue: depth.queue, at: node.now), statistics: statistics)
+        }
     }
 
     var failoverReports: [Failover] {

@@ -32,19 +32,39 @@ struct WaitReasonResolver: Sendable {
     private func unservedKinds(among kinds: Set<TaskKind>, from statuses: NodeStatuses) -> Set<TaskKind> {
         guard !kinds.isEmpty, statuses.uncertainNodes.isEmpty else { return [] }
         let endpointTypes = Set((statuses.view?.settings.types ?? []).filter { $0.endpoint != nil }.map(\.name))
-        let nodes = statuses.responses.map { name, status in
-            (
-                types: endpointTypes.union(status.taskTypes),
-                queues: name == node.name
-                    ? node.configuration.servedQueues : node.capabilities.queues(of: status.node).names
-            )
-        }
+        let nodes = nodeCapabilities(from: statuses).map { (types: $0.types.union(endpointTypes), queues: $0.queues) }
         let workers = statuses.workerList.workers.filter { $0.state == .alive }
         // The consumers of an SQS queue are anonymous, so their absence cannot be detected.
         return kinds.filter { kind in
             statuses.view?.settings.isSQSTaskType(kind.type) != true
                 && !nodes.contains { $0.types.contains(kind.type) && $0.queues.includesQueue(kind.queue) }
                 && !workers.contains { $0.serves(kind) }
+        }
+    }
+
+    /// Returns the number of each queue's ready tasks that some node can run in its own slots. Returns nil if a node is
+    /// too old to report the types of its tasks.
+    func readyTaskCountsForNodes(from statuses: NodeStatuses) -> [String: Int]? {
+        let nodes = nodeCapabilities(from: statuses)
+        var counts: [String: UInt64] = [:]
+        for status in statuses.responses.values {
+            guard let rows = status.waiting else { return nil }
+            for row in rows {
+                guard let kind = row.kind,
+                    nodes.contains(where: { $0.types.contains(kind.type) && $0.queues.includesQueue(kind.queue) })
+                else { continue }
+                counts[kind.queue, default: 0] &+= row.count
+            }
+        }
+        return counts.mapValues { Int(clamping: $0) }
+    }
+
+    private func nodeCapabilities(from statuses: NodeStatuses) -> [(types: Set<String>, queues: [String])] {
+        statuses.responses.map { name, status in
+            (
+                Set(status.taskTypes),
+                name == node.name ? node.configuration.servedQueues : node.capabilities.queues(of: status.node).names
+            )
         }
     }
 

@@ -96,7 +96,11 @@ public struct AlertEvaluator: Sendable {
         var alerts = warnings.map { ClusterAlert(.cluster, .cluster, $0) } + types.compactMap(failureAlert)
         alerts += workerList.workers.compactMap(stuckHandlerAlert) + workerList.workers.compactMap(sharedNameAlert)
         if let unresponsiveWorkerAlert { alerts.append(unresponsiveWorkerAlert) }
-        return alerts + queues.flatMap { backlogAlerts(for: $0, waitingTasks: rows[$0.name] ?? []) } + stalledKeyAlerts
+        let deadLetterQueues = queues.map(\.settings).sqsDeadLetterQueues
+        for queue in queues where !deadLetterQueues.contains(queue.name) {
+            alerts += backlogAlerts(for: queue, waitingTasks: rows[queue.name] ?? [])
+        }
+        return alerts + stalledKeyAlerts
     }
 
     // MARK: Application errors

@@ -19,9 +19,8 @@ public struct ScalingReport: Hashable, Sendable {
         /// The slots that the queue needs. This is at least 1 while the queue has tasks, because run times cannot be
         /// measured without a slot.
         public var desiredSlots: Double
-        /// The expected number of busy slots. Unlike `desiredSlots`, this value is not raised to 1 while the queue has
-        /// tasks.
-        var load: Double
+        /// The expected number of busy slots on nodes. Nil if the queue has no work for them.
+        var nodeLoad: Double?
     }
 
     /// The total number of slots on the nodes that responded.
@@ -31,11 +30,11 @@ public struct ScalingReport: Hashable, Sendable {
     /// Nodes that did not respond. If there are any, the estimate is unreliable.
     public var missing: [NodeName]
 
-    /// The slots that all queues need together. Queues share slots, so 100 queues with one task each do not need 100
-    /// slots.
+    /// The slots that the nodes need for all queues together. Tasks that only workers can run do not count. Queues share
+    /// slots, so 100 queues with one task each do not need 100 slots.
     public var desiredSlots: Int {
-        let load = queues.reduce(0) { $0 + $1.load }.rounded(.up)
-        return Int(min(max(load, queues.contains { $0.desiredSlots > 0 } ? 1 : 0), 1e9))
+        let loads = queues.compactMap(\.nodeLoad)
+        return loads.isEmpty ? 0 : Int(min(max(loads.reduce(0, +).rounded(.up), 1), 1e9))
     }
 
     /// The number of nodes needed at the current average of slots per node. Nodes also store tasks, so the value is at
@@ -46,7 +45,12 @@ public struct ScalingReport: Hashable, Sendable {
         return max(Limits.minimumStorageNodes, Int(needed))
     }
 
-    public init(_ summaries: [QueueSummary], _ nodeSlots: [NodeSlots], at now: Timestamp) {
+    /// Estimates the demand of each queue.
+    ///
+    /// - Parameter readyForNodes: The number of each queue's ready tasks that nodes can run. Nil means all of them.
+    public init(
+        _ summaries: [QueueSummary], _ nodeSlots: [NodeSlots], readyForNodes: [String: Int]? = nil, at now: Timestamp
+    ) {
         let reachable = nodeSlots.filter(\.isReachable)
         slots = reachable.reduce(0) { $0 + $1.slots.count }
         nodes = reachable.count
@@ -56,7 +60,11 @@ public struct ScalingReport: Hashable, Sendable {
             guard let queue = slot.queue, let since = slot.since else { continue }
             ages[queue, default: []].append(.milliseconds(max(0, now.milliseconds - since.milliseconds)))
         }
-        queues = summaries.map { Queue($0, runningTaskAges: ages[$0.name] ?? []) }
+        queues = summaries.map { summary in
+            Queue(
+                summary, runningTaskAges: ages[summary.name] ?? [],
+                readyForNodes: readyForNodes.map { $0[summary.name] ?? 0 })
+        }
     }
 }
 
@@ -64,31 +72,60 @@ extension ScalingReport.Queue {
     /// Estimates how many slots one queue needs.
     ///
     /// - Parameter runningTaskAges: how long each of the queue's tasks has been running in the nodes' slots.
-    fileprivate init(_ summary: QueueSummary, runningTaskAges: [Duration]) {
+    fileprivate init(_ summary: QueueSummary, runningTaskAges: [Duration], readyForNodes: Int?) {
         name = summary.name
         // Use a minimum time span, so that a burst in the cluster's first seconds does not inflate the rate.
         let seconds = max(summary.statistics.span, Limits.statsWindow / 2).secondsValue
         arrivalRate = Double(summary.statistics.arrivals) / seconds
-        meanRunTime = summary.statistics.runs.mean ?? runningTaskAges.max()
+        let (runs, workers) = (summary.statistics.runs, summary.statistics.workers)
+        meanRunTime = runs.mean ?? [runningTaskAges.max(), workers.oldestAge].compactMap(\.self).max()
         ready = summary.depth[.pending] ?? 0
         running = summary.depth[.processing] ?? 0
-        let runSeconds = meanRunTime?.secondsValue ?? 0
         // More slots would not start the tasks that a limit per key holds back.
         let held = summary.settings.perKey.isEmpty ? 0 : min(ready, Int(clamping: summary.waiting?[.limit] ?? 0))
-        let needed =
-            (arrivalRate + Double(ready - held) / Limits.backlogDrainTime.secondsValue) * runSeconds
-            / Limits.targetSlotUtilization
-        // The last minute's statistics cover only finished tasks, so they miss tasks that have been running for over a
-        // minute. Count one slot for each such task, as a lower bound on the load. If no run time is known, count all
-        // running tasks.
-        let longRunning = meanRunTime == nil ? running : runningTaskAges.count { $0 > Limits.statsWindow }
-        load = max(needed, Double(longRunning))
-        let settings = summary.settings
-        if let rate = settings.rate, meanRunTime != nil { load = min(load, Double(rate) / 1000 * runSeconds) }
+        let longRunningOnNodes = Double(runningTaskAges.count { $0 > Limits.statsWindow })
+        let all = Workload(
+            arrivalRate: arrivalRate, runTime: meanRunTime, finished: runs.total, ready: ready - held, running: running,
+            longRunning: longRunningOnNodes + Double(workers.longRunning))
+        desiredSlots = max(all.load(under: summary.settings), ready > 0 && !summary.settings.isPaused ? 1 : 0)
+
+        let nodeRuns = runs.subtracting(workers.runs)
+        var onNodes = Workload(
+            arrivalRate: 0, runTime: nodeRuns.mean ?? runningTaskAges.max(), finished: nodeRuns.total,
+            ready: min(all.ready, readyForNodes ?? .max), running: runningTaskAges.count,
+            longRunning: longRunningOnNodes)
+        // Arrivals are not counted by task type, so assume that they divide like the queue's recent and current tasks.
+        onNodes.arrivalRate = arrivalRate * min(1, onNodes.taskCount / max(1, all.taskCount))
+        let load = onNodes.load(under: summary.settings)
+        nodeLoad = load > 0 || onNodes.ready > 0 && !summary.settings.isPaused ? load : nil
+    }
+}
+
+/// The tasks of one queue, or those of them that nodes run.
+private struct Workload {
+    var arrivalRate: Double
+    var runTime: Duration?
+    /// The number of attempts that ended in the last minute.
+    var finished: UInt64
+    var ready: Int
+    var running: Int
+    /// The number of tasks that have been running for over a minute.
+    var longRunning: Double
+
+    var taskCount: Double { Double(finished) + Double(ready) + Double(running) }
+
+    /// Returns the number of slots that the tasks need.
+    func load(under settings: QueueSettings) -> Double {
+        // Only the first minute of a run counts here, because `longRunning` covers the rest. Otherwise, a single
+        // waiting task that takes an hour would ask for 86 slots.
+        let runSeconds = min(runTime ?? .zero, Limits.statsWindow).secondsValue
+        var startRate =
+            (arrivalRate + Double(ready) / Limits.backlogDrainTime.secondsValue) / Limits.targetSlotUtilization
+        if let rate = settings.rate { startRate = min(startRate, Double(rate) / 1000) }
+        var load = settings.isPaused ? 0 : startRate * runSeconds + longRunning
         if let concurrency = settings.concurrency { load = min(load, Double(concurrency)) }
-        // Running tasks keep their slots even when the queue is paused.
-        if settings.isPaused { load = min(load, Double(running)) }
-        desiredSlots = max(load, running > 0 || ready > 0 && !settings.isPaused ? 1 : 0)
+        // Running tasks keep their slots, whatever the statistics and the queue's settings say.
+        return max(load, Double(running))
     }
 }
 

@@ -56,7 +56,9 @@ struct OwnerMeters: Sendable {
     /// Records the run time of an attempt that completed, failed or suspended.
     mutating func recordRunTime(of record: TaskRecord, from start: Timestamp, at now: Instant, timestamp: Timestamp) {
         updateStatistics(ofQueue: record.spec.queue, at: now) { statistics in
-            statistics.runs.add(.milliseconds(max(0, timestamp.milliseconds - start.milliseconds)))
+            let runTime = Duration.milliseconds(max(0, timestamp.milliseconds - start.milliseconds))
+            statistics.runs.add(runTime)
+            if record.lease?.workerLeaseMilliseconds != nil { statistics.workers.runs.add(runTime) }
         }
     }
 
