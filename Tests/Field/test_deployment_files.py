@@ -139,3 +139,17 @@ def test_prometheus_scrapes_a_pod_with_its_token(node):
 
     (up,) = wait_until(scraped, "Prometheus has scraped")
     assert (up["metric"]["job"], up["metric"]["instance"], up["value"][1]) == ("apus", "apus-0", "1")
+
+
+def test_every_compose_service_returns_after_a_reboot() -> None:
+    (compose,) = read_yaml("compose.yaml")
+    assert {service.get("restart") for service in compose["services"].values()} == {"unless-stopped"}
+
+
+@pytest.mark.parametrize("label", ["europe-west1-b", "PHX-AD-1", ""])
+def test_a_pod_takes_its_zone_from_the_label_that_spreads_the_pods(label: str) -> None:
+    (spread,) = pod_template()["spec"]["topologySpreadConstraints"]
+    source = {"fieldRef": {"fieldPath": f"metadata.labels['{spread['topologyKey']}']"}}
+    environment = {variable["name"]: label for variable in node_container()["env"] if variable.get("valueFrom") == source}
+    settings = json.loads(subprocess.check_output([BINARY, "node", "--print-config", "--json"], env=environment))
+    assert settings["zone"] == {"value": label or None, "source": "APUS_ZONE"}

@@ -25,6 +25,9 @@ services:
       APUS_CLUSTER_KEY: ${APUS_CLUSTER_KEY:-}
     deploy:
       replicas: 3
+      resources:
+        # The node uses this limit as its --max-memory.
+        limits: {memory: 1G}
     ports: ["127.0.0.1:8001-8032:8000"]
     # Each node claims its own directory on this volume, so its data survives when the container is recreated.
     volumes: ["nodes:/var/lib/apus"]

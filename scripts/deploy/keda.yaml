@@ -1,7 +1,7 @@
 # kubectl exec apus-0 -- sh -c 'APUS_CLUSTER_KEY=$(cat /etc/apus/secret/cluster-key) apus tokens create watcher --scopes watch --node 127.0.0.1:8000' > watch.token
 # kubectl create secret generic apus-watch --from-literal token="$(cat watch.token)"
 # kubectl apply --filename scripts/deploy/keda.yaml
-# KEDA scales the StatefulSet in kubernetes.yaml up while tasks need more slots than are available, and scales it down slowly.
+# KEDA scales the StatefulSet in kubernetes.yaml up while built-in tasks need more slots than the nodes have, and scales it down slowly.
 # That cluster has a key, so it requires API tokens. The first two commands create a token with the `watch` scope.
 apiVersion: keda.sh/v1alpha1
 kind: TriggerAuthentication

@@ -50,6 +50,14 @@ spec:
     spec:
       # Gives a stopping node time to hand its tasks over to the other nodes.
       terminationGracePeriodSeconds: 60
+      # On a cluster with several zones, use DoNotSchedule: a pod that starts in the wrong zone stays there with its volume.
+      # That setting schedules no pod on machines without a zone label.
+      topologySpreadConstraints:
+        - maxSkew: 1
+          topologyKey: topology.kubernetes.io/zone
+          whenUnsatisfiable: ScheduleAnyway
+          labelSelector:
+            matchLabels: {app: apus}
       affinity:
         podAntiAffinity:
           preferredDuringSchedulingIgnoredDuringExecution:
@@ -71,6 +79,9 @@ spec:
               valueFrom: {fieldRef: {fieldPath: metadata.name}}
             - name: APUS_ADVERTISE
               valueFrom: {fieldRef: {fieldPath: status.podIP}}
+            # Kubernetes 1.35 and later copy this label from the machine to the pod. Without it, the node has no zone.
+            - name: APUS_ZONE
+              valueFrom: {fieldRef: {fieldPath: "metadata.labels['topology.kubernetes.io/zone']"}}
           ports:
             - {name: http, containerPort: 8000}
             - {name: peer, containerPort: 9000}
@@ -91,7 +102,9 @@ spec:
               # Keeps serving requests until Kubernetes has removed the pod from the Service's endpoints.
               exec: {command: [sleep, "5"]}
           resources:
-            requests: {cpu: 500m, memory: 512Mi}
+            requests: {cpu: 500m, memory: 1Gi}
+            # The node uses this limit as its --max-memory, and rejects submissions before it would exceed it.
+            limits: {memory: 1Gi}
           volumeMounts:
             - {name: data, mountPath: /var/lib/apus}
             # Mount the whole directory, because a file mounted with subPath is not updated when the secret changes.

@@ -118,6 +118,14 @@ extension ProcessTests {
             #expect(documented.sorted() == defined.sorted())
         }
 
+        @Test func everyAlertIsTestedFiringAndSilent() throws {
+            let rules = try String(contentsOfFile: Self.prometheusDirectory + "/apus.rules.yml", encoding: .utf8)
+            let tests = try String(contentsOfFile: Self.prometheusDirectory + "/apus.rules.test.yml", encoding: .utf8)
+            let defined = Set(rules.matches(of: /- alert: (\w+)/).map(\.output.1))
+            #expect(Set(tests.matches(of: /alertname: (\w+)\n.*\n *exp_alerts:\n/).map(\.output.1)) == defined)
+            #expect(Set(tests.matches(of: /alertname: (\w+),.*exp_alerts: \[\]/).map(\.output.1)) == defined)
+        }
+
         @Test(.enabled(if: hasPromtool, "requires promtool, which scripts/setup --all-tests installs"))
         func promtoolAcceptsMetricsConfigAndRules() async throws {
             try await LocalCluster.run(.init(nodes: 1)) { cluster in

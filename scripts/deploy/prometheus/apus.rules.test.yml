@@ -21,6 +21,17 @@ tests:
       - {series: 'apus_may_start{instance="a"}', values: '1x60'}
       - {series: 'apus_disk_full{instance="a"}', values: '0x60'}
       - {series: 'apus_redis_connected{instance="a"}', values: '1x60'}
+      - {series: 'apus_members{instance="a",state="alive"}', values: '3x60'}
+      - {series: 'apus_sqs_dead_letters{instance="a",queue="default"}', values: '0x60'}
+      - {series: 'apus_queue_oldest_ready_age_seconds{instance="a",queue="urgent"}', values: '5x60'}
+      - {series: 'apus_backup_age_seconds{instance="a",schedule="daily"}', values: '93600x60'}
+    alert_rule_test:
+      - {alertname: ApusUrgentWaits, eval_time: 50m, exp_alerts: []}
+      - {alertname: ApusTooFewCopies, eval_time: 50m, exp_alerts: []}
+      - {alertname: ApusTasksUnreachable, eval_time: 50m, exp_alerts: []}
+      - {alertname: ApusDiskFull, eval_time: 50m, exp_alerts: []}
+      - {alertname: ApusFailing, eval_time: 50m, exp_alerts: []}
+      - {alertname: ApusBackupStale, eval_time: 50m, exp_alerts: []}
     promql_expr_test:
       - {expr: 'count(ALERTS) or vector(0)', eval_time: 50m, exp_samples: [{labels: '{}', value: 0}]}
 
@@ -113,7 +124,7 @@ tests:
           - exp_labels: {severity: page}
             exp_annotations:
               summary: 'No node can start tasks'
-              description: 'The cluster has lost its quorum. `apus status` lists the unreachable nodes.'
+              description: 'The cluster has lost its quorum, or all disks have stalled. `apus status` shows the cause.'
 
   - name: nodes
     interval: 1m
@@ -278,4 +289,131 @@ tests:
           - exp_labels: {severity: ticket, instance: a, kind: slow_disk}
             exp_annotations:
               summary: 'Node a reports a warning: slow_disk'
+              description: '`apus status` describes the problem and how to fix it.'
+
+  - name: a pod restarts, and later is evicted and stays pending
+    interval: 1m
+    input_series:
+      - {series: 'up{job="apus",instance="c"}', values: '1x19 stale'}
+      - {series: 'apus_members{instance="a",state="alive"}', values: '3 2x4 3x13 2x40'}
+    alert_rule_test:
+      - {alertname: ApusTooFewNodes, eval_time: 5m, exp_alerts: []}
+      - {alertname: ApusTooFewNodes, eval_time: 29m, exp_alerts: []}
+      - {alertname: ApusNodeDown, eval_time: 30m, exp_alerts: []}
+      - alertname: ApusTooFewNodes
+        eval_time: 30m
+        exp_alerts:
+          - exp_labels: {severity: ticket}
+            exp_annotations:
+              summary: 'The cluster has too few nodes (alive: 2)'
+              description: 'A node has left and has not been replaced. On Kubernetes, look for pending pods.'
+
+  - name: a larger cluster is scaled down, and later loses a pod
+    interval: 1m
+    input_series:
+      - {series: 'kube_statefulset_replicas{statefulset="apus"}', values: '6 5x60'}
+      - {series: 'apus_members{instance="a",state="alive"}', values: '6 5x18 4x40'}
+    alert_rule_test:
+      - {alertname: ApusTooFewNodes, eval_time: 19m, exp_alerts: []}
+      - alertname: ApusTooFewNodes
+        eval_time: 30m
+        exp_alerts:
+          - exp_labels: {severity: ticket}
+            exp_annotations:
+              summary: 'The cluster has too few nodes (alive: 4)'
+              description: 'A node has left and has not been replaced. On Kubernetes, look for pending pods.'
+
+  - name: SQS dead letters, which later share the label other with a real backlog
+    interval: 1m
+    input_series:
+      - {series: 'apus_tasks{instance="a",queue="dead",status="pending"}', values: '4x60'}
+      - {series: 'apus_sqs_dead_letters{instance="a",queue="dead"}', values: '4x60'}
+      - {series: 'apus_attempts_started_total{instance="a",queue="dead"}', values: '0x60'}
+      - {series: 'apus_queue_oldest_ready_age_seconds{instance="a",queue="dead"}', values: '900x60'}
+      - {series: 'apus_tasks{instance="a",queue="other",status="pending"}', values: '4x29 7x30'}
+      - {series: 'apus_sqs_dead_letters{instance="a",queue="other"}', values: '4x60'}
+      - {series: 'apus_attempts_started_total{instance="a",queue="other"}', values: '0x60'}
+      - {series: 'apus_queue_oldest_ready_age_seconds{instance="a",queue="other"}', values: '0x29 120x30'}
+    alert_rule_test:
+      - {alertname: ApusQueueWaits, eval_time: 29m, exp_alerts: []}
+      - {alertname: ApusQueueStuck, eval_time: 29m, exp_alerts: []}
+      - {alertname: ApusSQSDeadLetters, eval_time: 4m, exp_alerts: []}
+      - alertname: ApusSQSDeadLetters
+        eval_time: 5m
+        exp_alerts:
+          - exp_labels: {severity: ticket, queue: dead}
+            exp_annotations:
+              summary: 'SQS dead-letter queue dead is not empty (messages: 4)'
+              description: 'Fix the consumer, then move the messages back or purge the queue.'
+          - exp_labels: {severity: ticket, queue: other}
+            exp_annotations:
+              summary: 'SQS dead-letter queue other is not empty (messages: 4)'
+              description: 'Fix the consumer, then move the messages back or purge the queue.'
+      - alertname: ApusQueueWaits
+        eval_time: 45m
+        exp_alerts:
+          - exp_labels: {severity: page, queue: other}
+            exp_annotations:
+              summary: 'The oldest ready task in queue other has waited for 2m 0s'
+              description: 'Run `apus queues` to see why tasks are waiting. If all slots are busy, add workers, slots or nodes.'
+      - alertname: ApusQueueStuck
+        eval_time: 45m
+        exp_alerts:
+          - exp_labels: {severity: page, queue: other}
+            exp_annotations:
+              summary: 'No task in queue other is starting (ready tasks: 3)'
+              description: 'Run `apus why ID` to see why a task is not running.'
+
+  - name: memory fills up on a node with a limit, after one burst of rejections
+    interval: 1m
+    input_series:
+      - {series: 'apus_memory_stored_bytes{instance="a"}', values: '80x19 90x40'}
+      - {series: 'apus_memory_capacity_bytes{instance="a"}', values: '100x60'}
+      - {series: 'apus_memory_stored_bytes{instance="b"}', values: '500x60'}
+      - {series: 'apus_memory_capacity_bytes{instance="b"}', values: '0x60'}
+      - {series: 'apus_tasks_refused_total{instance="a",reason="full"}', values: '0 9x28 10+5x30'}
+      - {series: 'apus_tasks_refused_total{instance="a",reason="queue_full"}', values: '0+5x60'}
+    alert_rule_test:
+      - {alertname: ApusMemoryFull, eval_time: 19m, exp_alerts: []}
+      - alertname: ApusMemoryFull
+        eval_time: 25m
+        exp_alerts:
+          - exp_labels: {severity: ticket, instance: a}
+            exp_annotations:
+              summary: 'Tasks on a are using 90% of the memory available to them'
+              description: 'At 100%, submissions are rejected. Add workers or nodes, or raise `--max-memory`.'
+      - {alertname: ApusRejecting, eval_time: 12m, exp_alerts: []}
+      - alertname: ApusRejecting
+        eval_time: 40m
+        exp_alerts:
+          - exp_labels: {severity: page}
+            exp_annotations:
+              summary: 'Submissions are being rejected, because the cluster is full'
+              description: 'Add workers to reduce the backlog, add nodes, or raise the limit that the 503 response names.'
+
+  - name: zones, stalled disks and lossy links
+    interval: 1m
+    input_series:
+      - {series: 'apus_zone_loss_risk{instance="a"}', values: '1x5 0x13 1x40'}
+      - {series: 'apus_warnings{instance="a",kind="stalled_disk"}', values: '1x20'}
+      - {series: 'apus_warnings{instance="b",kind="packet_loss"}', values: '1x20'}
+    alert_rule_test:
+      - {alertname: ApusZoneRisk, eval_time: 19m, exp_alerts: []}
+      - alertname: ApusZoneRisk
+        eval_time: 35m
+        exp_alerts:
+          - exp_labels: {severity: ticket}
+            exp_annotations:
+              summary: 'The cluster would not survive the loss of one zone'
+              description: '`apus status` names the zone and the reason.'
+      - alertname: ApusConcern
+        eval_time: 10m
+        exp_alerts:
+          - exp_labels: {severity: ticket, instance: a, kind: stalled_disk}
+            exp_annotations:
+              summary: 'Node a reports a warning: stalled_disk'
+              description: '`apus status` describes the problem and how to fix it.'
+          - exp_labels: {severity: ticket, instance: b, kind: packet_loss}
+            exp_annotations:
+              summary: 'Node b reports a warning: packet_loss'
               description: '`apus status` describes the problem and how to fix it.'

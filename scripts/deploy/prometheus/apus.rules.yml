@@ -7,6 +7,7 @@ groups:
         expr: |
           max by (queue) (apus_queue_oldest_ready_age_seconds{queue!="urgent"}) > 60
             unless on (queue) max by (queue) (apus_queue_paused) == 1
+            unless on (queue) apus_sqs_dead_letters{queue!="other"} > 0
         for: 5m
         labels: {severity: page}
         annotations:
@@ -23,9 +24,10 @@ groups:
           summary: 'The oldest ready task in queue urgent has waited for {{ $value | humanizeDuration }}'
           description: 'Run `apus queues` to see why tasks are waiting. If all slots are busy, add workers, slots or nodes.'
 
+      # The sum subtracts the messages in SQS dead-letter queues, which are not expected to start.
       - alert: ApusQueueStuck
         expr: |
-          sum by (queue) (apus_tasks{status="pending"}) > 0
+          sum by (queue) (apus_tasks{status="pending"} or -apus_sqs_dead_letters) > 0
             and on (queue) sum by (queue) (rate(apus_attempts_started_total[10m])) == 0
             unless on (queue) max by (queue) (apus_queue_paused) == 1
         for: 10m
@@ -63,7 +65,7 @@ groups:
         labels: {severity: page}
         annotations:
           summary: 'No node can start tasks'
-          description: 'The cluster has lost its quorum. `apus status` lists the unreachable nodes.'
+          description: 'The cluster has lost its quorum, or all disks have stalled. `apus status` shows the cause.'
 
       - alert: ApusGone
         expr: absent(up{job="apus"} == 1)
@@ -80,12 +82,48 @@ groups:
           summary: 'Node {{ $labels.instance }} is not accepting tasks, because its disk is full'
           description: 'Free up space on the volume of its data directory. The node then resumes automatically.'
 
+      - alert: ApusRejecting
+        expr: sum(rate(apus_tasks_refused_total{reason="full"}[5m])) > 0
+        for: 10m
+        labels: {severity: page}
+        annotations:
+          summary: 'Submissions are being rejected, because the cluster is full'
+          description: 'Add workers to reduce the backlog, add nodes, or raise the limit that the 503 response names.'
+
       - alert: ApusNodeDown
         expr: up{job="apus"} == 0
         for: 5m
         labels: {severity: ticket}
         annotations:
           summary: 'Node {{ $labels.instance }} is unreachable'
+
+      # ApusNodeDown misses a node that service discovery no longer lists, such as a pending pod. Replace 3 with the smallest size of
+      # your cluster. The second condition applies only if you run kube-state-metrics.
+      - alert: ApusTooFewNodes
+        expr: |
+          max(apus_members{state="alive"}) < 3
+            or max(apus_members{state="alive"}) < max(kube_statefulset_replicas{statefulset="apus"})
+        for: 10m
+        labels: {severity: ticket}
+        annotations:
+          summary: 'The cluster has too few nodes (alive: {{ $value }})'
+          description: 'A node has left and has not been replaced. On Kubernetes, look for pending pods.'
+
+      - alert: ApusZoneRisk
+        expr: max(apus_zone_loss_risk) == 1
+        for: 15m
+        labels: {severity: ticket}
+        annotations:
+          summary: 'The cluster would not survive the loss of one zone'
+          description: '`apus status` names the zone and the reason.'
+
+      - alert: ApusMemoryFull
+        expr: apus_memory_stored_bytes / (apus_memory_capacity_bytes > 0) > 0.8
+        for: 5m
+        labels: {severity: ticket}
+        annotations:
+          summary: 'Tasks on {{ $labels.instance }} are using {{ $value | humanizePercentage }} of the memory available to them'
+          description: 'At 100%, submissions are rejected. Add workers or nodes, or raise `--max-memory`.'
 
       - alert: ApusFailing
         expr: |
@@ -109,6 +147,14 @@ groups:
         annotations:
           summary: 'Queue {{ $labels.queue }} has new dead letters'
           description: 'Inspect them with `apus dlq`, and retry them with `apus dlq retry`.'
+
+      - alert: ApusSQSDeadLetters
+        expr: sum by (queue) (apus_sqs_dead_letters) > 0
+        for: 5m
+        labels: {severity: ticket}
+        annotations:
+          summary: 'SQS dead-letter queue {{ $labels.queue }} is not empty (messages: {{ $value }})'
+          description: 'Fix the consumer, then move the messages back or purge the queue.'
 
       - alert: ApusRegistryDown
         expr: min(apus_redis_connected) == 0
