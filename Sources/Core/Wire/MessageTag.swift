@@ -8,6 +8,8 @@ public enum MessageTag: UInt16, Sendable, CaseIterable {
     case append = 1
     /// Primary to replica: one part of a full copy of the ledger.
     case copy = 2
+    /// Replica to replica: requests a payload whose local copy is damaged.
+    case fetchPayload = 100
     /// From a stale replica to the primary: entries that the other replicas may lack, for the primary to merge into its
     /// ledger.
     case offer = 3
@@ -165,4 +167,6 @@ public enum MessageTag: UInt16, Sendable, CaseIterable {
     case types = 58
     /// Any node to all others: the tasks that were running on a node that has just crashed.
     case suspects = 64
+    /// Any node to the primaries of its replicas: what it can still store.
+    case storageAllowance = 101
 }

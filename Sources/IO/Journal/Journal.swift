@@ -137,15 +137,17 @@ public final class Journal: @unchecked Sendable {
     /// Appends a record. It is written together with the other records appended during this turn or during the previous
     /// write. Order is preserved.
     ///
+    /// - Parameter onWritten: Receives the position of the record's first byte, once `read` can return the record.
     /// - Returns: False if the record was rejected and will never be written: it exceeds `Limits.journalRecordBytes`,
     ///   the buffer is full (see `canAppend`), or the journal has failed or is closed.
-    public func append(_ record: [UInt8]) -> Bool {
+    public func append(_ record: [UInt8], onWritten: (@Sendable (JournalPosition) -> Void)? = nil) -> Bool {
         guard record.count <= Limits.journalRecordBytes, canAppend(bytes: record.count) else { return false }
         let begunAt = epoch
         if openGroup?.canAppend(record) != true { enqueue(PendingGroup(.records, begunAt: begunAt)) }
         let index = queue.count - 1
         bufferedBytes -= queue[index].bytes.count
         queue[index].append(record)
+        if let onWritten { queue[index].recordObservers.append((queue[index].bytes.count - record.count, onWritten)) }
         bufferedBytes += queue[index].bytes.count
         scheduleNextStep()
         return true
@@ -180,6 +182,19 @@ public final class Journal: @unchecked Sendable {
             waiters += 1
         }
     }
+
+    /// Reads a part of a record that has been written, without verifying it. See `Volume.readRange` for the result.
+    public func read(
+        _ count: Int, at position: JournalPosition,
+        completion: @escaping @Sendable (Result<[UInt8]?, SystemError>) -> Void
+    ) {
+        volume.readRange(
+            of: SegmentName.fileName(for: position.segment), from: position.offset, count: count, completion: completion
+        )
+    }
+
+    /// The number of the oldest segment that no snapshot has replaced.
+    public var firstSegment: UInt64 { disk.segments.first?.number ?? 0 }
 
     /// Makes the next write durable, whatever the sync setting. Call this while no write is in progress.
     public func syncNextWrite() { isSyncDue = true }

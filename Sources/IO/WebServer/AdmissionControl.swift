@@ -109,6 +109,10 @@ final class AdmissionControl {
         return true
     }
 
+    func recordBodyReceived(on connection: ServerConnection) {
+        if !settings.limits.countsBodiesUntilResponse { releaseBodyBytes(of: connection) }
+    }
+
     /// Releases the reservation of a body that is complete or was dropped.
     func releaseBodyBytes(of connection: ServerConnection) {
         guard !bodies.isEmpty, let bytes = bodies.removeValue(forKey: ObjectIdentifier(connection)) else { return }

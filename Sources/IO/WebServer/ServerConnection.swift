@@ -223,7 +223,7 @@ final class ServerConnection: ByteStreamDelegate, @unchecked Sendable {
             state = .body(head, body)
             return false
         }
-        server.admission.releaseBodyBytes(of: self)
+        server.admission.recordBodyReceived(on: self)
         clock.enter(.handling, at: now)
         keepAliveIntervals = 0
         let client = ClientPresence(host: host) { [self, server] bytes, grant in
@@ -241,6 +241,7 @@ final class ServerConnection: ByteStreamDelegate, @unchecked Sendable {
     // MARK: Responses
 
     func respond(with response: Response) {
+        server.admission.releaseBodyBytes(of: self)
         // The client may have disconnected while the request was being handled.
         guard case .handling(let head, let client) = state else { return setReservedResponseBytes(0) }
         if client.watchesConnection { watcher = head.isKeepAlive && !isClosing ? client : nil }

@@ -63,6 +63,17 @@ public struct ServerLimits: Sendable {
     public var maxBufferedResponseBytes = 256 << 20
     /// The maximum number of pipelined bytes to buffer while a request is being handled.
     public var readAheadBytes = 64 << 10
+    /// Whether a request body counts toward `totalBodyBytes` until its response, instead of until it is received.
+    var countsBodiesUntilResponse = false
 
     public init() {}
+
+    /// Lowers the limits for a process that has only `bytes` for all its buffers. A request takes about four times its
+    /// size while it is parsed, written and replicated. One request or response of the maximum size always fits.
+    public mutating func fit(intoBufferBytes bytes: Int) {
+        totalBodyBytes = min(totalBodyBytes, max(bodyBytes, bytes / 4))
+        responseBudgetBytes = min(responseBudgetBytes, bytes / 8)
+        maxBufferedResponseBytes = min(maxBufferedResponseBytes, max(bodyBytes + bodyBytes / 4, bytes / 4))
+        countsBodiesUntilResponse = true
+    }
 }

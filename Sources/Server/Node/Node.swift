@@ -96,6 +96,7 @@ public final class Node: Sendable {
             handlerExecutor: nil, suspects: CrashSuspects(in: configuration.dataDirectory, logger: logger),
             seed: random.next())
         platform.workFiles = workFiles
+        if configuration.maxMemoryBytes != nil { platform.memory = ResidentMemory(trimmingOn: discards) }
         core = NodeCore(configuration, on: platform, stored: stored, handlers: handlers, logger: logger)
     }
 

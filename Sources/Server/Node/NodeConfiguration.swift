@@ -56,6 +56,10 @@ public struct NodeConfiguration: Sendable {
     /// The size in bytes above which a result is stored as files on several nodes instead of in the ledger. At most
     /// `Limits.inlineResultBytes`.
     public var inlineResultBytes = Limits.inlineResultBytes
+    /// The size in bytes from which a payload may be kept only on disk.
+    public var diskPayloadBytes = Limits.diskPayloadBytes
+    /// The total size of the most recently written large payloads, which stay in memory. A memory limit may lower it.
+    public var payloadCacheBytes = 32 << 20
     /// The interval at which large results are verified against their checksums.
     public var scrubInterval = Limits.scrubInterval
     /// Whether the node can sign callbacks. If not, it rejects tasks that have a callback.

@@ -51,7 +51,7 @@ package final class NodeCore: Sendable {
                 context, record: stored.record, previousGeneration: stored.previousGeneration, seed: random.next()),
             queue: OwnedQueue(context, taskTypes: Set(handlers.map(\.taskType)), seed: random.next()),
             replicas: Replicas(context, recovered: stored.ledgers, closed: stored.closed),
-            ledgerWriter: LedgerWriter(context, recovered: stored.journal),
+            ledgerWriter: LedgerWriter(context, recovered: stored.journal, payloads: stored.payloads),
             scrubber: DataScrubber(context, stored: stored),
             fence: PermitManager(context, storedView: stored.record.view),
             slots: SlotPool(context, handlers: handlers, seed: random.next()),

@@ -54,6 +54,8 @@ package struct NodePlatform: Sendable {
     package var suspects: CrashSuspects?
     /// Deletes old files from the handlers' work directory. Nil if handlers have no work directory.
     var workFiles: WorkFiles?
+    /// Measures the process. Nil without a memory limit, and in the simulator, whose nodes share one process.
+    var memory: ResidentMemory?
     /// The seed for all of the node's random number generators.
     package var seed: UInt64
 

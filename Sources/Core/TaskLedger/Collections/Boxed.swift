@@ -11,6 +11,8 @@ struct Boxed<Value: Boxable>: Hashable, Sendable {
     /// The stored value, or nil if the value is the default.
     var value: Value? { storage.first }
 
+    var isEmpty: Bool { storage.isEmpty }
+
     /// Returns a field of the stored value, or nil if the value is the default.
     func readField<Field>(_ field: (Value) -> Field) -> Field? { storage.isEmpty ? nil : field(storage[0]) }
 

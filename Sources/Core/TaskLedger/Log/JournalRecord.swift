@@ -53,6 +53,33 @@ public enum JournalRecord: Hashable, Sendable {
             id
         }
     }
+
+    /// Whether the record is a part of a snapshot.
+    public var isSnapshotPart: Bool {
+        switch self {
+        case .copyBegins(_, let purpose, _, _), .copyTail(_, let purpose, _), .copyRecords(_, let purpose, _),
+            .copyKeys(_, let purpose, _), .copyEnds(_, let purpose, _, _, _):
+            purpose == .snapshot
+        case .entries, .seen, .dropped, .opened: false
+        }
+    }
+
+    /// Calls `visit` for each payload that the record gives to a task, in the order in which they are encoded.
+    public func forEachPayload(_ visit: (TaskID, [UInt8]) -> Void) {
+        if case .copyRecords(_, _, let records) = self {
+            for record in records { visit(record.id, record.spec.payload) }
+        }
+        guard case .entries(_, _, let entries, _) = self else { return }
+        for entry in entries {
+            switch entry.event {
+            case .accepted(let task), .callbackCreated(_, let task): visit(task.id, task.spec.payload)
+            case .acceptedTogether(let tasks): for task in tasks { visit(task.id, task.spec.payload) }
+            case .restored(let record): visit(record.id, record.spec.payload)
+            case .amended(let id, let change): if case .replaced(let bytes) = change.payload { visit(id, bytes) }
+            default: break
+            }
+        }
+    }
 }
 
 /// The ledgers of a node, rebuilt by replaying its journal records.
@@ -122,6 +149,12 @@ public struct StoredLedgers: Sendable {
 
     /// The node's replicas, sorted by ledger.
     public var copies: [LedgerCopy] { ledgers.keys.sorted().compactMap { ledgers[$0]?.held } }
+
+    public mutating func updatePayload(of task: TaskID, in ledger: LedgerID, _ update: TaskPayload.Update) {
+        ledgers[ledger]?.held?.updatePayload(of: task, update)
+        ledgers[ledger]?.incoming?.updatePayload(of: task, update)
+        ledgers[ledger]?.snapshot?.updatePayload(of: task, update)
+    }
 
     public mutating func handleSnapshotStart() {
         isInSnapshot = true

@@ -18,7 +18,14 @@ public struct LedgerCopy: Sendable {
     public private(set) var state = LedgerState()
     /// The most recent entries, contiguous and ending at `last`.
     public private(set) var recentEntries: Deque<LedgerEntry> = []
-    private var recentCost = 0
+    /// The approximate size of `recentEntries` in bytes.
+    public private(set) var recentCost = 0
+    /// The size up to which `recentEntries` keeps entries that no follower is waiting for.
+    var recentByteLimit = Limits.recentBytes { didSet { trimRecentEntries() } }
+    /// The sequence number after which a follower still needs the entries. See `LedgerPrimary+Retention.swift`.
+    var retainedAfter = UInt64.max { didSet { if backlogBytes > 0 { trimRecentEntries() } } }
+    /// The bytes by which `recentEntries` exceeds its limit, because entries are uncommitted or a follower needs them.
+    public var backlogBytes: Int { max(0, recentCost - recentByteLimit) }
     /// The sequence number up to which entries are known to be committed.
     public private(set) var committed: UInt64 = 0
     /// The term in which this process most recently stepped down as the ledger's primary. Nil if the process has never
@@ -91,6 +98,8 @@ public struct LedgerCopy: Sendable {
         highestTerm = max(highestTerm, position.term)
     }
 
+    mutating func updatePayload(of id: TaskID, _ update: TaskPayload.Update) { state.updatePayload(of: id, update) }
+
     mutating func markDue(_ id: TaskID) { state.markDue(id) }
 
     /// Advances the sequence number that this replica knows to be committed.
@@ -100,7 +109,7 @@ public struct LedgerCopy: Sendable {
     }
 
     /// Records that this process has stepped down as the primary of `term`.
-    mutating func recordStepDown(fromTerm term: Term) { lastPrimaryTerm = term }
+    mutating func recordStepDown(fromTerm term: Term) { (lastPrimaryTerm, retainedAfter) = (term, .max) }
 
     /// Raises the highest observed term, so that lower terms are rejected from now on.
     mutating func raiseHighestTerm(to term: Term) { highestTerm = max(highestTerm, term) }
@@ -109,7 +118,8 @@ public struct LedgerCopy: Sendable {
     /// without a full copy.
     private mutating func trimRecentEntries() {
         while let first = recentEntries.first, first.position.sequence <= committed,
-            recentEntries.count > Limits.recentEntries || recentCost > Limits.recentBytes
+            recentEntries.count > Limits.recentEntries || recentCost > recentByteLimit,
+            first.position.sequence <= retainedAfter || backlogBytes > 2 * Limits.uncommittedBytes
         {
             recentCost -= first.event.cost
             recentEntries.removeFirst()

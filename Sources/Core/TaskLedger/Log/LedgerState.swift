@@ -22,6 +22,8 @@ public struct LedgerState: Sendable {
     public private(set) var keys = KeyBindings()
     /// The approximate size of all tasks and keys in bytes.
     public var liveCost: Int { usage.cost + keys.cost }
+    /// The approximate memory that all tasks and keys take, in bytes.
+    public var memoryCost: Int { usage.memory.total + keys.cost }
     private var lanes = OrderingLanes()
     /// The number of tasks in each shard that have an ordering key or a limit per key, and have not completed.
     private var orderedTasksByShard: [KeyShard: Int] = [:]  // Bound: one entry per key shard.
@@ -193,6 +195,12 @@ public struct LedgerState: Sendable {
     mutating func removeKeys(of shard: KeyShard, upTo limit: Int) -> Int { keys.removeBindings(of: shard, upTo: limit) }
 
     mutating func bindKey(_ binding: KeyBinding) { keys.bind(binding, at: nil) }
+
+    /// Changes how this replica stores a task's payload. This needs no entry, because it concerns no other replica.
+    mutating func updatePayload(of id: TaskID, _ update: TaskPayload.Update) {
+        guard let payload = tasks.withRecord(id, { update($0.spec) }) ?? nil else { return }
+        modifyRecord(of: id) { $0.spec.storedPayload = payload }
+    }
 
     /// Mutates a record in place, without copying it, and updates the ledger's totals.
     private mutating func modifyRecord(of id: TaskID, _ change: (inout TaskRecord) -> Void) {

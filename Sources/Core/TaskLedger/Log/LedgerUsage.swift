@@ -7,6 +7,10 @@ public struct LedgerUsage: Sendable {
     private(set) var taskCount = 0
     /// The approximate size of all tasks in bytes.
     public private(set) var cost = 0
+    /// The approximate memory, in bytes, of all tasks, of the outcomes and of the dead letters.
+    public private(set) var memory = (total: 0, outcomes: 0, deadLetters: 0)
+    /// The total size of the payloads that are only on disk.
+    public private(set) var diskPayloadBytes = 0
     /// The number and approximate bytes of tasks without an outcome.
     public private(set) var unfinishedCount = 0
     public private(set) var unfinishedCost = 0
@@ -30,12 +34,15 @@ public struct LedgerUsage: Sendable {
             min(unfinishedCount, outcomeCount, deadLetterCount, storedValues.files, fileBytes) >= 0
                 && min(unfinishedCost, outcomeCost, deadLetterCost, storedValues.cost) >= 0,
             "a ledger total is negative: \(self)")
-        invariant(taskCount > 0 || cost == 0 && fileBytes == 0, "an empty ledger uses space: \(self)")
+        invariant(
+            taskCount > 0 || cost == 0 && memory.total == 0 && fileBytes == 0, "an empty ledger uses space: \(self)")
     }
 
     private mutating func add(_ totals: TaskTotals, sign: Int) {
         taskCount += sign
         cost += sign * totals.cost
+        memory.total += sign * totals.memoryCost
+        diskPayloadBytes += sign * totals.diskPayloadBytes
         fileBytes += sign * totals.fileBytes
         switch totals.kind {
         case .unfinished:
@@ -43,6 +50,7 @@ public struct LedgerUsage: Sendable {
             unfinishedCost += sign * totals.cost
         case .deadLetter:
             deadLetterCount += sign
+            memory.deadLetters += sign * totals.memoryCost
             deadLetterCost += sign * totals.cost
         case .storedValue:
             storedValues.cost += sign * totals.cost
@@ -50,6 +58,7 @@ public struct LedgerUsage: Sendable {
             storedValues.fileBytes += sign * totals.fileBytes
         case .outcome:
             outcomeCount += sign
+            memory.outcomes += sign * totals.memoryCost
             outcomeCost += sign * totals.cost
         }
     }

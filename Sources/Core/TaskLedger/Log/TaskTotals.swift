@@ -12,6 +12,10 @@ struct TaskTotals: Equatable {
     let kind: Kind
     let status: TaskStatus
     let cost: Int
+    /// The approximate memory that the task takes on its owner, in bytes.
+    let memoryCost: Int
+    /// The size of the payload if it is only on disk, and otherwise 0.
+    let diskPayloadBytes: Int
     /// The bytes that the task adds to its queue's size. Zero once the task has finished.
     let waitingCost: Int
     /// Whether the task has a `homeKey` and has not completed, so that it may still run or be retried.
@@ -29,6 +33,10 @@ struct TaskTotals: Equatable {
             !status.isFinal
             ? .unfinished : record.isDeadLetter ? .deadLetter : record.isStoredValue ? .storedValue : .outcome
         cost = record.cost
+        diskPayloadBytes = record.spec.payloadReference?.byteCount ?? 0
+        memoryCost =
+            cost + record.spec.memoryOverhead + (record.executionState.isEmpty ? 0 : 400)
+            + (diskPayloadBytes > 0 ? 96 - diskPayloadBytes : 0)
         waitingCost = kind == .unfinished ? record.spec.cost : 0
         isOrdered = status != .completed && (record.spec.orderingKey != nil || record.spec.isRoutedByFairnessKey)
         fileBytes = record.result?.detached.map { max(1, Int($0.byteCount)) } ?? 0

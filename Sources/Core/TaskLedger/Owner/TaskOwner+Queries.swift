@@ -36,9 +36,6 @@ extension TaskOwner {
         ledgerIndex(of: ledger).map { ledgers[$0].primary.state.usage.unfinishedCount }
     }
 
-    /// The approximate size of all tasks and keys in bytes.
-    public var liveCost: Int { ledgers.reduce(0) { $0 + $1.primary.state.liveCost } }
-
     /// Returns this node's copy of a ledger, or nil if this node is not the ledger's primary.
     public func ledgerCopy(of ledger: LedgerID) -> LedgerCopy? {
         ledgerIndex(of: ledger).map { ledgers[$0].primary.copy }

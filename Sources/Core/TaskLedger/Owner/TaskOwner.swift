@@ -119,6 +119,8 @@ public struct TaskOwner: ~Copyable, Sendable {
     var ids: TaskIDGenerator
     /// The number and total bytes of tasks for which capacity is reserved, but which have not been submitted yet.
     var reservedCapacity = (count: 0, cost: 0)
+    /// What this node and its secondaries can still store, and the `memoryCost` at the time that this was determined.
+    var storage = (allowance: StorageAllowance(), usedWhenSet: 0)
     /// Tasks whose outcome is not visible to clients yet.
     var uncommittedOutcomes: Set<TaskID> = []  // Bound: one entry per uncommitted ledger entry.
     var resultFiles = ResultFileTracker()

@@ -16,7 +16,7 @@ public import ApusPrimitives
 /// they are as durable as the settings require.
 public struct Replica: Sendable {
     public private(set) var copy: LedgerCopy
-    private var incoming: LedgerCopy?
+    public private(set) var incoming: LedgerCopy?
     /// The previous ledger state, after a full copy from the primary has replaced it. Nil if there is none. The state
     /// is kept so that the caller can release it later, because deallocating a million tasks is slow.
     private var superseded: LedgerCopy?
@@ -150,6 +150,20 @@ public struct Replica: Sendable {
 
     /// Discards the incoming copy after the primary has stopped sending it.
     public mutating func discardIncomingCopy() { incoming = nil }
+
+    public mutating func updatePayload(of id: TaskID, _ update: TaskPayload.Update) {
+        copy.updatePayload(of: id, update)
+        incoming?.updatePayload(of: id, update)
+    }
+
+    public mutating func limitRecentEntries(toBytes bytes: Int) {
+        copy.recentByteLimit = bytes
+        incoming?.recentByteLimit = bytes
+    }
+
+    public mutating func removeExpiredKeys(at now: Instant, upTo limit: Int) {
+        copy.removeExpiredKeys(at: now, upTo: limit)
+    }
 
     public var hasSuperseded: Bool { superseded != nil }
 

@@ -80,7 +80,9 @@ extension TaskRecord {
         switch change.payload {
         case .replaced(let bytes): spec.payload = bytes
         case .appended(let bytes):
-            guard !spec.payload.isEmpty, spec.payload.count + bytes.count < Limits.payloadBytes else { return }
+            guard spec.payloadReference == nil, !spec.payload.isEmpty,
+                spec.payload.count + bytes.count < Limits.payloadBytes
+            else { return }
             spec.payload[spec.payload.count - 1] = UInt8(ascii: ",")
             spec.payload += bytes
             spec.payload.append(UInt8(ascii: "]"))

@@ -58,8 +58,7 @@ public struct TaskSpec: Hashable, Sendable {
 
     /// The task type, which selects the handler: 1...`Limits.nameBytes` bytes.
     public var type: String
-    /// The JSON payload, byte for byte as it was sent, at most `Limits.payloadBytes` long.
-    public var payload: [UInt8]
+    public var storedPayload: TaskPayload
     public var priority: Priority
     public var queue: String
     public var retry: RetryPolicy
@@ -184,7 +183,7 @@ public struct TaskSpec: Hashable, Sendable {
         fairnessKey: String? = nil
     ) {
         self.type = type
-        self.payload = payload
+        storedPayload = .inMemory(payload)
         self.priority = priority
         self.queue = queue
         self.retry = retry
@@ -220,9 +219,12 @@ public struct TaskSpec: Hashable, Sendable {
         Dictionary(metadata.map { ($0.key, $0.value) }, uniquingKeysWith: { first, _ in first })
     }
 
-    /// The approximate size in bytes.
+    /// The approximate memory that `cost` leaves out: the allocations for labels and optional fields.
+    var memoryOverhead: Int { 80 * metadata.count + (optionalFields.isEmpty ? 0 : 320) }
+
+    /// The approximate size in bytes, wherever the payload is stored.
     public var cost: Int {
-        payload.count + type.utf8.count + queue.utf8.count + (orderingKey?.utf8.count ?? 0)
+        payloadByteCount + type.utf8.count + queue.utf8.count + (orderingKey?.utf8.count ?? 0)
             + (idempotency.map { $0.key.utf8.count + 32 } ?? 0) + (fairnessKey?.utf8.count ?? 0)
             + metadata.reduce(0) { $0 + $1.key.utf8.count + $1.value.utf8.count + 16 } + 24 * dependencies.parents.count
             + (workflow?.cost ?? 0) + (callbackURL?.utf8.count ?? 0) + (submittedBy?.utf8.count ?? 0)

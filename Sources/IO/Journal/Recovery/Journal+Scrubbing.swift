@@ -16,7 +16,7 @@ struct ScrubState {
     var damagedSegment: UInt64?
 }
 
-/// Rereads the journal in the background, so that damage is found while the ledgers are still in memory. A damaged
+/// Rereads the journal in the background, so that damage is found while it can still be repaired. A damaged
 /// segment makes `needsSnapshot` true until a snapshot has replaced it.
 extension Journal {
     /// Whether a pass over the journal is in progress.
@@ -38,7 +38,8 @@ extension Journal {
         volume.readRange(of: SegmentName.fileName(for: segment.number), from: offset, count: count) { [self] result in
             scrub.isReading = false
             // A snapshot may have replaced the segment during the read.
-            guard lifecycle == .open, disk.segments.contains(where: { $0.number == start.segment }) else { return }
+            guard lifecycle == .open, !hasDamagedSegment, disk.segments.contains(where: { $0.number == start.segment })
+            else { return }
             switch result {
             case .success(nil): recordDamage("the file is missing")
             case .success(let bytes?) where bytes.count < count: recordDamage("the file is too short")
@@ -87,7 +88,14 @@ extension Journal {
 
     private func recordDamage(_ reason: String) {
         guard scrub.isSuspect, let position = scrub.next else { return scrub.isSuspect = true }
-        scrub = ScrubState(damagedSegment: position.segment)
+        scrub = ScrubState(damagedSegment: scrub.damagedSegment)
+        reportDamage(reason, at: position)
+    }
+
+    /// Records confirmed damage, unless the snapshot that replaces a later segment will also repair it.
+    public func reportDamage(_ reason: String, at position: JournalPosition) {
+        guard position.segment >= firstSegment, position.segment > scrub.damagedSegment ?? 0 else { return }
+        scrub.damagedSegment = position.segment
         // A snapshot replaces only the segments before the one in which it begins.
         if disk.activeSegment?.number == position.segment { disk.isExhausted = true }
         observe(

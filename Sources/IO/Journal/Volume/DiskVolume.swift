@@ -79,7 +79,7 @@ public final class DiskVolume: Volume, @unchecked Sendable {
     ) {
         guard let loop else { preconditionFailure("This volume was created without an event loop.") }
         let path = files.path(of: fileName)
-        // Except for large results, a running node reads a file only to verify what is on the disk.
+        // Scrubbing must see what is on the disk, and a payload is rarely read twice. Only results use the page cache.
         loop.offload {
             Result { () throws(SystemError) in
                 try DirectoryFiles.read(path, from: offset, count: count, bypassesCache: !fileName.hasPrefix("result-"))

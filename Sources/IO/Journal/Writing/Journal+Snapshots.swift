@@ -13,10 +13,13 @@ extension Journal {
     /// When the disk is full, a snapshot is needed only if it fits twice into the reserved space and would free at
     /// least one segment. A snapshot is always needed to replace a damaged segment.
     ///
-    /// - Parameter liveBytes: The approximate size of a snapshot.
-    public func needsSnapshot(liveBytes: Int) -> Bool {
+    /// - Parameters:
+    ///   - liveBytes: The approximate size of a snapshot.
+    ///   - hasShrunk: Whether the live state has become much smaller since the last snapshot, which lifts the second
+    ///     condition. Working off a backlog of large payloads frees much space but writes little.
+    public func needsSnapshot(liveBytes: Int, hasShrunk: Bool = false) -> Bool {
         if canBeginSnapshot, hasDamagedSegment, !isFull { return true }
-        guard canBeginSnapshot, snapshots.bytesSinceLast > snapshots.lastBytes / 2 else { return false }
+        guard canBeginSnapshot, hasShrunk || snapshots.bytesSinceLast > snapshots.lastBytes / 2 else { return false }
         let (twice, overflow) = max(0, liveBytes).multipliedReportingOverflow(by: 2)
         guard !overflow else { return false }
         if isFull, disk.segments.count > 1, twice < reservedBytesLeft { return true }
@@ -61,7 +64,8 @@ extension Journal {
     /// Whether a snapshot has begun and has been neither ended nor abandoned.
     public var isSnapshotOpen: Bool { snapshots.current.map { !$0.isEnding } ?? false }
 
-    private var canBeginSnapshot: Bool {
+    /// Whether the journal is open, and the last snapshot and the removal of its old segments are over.
+    public var canBeginSnapshot: Bool {
         failure == nil && lifecycle == .open && snapshots.current == nil && disk.obsolete.isEmpty
     }
 

@@ -37,6 +37,7 @@ extension Journal {
         waiters -= group.completions.count
         if group.kind == .snapshotBegin { recordBeginMarkerWritten(ofSnapshot: group.snapshot) }
         disk.watermark = disk.durable
+        let start = disk.end
         disk.growActiveSegment(by: group.bytes.count)
         if group.kind != .watermark { disk.contentEnd = disk.end }
         counters.bytes += UInt64(group.bytes.count)
@@ -51,6 +52,9 @@ extension Journal {
         }
         if group.kind == .snapshotEnd { completeDurableSnapshot(number: group.snapshot) }
         modifyDiskFullState { $0.blocksNextGroup = false }
+        for (offset, onWritten) in group.recordObservers {
+            onWritten(JournalPosition(segment: start.segment, offset: start.offset + offset))
+        }
         for completion in group.completions { completion(true) }
     }
 

@@ -14,7 +14,7 @@ extension OwnedQueue {
         guard canServeBackupRequests(inView: request.view),
             let part = owner.exportBackupPart(request, requestID: number, at: node.now, timestamp: node.timestamp)
         else { return reply(nil) }
-        whenCommitted(requestNumber: number) { reply($0 ? part : nil) }
+        whenCommitted(requestNumber: number) { $0 ? self.loadPayloads(of: part, for: .task, reply) : reply(nil) }
         scheduleTurn()
     }
 

@@ -107,7 +107,13 @@ final class BulkCancellation {
     ) {
         let tally = CommitTally(startedAt: queue.node.timestamp, terms: queue.owner.terms)
         let cancellation = BulkCancellation(request, tally, at: queue.node.now, reply)
-        queue.node.steps.runUntilTrue { cancellation.runStep(on: queue) }
+        queue.runSearchSteps(with: cancellation.filter) { isPreview in
+            if isPreview {
+                cancellation.filter.previewNextStep(of: cancellation.search, at: tally.startedAt, on: queue)
+                return false
+            }
+            return cancellation.runStep(on: queue)
+        }
     }
 
     /// Searches for or cancels one batch of tasks. Returns true if the operation has finished.
@@ -123,7 +129,7 @@ final class BulkCancellation {
         }
         guard isSearchOver else { return false }
         result.stoppedAt = search.stoppedAt
-        result.covered = queue.ledgersStillOwned(inTerms: tally.terms)
+        result.covered = filter.isIncomplete ? [] : queue.ledgersStillOwned(inTerms: tally.terms)
         tally.whenAllCommitsFinish { [result, reply] isCommitted in
             var result = result
             result.isCommitted = isCommitted

@@ -6,7 +6,7 @@ import ApusTaskLedger
 /// Only the two ends of a large payload are hashed, to keep the digest cheap.
 enum WorkDigest {
     static func compute(_ spec: TaskSpec) -> UInt64 {
-        computeDigest(name: spec.type, content: spec.payload, seed: 0)
+        spec.payloadReference?.workDigest ?? computeDigest(name: spec.type, content: spec.payload, seed: 0)
     }
 
     /// Returns the digest of a message. The digest includes the Apus version, so that a message that crashed one

@@ -50,6 +50,7 @@ final class HealthMonitor: @unchecked Sendable {
                 [node.ledgerWriter.isFull ? "the disk is full, so new tasks are rejected; free up disk space" : nil]
             ),
             (.slowDisk, [slowDiskWarning]), (.wrongClock, [node.fence.clockSkew.skewWarning(forLocalNode: node.name)]),
+            (.fullMemory, [queue.capacity.warning]),
             (.unreadLog, [node.configuration.logLoss?().warning(for: node.name)]),
             (.registry, [registry.map { "Redis is unavailable: \($0)" }]),
             (.hangingWorkers, WorkerWarnings.stuckHandlerWarnings(for: workers)),

@@ -20,6 +20,7 @@ struct HealthWarning: Equatable, Sendable {
         case workFiles = "work_files"
         case certificate
         case fullDisk = "full_disk"
+        case fullMemory = "full_memory"
         case slowDisk = "slow_disk"
         case wrongClock = "wrong_clock"
         case unreadLog = "unread_log"

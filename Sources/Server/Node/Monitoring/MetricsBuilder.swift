@@ -10,6 +10,7 @@ struct MetricsBuilder: Sendable {
 
     func metrics(from stats: NodeStats) -> [Metric] {
         queueMetrics(stats) + taskMetrics(stats) + clusterMetrics(stats) + nodeMetrics(stats) + tableMetrics(stats)
+            + stats.storageMetrics
     }
 
     private func tableMetrics(_ stats: NodeStats) -> [Metric] {

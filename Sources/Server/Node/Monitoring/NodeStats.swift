@@ -52,6 +52,7 @@ struct NodeStats: Sendable {
     /// `Limits.queuesSampledForAge`.
     var aggregatedQueueCount: Int
     var tables: [TableStats]
+    var storageMetrics: [Metric]
     var counters: TaskOwner.Counters
     var keys: LedgerInspector.KeySummary
     var stolen: UInt64
@@ -73,7 +74,7 @@ extension OwnedQueue {
         let (queues, together) = queueStatsForMetrics()
         return NodeStats(
             counted: node.meters.onLoop, queues: queues, aggregatedQueueCount: together,
-            tables: TableReport(of: self).tables,
+            tables: TableReport(of: self).tables, storageMetrics: capacity.metrics(on: self) + [payloads.metric],
             counters: owner.counters, keys: owner.inspector.keySummary,
             stolen: components.slots.onLoop { $0.stolenCount },
             busySlots: components.slots.onLoop { $0.running.count },

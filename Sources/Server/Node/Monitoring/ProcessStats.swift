@@ -1,3 +1,4 @@
+import ApusEventLoop
 import ApusService
 import Foundation
 import Glibc
@@ -9,7 +10,9 @@ enum ProcessStats {
             Metric(
                 "process_cpu_seconds_total", .counter, "Total user and system CPU time of the process.",
                 [Metric.Series([], .number(seconds(onClock: CLOCK_PROCESS_CPUTIME_ID)))]),
-            .gauge("process_resident_memory_bytes", "Resident memory of the process.", residentBytes),
+            .gauge(
+                "process_resident_memory_bytes", "Resident memory of the process.",
+                ResidentMemory.bytes.map(Double.init)),
             .gauge("process_open_fds", "Open file descriptors.", openFiles),
             .gauge("process_max_fds", "Maximum number of open file descriptors.", fileLimit),
             .gauge("process_start_time_seconds", "Unix time when the process started.", startTime),
@@ -20,18 +23,6 @@ enum ProcessStats {
         var time = timespec()
         clock_gettime(clock, &time)
         return Double(time.tv_sec) + Double(time.tv_nsec) / 1e9
-    }
-
-    /// Returns the space-separated fields of a procfs file, or nil if the file cannot be read.
-    private static func readSpaceSeparatedFields(atPath path: String) -> [Substring]? {
-        FileManager.default.contents(atPath: path).map { String(decoding: $0, as: UTF8.self).split(separator: " ") }
-    }
-
-    private static var residentBytes: Double? {
-        guard
-            let pages = readSpaceSeparatedFields(atPath: "/proc/self/statm")?.dropFirst().first.flatMap({ Double($0) })
-        else { return nil }
-        return pages * Double(sysconf(Int32(_SC_PAGESIZE)))
     }
 
     private static var openFiles: Double? {

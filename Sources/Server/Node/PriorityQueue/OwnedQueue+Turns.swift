@@ -51,7 +51,8 @@ extension OwnedQueue {
         sendCreditRequests(startCapacity: startCapacity)
         var starts: [OwnerEffect] = []
         owner.startReadyTasks(at: node.now, timestamp: node.timestamp, into: &starts)
-        for case .start(let assignment) in starts where !slots.runsInline(assignment.spec) {
+        for case .start(let assignment) in starts
+        where !assignment.spec.hasUsablePayload || !slots.runsInline(assignment.spec) {
             // This task does not run inline and might crash the process. Run the dispatch phase now, which sends the
             // task's lease to the backup replicas before starting the task.
             effects += starts

@@ -47,6 +47,8 @@ actor OwnedQueue {
     let replication: ReplicationSender
     let placement: ReplicaPlacement
     let failovers: FailoverHistory
+    let payloads = PayloadLoader()
+    let capacity: CapacityMonitor
 
     /// Creates the queue in the paused state.
     ///
@@ -64,6 +66,7 @@ actor OwnedQueue {
         replication = ReplicationSender(node)
         placement = ReplicaPlacement(node)
         failovers = FailoverHistory(node)
+        capacity = CapacityMonitor(node)
         var settings = TaskOwner.Settings(
             slots: node.configuration.slots, maxQueued: node.configuration.maxQueued,
             maxQueuedBytes: node.configuration.maxQueuedBytes, hasRegistry: node.registry.storesResults)
@@ -91,6 +94,7 @@ actor OwnedQueue {
         maintenance.stop()
         commits.failAll()
         batches.failAll()
+        payloads.stop()
         pacingAlarm.cancel()
         pacer.admitAll()
         outcomeWaiters.cancelWaits()

@@ -32,6 +32,7 @@ enum CallTable {
     static let rows: [Row] = [
         // Ledger replication.
         Row(.appendEntries), Row(.copyLedger), Row(.offerEntries), Row(.replicaReport), Row(.transferKeys),
+        Row(.fetchPayload), Row(.storageAllowance),
         // Requests to task owners.
         Row(.lookup), Row(.list), Row(.deadLetterGroups), Row(.inspect), Row(.cancel), Row(.cancelAll),
         Row(.changeTask), Row(.changeDeadLetters),

@@ -19,11 +19,13 @@ final class OutcomeWriter: @unchecked Sendable {
     private var isBatching = false
     private var lastPrefix: (cluster: ClusterID, bytes: [UInt8])?
     private var waiting: OutcomeQueue
-    private(set) var writesInFlight = 0
+    /// The number of writes in flight, and the total size of their payloads.
+    private var inFlight = (count: 0, payloadBytes: 0)
+    var writesInFlight: Int { inFlight.count }
     /// Finished workflows whose outcomes cannot be written to the registry yet, because this node has not indexed their
     /// steps. The next maintenance run retries the writes.
     private var incompleteWorkflows: [TaskID] = []
-    /// Tasks whose large result could not be fetched. Retried in the next maintenance run.
+    /// Tasks whose payload or large result could not be fetched. Retried in the next maintenance run.
     private var awaitingResult: [TaskID] = []
     private var written: [(id: TaskID, token: FencingToken)] = []
     private(set) var memoryEstimate = RegistryMemoryEstimate()
@@ -64,18 +66,38 @@ final class OutcomeWriter: @unchecked Sendable {
 
     func writeQueuedOutcomes() {
         guard node.registry.isConnected, !isStopped, let cluster else { return }
-        while writesInFlight < Limits.registryWrites, let id = waiting.popFirst() {
+        while writesInFlight < Limits.registryWrites, inFlight.payloadBytes < Limits.registryPayloadBytes,
+            let id = waiting.popFirst()
+        {
             guard areWorkflowStepsIndexed(for: id) else {
                 incompleteWorkflows.append(id)
                 continue
             }
             guard let record = committedRecord(of: id) else { continue }
-            writesInFlight += 1
-            if record.detachedResult == nil {
-                writeOutcome(of: record, result: record.result, clusterID: cluster)
-            } else {
-                fetchLargeResultAndWriteOutcome(of: record)
+            countWrite(payloadBytes: record.spec.payloadByteCount, sign: 1)
+            writeOutcome(of: record, clusterID: cluster)
+        }
+    }
+
+    private func countWrite(payloadBytes: Int, sign: Int) {
+        inFlight.count += sign
+        inFlight.payloadBytes += sign * payloadBytes
+    }
+
+    private func writeOutcome(of record: TaskRecord, clusterID cluster: ClusterID) {
+        if record.spec.payloadReference != nil {
+            node.components.queue.onLoop { queue in
+                queue.loadPayload(of: record) { [self] loaded in
+                    countWrite(payloadBytes: record.spec.payloadByteCount, sign: -1)
+                    guard let loaded, !isStopped else { return awaitingResult.append(record.id) }
+                    countWrite(payloadBytes: loaded.spec.payloadByteCount, sign: 1)
+                    writeOutcome(of: loaded, clusterID: cluster)
+                }
             }
+        } else if record.detachedResult == nil {
+            writeOutcome(of: record, result: record.result, clusterID: cluster)
+        } else {
+            fetchLargeResultAndWriteOutcome(of: record)
         }
     }
 
@@ -108,7 +130,7 @@ final class OutcomeWriter: @unchecked Sendable {
     }
 
     private func writeOutcome(of record: TaskRecord, withFetchedResult loaded: LoadedResult) {
-        guard let cluster, !isStopped else { return writesInFlight -= 1 }
+        guard let cluster, !isStopped else { return countWrite(payloadBytes: record.spec.payloadByteCount, sign: -1) }
         switch loaded {
         case .available(let result): writeOutcome(of: record, result: .inline(result), clusterID: cluster)
         case .lost:
@@ -116,14 +138,14 @@ final class OutcomeWriter: @unchecked Sendable {
                 "a result is lost, because every disk that stored it is gone", metadata: ["task": "\(record.id)"])
             writeOutcome(of: record, result: nil, clusterID: cluster)
         case .unreachable:
-            writesInFlight -= 1
+            countWrite(payloadBytes: record.spec.payloadByteCount, sign: -1)
             // Retry later, because the node that stores the result may come back.
             awaitingResult.append(record.id)
         }
     }
 
     private func writeOutcome(of record: TaskRecord, result: TaskResult?, clusterID cluster: ClusterID) {
-        let (id, token) = (record.id, record.resultToken)
+        let (id, token, payloadBytes) = (record.id, record.resultToken, record.spec.payloadByteCount)
         // The result's TTL counts from the time when the task finished, so subtract the time that has passed since
         // then. A late write, or a write that is repeated after a failover, then does not extend the TTL.
         let now = node.components.queue.onLoop { $0.maintenance.wallClock }
@@ -135,12 +157,12 @@ final class OutcomeWriter: @unchecked Sendable {
             if case .success(.written) = outcome {
                 memoryEstimate.recordWrite(byteCount: stored.document.count, ttl: stored.ttl, at: node.now)
             }
+            countWrite(payloadBytes: payloadBytes, sign: -1)
             finishOrRequeueWrite(of: id, token: token, result: outcome)
         }
     }
 
     private func finishOrRequeueWrite(of id: TaskID, token: FencingToken, result: Result<WriteOutcome, RegistryError>) {
-        writesInFlight -= 1
         node.components.registry.onLoop { $0.recordWriteResult(of: .result, result: result.map { _ in true }) }
         switch result {
         case .success:
@@ -214,4 +236,6 @@ extension Limits {
     static let outcomeBatchDelay = Duration.milliseconds(20)
     /// The maximum number of outcome writes in flight.
     static let registryWrites = 256
+    /// The total size of the payloads in flight at which further writes wait.
+    static let registryPayloadBytes = 8 << 20
 }

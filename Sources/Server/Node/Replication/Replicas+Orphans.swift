@@ -136,9 +136,20 @@ extension Replicas {
         }
         let pendingResponses = PendingResponses(remaining: requests.count)
         for (primary, request) in requests {
-            node.rpc.call(.offerEntries, request, at: primary, within: .seconds(2)) { [self, orphan] result in
+            sendOffer(request, to: primary) { [self, orphan] result in
                 continueRecovery(
                     ofOrphanedReplica: id, nextState: orphan, pendingResponses: pendingResponses, result: result)
+            }
+        }
+    }
+
+    private func sendOffer(
+        _ request: OfferRequest, to primary: NodeID, _ completion: @escaping @Sendable (Result<Bool, PeerError>) -> Void
+    ) {
+        node.components.queue.onLoop { [node] queue in
+            queue.loadPayloads(of: request, for: .replication) { @Sendable request in
+                guard let request else { return completion(.success(false)) }
+                node.rpc.call(.offerEntries, request, at: primary, within: .seconds(2), completion)
             }
         }
     }

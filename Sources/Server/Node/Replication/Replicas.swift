@@ -64,8 +64,6 @@ final class Replicas: @unchecked Sendable {
     var ledgers: [LedgerID] { replicas.keys.sorted() }
     var copies: [LedgerCopy] { ledgers.compactMap { replicas[$0]?.copy } }
     func ledgerCopy(of id: LedgerID) -> LedgerCopy? { replicas[id]?.copy }
-    /// The approximate size of all replicas, in bytes.
-    var liveCost: Int { replicas.values.reduce(0) { $0 + $1.copy.state.liveCost } }
     /// Whether a primary is sending a full copy. Reading this property also abandons transfers that have timed out.
     var isReceiving: Bool {
         for id in receivedAt.keys.sorted() {
@@ -78,6 +76,19 @@ final class Replicas: @unchecked Sendable {
 
     func writeToJournal(_ records: [JournalRecord]) {
         if !records.isEmpty { node.ledgerWriter.write(records) }
+    }
+
+    func updatePayload(of task: TaskID, in ledger: LedgerID, _ update: TaskPayload.Update) {
+        replicas[ledger]?.updatePayload(of: task, update)
+    }
+
+    /// Frees old entries and expired keys. A replica otherwise frees keys only when it gets new ones, which a full node
+    /// does not.
+    func freeMemory(keepingRecentBytes bytes: Int) {
+        for id in ledgers {
+            replicas[id]?.limitRecentEntries(toBytes: bytes)
+            replicas[id]?.removeExpiredKeys(at: node.now, upTo: node.configuration.tasksPerStep)
+        }
     }
 
     // MARK: Requests from primaries
@@ -97,6 +108,11 @@ final class Replicas: @unchecked Sendable {
 
     func handle(_ request: CopyRequest, _ reply: @escaping @Sendable (ReplicaReply) -> Void) {
         guard mayAcceptPrimaryRequest(request.ledger, in: request.term) else { return }
+        guard node.components.queue.onLoop({ $0.capacity.admitsPart(ofCopy: request.ledger, on: $0) }) else {
+            node.platform.discard(DeferredRelease(replicas[request.ledger]?.incoming))
+            replicas[request.ledger]?.discardIncomingCopy()
+            return
+        }
         receivedAt[request.ledger] = request.isLast ? nil : node.now
         let response = applyPrimaryRequest(toReplica: request.ledger, term: request.term) {
             $0.handle(request, into: &$1)
@@ -117,10 +133,11 @@ final class Replicas: @unchecked Sendable {
     }
 
     /// Returns whether this node should process a replication request from a ledger's primary. Returns false if the
-    /// disk is congested, or if the tasks in the local replica must be recovered first. The request then gets no
+    /// disk is congested, if the ledger does not fit, or if the tasks in the local replica must be recovered first. The request then gets no
     /// response, so the primary picks another backup replica.
     private func mayAcceptPrimaryRequest(_ id: LedgerID, in term: Term) -> Bool {
         guard orphans[id] == nil, !mustAwaitView(forLedger: id, beforeFollowing: term) else { return false }
+        guard !node.components.queue.onLoop({ $0.capacity.refusesLedger(id) }) else { return false }
         guard node.ledgerWriter.isCongested else { return true }
         node.ignore(
             "the disk of \(node.name) cannot keep up with writes", at: .replica,

@@ -4,6 +4,7 @@ import ApusPrimitives
 import ApusTaskLedger
 import ApusViews
 import ApusWire
+import DequeModule
 
 /// Sends the entries of owned ledgers to their backup replicas, passes the replies to `TaskOwner`, and tracks the errors
 /// of each replica for logs and warnings.
@@ -19,18 +20,33 @@ final class ReplicationSender: @unchecked Sendable {
     /// For each backup replica, the number of the view in which this node last requested its replacement.
     private var replacedReplicas: [NodeName: UInt64] = [:]  // Bound: at most one entry per member.
 
+    /// The requests that wait for their payloads, or behind such a request. A replica must receive them in order.
+    /// Bound: `Limits.replicationWindow` requests per stream, for at most `Limits.payloadLoadTimeout` each.
+    private var delayed: [Stream: Deque<ReplicationEffect>] = [:]
+
+    /// The requests to one follower, up to the next broken link or restarted copy.
+    private struct Stream: Hashable {
+        let ledger: LedgerID
+        let term: Term
+        let holder: StoreHolder
+        let epoch: UInt32
+    }
+
     init(_ node: NodeContext) { self.node = node }
 
     func perform(_ effect: ReplicationEffect, on queue: isolated OwnedQueue) {
         switch effect {
         case .append(let request, let holder, let epoch):
+            if !delayed.isEmpty {
+                let stream = Stream(ledger: request.ledger, term: request.term, holder: holder, epoch: epoch)
+                if delayed[stream]?.append(effect) != nil { return }
+            }
             sendToReplica(
                 holder, call: .appendEntries, request: request, ledger: request.ledger, epoch: epoch,
                 within: .seconds(2), on: queue)
         case .copy(let request, let holder, let epoch):
-            sendToReplica(
-                holder, call: .copyLedger, request: request, ledger: request.ledger, epoch: epoch, within: .seconds(10),
-                on: queue)
+            let stream = Stream(ledger: request.ledger, term: request.term, holder: holder, epoch: epoch)
+            if delayed[stream]?.append(effect) == nil { loadPayloadsAndSend(request, in: stream, on: queue) }
         case .requestPromotion(let ledger, let term, let learner, let view):
             queue.notifyVoters(
                 .promoteLearner(LearnerPromotion(ledger: ledger, view: view, term: term, learner: learner)))
@@ -40,6 +56,33 @@ final class ReplicationSender: @unchecked Sendable {
         case .unreachable(let ledger, let term, let backup, let view):
             logReplicaReplacement(backup.name, of: ledger, inView: view)
             queue.notifyVoters(.unreachable(UnreachableBackup(ledger: ledger, view: view, term: term, backup: backup)))
+        }
+    }
+
+    private func loadPayloadsAndSend(_ chunk: CopyRequest, in stream: Stream, on queue: isolated OwnedQueue) {
+        delayed[stream] = []
+        queue.loadPayloads(of: chunk, for: .replication) { [self] chunk in
+            guard !queue.isStopped,
+                queue.owner.isCurrentEpoch(
+                    stream.epoch, ofFollower: stream.holder, in: stream.ledger, term: stream.term)
+            else { return delayed[stream] = nil }
+            guard let chunk else {
+                // Report the failure after a delay, because the copy starts again at once.
+                _ = node.scheduler.schedule(after: .seconds(1)) { [self] in
+                    queue.onLoop { queue in
+                        guard queue.owner.term(of: stream.ledger) == stream.term else { return }
+                        handleReplicaReply(
+                            .failure(.timedOut(sent: false)), ledger: stream.ledger, from: stream.holder.name,
+                            epoch: stream.epoch, on: queue)
+                    }
+                    delayed[stream] = nil
+                }
+                return
+            }
+            sendToReplica(
+                stream.holder, call: .copyLedger, request: chunk, ledger: stream.ledger, epoch: stream.epoch,
+                within: .seconds(10), on: queue)
+            for effect in delayed.removeValue(forKey: stream) ?? [] { perform(effect, on: queue) }
         }
     }
 

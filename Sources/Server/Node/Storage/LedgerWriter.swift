@@ -22,14 +22,20 @@ final class LedgerWriter: @unchecked Sendable {
     private var hasDroppedRecord = false
     /// The snapshot in progress, or nil if there is none.
     private var snapshot: SnapshotWriter?
+    private var payloads: PayloadCache
+    private var space = SnapshotSpace()
+    private var isMeasuringSpace = false
 
-    init(_ node: NodeContext, recovered: RecoveredJournal) {
+    init(_ node: NodeContext, recovered: RecoveredJournal, payloads: PayloadCache) {
+        self.payloads = payloads
         self.node = node
         isNew = recovered.isNew
         journal = Journal(
             recovered, on: node.platform.volume, scheduler: node.scheduler,
             settings: JournalSettings(
-                sync: node.configuration.sync, segmentBytes: node.configuration.journalSegmentBytes),
+                sync: node.configuration.sync,
+                segmentBytes: min(
+                    node.configuration.journalSegmentBytes, node.configuration.memoryBudget?.segmentBytes ?? .max)),
             observe: { [node] event in node.ledgerWriter.handleJournalEvent(event) })
     }
 
@@ -42,6 +48,7 @@ final class LedgerWriter: @unchecked Sendable {
             write([.opened])
             await withCheckedContinuation { continuation in journal.whenDurable { _ in continuation.resume() } }
         }
+        node.components.queue.onLoop { $0.capacity.runMaintenance(on: $0) }
         scheduleMaintenance()
     }
 
@@ -58,7 +65,9 @@ final class LedgerWriter: @unchecked Sendable {
 
     /// Whether the disk is full. New tasks are then rejected, but reserved space remains for the outcomes of running
     /// tasks.
-    var isFull: Bool { journal.isFull }
+    var isFull: Bool { journal.isFull || space.isShort }
+    /// Whether the journal can still write, but needs the remaining disk space for its next snapshot.
+    var isShortOfSpace: Bool { space.isShort && !journal.isFull }
     /// Whether the write backlog is large enough that background writes should wait.
     var isBehind: Bool { journal.status.bufferedBytes > Limits.journalBacklogBytes }
     /// Whether the write backlog exceeds the journal's congestion threshold.
@@ -80,8 +89,9 @@ final class LedgerWriter: @unchecked Sendable {
                 "cannot record a system clock change in the journal (\(error))", at: .journalDates,
                 effect: "task ages may be wrong after a restart")
         case .damaged(let damage):
-            node.components.scrubber.onLoop { $0.recordRepair(of: damage, by: "is rewriting its journal from memory") }
+            node.components.scrubber.onLoop { $0.recordRepair(of: damage, by: "is rewriting its journal") }
         case .snapshotEnded(let superseded):
+            space.liveBytesAtLastSnapshot = space.liveBytes
             node.logger.debug("snapshot written", metadata: ["superseded": "\(superseded)"])
         }
     }
@@ -90,7 +100,9 @@ final class LedgerWriter: @unchecked Sendable {
 
     func write(_ records: [JournalRecord]) {
         guard !isClosed else { return }
+        let liveBytes = space.liveBytes
         for record in records { appendInParts(record) }
+        node.components.queue.onLoop { $0.capacity.recordChange(bytes: space.liveBytes - liveBytes, on: $0) }
     }
 
     /// Calls `completion` once all records written so far are durable under the sync policy. `completion` is never
@@ -134,7 +146,12 @@ final class LedgerWriter: @unchecked Sendable {
         var writer = ByteWriter(now: journal.epoch)
         writer.writeJournalRecord(record)
         if node.configuration.verifiesEncoding { stopNodeUnlessDecodable(recordBytes: writer.bytes) }
-        guard !journal.append(writer.bytes) else { return }
+        space.recordWrite(bytes: writer.bytes.count, isSnapshotPart: record.isSnapshotPart)
+        let large = payloads.largePayloads(of: record, encodedAs: writer.bytes[...])
+        let isAppended =
+            large.isEmpty
+            ? journal.append(writer.bytes) : journal.append(writer.bytes) { [self] in recordWrite(of: large, at: $0) }
+        guard !isAppended else { return }
         hasDroppedRecord = true
         guard journal.status.failure == nil else { return }
         // The journal rejected the record, so stop the node before its in-memory state diverges from the journal. No
@@ -145,6 +162,15 @@ final class LedgerWriter: @unchecked Sendable {
                 : journal.isFull
                     ? "the disk is full, and pending journal writes exceed the memory limit"
                     : "the disk is too slow, and pending journal writes exceed the memory limit")
+    }
+
+    private func recordWrite(of written: [PayloadCache.EncodedPayload], at position: JournalPosition) {
+        node.components.queue.onLoop { queue in
+            payloads.recordWrite(of: written, at: position, firstSegment: journal.firstSegment) {
+                queue.updatePayload(of: $0, in: $1, $2)
+            }
+            queue.capacity.recordChange(bytes: written.reduce(0) { $0 + $1.bytes.count }, on: queue)
+        }
     }
 
     private func stopNodeUnlessDecodable(recordBytes bytes: [UInt8]) {
@@ -165,6 +191,8 @@ final class LedgerWriter: @unchecked Sendable {
         journal.recordWallClockAdjustmentIfNeeded()
         node.replicas.releaseUnlistedReplicas()
         node.components.scrubber.onLoop { $0.continueScrubbing() }
+        measureSpace()
+        node.components.queue.onLoop { $0.capacity.runMaintenance(on: $0) }
         if snapshot == nil, isSnapshotDue() { beginSnapshot() }
         scheduleMaintenance()
     }
@@ -177,30 +205,46 @@ final class LedgerWriter: @unchecked Sendable {
         }
     }
 
+    private func measureSpace() {
+        let usage = node.components.queue.onLoop { StorageUsage(on: $0) }
+        space.liveBytes = usage.liveBytes
+        guard usage.diskPayloadBytes > 0 else { return space.freeBytes = nil }
+        guard !isMeasuringSpace else { return }
+        isMeasuringSpace = true
+        let hasSnapshotEnded = journal.canBeginSnapshot
+        node.platform.volume.fetchFreeBytes { [self] bytes in
+            (space.freeBytes, isMeasuringSpace) = (bytes, false)
+            if hasSnapshotEnded { space.snapshotBytes = 0 }
+        }
+    }
+
     private func isSnapshotDue() -> Bool {
         // Take no snapshot while a replica has unreadable journal records. A snapshot would delete the old journal
         // segments that hold those records, and a later release may be able to read them.
         guard node.replicas.warnings.isEmpty else { return false }
-        let live =
-            node.components.queue.onLoop { $0.owner.liveCost } + node.replicas.liveCost
         // Take no snapshot while this node is receiving a full copy of a ledger. A snapshot would delete the old
         // journal segments that hold the first parts of that copy.
-        return journal.needsSnapshot(liveBytes: live) && !node.replicas.isReceiving
+        return !node.replicas.isReceiving && space.fitsSnapshot
+            && journal.needsSnapshot(liveBytes: space.snapshotThresholdBytes, hasShrunk: space.hasShrunk)
     }
 
     private func beginSnapshot() {
         node.components.queue.onLoop { $0.writePendingRecordsToJournal() }
         guard journal.tryBeginSnapshot() else { return }
         snapshot = SnapshotWriter()
+        space.snapshotBytes = 0
         node.logger.debug("writing a snapshot")
         writeNextSnapshotPart()
     }
 
     /// Writes one part of the snapshot, and continues once it is durable. Other records can be written between the
     /// parts.
-    private func writeNextSnapshotPart() {
+    ///
+    /// A part must show the ledger as it is when the part is written. If the part has payloads on disk, it is therefore
+    /// discarded, and built again once they are loaded.
+    private func writeNextSnapshotPart(with loaded: PayloadLoader.Loaded = [:]) {
         guard !isClosed, snapshot != nil else { return }
-        guard !journal.isFull else {
+        guard !journal.isFull || 2 * (space.liveBytes - space.snapshotBytes) < journal.reservedBytesLeft else {
             // Abandon the snapshot, because the remaining disk space is reserved for the outcomes of running tasks.
             snapshot = nil
             return journal.abandonSnapshot()
@@ -208,13 +252,26 @@ final class LedgerWriter: @unchecked Sendable {
         // The snapshot reflects all entries so far, so those entries must precede it in the journal.
         node.components.queue.onLoop { $0.writePendingRecordsToJournal() }
         let bound = Bound.journal.limited(toCount: node.configuration.tasksPerStep)
-        let part = snapshot?.nextRecords(ledgers: ledgers, within: bound, replicaOfLedger: { ledgerCopy(of: $0) })
+        var advanced = snapshot
+        let part = advanced?.nextRecords(ledgers: ledgers, within: bound, replicaOfLedger: { ledgerCopy(of: $0) })
         guard let part else {
             snapshot = nil
             return journal.endSnapshot()
         }
-        write(part)
+        let references = part.payloadReferences
+        guard references.allSatisfy({ loaded[$0] != nil }) else { return loadPayloadsAndContinueSnapshot(references) }
+        snapshot = advanced
+        write(references.isEmpty ? part : part.withPayloads(loaded))
         journal.whenDurable { [self] isDurable in if isDurable { writeNextSnapshotPart() } }
+    }
+
+    private func loadPayloadsAndContinueSnapshot(_ references: [PayloadReference]) {
+        node.components.queue.onLoop { queue in
+            queue.payloads.load(references, for: .snapshot, on: queue) { @Sendable [self] loaded in
+                if references.allSatisfy({ loaded[$0] != nil }) { return writeNextSnapshotPart(with: loaded) }
+                _ = node.scheduler.schedule(after: Limits.snapshotInterval) { [self] in writeNextSnapshotPart() }
+            }
+        }
     }
 
     private var ledgers: [LedgerID] {
@@ -223,7 +280,7 @@ final class LedgerWriter: @unchecked Sendable {
     }
 
     private func ledgerCopy(of id: LedgerID) -> LedgerCopy? {
-        node.components.queue.onLoop { $0.owner.ledgerCopy(of: id) } ?? node.replicas.ledgerCopy(of: id)
+        node.components.queue.onLoop { $0.storedCopy(of: id) }
     }
 }
 

@@ -14,6 +14,10 @@ struct StoredJournal {
     static let leftOutFile = "left-out"
 
     private(set) var ledgers = StoredLedgers()
+    private(set) var payloads: PayloadCache
+    /// Whether the records belong to a snapshot that was never finished. Its parts are skipped, because they would
+    /// build a second copy of every ledger in memory.
+    private var isInIncompleteSnapshot = false
     private let leftOut: Set<JournalPosition>
     private let now: Instant
     private let wallClock: UInt64
@@ -21,7 +25,8 @@ struct StoredJournal {
     /// Reads the list of skipped records.
     ///
     /// - Parameter wallClock: The wall-clock time at `now`, in microseconds since 1970.
-    init(_ volume: any Volume, now: Instant, wallClock: UInt64) throws {
+    init(_ volume: any Volume, now: Instant, wallClock: UInt64, payloads: PayloadCache) throws {
+        self.payloads = payloads
         self.now = now
         self.wallClock = wallClock
         let lines = String(decoding: try volume.read(Self.leftOutFile, upTo: Limits.leftOutBytes) ?? [], as: UTF8.self)
@@ -42,7 +47,9 @@ struct StoredJournal {
 
     mutating func replay(_ item: JournalItem) throws {
         switch item {
-        case .snapshotBegan: ledgers.handleSnapshotStart()
+        case .snapshotBegan(_, let isComplete):
+            isInIncompleteSnapshot = !isComplete
+            ledgers.handleSnapshotStart()
         case .snapshotEnded: ledgers.handleSnapshotEnd()
         case .record(let bytes, let format, let writtenAt, let position):
             // The record stores times as ages relative to the moment when it was written. To decode them, convert that
@@ -63,7 +70,12 @@ struct StoredJournal {
             do {
                 let record = try reader.readJournalRecord()
                 try reader.skipFieldsAndRequireEnd()
+                if isInIncompleteSnapshot, record.isSnapshotPart { return }
                 try ledgers.apply(record)
+                let written = payloads.largePayloads(of: record, encodedAs: bytes)
+                payloads.recordWrite(of: written, at: position, firstSegment: 0) {
+                    ledgers.updatePayload(of: $0, in: $1, $2)
+                }
             } catch {
                 guard let id = decodeLedgerID() else {
                     throw StoredNodeError(
@@ -85,7 +97,9 @@ extension StoredNode {
     package static func unreadableRecords(in volume: any Volume, owner: StoreHolder) throws -> [StoredLedgers
         .Unreadable]
     {
-        var stored = try StoredJournal(volume, now: .zero, wallClock: 0)
+        var stored = try StoredJournal(
+            volume, now: .zero, wallClock: 0,
+            payloads: PayloadCache(minimumBytes: Limits.diskPayloadBytes, capacityBytes: 0))
         try Journal.replayReadOnly(volume, identity: owner) { try stored.replay($0) }
         return stored.ledgers.unreadableLedgers
     }

@@ -44,6 +44,7 @@ package struct StoredNode: Sendable {
     /// The ledgers that have an unreadable journal record.
     package let closed: [StoredLedgers.Unreadable]
     let journal: RecoveredJournal
+    let payloads: PayloadCache
     /// The file names in the directory, from which `ResultStore` selects the result files.
     let results: [String]
     /// The task types that workers have served. If their file is corrupt, no task is lost, because workers resend their
@@ -66,9 +67,13 @@ package struct StoredNode: Sendable {
         previousGeneration = files.isNew || identity.isOutdated ? nil : record.generation
         record.generation = record.nextGeneration(millisecondsSince1970: scheduler.microsecondsSince1970 / 1000)
 
-        var stored = try StoredJournal(volume, now: scheduler.now, wallClock: scheduler.microsecondsSince1970)
+        var stored = try StoredJournal(
+            volume, now: scheduler.now, wallClock: scheduler.microsecondsSince1970,
+            payloads: PayloadCache(configuration))
         func recoverJournal() throws -> RecoveredJournal {
-            stored = try StoredJournal(volume, now: scheduler.now, wallClock: scheduler.microsecondsSince1970)
+            stored = try StoredJournal(
+                volume, now: scheduler.now, wallClock: scheduler.microsecondsSince1970,
+                payloads: PayloadCache(configuration))
             // A node writes its first record before it announces its store.
             let isListed = record.view?.listsStore(of: identity) == true
             return try Journal.recover(volume, identity: identity.journalOwner, mayBeEmpty: !isListed) {
@@ -118,6 +123,7 @@ package struct StoredNode: Sendable {
         ledgers = copies
         closed = stored.ledgers.unreadableLedgers
         journal = recovered
+        payloads = stored.payloads
         results = try volume.listFileNames()
         try volume.performBlocking(results.filter(ResultFile.isUnfinishedWrite).map { .remove($0) })
         workerTypes = WorkerTypes(

@@ -8,7 +8,11 @@ extension Call {
     static var lookup: Call<LookupRequest, LookupReply> {
         .init(.lookup, from: .members, .lookupRequest, .lookupReply, deferredBy: \.queue) { queue, request, _, reply in
             queue.lookUpTask(
-                request.id, waitingUpTo: min(max(request.wait, .zero), .seconds(Limits.waitSeconds)), reply: reply)
+                request.id, waitingUpTo: min(max(request.wait, .zero), .seconds(Limits.waitSeconds))
+            ) { response in
+                guard case .found(let record) = response else { return reply(response) }
+                queue.onLoop { $0.loadPayload(of: record) { reply($0.map { .found($0) } ?? .unsettled) } }
+            }
         }
     }
 
@@ -33,7 +37,11 @@ extension Call {
 
     static var cancel: Call<TaskID, CancelReply> {
         .init(.cancel, from: .members, .taskID, .cancelReply, deferredBy: \.queue) { queue, id, _, reply in
-            queue.cancel(id, reply)
+            queue.cancel(id) { response in
+                queue.onLoop {
+                    $0.loadPayload(of: response.record) { reply(CancelReply(decision: response.decision, record: $0)) }
+                }
+            }
         }
     }
 
@@ -48,7 +56,13 @@ extension Call {
     static var changeTask: Call<TaskChangeRequest, TaskChangeReply> {
         .init(.changeTask, from: .members, .taskChangeRequest, .taskChangeReply, deferredBy: \.queue) {
             queue, request, _, reply in
-            queue.applyTaskChange(request, reply: reply)
+            queue.applyTaskChange(request) { response in
+                queue.onLoop {
+                    $0.loadPayload(of: response.record) {
+                        reply(TaskChangeReply(decision: response.decision, record: $0))
+                    }
+                }
+            }
         }
     }
 

@@ -6,26 +6,34 @@ import ApusWire
 extension OwnedQueue {
     func listTasks(_ request: ListRequest, _ reply: @escaping @Sendable (ListReply) -> Void) {
         let limit = min(Int(request.limit), Limits.pageTasks + 1)
-        let (terms, filter) = (owner.terms, TaskFilter(request))
+        let (terms, filter) = (owner.terms, makeFilter(for: request))
         func visibleRecordIfMatching(_ record: TaskRecord) -> TaskRecord? {
             let record = recordVisibleToClients(record)
             return record.spec.isWorkflow == request.listsWorkflows
                 && filter.matches(record, at: node.timestamp, on: self) ? record : nil
         }
-        func sendPage(_ tasks: [TaskRecord], stoppedAt: TaskID? = nil) {
+        func sendPage(_ tasks: [TaskRecord], stoppedAt: TaskID? = nil, isIncomplete: Bool = false) {
             reply(
                 ListReply(
                     tasks: tasks.map { owner.recordWithLatestProgress($0).summary }, stoppedAt: stoppedAt,
-                    covered: ledgersStillOwned(inTerms: terms), reasons: tasks.map { owner.waitReason(of: $0) }
+                    covered: isIncomplete ? [] : ledgersStillOwned(inTerms: terms),
+                    reasons: tasks.map { owner.waitReason(of: $0) }
                 ).truncatedToFit)
         }
         guard request.ids.isEmpty else {
             let ids = request.ids.filter { id in
                 request.before.map { id < $0 } ?? true && request.since.map { id.createdAt >= $0 } ?? true
             }
-            let tasks = Set(ids).sorted(by: >).compactMap { owner.task($0).flatMap(visibleRecordIfMatching) }
-            if let retry = request.retry { startTrackingRetry(number: retry, of: tasks) }
-            return sendPage(Array(tasks.prefix(limit)))
+            return runSearchSteps(with: filter) { [self] isPreview in
+                if isPreview {
+                    for id in ids { _ = owner.task(id).flatMap(visibleRecordIfMatching) }
+                    return false
+                }
+                let tasks = Set(ids).sorted(by: >).compactMap { owner.task($0).flatMap(visibleRecordIfMatching) }
+                if let retry = request.retry { startTrackingRetry(number: retry, of: tasks) }
+                sendPage(Array(tasks.prefix(limit)), isIncomplete: filter.isIncomplete)
+                return true
+            }
         }
         // Use the dead letter index unless this node is still scanning a ledger after a failover. The index is
         // incomplete until that scan ends.
@@ -42,9 +50,13 @@ extension OwnedQueue {
         var search = TaskSearch(
             before: request.before, since: request.since, limit: limit, budget: request.budget.map { max(1, Int($0)) })
         search.scope = request.reading
-        node.steps.runUntilTrue { [self] in
+        runSearchSteps(with: filter) { [self] isPreview in
+            if isPreview {
+                filter.previewNextStep(of: search, at: node.timestamp, on: self)
+                return false
+            }
             let isOver = owner.inspector.advanceTaskSearch(&search, select: visibleRecordIfMatching)
-            if isOver { sendPage(search.tasks, stoppedAt: search.stoppedAt) }
+            if isOver { sendPage(search.tasks, stoppedAt: search.stoppedAt, isIncomplete: filter.isIncomplete) }
             return isOver
         }
     }
@@ -54,14 +66,49 @@ extension OwnedQueue {
     ) {
         var walk = DeadLetterGroupScan()
         let terms = owner.terms
-        let (now, filter) = (node.timestamp, TaskFilter(request))
-        node.steps.runUntilTrue { [self] in
+        let (now, filter) = (node.timestamp, makeFilter(for: request))
+        runSearchSteps(with: filter) { [self] isPreview in
+            if isPreview {
+                var preview = walk
+                owner.inspector.advanceDeadLetterGroupScan(&preview) { filter.matches($0, at: now, on: self) }
+                return false
+            }
             owner.inspector.advanceDeadLetterGroupScan(&walk) { filter.matches($0, at: now, on: self) }
             if walk.isComplete {
-                reply(DeadLetterGroupsReply(groups: walk.groups, covered: ledgersStillOwned(inTerms: terms)))
+                reply(
+                    DeadLetterGroupsReply(
+                        groups: walk.groups, covered: filter.isIncomplete ? [] : ledgersStillOwned(inTerms: terms)))
             }
             return walk.isComplete
         }
+    }
+
+    /// Creates a filter that is isolated to this actor, so that several closures may share it.
+    private func makeFilter(for request: ListRequest) -> TaskFilter { TaskFilter(request) }
+
+    /// Runs the steps of a search until one returns true. Before each step, loads the payloads that it will examine.
+    ///
+    /// - Parameter step: In a preview, it must pass its tasks to the filter without advancing the search.
+    func runSearchSteps(with filter: TaskFilter, step: @escaping (_ isPreview: Bool) -> Bool) {
+        guard filter.readsPayloads else { return node.steps.runUntilTrue { step(false) } }
+        node.steps.runUntilTrue { self.loadPayloadsOrRunStep(with: filter, step: step) }
+    }
+
+    /// Returns true if the search is over, or will continue after a disk read.
+    private func loadPayloadsOrRunStep(
+        with filter: TaskFilter, step: @escaping (_ isPreview: Bool) -> Bool
+    ) -> Bool {
+        let references = filter.payloadsNeeded { _ = step(true) }
+        guard !references.isEmpty else {
+            let isOver = step(false)
+            filter.forgetSearchedPayloads()
+            return isOver
+        }
+        payloads.load(references, for: .task, on: self) { loaded in
+            filter.search(references, in: loaded)
+            self.runSearchSteps(with: filter, step: step)
+        }
+        return true
     }
 
     /// Returns the ledgers in `terms` that this node still owns in the same term. An unchanged term proves that this

@@ -10,10 +10,39 @@ final class TaskFilter {
     /// The most recently checked workflow, and whether its name matched the search text. Nil before the first check.
     /// One cached entry suffices, because the steps of a workflow are scanned consecutively.
     private var lastWorkflow: (workflow: TaskID, isMatch: Bool)?
+    /// Whether each payload on disk contains the text.
+    private var payloadMatches: [PayloadReference: Bool] = [:]  // Bound: the tasks of one search step.
+    private var unsearchedPayloads: [PayloadReference] = []
+    /// Whether a payload could not be loaded, so that the search may have missed its task.
+    private(set) var isIncomplete = false
 
     init(_ request: ListRequest) {
         self.request = request
         text = request.text.map(TextSearch.init)
+    }
+
+    var readsPayloads: Bool { request.readsPayloads }
+
+    /// Returns the next payloads on disk that the calls to `matches` in `preview` need.
+    func payloadsNeeded(by preview: () -> Void) -> [PayloadReference] {
+        unsearchedPayloads = []
+        preview()
+        return Array(unsearchedPayloads.longestPrefix(within: .searchedPayloads, byteSize: \.byteCount))
+    }
+
+    func search(_ references: [PayloadReference], in loaded: PayloadLoader.Loaded) {
+        for (reference, bytes) in loaded { payloadMatches[reference] = text?.matches(payload: bytes) }
+        isIncomplete = references.contains { loaded[$0] == nil }
+    }
+
+    func forgetSearchedPayloads() { payloadMatches = [:] }
+
+    func previewNextStep(of search: TaskSearch, at now: Timestamp, on queue: isolated OwnedQueue) {
+        var search = search
+        _ = queue.owner.inspector.advanceTaskSearch(&search) { record in
+            _ = matches(queue.recordVisibleToClients(record), at: now, on: queue)
+            return nil
+        }
     }
 
     /// Returns whether the task passes all filters. This function reads `queue.owner`, so it must not be called during
@@ -28,6 +57,10 @@ final class TaskFilter {
         }
         if let wanted = request.listsMessages, isTopicMessage(record, on: queue) != wanted { return false }
         guard let text, !text.matches(record, includingPayload: request.readsPayloads) else { return true }
+        if request.readsPayloads, !isIncomplete, let reference = record.spec.payloadReference {
+            if payloadMatches[reference] == true { return true }
+            if payloadMatches[reference] == nil { unsearchedPayloads.append(reference) }
+        }
         guard let workflow = record.spec.workflow?.workflow else { return false }
         if lastWorkflow?.workflow != workflow {
             lastWorkflow = (workflow, text.matches(queue.owner.task(workflow)?.spec.labels[WorkflowDraft.nameLabel]))
@@ -75,4 +108,9 @@ extension ListRequest {
         return failure.type == error || failure.message.contains(error) || ErrorCause(of: failure).pattern == error
             || ErrorPattern.isPattern(error) && ErrorPattern(of: failure.message).text == error
     }
+}
+
+extension Bound {
+    /// The payloads that a search loads at a time.
+    fileprivate static let searchedPayloads = Bound(bytes: 1 << 20)
 }

@@ -18,6 +18,8 @@ actor SlotPool {
     /// The number of the cluster view in which this node last returned all of its unstarted tasks to their owners.
     /// Stolen tasks that were granted in an earlier view are declined when they arrive.
     private var lastReleaseView: UInt64 = 0
+    /// The attempts that wait for their payloads, and have not been stopped.
+    private var loadingAttempts: Set<AttemptID> = []  // Bound: one entry per slot.
     /// The names of the paused queues, whose tasks must not start.
     private var pausedQueues: Set<String> = []  // Bound: at most one entry per configured queue.
     private var isDraining = false
@@ -250,7 +252,9 @@ actor SlotPool {
         for effect in effects {
             switch effect {
             case .run(let assignment): startAttempt(assignment)
-            case .stop(let attempt): runs[attempt]?.task.cancel()
+            case .stop(let attempt):
+                runs[attempt]?.task.cancel()
+                loadingAttempts.remove(attempt)
             case .reportsReady: node.components.queue.onLoop { $0.scheduleTurn() }
             }
         }
@@ -258,7 +262,28 @@ actor SlotPool {
 
     // MARK: Running
 
+    /// Starts an attempt once its payload is loaded. The attempt occupies its slot meanwhile, and is released if it is
+    /// stopped or this node loses its permit.
+    private func loadPayloadAndStartAttempt(_ assignment: Assignment) {
+        let (attempt, pass) = (assignment.attempt, node.fence.gate.pass)
+        loadingAttempts.insert(attempt)
+        node.components.queue.onLoop { queue in
+            queue.loadPayloads(forDeliveryOf: [assignment]) { @Sendable [self] loaded in
+                node.scheduler.execute {
+                    self.onLoop { pool in
+                        guard pool.loadingAttempts.remove(attempt) != nil, let loaded = loaded.first, !pool.isStopped,
+                            !pool.pausedQueues.contains(loaded.spec.queue),
+                            pool.node.fence.gate.isOpen(for: pass, at: pool.node.scheduler.boottime)
+                        else { return pool.finishAttempt(attempt, outcome: .released) }
+                        pool.startAttempt(loaded)
+                    }
+                }
+            }
+        }
+    }
+
     private func startAttempt(_ assignment: Assignment) {
+        guard assignment.spec.hasUsablePayload else { return loadPayloadAndStartAttempt(assignment) }
         let attempt = assignment.attempt
         guard let handler = handlers[assignment.spec.type] else {
             // This node has no handler for the task's type, which the owner did not know, so return the task to the

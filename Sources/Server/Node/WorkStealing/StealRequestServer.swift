@@ -66,10 +66,13 @@ final class StealRequestServer: @unchecked Sendable {
     }
 
     func sendGrant(_ assignments: [Assignment], to thief: NodeID, on queue: isolated OwnedQueue) {
-        let grant = Grant(load: queue.currentLoadDigest(), view: queue.view?.number ?? 0, assignments: assignments)
-        node.rpc.call(.grant, grant, at: thief, within: .seconds(1)) { result in
-            guard case .failure = result else { return }
-            queue.onLoop { $0.owner.markLeasesUnverified(of: assignments.map(\.attempt)) }
+        let view = queue.view?.number ?? 0
+        queue.loadPayloads(forDeliveryOf: assignments) { [node] assignments in
+            let grant = Grant(load: queue.currentLoadDigest(), view: view, assignments: assignments)
+            node.rpc.call(.grant, grant, at: thief, within: .seconds(1)) { result in
+                guard case .failure = result else { return }
+                queue.onLoop { $0.owner.markLeasesUnverified(of: assignments.map(\.attempt)) }
+            }
         }
     }
 

@@ -10,12 +10,14 @@ final class WorkerLeaseServer: @unchecked Sendable {
     let commitDelay: CommitDelay
     /// Generates the random IDs that identify a worker as the holder of a lease.
     private var leaseSecrets: SeededGenerator
+    private let maxLeasedBytes: Int
 
     init(_ node: NodeContext, seed: UInt64) {
         self.node = node
         notifier = WorkerNotifier(node)
         commitDelay = CommitDelay(node)
         leaseSecrets = SeededGenerator(seed: seed)
+        maxLeasedBytes = min(Limits.leasedBytes, node.configuration.memoryBudget?.leaseResponseBytes ?? .max)
     }
 
     /// Renews a worker's leases and leases new tasks to the worker. New leases are returned once they are committed.
@@ -37,7 +39,7 @@ final class WorkerLeaseServer: @unchecked Sendable {
             for: leaseRequest, via: workerNode.name, at: node.now, timestamp: node.timestamp)
         let holder = NodeID(name: leaseRequest.worker, generation: leaseRequest.generation ?? makeGeneration())
         let tasks = queue.owner.leaseTasks(
-            for: leaseRequest, as: holder, via: workerNode.name, maxBytes: Limits.leasedBytes, at: node.now,
+            for: leaseRequest, as: holder, via: workerNode.name, maxBytes: maxLeasedBytes, at: node.now,
             timestamp: node.timestamp)
         queue.scheduleTurn()
         // A response confirms an extension. After a restart or a failover, the view may name this node as the owner of a
@@ -63,14 +65,17 @@ final class WorkerLeaseServer: @unchecked Sendable {
                 queue.onLoop { revokeLeases(tasks, on: $0) }
                 return reply(nil)
             }
-            let offers = queue.onLoop {
-                $0.failovers.recordTaskStarts(in: tasks.lazy.map(\.ledger), at: $0.node.timestamp)
-                return self.readyTaskOffers(for: leaseRequest, from: workerNode, grantedCount: tasks.count, on: $0)
+            queue.onLoop { queue in
+                queue.loadPayloads(forDeliveryOf: tasks) { [self] tasks in
+                    queue.failovers.recordTaskStarts(in: tasks.lazy.map(\.ledger), at: node.timestamp)
+                    let offers = readyTaskOffers(
+                        for: leaseRequest, from: workerNode, grantedCount: tasks.count, on: queue)
+                    reply(
+                        WorkerGrant(
+                            holder: holder, assignments: tasks, stopped: stopped, offers: offers,
+                            hasUnknownLeases: hasUnknownLeases))
+                }
             }
-            reply(
-                WorkerGrant(
-                    holder: holder, assignments: tasks, stopped: stopped, offers: offers,
-                    hasUnknownLeases: hasUnknownLeases))
         }
         guard !tasks.isEmpty else { return }
         notifier.quickWorkers.recordGrant(for: leaseRequest, via: workerNode.name, on: queue)

@@ -11,5 +11,5 @@ struct EchoHandler: TaskHandler {
         return attempt.payload
     }
 
-    func runsInline(_ spec: TaskSpec) -> Bool { spec.payload.count <= HandlerLimits.inlinePayloadBytes }
+    func runsInline(_ spec: TaskSpec) -> Bool { spec.payloadByteCount <= HandlerLimits.inlinePayloadBytes }
 }

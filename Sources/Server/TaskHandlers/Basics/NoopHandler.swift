@@ -11,5 +11,5 @@ struct NoopHandler: TaskHandler {
         return OrderedJSON.null.bytes
     }
 
-    func runsInline(_ spec: TaskSpec) -> Bool { spec.payload.count <= HandlerLimits.inlinePayloadBytes }
+    func runsInline(_ spec: TaskSpec) -> Bool { spec.payloadByteCount <= HandlerLimits.inlinePayloadBytes }
 }

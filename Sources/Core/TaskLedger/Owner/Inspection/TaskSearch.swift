@@ -16,7 +16,7 @@ public struct TaskSearch: Sendable {
 
         fileprivate func searchedByteCount(of record: TaskRecord) -> Int {
             guard self != .names else { return 0 }
-            return record.spec.cost - (self == .texts ? record.spec.payload.count : 0)
+            return record.spec.cost - (self == .texts ? record.spec.payloadByteCount : 0)
                 + (record.failure?.message.utf8.count ?? 0)
         }
     }

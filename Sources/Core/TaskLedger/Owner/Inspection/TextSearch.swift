@@ -23,7 +23,7 @@ public struct TextSearch: Sendable {
     }
 
     /// Returns whether the search text occurs in the task's type, queue, ID, workflow ID, keys, metadata, submitter or
-    /// error. Also searches the payload if `includingPayload` is true.
+    /// error. Also searches the payload if `includingPayload` is true and the payload is in memory.
     public func matches(_ record: TaskRecord, includingPayload: Bool = false) -> Bool {
         let spec = record.spec
         if matches(spec.type) || matches(spec.queue) || matches(record.id) { return true }
@@ -35,8 +35,10 @@ public struct TextSearch: Sendable {
             return true
         }
         if let failure = record.failure, matches(failure.type) || matches(failure.message) { return true }
-        return includingPayload && spec.payload.withUnsafeBufferPointer(matches)
+        return includingPayload && spec.payloadReference == nil && matches(payload: spec.payload)
     }
+
+    public func matches(payload: [UInt8]) -> Bool { payload.withUnsafeBufferPointer(matches) }
 
     public func matches(_ text: String?) -> Bool {
         guard var text, !text.isEmpty else { return false }

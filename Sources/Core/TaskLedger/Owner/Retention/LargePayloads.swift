@@ -3,7 +3,7 @@ import DequeModule
 
 /// The evictable completed tasks that have a large payload, oldest first.
 ///
-/// Each replica holds such a payload in memory, and the Redis registry holds it once more. Lookups can use the copy in
+/// Each replica stores such a payload, and the Redis registry holds it once more. Lookups can use the copy in
 /// Redis, so a ledger keeps only the newest of these tasks (`Retention.largePayloadBytes`).
 struct LargePayloads: Sendable {
     /// May contain tasks that were already evicted for another reason.
@@ -12,7 +12,7 @@ struct LargePayloads: Sendable {
 
     /// Adds the task if it qualifies. A workflow lists its steps from the ledger, so those are never evicted early.
     mutating func addIfLarge(_ record: TaskRecord) {
-        let bytes = record.spec.payload.count
+        let bytes = record.spec.payloadByteCount
         guard bytes >= Limits.largePayloadBytes, record.status == .completed, record.spec.workflow == nil,
             record.result?.detached == nil
         else { return }

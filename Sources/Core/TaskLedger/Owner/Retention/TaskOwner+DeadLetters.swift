@@ -21,7 +21,7 @@ extension TaskOwner {
                 // Stop at a dead letter whose webhook delivery task has not been created yet. A later call evicts that
                 // dead letter.
                 guard
-                    ledgers[index].exceedsDeadLetterLimits(settings.retention)
+                    ledgers[index].exceedsDeadLetterLimits(retentionLimits(ofLedgerAt: index))
                         || age > settings.retention.deadLetterMilliseconds,
                     let record = ledgers[index].primary.state[deadLetter.id], isVisible(record),
                     !record.hasPendingCallback

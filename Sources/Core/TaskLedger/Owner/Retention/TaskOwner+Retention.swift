@@ -70,13 +70,15 @@ extension TaskOwner {
     /// Evicts up to `tasksPerStep` outcomes that exceed the limits on their number, bytes or files.
     mutating func evictExcessOutcomes(inLedgerAt index: Int) {
         let isHome = ledgers[index].isHome
-        let retention = settings.retention
+        let retention = retentionLimits(ofLedgerAt: index)
         let limit =
             !settings.hasRegistry
             ? retention.outcomesWithoutRegistry
             : isHome || ledgers[index].retainsOutcomes ? retention.cachedOutcomes : 0
         let bytes =
-            settings.hasRegistry && !isHome ? retention.outcomeBytes / Limits.rememberedLedgers : retention.outcomeBytes
+            settings.hasRegistry && !isHome
+            ? min(retention.outcomeBytes, settings.retention.outcomeBytes / Limits.rememberedLedgers)
+            : retention.outcomeBytes
         var held: [TaskID] = []
         var remaining = settings.tasksPerStep
         let retryableTaskCount = ledgers[index].retention.retryableTaskCount

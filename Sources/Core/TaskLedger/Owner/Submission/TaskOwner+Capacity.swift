@@ -4,7 +4,7 @@ public import ApusPrimitives
 ///
 /// Two limits apply to all of a node's ledgers together: the number of unfinished tasks, and their bytes. Outcomes and
 /// dead letters have their own limits (`Retention`), but any excess that cannot be evicted yet counts against the byte
-/// limit.
+/// limit. New tasks must also fit the `StorageAllowance`.
 ///
 /// A rejected client should retry when enough tasks will have finished, estimated from the rate over the last
 /// `Limits.drainWindow`.
@@ -33,10 +33,13 @@ extension TaskOwner {
     public func prefixLengthWithinCapacity(of specs: some Sequence<TaskSpec>) -> Int {
         let remainingCapacity = remainingCapacity
         var bytes = remainingCapacityBytes
+        var memory = remainingMemoryBytes
         var count = 0
         for spec in specs {
-            bytes -= spec.capacityCost
-            guard count < remainingCapacity, bytes >= 0 else { break }
+            let cost = spec.capacityCost
+            bytes -= cost
+            memory -= cost + spec.memoryOverhead
+            guard count < remainingCapacity, bytes >= 0, memory >= 0 else { break }
             count += 1
         }
         return count
@@ -50,7 +53,7 @@ extension TaskOwner {
             return 1
         }
         var excessTasks = Double(remainingCapacity == 0 ? 1 : 0)
-        let bytes = first.capacityCost - remainingCapacityBytes
+        let bytes = first.capacityCost - min(remainingCapacityBytes, remainingMemoryBytes - first.memoryOverhead)
         if bytes > 0 {
             let open = ledgers.reduce(0) { $0 + $1.primary.state.usage.unfinishedCount }
             let cost = ledgers.reduce(0) { $0 + $1.primary.state.usage.unfinishedCost }
@@ -66,6 +69,7 @@ extension TaskOwner {
     public func canOwnAllTasks(like specs: [TaskSpec]) -> Bool {
         guard !isPaused, unfinishedCount + Limits.batchTasks <= settings.maxQueued / 10,
             usedCapacityBytes + Limits.bodyBytes <= settings.maxQueuedBytes / 10,
+            memoryCost + Limits.bodyBytes <= remainingMemoryBytes / 2,
             ledgers.indices.allSatisfy({ ledgers[$0].primary.state.keys.cost <= settings.maxKeyBytes / 2 })
         else { return false }
         return specs.allSatisfy { spec in

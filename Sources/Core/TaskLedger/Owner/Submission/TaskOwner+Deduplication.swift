@@ -134,7 +134,7 @@ extension TaskRecord {
         // submission comes from a node whose clock is behind.
         guard own.count < size, wanted.window <= own.window else { return nil }
         let element = Array(request.payload.dropFirst().dropLast())
-        guard spec.payload.count + element.count < Limits.payloadBytes else {
+        guard spec.payloadByteCount + element.count < Limits.payloadBytes else {
             return immediateStart.map { Amendment(start: $0) }
         }
         var change = Amendment(payload: .appended(element), start: own.count + 1 >= size ? immediateStart : nil)

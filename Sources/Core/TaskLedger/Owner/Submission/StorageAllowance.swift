@@ -1,0 +1,60 @@
+import ApusPrimitives
+
+/// What a node can still store of the ledgers that it holds. A primary obeys the lowest allowance among its replicas.
+public struct StorageAllowance: Hashable, Sendable {
+    /// A size that no ledger reaches, and that can be added to without overflow.
+    public static let unlimitedBytes = 1 << 50
+
+    /// The memory, in bytes, that is left for new tasks.
+    public var freeBytes = Self.unlimitedBytes
+    /// The memory, in bytes, that the outcomes of one ledger may take.
+    public var outcomeBytes = Self.unlimitedBytes
+    /// The memory, in bytes, that the dead letters of one ledger may take.
+    public var deadLetterBytes = Self.unlimitedBytes
+    /// Whether memory is so short that failures are recorded without logs and with shortened messages. Failures cannot
+    /// be rejected, and an outage can make a whole backlog fail with long stack traces.
+    public var shortensFailures = false
+
+    public init() {}
+
+    public mutating func lower(to other: StorageAllowance) {
+        freeBytes = min(freeBytes, other.freeBytes)
+        outcomeBytes = min(outcomeBytes, other.outcomeBytes)
+        deadLetterBytes = min(deadLetterBytes, other.deadLetterBytes)
+        shortensFailures = shortensFailures || other.shortensFailures
+    }
+}
+
+extension TaskOwner {
+    /// The approximate memory that the owned ledgers take, in bytes.
+    public var memoryCost: Int { ledgers.indices.reduce(0) { $0 + ledgers[$1].primary.state.memoryCost } }
+
+    /// Replaces the allowance. Any growth of the ledgers from now on counts against its `freeBytes`.
+    public mutating func setStorageAllowance(_ allowance: StorageAllowance) { storage = (allowance, memoryCost) }
+
+    public mutating func limitRecentEntries(toBytes bytes: Int) {
+        for index in ledgers.indices { ledgers[index].primary.copy.recentByteLimit = bytes }
+    }
+
+    /// The memory that is left for new tasks, in bytes.
+    var remainingMemoryBytes: Int {
+        storage.allowance.freeBytes - max(0, memoryCost - storage.usedWhenSet) - reservedCapacity.cost
+    }
+
+    /// Returns the retention limits of a ledger, lowered to fit the allowance. The limits count payloads on disk, and
+    /// the allowance does not, so it is converted with the current ratio of the two sizes.
+    func retentionLimits(ofLedgerAt index: Int) -> Retention {
+        var limits = settings.retention
+        let (usage, allowance) = (ledgers[index].primary.state.usage, storage.allowance)
+        func lower(_ limit: inout Int, cost: Int, memory: Int, allowed: Int) {
+            if memory > allowed { limit = min(limit, Int(Double(cost) * Double(allowed) / Double(memory))) }
+        }
+        lower(
+            &limits.outcomeBytes, cost: usage.outcomeCost, memory: usage.memory.outcomes,
+            allowed: allowance.outcomeBytes)
+        lower(
+            &limits.deadLetterBytes, cost: usage.deadLetterCost, memory: usage.memory.deadLetters,
+            allowed: allowance.deadLetterBytes)
+        return limits
+    }
+}

@@ -1,0 +1,188 @@
+import ApusEventLoop
+import ApusPrimitives
+import ApusService
+import ApusTaskLedger
+import ApusViews
+import ApusWire
+
+/// Keeps a node within its `MemoryBudget` and its `SnapshotSpace`.
+///
+/// A secondary cannot reject entries without losing its replica. Each node therefore reports its `StorageAllowance` to
+/// its peers, and a primary admits only what it and all its secondaries can store. A report is sent every second, and
+/// whenever the free memory has changed noticeably. Leases and outcomes are never rejected.
+///
+/// Sizes are estimates, so the process's resident memory is a second limit.
+final class CapacityMonitor {
+    private let node: NodeContext
+    private let budget: MemoryBudget?
+    private var allowance = StorageAllowance()
+    /// The allowance in the last report. Nil until the node first has a limit to report.
+    private var reported: StorageAllowance?
+    /// The latest report of each peer, with the size of this node's own ledgers when it arrived.
+    private var peers: [NodeID: (allowance: StorageAllowance, ownedBytes: Int)] = [:]  // Bound: one entry per member.
+    /// The ledgers whose full copies did not fit, and the node's size below which another attempt is worthwhile.
+    private var refused: [LedgerID: (until: Instant, retryBelowBytes: Int)] = [:]  // Bound: one entry per ledger.
+    private var usedBytes = 0
+    private var residentBytes = 0
+    /// The bytes written to the journal since the last measurement.
+    private var unmeasuredBytes = 0
+
+    init(_ node: NodeContext) {
+        self.node = node
+        budget = node.configuration.memoryBudget
+    }
+
+    /// Measures again after the ledgers have changed by about `bytes`, unless the changes are still too small to matter.
+    func recordChange(bytes: Int, on queue: isolated OwnedQueue) {
+        unmeasuredBytes += bytes
+        if unmeasuredBytes > budget.map({ $0.admissionBytes / 1024 }) ?? Limits.unmeasuredJournalBytes {
+            measure(on: queue)
+        }
+    }
+
+    /// Divides the memory for finished tasks and recent entries among the ledgers. Must be called once per second.
+    func runMaintenance(on queue: isolated OwnedQueue) {
+        if let budget {
+            let sizes = queue.storedCopies.map { (memory: $0.state.usage.memory, recent: $0.recentCost) }
+            allowance.outcomeBytes = MemoryBudget.fairShare(
+                of: budget.finishedTaskBytes, among: sizes.map(\.memory.outcomes))
+            allowance.deadLetterBytes = MemoryBudget.fairShare(
+                of: budget.finishedTaskBytes, among: sizes.map(\.memory.deadLetters))
+            let recentBytes = min(
+                Limits.recentBytes, MemoryBudget.fairShare(of: budget.recentEntryBytes, among: sizes.map(\.recent)))
+            queue.owner.limitRecentEntries(toBytes: recentBytes)
+            node.replicas.freeMemory(keepingRecentBytes: recentBytes)
+        }
+        peers = peers.filter { node.links.peers[$0.key.name] == $0.key }
+        measure(on: queue)
+        refused = refused.filter { node.now < $0.value.until && usedBytes >= $0.value.retryBelowBytes }
+        if reported != nil { sendReports() }
+    }
+
+    private func measure(on queue: isolated OwnedQueue) {
+        unmeasuredBytes = 0
+        allowance.freeBytes = StorageAllowance.unlimitedBytes
+        if let budget {
+            usedBytes = StorageUsage(on: queue).memoryBytes
+            residentBytes =
+                node.platform.memory?.measure(trimmingAbove: budget.residentBytesForTasks - budget.bufferBytes / 4) ?? 0
+            allowance.freeBytes = max(
+                0, min(budget.admissionBytes - usedBytes, budget.residentBytesForTasks - residentBytes))
+            allowance.shortensFailures = usedBytes > budget.criticalBytes
+        }
+        if node.ledgerWriter.isShortOfSpace { allowance.freeBytes = 0 }
+        let last = reported ?? StorageAllowance()
+        if abs(allowance.freeBytes - last.freeBytes) > max(last.freeBytes / 8, (budget?.admissionBytes ?? 0) / 128)
+            || (allowance.freeBytes == 0) != (last.freeBytes == 0)
+            || allowance.shortensFailures != last.shortensFailures
+        {
+            sendReports()
+        }
+        applyAllowances(on: queue)
+    }
+
+    // MARK: Secondaries
+
+    private func sendReports() {
+        reported = allowance
+        for peer in node.links.peers.values.sorted() {
+            node.featureLevels.queryWhetherPeer(peer.name, supportsFeatureLevel: Limits.taskFilesFeatureLevel) {
+                [node, allowance] in
+                if $0 { node.rpc.notify(.storageAllowance, allowance, to: peer) }
+            }
+        }
+    }
+
+    fileprivate func handleReport(_ allowance: StorageAllowance, from peer: NodeID, on queue: isolated OwnedQueue) {
+        peers[peer] = (allowance, queue.owner.memoryCost)
+        measure(on: queue)
+    }
+
+    private func applyAllowances(on queue: isolated OwnedQueue) {
+        var lowest = allowance
+        let ownedBytes = queue.owner.memoryCost
+        let replicas = Set(queue.owner.ownedLedgers.flatMap { queue.owner.replicaNodes(of: $0) })
+        for (peer, var report) in peers where replicas.contains(peer.name) {
+            report.allowance.freeBytes -= max(0, ownedBytes - report.ownedBytes)
+            lowest.lower(to: report.allowance)
+        }
+        queue.owner.setStorageAllowance(lowest)
+    }
+
+    // MARK: New replicas
+
+    /// Returns whether the node has room for more of a ledger that it is catching up with. If not, it refuses the
+    /// ledger for a while, so that the primary chooses another node.
+    func admitsPart(ofCopy ledger: LedgerID, on queue: isolated OwnedQueue) -> Bool {
+        let isFull = budget.map { usedBytes > $0.storageBytes || residentBytes > $0.residentBytesForReplicas } ?? false
+        guard isFull || node.ledgerWriter.isShortOfSpace else { return true }
+        let receivedBytes = node.replicas.replicas[ledger]?.incoming?.state.memoryCost ?? 0
+        refused[ledger] = (node.now + Limits.refusedCopyDelay, (usedBytes - receivedBytes) / 4 * 3)
+        return false
+    }
+
+    func refusesLedger(_ ledger: LedgerID) -> Bool { !refused.isEmpty && refused[ledger] != nil }
+
+    // MARK: Monitoring
+
+    var warning: String? {
+        guard let budget else { return nil }
+        let limit = "\(node.name) is near its memory limit (--max-memory \(ByteSize.format(budget.limit)))"
+        let advice = "add workers or nodes, or raise the limit"
+        if !refused.isEmpty, !node.ledgerWriter.isShortOfSpace {
+            return "\(limit) and has no room for another replica; \(advice)"
+        }
+        guard
+            usedBytes >= budget.admissionBytes / 10 * 9
+                || residentBytes >= budget.residentBytesForTasks - budget.admissionBytes / 10
+        else { return nil }
+        return "\(limit), so submissions may be rejected; \(advice)"
+    }
+
+    func metrics(on queue: isolated OwnedQueue) -> [Metric] {
+        let usage = StorageUsage(on: queue)
+        return [
+            .gauge("apus_memory_limit_bytes", "The value of --max-memory.", budget.map { Double($0.limit) }),
+            .gauge(
+                "apus_memory_stored_bytes", "Estimated memory of the tasks and keys that this node stores.",
+                usage.memoryBytes),
+            .gauge(
+                "apus_memory_capacity_bytes", "The stored bytes at which this node rejects submissions.",
+                budget.map { Double($0.admissionBytes) }),
+            .gauge(
+                "apus_payload_disk_bytes", "Size of the payloads that this node keeps only on disk.",
+                usage.diskPayloadBytes),
+        ]
+    }
+}
+
+extension Call {
+    static var storageAllowance: Call<StorageAllowance, Void> {
+        let codec = Codec<StorageAllowance>(
+            { writer, allowance in
+                for bytes in [allowance.freeBytes, allowance.outcomeBytes, allowance.deadLetterBytes] {
+                    writer.writeVarint(UInt64(min(bytes, StorageAllowance.unlimitedBytes)))
+                }
+                writer.writeBool(allowance.shortensFailures)
+            },
+            { reader in
+                var allowance = StorageAllowance()
+                for field in [\StorageAllowance.freeBytes, \.outcomeBytes, \.deadLetterBytes] {
+                    allowance[keyPath: field] = Int(
+                        clamping: try reader.readBoundedVarint(upTo: UInt64(StorageAllowance.unlimitedBytes), "bytes"))
+                }
+                allowance.shortensFailures = try reader.readBool()
+                return allowance
+            })
+        return .init(.storageAllowance, from: .knownPeers, codec, .none, by: \.queue) { queue, allowance, peer in
+            queue.capacity.handleReport(allowance, from: peer, on: queue)
+        }
+    }
+}
+
+extension Limits {
+    /// How long a node refuses a ledger that did not fit, unless the node has shrunk by a quarter.
+    static let refusedCopyDelay = Duration.seconds(60)
+    /// The bytes that a node without a memory limit writes between two checks of its disk space.
+    static let unmeasuredJournalBytes = 1 << 20
+}

@@ -1,0 +1,52 @@
+/// Divides a node's memory limit between the program, its buffers and its ledgers.
+public struct MemoryBudget: Sendable {
+    /// The memory of an idle node, including the pages of the executable and its libraries.
+    public static let baseBytes = 56 << 20
+
+    public let limit: Int
+    /// The memory for requests, responses, journal writes, recent log entries and the allocator's free blocks.
+    public let bufferBytes: Int
+    /// The memory for all ledgers of which the node holds a replica.
+    public let storageBytes: Int
+
+    public init(limit: Int) {
+        let usable = max(0, limit - Self.baseBytes)
+        self.limit = limit
+        bufferBytes = min(usable / 5 * 2, 1 << 30)
+        storageBytes = usable - bufferBytes
+    }
+
+    /// The size of the ledgers up to which the node admits new tasks. The loss of one of three nodes or zones adds half
+    /// as much again, and tasks grow when they run.
+    public var admissionBytes: Int { storageBytes / 2 }
+    /// The size of the ledgers above which failures are shortened. See `StorageAllowance.shortensFailures`.
+    var criticalBytes: Int { storageBytes / 5 * 4 }
+    /// The memory for outcomes. Dead letters get the same again.
+    public var finishedTaskBytes: Int { storageBytes / 8 }
+    public var payloadCacheBytes: Int { storageBytes / 16 }
+    var recentEntryBytes: Int { bufferBytes / 8 }
+    var leaseResponseBytes: Int { bufferBytes / 128 }
+    /// The size of a journal segment. Recovery holds one whole segment in memory.
+    var segmentBytes: Int { max(bufferBytes / 2, 16 << 20) }
+
+    /// The resident memory above which the node admits no tasks, whatever the estimated size of its ledgers.
+    var residentBytesForTasks: Int { limit - (bufferBytes + storageBytes) / 4 }
+    /// The resident memory above which the node accepts no new replicas.
+    var residentBytesForReplicas: Int { limit - (bufferBytes + storageBytes) / 8 }
+
+    /// Returns the size to which each of `sizes` must be limited so that their sum fits `total`. Small ledgers leave
+    /// what they do not use to the larger ones (max-min fairness).
+    static func fairShare(of total: Int, among sizes: [Int]) -> Int {
+        var (remaining, count) = (total, max(1, sizes.count))
+        for size in sizes.sorted().dropLast() where size <= remaining / count {
+            remaining -= size
+            count -= 1
+        }
+        return remaining / count
+    }
+}
+
+extension NodeConfiguration {
+    /// The division of `maxMemoryBytes`, or nil if the node has no memory limit.
+    public var memoryBudget: MemoryBudget? { maxMemoryBytes.map(MemoryBudget.init) }
+}
