@@ -7,7 +7,7 @@ import sys
 import pytest
 from fault_history.episodes import Episodes
 from fault_history.network import can_separate_machines
-from fault_history.plan import CHOICES, make_plan
+from fault_history.plan import AVAILABILITY_EPISODES, CHOICES, FIRST_AVAILABILITY_SEED, make_plan
 from fault_history.run import run_plan
 
 #: Each seed has three nodes with default options, and this episode. The longest comes first, so that the others run beside it.
@@ -16,7 +16,9 @@ SHORT_RUN = {
     40: Episodes.incomplete_replica_returns_first,
     45: Episodes.outdated_minority_survives,
 }
-THOROUGH_SEEDS = [seed for seed in range(1, 22) if seed not in SHORT_RUN]
+#: Together, these seeds have each availability episode once.
+AVAILABILITY_RUN = (11220, 10290, 10091, 10507)
+THOROUGH_SEEDS = [seed for seed in range(1, 22) if seed not in SHORT_RUN] + [FIRST_AVAILABILITY_SEED + offset for offset in range(15)]
 
 
 def test_the_chosen_seeds_cover_every_episode():
@@ -24,21 +26,23 @@ def test_the_chosen_seeds_cover_every_episode():
     for seed, episode in SHORT_RUN.items():
         plan = make_plan(seed)
         assert (plan.node_count, plan.has_separate_machines, plan.options) == (3, False, ()) and episode in plan.episodes, plan
+    assert {episode for seed in AVAILABILITY_RUN for episode in make_plan(seed).episodes} == set(AVAILABILITY_EPISODES)
     plans = [make_plan(seed) for seed in (*SHORT_RUN, *THOROUGH_SEEDS)]
-    assert {episode for plan in plans for episode in plan.episodes} == {choice.episode for choice in CHOICES}
+    assert {episode for plan in plans for episode in plan.episodes} == {choice.episode for choice in CHOICES} | set(AVAILABILITY_EPISODES)
     assert {plan.node_count for plan in plans} == {1, 2, 3, 4, 5}
 
 
 @pytest.mark.second_tier
-def test_acknowledged_changes_hold_when_an_outdated_node_could_take_over(tmp_path):
-    command = [sys.executable, pathlib.Path(__file__).with_name("fault_history"), *map(str, SHORT_RUN), "--jobs", "2", "--directory", tmp_path]
+def test_acknowledged_changes_hold_in_the_chosen_seeds(tmp_path):
+    seeds = (*SHORT_RUN, *AVAILABILITY_RUN)
+    command = [sys.executable, pathlib.Path(__file__).with_name("fault_history"), *map(str, seeds), "--jobs", "3", "--directory", tmp_path]
     with subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True) as process:
         try:
             output = process.communicate()[0]
         finally:
             # After SIGKILL, the command would leave its nodes behind.
             process.terminate()
-    assert process.returncode == 0 and "3 of 3 seeds passed" in output, output
+    assert process.returncode == 0 and f"{len(seeds)} of {len(seeds)} seeds passed" in output, output
 
 
 @pytest.mark.thorough

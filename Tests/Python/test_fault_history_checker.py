@@ -8,9 +8,9 @@ ORDINARY = {"key": None, "delivery": "at_least_once"}
 AT_MOST_ONCE = {"key": None, "delivery": "at_most_once"}
 
 
-def at(start, kind, value=None, code=200, subject="a", seconds=0.1):
+def at(start, kind, value=None, code=200, subject="a", seconds=0.1, payload=None):
     outcome = Outcome.UNKNOWN if code is None or code >= 500 else Outcome.REFUSED if code >= 400 else Outcome.ACKNOWLEDGED
-    return Operation(kind, subject, value, "n1", start, start + seconds, outcome, code)
+    return Operation(kind, subject, value, "n1", start, start + seconds, outcome, code, payload=payload)
 
 
 def unavailable_task(statuses):
@@ -35,6 +35,14 @@ def unavailable_task(statuses):
         ("a setting does not have its acknowledged value", [at(0, "write setting", 1), at(1, "read setting", None)]),
         ("a setting does not have its acknowledged value", [at(0, "write setting", 1), at(1, "write setting", None), at(2, "read setting", 1)]),
         ("a setting does not have its acknowledged value", [at(0, "write setting", 1, code=409), at(1, "read setting", 1)]),
+        (
+            "a task's payload changed",
+            [at(0, "submit", payload="x"), at(0, "submit", subject="b", payload="y"), at(1, "lease", ORDINARY, payload="y")],
+        ),
+        (
+            "a task has a payload that no client submitted",
+            [at(0, "submit", code=504, subject=None, payload="x"), at(1, "lease", ORDINARY, payload="y")],
+        ),
         ("a node reported healthy while a task was unavailable", unavailable_task([("healthy", 7)] * 10)),
         ("a valid request got an unexpected error", [at(0, "submit", code=500, subject=None)]),
     ],
@@ -48,6 +56,7 @@ def test_a_violation_is_found(rule, history):
     [
         pytest.param([at(0, "submit"), at(1, "read task", code=503), at(2, "read task", code=None)], id="an unavailable task"),
         pytest.param([at(0, "lease", ORDINARY, seconds=3), at(1, "cancel", "cancelled")], id="a lease that overlaps the cancellation"),
+        pytest.param([at(0, "submit", code=504, subject=None, payload="x"), at(1, "lease", ORDINARY, payload="x")], id="an unconfirmed submission"),
         pytest.param([at(0, "cancel", code=202), at(1, "complete", "x")], id="a running task that ignores its cancellation"),
         pytest.param([at(0, "cancel", code=504), at(1, "lease", ORDINARY), at(2, "lease", ORDINARY)], id="an unconfirmed cancellation"),
         pytest.param([at(0, "write setting", 1, code=None), at(1, "write setting", 2), at(2, "read setting", 1)], id="a delayed write"),

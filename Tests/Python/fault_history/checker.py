@@ -37,7 +37,7 @@ class Violation:
 def check(operations):
     """Returns the violations in a history, in the order in which they became visible."""
     operations = sorted(operations, key=lambda each: each.end)
-    violations = [*check_responses(operations), *check_idempotency_keys(operations)]
+    violations = [*check_responses(operations), *check_idempotency_keys(operations), *check_payloads(operations)]
     for related in group(operations, lambda each: each.subject):
         if related[0].kind.endswith("setting"):
             violations += check_setting(related)
@@ -72,6 +72,16 @@ def check_idempotency_keys(operations):
     for first, *later in group(operations, key):
         if other := next((each for each in later if each.subject != first.subject), None):
             yield Violation("an idempotency key created two tasks", (first, other))
+
+
+def check_payloads(operations):
+    """A task always has the payload that it was submitted with, even if the submission was not acknowledged."""
+    submitted = {each.payload for each in operations if each.kind == "submit"}
+    for first, *later in group(operations, lambda each: each.subject if each.payload else None):
+        if first.payload not in submitted:
+            yield Violation("a task has a payload that no client submitted", (first,))
+        elif other := next((each for each in later if each.payload != first.payload), None):
+            yield Violation("a task's payload changed", (first, other))
 
 
 def check_existence(operations):

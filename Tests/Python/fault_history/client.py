@@ -51,6 +51,16 @@ def digest(result):
     return None if result is None else hashlib.sha256(json.dumps(result).encode()).hexdigest()[:12]
 
 
+def payload_digest(task):
+    return digest(task["payload"]) or "null"
+
+
+def part_of(batch, task, error):
+    """The operation for one entry of a batch, given the entry's problem document or None."""
+    code = error["status"] if error else 200
+    return dataclasses.replace(batch, subject=task, code=code, outcome=outcome_of(Response(code, {})), detail=error["detail"] if error else "")
+
+
 class Client:
     """Each method returns the `Operation` that it recorded, unless it says otherwise."""
 
@@ -59,20 +69,32 @@ class Client:
 
     def submit(self, fields):
         operation, body = self._send("submit", None, "POST", "/api/tasks", {"task_type": TASK_TYPE, **fields}, {"Apus-Declared": TASK_TYPE})
-        return self._record(operation, subject=body["id"] if operation.is_acknowledged else None, value=fields.get("idempotency_key"))
+        task = body["id"] if operation.is_acknowledged else None
+        return self._record(operation, subject=task, value=fields.get("idempotency_key"), payload=payload_digest(fields))
+
+    def submit_batch(self, task_type, tasks):
+        """Records and returns one operation for each task."""
+        request = [{"task_type": task_type, **fields} for fields in tasks]
+        batch, body = self._send("submit", None, "POST", "/api/tasks/batch", request, {"Apus-Declared": task_type})
+        operations = [batch] * len(tasks)
+        if "results" in body:
+            operations = [part_of(batch, result.get("id"), result.get("error")) for result in body["results"]]
+        return [self._record(operation, payload=payload_digest(fields)) for operation, fields in zip(operations, tasks, strict=True)]
 
     def cancel(self, task):
         """A 202 promises nothing, because a running task may still complete."""
         operation, body = self._send("cancel", task, "DELETE", f"/api/tasks/{task}")
         return self._record(operation, value=body["status"] if operation.code == 200 else None)
 
-    def poll(self, worker, holding):
+    def poll(self, worker, holding, task_type=TASK_TYPE, count=5):
         """Returns the operation and the leases that it received."""
-        request = {"worker": worker, "task_types": [TASK_TYPE], "max": len(holding) + 5, "holding": holding, "lease_seconds": 5}
+        request = {"worker": worker, "task_types": [task_type], "max": len(holding) + count, "holding": holding, "lease_seconds": 5}
         operation, body = self._send("poll", None, "POST", "/api/leases", request)
         leases = body["leases"] if operation.is_acknowledged else []
         for lease in leases:
-            self._record(operation, kind="lease", subject=lease["task"]["id"], value=lease["task"]["payload"], detail=lease["lease"])
+            task = lease["task"]
+            options = {name: (task["payload"] or {}).get(name) for name in ("key", "delivery")}
+            self._record(operation, kind="lease", subject=task["id"], value=options, detail=lease["lease"], payload=payload_digest(task))
         return self._record(operation, value=len(leases)), leases
 
     def complete(self, task, lease, result):
@@ -80,9 +102,27 @@ class Client:
         is_completed = operation.is_acknowledged and body["recorded"] and body["status"] == "completed"
         return self._record(operation, value=digest(result) if is_completed else None)
 
+    def complete_batch(self, tasks):
+        """`tasks` maps leases to task IDs. Returns the task's status for each lease whose outcome need not be sent again."""
+        if not tasks:
+            return {}
+        batch, body = self._send("complete", None, "POST", "/api/leases/outcomes", [{"lease": lease, "result": lease} for lease in tasks])
+        if not batch.is_acknowledged:
+            self._record(batch)
+            return {}
+        statuses = {}
+        for (lease, task), reply in zip(tasks.items(), body["outcomes"], strict=True):
+            is_completed = reply.get("recorded") and reply["status"] == "completed"
+            operation = self._record(part_of(batch, task, reply.get("error")), value=digest(lease) if is_completed else None)
+            if operation.outcome is not Outcome.UNKNOWN:
+                statuses[lease] = reply.get("status")
+        return statuses
+
     def read_task(self, task):
         operation, body = self._send("read task", task, "GET", f"/api/tasks/{task}")
-        return self._record(operation, value=(body["status"], digest(body["result"])) if operation.is_acknowledged else None)
+        if not operation.is_acknowledged:
+            return self._record(operation)
+        return self._record(operation, value=(body["status"], digest(body["result"])), payload=payload_digest(body))
 
     def read_status(self):
         operation, body = self._send("status", None, "GET", "/api/cluster")

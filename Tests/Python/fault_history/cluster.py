@@ -1,5 +1,6 @@
 """The processes of a cluster, and the faults that affect a whole process."""
 
+import contextlib
 import os
 import shutil
 import signal
@@ -17,8 +18,9 @@ RECOVERY_SECONDS = 90
 class Cluster:
     """Node `NAME` has the data directory `NAME` and the log `NAME.log`. Leaving the context kills all nodes."""
 
-    def __init__(self, directory, network, history, options=()):
+    def __init__(self, directory, network, history, options=(), zones=None, disks=None):
         self.directory, self.network, self.history, self.options = directory, network, history, options
+        self.zones, self.disks = zones or {}, disks
         self.names = list(network.http)
         self.processes = {}
         self.paused = set()
@@ -48,14 +50,16 @@ class Cluster:
         seeds = ",".join(map(address, self.network.peer.values()))
         addresses = ["--http", address(self.network.http[name]), "--peer", address(self.network.peer[name]), "--seeds", seeds]
         node = [BINARY, "node", "--name", name, "--data", self.directory / name, "--slots", "2", *addresses, *self.options]
-        return [*self.network.command_prefix(name), *node]
+        zone = ["--zone", self.zones[name]] if self.zones else []
+        return [*self.network.command_prefix(name), *node, *zone]
 
     def start(self, *names):
         """Returns when the nodes answer HTTP requests, which may be long before they are ready."""
         self._note("start", names)
         for name in names:
+            environment = os.environ | (self.disks.environment(name) if self.disks else {})
             with open(self.directory / f"{name}.log", "ab") as log:
-                self.processes[name] = subprocess.Popen(self.command(name), stdin=subprocess.DEVNULL, stdout=log, stderr=log)
+                self.processes[name] = subprocess.Popen(self.command(name), stdin=subprocess.DEVNULL, stdout=log, stderr=log, env=environment)
         for name in names:
             until(lambda name=name: self.get(name, "/livez") is not None, f"{name} answers /livez", RECOVERY_SECONDS)
 
@@ -68,6 +72,19 @@ class Cluster:
         for name in names:
             self.processes.pop(name).wait()
         self.paused.difference_update(names)
+
+    def stop(self, name):
+        """Shuts the node down gracefully."""
+        self._note("stop", [name])
+        process = self.processes[name]
+        process.terminate()
+        until(lambda: process.poll() is not None, f"{name} exits", RECOVERY_SECONDS)
+        assert self.processes.pop(name).returncode == 0, f"{name} exited with {process.returncode}: {self.log_tail(name)}"
+
+    def set_sync_time(self, seconds, *names):
+        self._note(f"add {seconds} s to each disk sync of", names)
+        for name in names:
+            self.disks.set_sync_time(name, seconds)
 
     def pause(self, *names):
         self._note("pause", names)
@@ -84,9 +101,15 @@ class Cluster:
         """Returns a copy of a running node's data directory, as a file system snapshot would record it."""
         self._note("copy the directory of", [name])
         self.copy_count += 1
+        with self.frozen(name):
+            return shutil.copytree(self.directory / name, self.directory / f"{name}.copy-{self.copy_count}")
+
+    @contextlib.contextmanager
+    def frozen(self, name):
+        """Keeps a running node from changing its files."""
         self._freeze([name])
         try:
-            return shutil.copytree(self.directory / name, self.directory / f"{name}.copy-{self.copy_count}")
+            yield
         finally:
             self.processes[name].send_signal(signal.SIGCONT)
 
@@ -98,24 +121,12 @@ class Cluster:
 
     def wait_until_replicated(self, seconds=RECOVERY_SECONDS):
         """Waits until every node reports that all nodes are members and all ledgers are fully replicated. Returns the last report."""
-        return self._wait_for_reports("fully replicated", self._is_replicated, seconds)
+        return self.wait_for_reports("fully replicated", self._is_replicated, seconds)
 
     def wait_until_healthy(self, seconds=RECOVERY_SECONDS):
-        return self._wait_for_reports("healthy", lambda report: self._is_replicated(report) and report["status"] == "healthy", seconds)
+        return self.wait_for_reports("healthy", lambda report: self._is_replicated(report) and report["status"] == "healthy", seconds)
 
-    def check_no_node_exited(self):
-        for name, process in self.processes.items():
-            assert process.poll() is None, f"{name} exited with {process.returncode}: {self.log_tail(name)}"
-
-    def log_tail(self, name):
-        return "\n".join((self.directory / f"{name}.log").read_text(errors="replace").splitlines()[-3:])
-
-    def _is_replicated(self, report):
-        alive = {member["name"] for member in report["members"] if member["state"] == "alive" and member["may_start"]}
-        ledgers_are_complete = all(ledger["available"] and (ledger["fully_replicated"] or len(self.names) == 1) for ledger in report["ledgers"])
-        return alive == set(self.names) and report["ledgers"] and ledgers_are_complete and report["view"]["agree"]
-
-    def _wait_for_reports(self, state, is_reached, seconds):
+    def wait_for_reports(self, state, is_reached, seconds=RECOVERY_SECONDS):
         name = report = None
 
         def all_report_it():
@@ -130,6 +141,18 @@ class Cluster:
         until(all_report_it, lambda: f"the cluster is {state}; {name} reports {summarize(report)}", seconds)
         self.history.note(f"the cluster is {state} in view {report['view']['number']}")
         return report
+
+    def check_no_node_exited(self):
+        for name, process in self.processes.items():
+            assert process.poll() is None, f"{name} exited with {process.returncode}: {self.log_tail(name)}"
+
+    def log_tail(self, name):
+        return "\n".join((self.directory / f"{name}.log").read_text(errors="replace").splitlines()[-3:])
+
+    def _is_replicated(self, report):
+        alive = {member["name"] for member in report["members"] if member["state"] == "alive" and member["may_start"] and not member.get("impaired")}
+        ledgers_are_complete = all(ledger["available"] and (ledger["fully_replicated"] or len(self.names) == 1) for ledger in report["ledgers"])
+        return alive == set(self.names) and report["ledgers"] and ledgers_are_complete and report["view"]["agree"]
 
     def _freeze(self, names):
         """Returns when the processes have stopped, because a signal is delivered asynchronously."""

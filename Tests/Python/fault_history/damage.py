@@ -96,6 +96,20 @@ def damage_file(cluster, name, kind, damage, random):
         cluster.history.note(f"{damage(path, random)} {path.relative_to(cluster.directory)}")
 
 
+def flip_bits_in_journal(cluster, name, texts):
+    """Damages the journal wherever it contains one of the byte strings. The node may be running."""
+    offsets = []
+    with cluster.frozen(name):
+        for path in files_by_kind(cluster.directory / name)[JOURNAL]:
+            content = path.read_bytes()
+            for text in texts:
+                if (offset := content.rfind(text)) >= 0:
+                    overwrite(path, offset, bytes([text[0] ^ 1]))
+                    offsets.append(f"{offset} of {path.name}")
+    assert offsets, f"the journal of {name} contains none of {texts}"
+    cluster.history.note(f"flip a bit under the running {name}, at the offsets {', '.join(offsets)}")
+
+
 def roll_back_files(cluster, name, kind, copy):
     """Replaces the node's files of this kind with those in an older copy of its directory."""
     directory = cluster.directory / name

@@ -20,12 +20,14 @@ class Episodes:
     def __init__(self, cluster, workload):
         self.cluster, self.workload = cluster, workload
         self.first_copies = {name: cluster.copy_directory(name) for name in cluster.names}
-        #: The node that may have a damaged result file.
+        #: The node that may have a damaged result file or payload.
         self.unverified_node = None
 
     def restore(self, random):
         """Ends all faults, and restarts the stopped nodes in a random order."""
         self._heal()
+        if self.cluster.disks:
+            self.cluster.set_sync_time(0, *sorted(self.cluster.disks.delayed))
         self.cluster.resume(*sorted(self.cluster.paused))
         for name in shuffled(self.cluster.stopped, random):
             self.cluster.start(name)

@@ -22,7 +22,7 @@ class Operation:
     | `submit` | the task's ID, if acknowledged | its idempotency key, or None |
     | `cancel` | the task's ID | `cancelled`, unless the task was running |
     | `poll` | | the number of leases received |
-    | `lease` | the ID of a task that a `poll` received | the task's payload |
+    | `lease` | the ID of a task that a `poll` received | the task's idempotency key and delivery |
     | `complete` | the task's ID | the digest of the result, if the task was completed with it |
     | `read task` | the task's ID | its status and the digest of its result |
     | `write setting`, `read setting` | the path of a schedule, queue or token | its value, or None if it does not exist |
@@ -41,6 +41,8 @@ class Operation:
     code: int | None = 200
     #: The explanation in an error response.
     detail: str = ""
+    #: The digest of the payload that a `submit` sent, or that a `lease` or `read task` received.
+    payload: str | None = None
 
     @property
     def is_acknowledged(self):
@@ -49,7 +51,7 @@ class Operation:
     def __str__(self):
         request = " ".join(str(part) for part in (self.kind, self.subject) if part)
         response = f"{self.outcome.value} ({self.code}) {self.detail if self.value is None else self.value}".rstrip()
-        return f"{self.start:.3f}-{self.end:.3f} s {self.node}: {request}: {response}"
+        return f"{self.start:.3f}-{self.end:.3f} s {self.node}: {request}: {response}" + (f", payload {self.payload}" if self.payload else "")
 
 
 class History:

@@ -6,8 +6,10 @@ import random
 from harness import BINARY
 
 from . import checker
+from .availability import AvailabilityEpisodes
 from .cluster import Cluster
-from .episodes import CHANGES_SECONDS, Episodes
+from .disks import Disks
+from .episodes import CHANGES_SECONDS
 from .history import History
 from .network import Loopback, can_separate_machines, separate_machines
 from .workload import Workload
@@ -33,12 +35,13 @@ def run_plan(plan, directory):
 @contextlib.contextmanager
 def make_cluster(plan, directory, history):
     names = [f"n{number}" for number in range(1, plan.node_count + 1)]
-    if plan.has_separate_machines and can_separate_machines():
-        with separate_machines(names) as network, Cluster(directory, network, history, plan.options) as cluster:
-            yield cluster
-    else:
-        with Cluster(directory, Loopback(names), history, plan.options) as cluster:
-            yield cluster
+    disks = Disks(directory) if plan.has_slow_disks else None
+    is_separate = plan.has_separate_machines and can_separate_machines()
+    with (
+        separate_machines(names) if is_separate else contextlib.nullcontext(Loopback(names)) as network,
+        Cluster(directory, network, history, plan.options, dict(zip(names, plan.zones)), disks) as cluster,
+    ):
+        yield cluster
 
 
 def run_episodes(plan, cluster):
@@ -46,7 +49,7 @@ def run_episodes(plan, cluster):
     cluster.wait_until_healthy()
     workload = Workload(cluster, plan.seed)
     workload.create_permanent_token()
-    episodes = Episodes(cluster, workload)
+    episodes = AvailabilityEpisodes(cluster, workload)
     with workload.running():
         for index, episode in enumerate(plan.episodes):
             workload.wait_for_changes(CHANGES_SECONDS)

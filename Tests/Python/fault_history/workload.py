@@ -15,6 +15,8 @@ from .history import Outcome
 
 #: Larger than the 64 KiB up to which a result is stored in the journal.
 LARGE_RESULT_BYTES = 70_000
+#: Around the size from which a restarted node leaves a payload on disk.
+LARGE_PAYLOAD_BYTES = range(2_000, 20_000)
 #: Keeps a long run below the limits on schedules, queues and tokens.
 MAX_SETTINGS = 300
 #: The acknowledged changes that `wait_for_changes` waits for.
@@ -24,6 +26,11 @@ CHANGES_PER_STEP = collections.Counter({"submit": 6, "cancel": 2, "write setting
 def pick_recent(items, generator):
     """Prefers the newest items, because a fault is most likely to lose the latest changes."""
     return generator.choice(items[-generator.choice([5, 20, 80, len(items)]) :])
+
+
+def make_payload(number, size, key=None, delivery="at_least_once"):
+    """Returns a unique payload. It repeats the task's options, so that a lease can be checked even if the submission was not acknowledged."""
+    return {"key": key, "delivery": delivery, "number": number, "data": random.Random(number).randbytes(size // 2).hex()}
 
 
 class Workload:
@@ -107,11 +114,11 @@ class Workload:
             self._submit(client, self._new_task(generator))
 
     def _new_task(self, generator):
-        """The payload repeats the options, so that a lease can be checked even if the submission was not acknowledged."""
         key = f"key-{next(self.numbers)}" if generator.random() < 0.3 else None
         delivery = "at_most_once" if generator.random() < 0.3 else "at_least_once"
+        payload = make_payload(next(self.numbers), generator.choice(LARGE_PAYLOAD_BYTES) if generator.random() < 0.1 else 0, key, delivery)
         # A short delay ends during the run, which reveals a cancellation that was lost.
-        fields = {"payload": {"key": key, "delivery": delivery}, "delivery": delivery, "delay": generator.choice([0, 0, 2, 4, 8, 3600])}
+        fields = {"payload": payload, "delivery": delivery, "delay": generator.choice([0, 0, 2, 4, 8, 3600])}
         return fields | ({"idempotency_key": key} if key else {})
 
     def _submit(self, client, fields):
