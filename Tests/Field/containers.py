@@ -8,14 +8,13 @@ import signal
 
 from machines import BINARY, Node, wait_until
 
-# Sets up the container. `$1` is its root directory, `$2` its cgroup CPU limit, `$3` its user, and the rest is the command for PID 1.
+# Sets up the container. `$1` is its root directory, `$2` a directory of cgroup files, `$3` its user, and the rest is the command for PID 1.
 ENTER_CONTAINER = """
 mount --make-rprivate /
 mount -t proc proc "$1/proc"
 if [ -n "$2" ]; then
     mkdir -p "$1/sys/fs/cgroup"
-    mount -t tmpfs limits "$1/sys/fs/cgroup"
-    printf '%s\\n' "$2" >"$1/sys/fs/cgroup/cpu.max"
+    mount --bind "$2" "$1/sys/fs/cgroup"
 fi
 root=$1 user=$3
 shift 3
@@ -38,9 +37,9 @@ class HostImage:
 
 
 class Container(Node):
-    """A node in a container. `cpu` is the content of `cpu.max`, and `files` is the limit on open files."""
+    """A node in a container. `cgroup` maps the names of cgroup v2 files to their contents, and `files` is the limit on open files."""
 
-    def __init__(self, machine, *arguments, image=HostImage, cpu="", files=None, data=None):
+    def __init__(self, machine, *arguments, image=HostImage, cgroup=None, files=None, data=None):
         self.machine, self.network, self.name = machine, machine.network, f"container-{machine.number}"
         self.log = self.network.directory / f"{self.name}.log"
         self.environment, self.options = {}, {}
@@ -60,11 +59,18 @@ class Container(Node):
             ENTER_CONTAINER,
             "sh",
             image.root,
-            cpu,
+            self._write_cgroup(cgroup) if cgroup else "",
             image.user,
             *inside,
         ]
         self.start()
+
+    def _write_cgroup(self, files):
+        directory = self.network.directory / f"{self.name}-cgroup"
+        directory.mkdir()
+        for name, content in files.items():
+            (directory / name).write_text(f"{content}\n")
+        return directory
 
     def await_ready(self):
         wait_until(

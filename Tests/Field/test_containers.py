@@ -76,8 +76,24 @@ def test_killing_a_node_kills_the_descendants_of_its_programs(network):
 
 @pytest.mark.parametrize("cpu, processors", [("100000 100000", 1), ("max 100000", 1000)])
 def test_default_slot_count_follows_the_cpu_limit(network, cpu, processors):
-    node = Container(network.machine(), cpu=cpu).await_ready()
+    node = Container(network.machine(), cgroup={"cpu.max": cpu}).await_ready()
     assert node.request("GET", "/api/scaling")[1]["slots"] == 2 * min(processors, len(os.sched_getaffinity(0)))
+
+
+@pytest.mark.parametrize(
+    ("limit", "arguments", "is_limited"),
+    [(128 << 20, (), True), (96 << 20, (), True), ("max", (), False), (128 << 20, ("--max-memory", "0"), False)],
+    ids=["limit", "limit-below-the-flag-minimum", "no-limit", "disabled"],
+)
+def test_default_memory_limit_is_that_of_the_container(network, limit, arguments, is_limited):
+    node = Container(network.machine(), *arguments, cgroup={"memory.max": limit}).await_ready()
+    # 40 MiB of payloads that are too small to stay on disk.
+    task = {"task_type": "noop", "payload": "x" * 4000, "delay": 3600}
+    node.submit(task)
+    for _ in range(40):
+        node.request("POST", "/api/tasks/batch", [task] * 260)
+    status, body = node.request("POST", "/api/tasks", task)
+    assert (status == 503 and "memory" in body["detail"]) if is_limited else status == 202, body
 
 
 def test_signals_and_exit_codes_pass_through_pid_1(network):

@@ -3,11 +3,12 @@
 import concurrent.futures
 import contextlib
 import os
+import pathlib
 import subprocess
 import time
 
 import pytest
-from machines import Network, await_healthy, wait_until
+from machines import Network, Node, await_healthy, wait_until
 
 STALL_SECONDS = 14
 # `inner` is an ext4 file system on a loop device whose image lies in `outer`, so freezing `outer` stalls that device. The script
@@ -16,7 +17,7 @@ DISK = """
 trap 'mountpoint -q outer && fsfreeze --unfreeze outer 2>/dev/null; umount --lazy inner outer; rm -f image' EXIT
 trap exit HUP INT TERM PIPE
 make() { truncate --size "$1" "$2" && mkfs.ext4 -q -E lazy_itable_init=0 "$2" && mkdir "$3" && mount -o loop "$2" "$3"; }
-make 600M image outer && make 400M outer/image inner && fsfreeze --freeze outer && fsfreeze --unfreeze outer || exit
+make 1200M image outer && make 1000M outer/image inner && fsfreeze --freeze outer && fsfreeze --unfreeze outer || exit
 echo mounted
 while read -r -t 300 action; do fsfreeze "--$action" outer && echo done || exit; done
 """
@@ -95,3 +96,56 @@ def test_a_node_with_a_stalled_disk_stays_alive(disk, tmp_path):
         wait_until(lambda: nodes[1].request("POST", "/api/tasks", tasks[0])[0] == 202, "the node accepts tasks again")
         for node, start in zip(nodes, logged, strict=True):
             assert "member dead" not in node.log.read_text()[start:]
+
+
+def start_with_backlog(network: Network, disk: Disk, numbers_on_disk: set[int]) -> tuple[list[Node], list[list[str]]]:
+    """Starts three nodes. Returns them, and the IDs of the tasks that each has accepted, which are due in a few seconds."""
+    machines = [network.machine() for _ in range(3)]
+    data = lambda machine: disk.path / f"data-{machine.number}" if machine.number in numbers_on_disk else None
+    nodes = [machine.node("--seeds", f"{machines[0].address}:9000", data=data(machine)) for machine in machines]
+    await_healthy(nodes)
+    return nodes, [node.submit({"task_type": "echo", "payload": "x" * 10_000, "delay": 4}, 10) for node in nodes]
+
+
+def await_in_service(node: Node) -> None:
+    owns_new_task = lambda: (response := node.request("POST", "/api/tasks", {"task_type": "noop"}))[0] == 202 and response[1]["node"] == node.name
+    wait_until(lambda: node.request("GET", "/readyz")[0] == 200 and owns_new_task(), lambda: f"{node.name} owns new tasks: {node.cluster}")
+
+
+# The first node also proposes the view changes.
+@pytest.mark.parametrize("number", [1, pytest.param(3, marks=pytest.mark.thorough)])
+def test_tasks_leave_a_stalled_disk_and_its_node_returns(disk: Disk, tmp_path: pathlib.Path, number: int) -> None:
+    with Network(tmp_path) as network:
+        nodes, backlogs = start_with_backlog(network, disk, {number})
+        stalled, other = nodes[number - 1], nodes[1]
+        with disk.stalled():
+            begin = time.monotonic()
+            other.await_completed([id for backlog in backlogs for id in backlog])
+            print(f"all tasks had completed {time.monotonic() - begin:.1f} s after the disk stalled")
+            assert [stalled.request("GET", path)[0] for path in ("/livez", "/readyz")] == [200, 503]
+            assert any(stalled.name in warning and "disk" in warning for warning in other.warnings), other.warnings
+            # Some of these keys belonged to the stalled node.
+            for key in range(20):
+                other.await_completed(other.submit({"task_type": "noop", "idempotency_key": f"key-{key}"}))
+        begin = time.monotonic()
+        await_in_service(stalled)
+        print(f"the node was in service {time.monotonic() - begin:.1f} s after its disk returned")
+        await_healthy(nodes)
+
+
+@pytest.mark.thorough
+def test_a_stall_of_all_disks_moves_no_ledger(disk: Disk, tmp_path: pathlib.Path) -> None:
+    with Network(tmp_path) as network:
+        nodes, backlogs = start_with_backlog(network, disk, {1, 2, 3})
+        owners = lambda: {ledger["id"]: (ledger["primary"], ledger["term"]) for ledger in nodes[0].cluster["ledgers"]}
+        before = owners()
+        with disk.stalled():
+            nodes[0].await_warning("disk")
+            # Twice the time in which a single node hands over its tasks.
+            time.sleep(30)
+            assert [node.request("GET", "/livez")[0] for node in nodes] == [200] * 3
+        for node, backlog in zip(nodes, backlogs, strict=True):
+            node.await_completed(backlog)
+            await_in_service(node)
+        await_healthy(nodes)
+        assert owners() == before
