@@ -54,7 +54,7 @@ private final class TransportFixture: @unchecked Sendable {
             timeline: timeline, clock: clock, index: index, seed: seed &+ UInt64(index) &+ generation << 8)
         let transport = PeerLinks(
             PeerLinks.Settings(
-                address: VirtualNetwork.peerAddress(index), clusterName: "c", node: id(index, generation),
+                address: network.peerAddress(index), clusterName: "c", node: id(index, generation),
                 cluster: nil, seed: seed &+ UInt64(index)),
             on: VirtualStreamNetwork(on: index, process: process, network: network), scheduler: process)
         network.attachProcess(process, toNode: index)
@@ -78,7 +78,7 @@ private final class TransportFixture: @unchecked Sendable {
     }
 
     func link(_ from: Int, _ to: Int, generation: UInt64 = 1) {
-        let peer = Peer(id: id(to, generation), address: VirtualNetwork.peerAddress(to))
+        let peer = Peer(id: id(to, generation), address: network.peerAddress(to))
         withTransport(from) { $0.setPeers([peer]) }
         run(.milliseconds(20))
     }
@@ -386,10 +386,10 @@ private final class TransportFixture: @unchecked Sendable {
             }
             fixture.run(.seconds(2))
         }
-        sendRequest(VirtualNetwork.peerAddress(1))
+        sendRequest(fixture.network.peerAddress(1))
         fixture.kill(1)
-        sendRequest(VirtualNetwork.peerAddress(1))
-        sendRequest(VirtualNetwork.peerAddress(0))
+        sendRequest(fixture.network.peerAddress(1))
+        sendRequest(fixture.network.peerAddress(0))
         #expect(
             results.all == [
                 "n1 [8, 7]", "unreachable(ApusPeers.LinkEnd.connectionRefused)",
@@ -400,7 +400,7 @@ private final class TransportFixture: @unchecked Sendable {
     @Test func framesAreQueuedWhileConnectingAndFailBetweenAttempts() {
         let fixture = TransportFixture(2, path: PathSettings(latency: .milliseconds(100), jitter: .zero))
         let results = EventRecorder()
-        let peer = Peer(id: fixture.id(1), address: VirtualNetwork.peerAddress(1))
+        let peer = Peer(id: fixture.id(1), address: fixture.network.peerAddress(1))
         fixture.withTransport(0) { transport in
             transport.setPeers([peer])
             #expect(transport.send(Frame(4, []), to: peer.id))

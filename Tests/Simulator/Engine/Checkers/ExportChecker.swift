@@ -3,6 +3,8 @@ import ApusPrimitives
 import ApusService
 import ApusTaskLedger
 import ApusViews
+import ApusWire
+import Foundation
 
 /// Checks one backup file after its last page has arrived.
 ///
@@ -57,8 +59,22 @@ final class ExportChecker: @unchecked Sendable {
             default: break
             }
             exported.insert(id)
+            if words[3] == "task" { recordPayload(of: id, inLine: Array(line)) }
         }
         if page.next == nil, let openWorkflow { formatError = "the workflow \(openWorkflow) is not closed" }
+    }
+
+    private func recordPayload(of id: TaskID, inLine line: [UInt8]) {
+        let quoted = JSONPullParser.rawValue(atPath: ["data"], in: line) ?? []
+        var reader = ByteReader(Array(Data(base64Encoded: Data(quoted.dropFirst().dropLast())) ?? Data()))
+        do {
+            // The record follows the format version, the cluster, the ledger and the kind of entry.
+            _ = try (reader.readUInt16(), reader.readClusterID(), reader.readLedgerID(), reader.readUInt8())
+            groundTruth.world.observations.recordPayload(
+                try reader.readTaskRecord().spec.payload, of: id, readBy: .backup)
+        } catch {
+            formatError = "the record of \(id) is unreadable: \(error)"
+        }
     }
 
     /// Returns the first violation in the backup, if any. Must be called after the last page.

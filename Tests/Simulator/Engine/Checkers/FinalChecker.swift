@@ -8,6 +8,8 @@ struct FinalChecker {
     let world: World
     let groundTruth: GroundTruth
     let inspector: ClusterInspector
+    let memory: MemoryChecker
+    let placement: PlacementChecker
     let submissions: Submissions
     let responseChecker: ResponseChecker
     let clients: Clients
@@ -144,7 +146,7 @@ struct FinalChecker {
         if let violation = WorkflowChecker(self).firstViolation(in: records) { return violation }
         if let violation = TopicChecker(self).firstViolation(in: records) { return violation }
         if let violation = CallbackChecker(self).firstViolation(in: records) { return violation }
-        return checkRegistryWritesWereCommitted()
+        return checkRegistryWritesWereCommitted() ?? memory.checkPayloadsLeftMemory() ?? placement.finalViolation()
     }
 
     /// Checks that the outcomes which a task recorded for its dependencies match the outcomes that clients saw.

@@ -32,6 +32,8 @@ struct LedgerHistory {
         var run: UInt32 = 1
         /// The token under which each earlier run ended, by run number.
         var earlierEnds: [UInt32: FencingToken] = [:]
+        /// Nil if the task was accepted before this history began.
+        var acceptedPayload: [UInt8]?  // Bound: `Limits.payloadBytes`.
         var isEvicted = false
         var isCancelRequested = false
         var startsWorkflow = false
@@ -241,6 +243,7 @@ struct LedgerHistory {
         case .accepted(let acceptance):
             guard !isKnown || preexisting.contains(id) else { return (.resurrected, "\(id) was accepted twice") }
             history.recordSpec(acceptance.spec)
+            history.acceptedPayload = acceptance.spec.payload
             history.dependencies = acceptance.spec.dependencies
             history.openParents = acceptance.spec.dependencies.parents
             if let part = acceptance.spec.workflow, part.workflow != id {

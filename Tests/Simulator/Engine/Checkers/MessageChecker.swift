@@ -112,6 +112,7 @@ final class MessageChecker: @unchecked Sendable {
         of message: ReceivedMessage, from queue: SQSClients.Queue, requestedAt: Instant, visibility: Duration
     ) {
         receiveCount += 1
+        if sent[message.body] == nil { report(.falsePayload, "a consumer received \(message.body), which nobody sent") }
         let attempt = Self.attempt(of: message)
         let earlier = deliveries[attempt.id]
         // A paused node may return a delivery after a later one.

@@ -114,6 +114,12 @@ final class ResponseChecker: @unchecked Sendable {
     /// Checks that a node which rejected `count` tasks as full was really near its capacity. Only unfinished tasks use
     /// capacity; finished tasks that wait to be written to the registry do not.
     private func checkCapacityRejection(taskCount count: Int, onNode node: Int) -> Violation? {
+        // With a memory limit, any node may be the secondary that has no room.
+        if let budget = world.settings.memoryBudget,
+            world.nodes.contains(where: { MemoryChecker.storedBytes(on: $0) > budget.admissionBytes / 4 })
+        {
+            return nil
+        }
         let open = world.nodes[node].inspect { core in
             core.servedLedgers.reduce(0) { $0 + $1.copy.state.usage.unfinishedCount }
         }
@@ -378,6 +384,7 @@ final class ResponseChecker: @unchecked Sendable {
     private func checkSnapshot(
         of id: TaskID, snapshot: TaskSnapshot, fromNode node: Int, requestedAt: Instant, confirmsChange: Bool = false
     ) -> Violation? {
+        world.observations.recordPayload(snapshot.spec.payload, of: id, readBy: .lookup)
         if let problem = LogChecker.problem(in: snapshot) {
             return Violation(.impossibleOutcome, "node \(node) returned \(id), but \(problem)", at: world.now)
         }

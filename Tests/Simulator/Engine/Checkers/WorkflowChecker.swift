@@ -114,7 +114,10 @@ struct WorkflowChecker {
     ) -> String? {
         let ids = Dictionary(
             steps.map { ($0.spec.workflow?.ref ?? "", $0.id) }, uniquingKeysWith: { first, _ in first })
-        let added = steps.filter { $0.status == .completed }.flatMap(Self.childRefs)
+        let completed = Set(steps.filter { $0.status == .completed }.compactMap { $0.spec.workflow?.ref })
+        let added = known.draft.steps.flatMap {
+            Self.refsAdded(by: $0.ref, script: HandlerScript($0.spec.payload), completedRefs: completed)
+        }
         if let ref = (known.draft.steps.map(\.ref) + added).first(where: { ids[$0] == nil }) {
             return "has \(steps.count) steps, but lacks \(ref)"
         }
@@ -138,8 +141,12 @@ struct WorkflowChecker {
             }
     }
 
-    private static func childRefs(of step: TaskRecord) -> [String] {
-        HandlerScript(step.spec.payload)?.childRefs(of: step.spec.workflow?.ref ?? "") ?? []
+    /// Returns the names of the steps that a step and its descendants must have added, because they have completed.
+    private static func refsAdded(by ref: String, script: HandlerScript?, completedRefs: Set<String>) -> [String] {
+        guard let script else { return [] }
+        let children = script.childRefs(of: ref)
+        return (completedRefs.contains(ref) ? children : [])
+            + zip(children, script.childScripts).flatMap { refsAdded(by: $0, script: $1, completedRefs: completedRefs) }
     }
 
     private func compensationProblem(steps: [TaskRecord], members: [TaskRecord], allStepsCompleted isComplete: Bool)

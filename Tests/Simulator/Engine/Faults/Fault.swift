@@ -7,6 +7,7 @@ package enum FaultKind: String, CaseIterable, Sendable {
     case killMajority = "kill-majority"
     case longOutage = "long-outage"
     case blackout
+    case zoneOutage = "zone-outage"
     case rollingRestart = "rolling-restart"
     case pause
     case sleep
@@ -23,7 +24,10 @@ package enum FaultKind: String, CaseIterable, Sendable {
     case oldCopy = "old-copy"
     case bitRot = "bit-rot"
     case journalRot = "journal-rot"
+    case payloadRot = "payload-rot"
     case slowDisk = "slow-disk"
+    case stalledDisk = "stalled-disk"
+    case allDisksStalled = "stall-all"
     case fullDisk = "full-disk"
     case diskError = "disk-error"
     // Network
@@ -32,6 +36,7 @@ package enum FaultKind: String, CaseIterable, Sendable {
     case isolateThenRestartOthers = "isolate-restart"
     case oneWay = "one-way"
     case cutLink = "cut-link"
+    case largePacketLoss = "mtu"
     case flapping
     case dropping
     case delaying
@@ -64,6 +69,7 @@ package enum FaultKind: String, CaseIterable, Sendable {
             "all processes but one are killed at once; that one may be paused or killed at another time"
         case .longOutage: "a process is killed, and restarted minutes later"
         case .blackout: "all machines lose power at once"
+        case .zoneOutage: "all nodes of one zone or machine lose power at once"
         case .rollingRestart: "each process is killed and restarted in turn"
         case .pause: "a process is stopped (SIGSTOP) and later resumed"
         case .sleep: "a machine sleeps and wakes up"
@@ -80,7 +86,10 @@ package enum FaultKind: String, CaseIterable, Sendable {
         case .oldCopy: "a data directory is replaced with an older copy of itself"
         case .bitRot: "a bit of a large result is silently flipped"
         case .journalRot: "a bit of a running node's journal is silently flipped"
+        case .payloadRot: "a bit of each payload in a running node's journal is silently flipped"
         case .slowDisk: "a disk is slow"
+        case .stalledDisk: "a disk finishes no write, and possibly no read"
+        case .allDisksStalled: "all disks stall at once"
         case .fullDisk: "a disk is full"
         case .diskError: "a disk operation fails"
         case .split: "the network is partitioned in two"
@@ -89,6 +98,7 @@ package enum FaultKind: String, CaseIterable, Sendable {
             "a node with pending requests is isolated, and then reconnects to freshly restarted nodes"
         case .oneWay: "all outbound or all inbound traffic of a node is dropped"
         case .cutLink: "the link between two nodes is cut"
+        case .largePacketLoss: "one or all links of a node drop large packets"
         case .flapping: "a partition repeatedly appears and heals"
         case .dropping: "packets are lost"
         case .delaying: "packets are delayed"
@@ -119,7 +129,9 @@ package enum FaultKind: String, CaseIterable, Sendable {
         case .powerLoss: 14
         case .pause, .isolate: 12
         case .isolateThenRestartOthers: 10
-        case .split, .cutLink, .oneWay: 8
+        case .split, .cutLink, .oneWay, .stalledDisk, .payloadRot: 8
+        case .zoneOutage, .largePacketLoss: 4
+        case .allDisksStalled: 2
         case .refusing, .killMajority, .truncation: 6
         case .killAll, .blackout, .rollingRestart, .leave, .join, .diskLoss, .tornTail, .dropping, .reset, .foreignNode:
             5
@@ -138,7 +150,8 @@ package enum FaultKind: String, CaseIterable, Sendable {
     var durationRange: ClosedRange<Int> {
         switch self {
         case .crash, .powerLoss, .killAll, .blackout, .tornTail: 50...25_000
-        case .killMajority, .oldCopy: 500...30_000
+        case .killMajority, .oldCopy, .zoneOutage: 500...30_000
+        case .stalledDisk, .allDisksStalled, .largePacketLoss: 5000...39_000
         case .longOutage: 60_000...200_000
         case .diskLoss, .bitFlip, .truncation, .zeroedBlock, .fileLoss: 50...15_000
         case .rollingRestart: 2000...40_000
@@ -152,7 +165,8 @@ package enum FaultKind: String, CaseIterable, Sendable {
         case .foreignNode: 1000...25_000
         case .flapping: 4000...25_000
         case .dropping, .delaying, .duplicating, .reordering: 1000...25_000
-        case .bitRot, .journalRot, .reset, .intruder, .redisFlush, .redisEvicting, .redisFlushWithNewNode, .clockJump:
+        case .bitRot, .journalRot, .payloadRot, .reset, .intruder, .redisFlush, .redisEvicting, .redisFlushWithNewNode,
+            .clockJump:
             1...2
         case .clockDrift: 1000...40_000
         case .redisDown, .redisEmpty, .redisSlow, .redisCut, .redisReplica, .redisFull: 300...25_000
@@ -169,7 +183,7 @@ package enum FaultKind: String, CaseIterable, Sendable {
 
     var damagesDisks: Bool {
         switch self {
-        case .powerLoss, .blackout, .tornTail, .diskLoss, .journalRot: true
+        case .powerLoss, .blackout, .zoneOutage, .tornTail, .diskLoss, .journalRot, .payloadRot: true
         default: fileDamage != nil
         }
     }
@@ -244,13 +258,15 @@ package struct Fault: Hashable, Sendable {
         text += " for \(Self.formatSeconds(length)): \(kind.rawValue)"
         switch kind {
         case .killAll, .blackout, .redisDown, .redisEmpty, .redisFlush, .redisReplica, .redisFull, .redisEvicting,
-            .redisFlushWithNewNode, .join:
+            .redisFlushWithNewNode, .join, .allDisksStalled:
             break
         case .split, .flapping, .refusing: text += " nodes \(sideMembers) from the others"
         case .isolateThenRestartOthers:
             text += " node \(node), restarting \(restartedNodes.map { "nodes \($0)" } ?? "the others")"
         case .cutLink, .reset: text += " \(node) - \(other)"
         case .oneWay: text += " node \(node) \(amount.isMultiple(of: 2) ? "sends" : "receives") nothing"
+        case .largePacketLoss: text += " \(node) - \(amount.isMultiple(of: 2) ? "all" : "\(other)")"
+        case .zoneOutage: text += " around node \(node)"
         case .dropping: text += " \(amount) per thousand"
         case .delaying: text += " \(amount) ms"
         case .duplicating, .reordering: text += " \(amount) per thousand"
@@ -263,7 +279,8 @@ package struct Fault: Hashable, Sendable {
             if trigger == .none || targetsFixedNode { text += " node \(node)" }
         case .killMajority: text += " except node \(node)"
         case .rollingRestart, .leave, .bitFlip, .bitRot, .fullDisk, .redisCut, .foreignNode, .machineReplacement,
-            .intruder, .longOutage, .truncation, .zeroedBlock, .fileLoss, .oldCopy, .journalRot:
+            .intruder, .longOutage, .truncation, .zeroedBlock, .fileLoss, .oldCopy, .journalRot, .payloadRot,
+            .stalledDisk:
             text += " node \(node)"
         }
         return text

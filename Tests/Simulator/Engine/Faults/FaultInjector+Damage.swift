@@ -50,6 +50,19 @@ extension FaultInjector {
             let segment = node.disk.files.map(\.name).filter(Self.isSegment).randomElement(using: &random)
         else { return weakenedCounts[.journalRot, default: 0] += 1 }
         damageFile(named: segment, of: node, with: .bitFlip)
+        if world.settings.diskPayloads != nil { groundTruth.machines[victim].decayedSegments.insert(segment) }
+    }
+
+    /// Damages the payloads on purpose, because a random bit of the journal rarely belongs to one that is read again.
+    func corruptPayloads(ofRunningNode node: SimulatedNode) {
+        guard world.settings.diskPayloads != nil, node.isUp, isSafeToDestroyDisk(ofNode: node.index) else {
+            return weakenedCounts[.payloadRot, default: 0] += 1
+        }
+        for segment in node.disk.files.map(\.name).filter(Self.isSegment)
+        where node.disk.flipBits(inEachOccurrenceOf: HandlerScript.markEnd, inFileNamed: segment) > 0 {
+            groundTruth.machines[node.index].decayedSegments.insert(segment)
+            groundTruth.recordJournalDamage(onNode: node.index)
+        }
     }
 
     /// Flips a bit in a random result file on the node's disk. Only files with an identical copy on another node are

@@ -1,6 +1,6 @@
 import ApusPrimitives
 
-/// Faults that lose, slow down or fill disks.
+/// Faults that lose, slow down, stall or fill disks.
 extension FaultInjector {
     func cutPower(toNode victim: Int, fault: Fault) {
         let node = world.nodes[victim]
@@ -12,6 +12,26 @@ extension FaultInjector {
         if fault.kind == .tornTail { node.disk.flipBit(in: .unsynced) }
         node.crash(.powerLoss)
         if !isSynced { groundTruth.recordJournalDamage(onNode: victim) }
+    }
+
+    func cutPower(toDomainOf victim: SimulatedNode, for duration: Duration, fault: Fault) {
+        for node in world.nodes where node.failureDomain == victim.failureDomain {
+            takeNodeDown(node.index, for: duration, fault: fault) { cutPower(toNode: node.index, fault: fault) }
+        }
+    }
+
+    func stallDisks(of nodes: [SimulatedNode], for duration: Duration) {
+        trackNewNodes()
+        let kind: DiskStall.Kind = random.drawBool(percent: 50) ? .writes : .readsAndWrites
+        for node in nodes {
+            groundTruth.machines[node.index].activeDiskFaults += 1
+            node.disk.stall.begin(kind)
+            scheduleUnlessHealed(after: duration) { [self] in
+                groundTruth.machines[node.index].activeDiskFaults -= 1
+                groundTruth.machines[node.index].lastDiskFaultEnd = world.now
+                node.disk.stall.end(kind)
+            }
+        }
     }
 
     func isSafeToDestroyDisk(ofNode node: Int) -> Bool {

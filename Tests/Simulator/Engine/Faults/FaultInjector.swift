@@ -124,6 +124,7 @@ final class FaultInjector: @unchecked Sendable {
                     }
                 }
             }
+        case .zoneOutage: cutPower(toDomainOf: node, for: length, fault: fault)
         case .killMajority: killAllNodes(except: victim, for: length, fault: fault)
         case .rollingRestart:
             let count = world.nodes.count
@@ -144,10 +145,13 @@ final class FaultInjector: @unchecked Sendable {
         case .bitFlip, .truncation, .zeroedBlock, .fileLoss: damageFiles(ofNode: victim, downtime: length, fault: fault)
         case .oldCopy: restoreOldCopy(ofNode: victim, after: length, fault: fault)
         case .journalRot: corruptJournal(ofRunningNode: victim)
+        case .payloadRot: corruptPayloads(ofRunningNode: node)
         case .bitRot: corruptResultFile(onNode: victim)
+        case .stalledDisk: stallDisks(of: [node], for: length)
+        case .allDisksStalled: stallDisks(of: world.nodes, for: length)
         case .slowDisk, .fullDisk, .diskError: injectDiskFault(onNode: victim, for: length, fault: fault)
         case .split, .isolate, .oneWay, .cutLink, .flapping, .dropping, .delaying, .duplicating, .reordering, .reset,
-            .refusing:
+            .refusing, .largePacketLoss:
             injectNetworkFault(fault, targetNode: victim, for: length)
         case .foreignNode: startForeignNode(replacingNode: victim, for: length, fault: fault)
         case .intruder: world.nodes[fault.other].sendUnauthorizedLeave(to: node)
@@ -509,6 +513,7 @@ final class FaultInjector: @unchecked Sendable {
             groundTruth.machines[index].activeDiskFaults = 0
             node.disk.settings = diskSettings
             node.disk.cancelPendingFailure()
+            node.disk.stall.endAll()
             downCounts[index] = 0
             if node.isPaused { node.resume() }
             // Bring back a node that has left if the cluster still needs it, as an operator would. A node is needed if

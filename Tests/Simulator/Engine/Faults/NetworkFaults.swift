@@ -2,33 +2,43 @@ import ApusPrimitives
 
 /// Combines the effects of all active network faults. A path is cut while any effect cuts it.
 struct NetworkFaults {
+    /// What a path that an effect cuts does with packets.
+    fileprivate enum Blocking {
+        case dropsAll, dropsLarge, rejects
+    }
+
     /// The effect of one fault on the network.
     struct Effect {
         /// The nodes that may be declared dead because of this fault.
         let nodes: [Int]
         fileprivate var isOn = true
         private let cuts: (_ from: Int, _ to: Int) -> Bool
-        /// Whether the affected paths reject packets instead of dropping them.
-        private let refuses: Bool
+        private let blocking: Blocking
         private let change: (inout PathSettings) -> Void
 
         init(_ fault: Fault, victim: Int, nodes count: Int) {
             let all = Array(0..<count)
             // In a two-node cluster, isolating one node also isolates the other.
             let one = count == 2 ? all : [victim]
-            refuses = fault.kind == .refusing
+            blocking =
+                switch fault.kind {
+                case .refusing: .rejects
+                case .largePacketLoss: .dropsLarge
+                default: .dropsAll
+                }
             switch fault.kind {
             case .split, .flapping, .refusing:
                 let side = Set(fault.sideMembers)
                 nodes = all
                 cuts = { side.contains($0) != side.contains($1) }
-            case .isolate, .isolateThenRestartOthers:
+            case .isolate, .isolateThenRestartOthers,
+                .largePacketLoss where fault.amount.isMultiple(of: 2):
                 nodes = one
                 cuts = { $0 == victim || $1 == victim }
             case .oneWay:
                 nodes = one
                 cuts = fault.amount.isMultiple(of: 2) ? { from, _ in from == victim } : { _, to in to == victim }
-            case .cutLink:
+            case .cutLink, .largePacketLoss:
                 let pair = [victim, fault.other]
                 nodes = pair
                 cuts = { pair.contains($0) && pair.contains($1) }
@@ -46,9 +56,8 @@ struct NetworkFaults {
             }
         }
 
-        fileprivate func dropsPackets(fromNode from: Int, toNode to: Int) -> Bool { isOn && !refuses && cuts(from, to) }
-        fileprivate func rejectsPackets(fromNode from: Int, toNode to: Int) -> Bool {
-            isOn && refuses && cuts(from, to)
+        fileprivate func blocking(fromNode from: Int, toNode to: Int) -> Blocking? {
+            isOn && cuts(from, to) ? blocking : nil
         }
         fileprivate func apply(to path: inout PathSettings) { if isOn { change(&path) } }
     }
@@ -97,13 +106,14 @@ struct NetworkFaults {
         beforeChange()
         for from in 0..<nodes {
             for to in 0..<nodes where from != to {
-                if effects.contains(where: { $0.effect.dropsPackets(fromNode: from, toNode: to) }) {
+                let blockings = effects.compactMap { $0.effect.blocking(fromNode: from, toNode: to) }
+                if blockings.contains(.dropsAll) {
                     network.cutPath(from: from, to: to)
                 } else {
                     network.healPath(from: from, to: to)
                 }
-                network.setRefusing(
-                    effects.contains { $0.effect.rejectsPackets(fromNode: from, toNode: to) }, from: from, to: to)
+                network.setRefusing(blockings.contains(.rejects), from: from, to: to)
+                network.setDropsLargePackets(blockings.contains(.dropsLarge), from: from, to: to)
                 var path = base
                 for (_, effect) in effects { effect.apply(to: &path) }
                 network.setPath(from: from, to: to, path)

@@ -43,6 +43,8 @@ final class GroundTruth: @unchecked Sendable {
         var lastDiskFaultEnd: Instant?
         /// The files that were damaged since the node was last seen running.
         var damagedFiles: Set<String> = []
+        /// The journal segments that decayed under a running node, which may have kept payloads only there.
+        var decayedSegments: Set<String> = []  // Bound: one entry per fault of the plan.
         /// Whether the data directory was ever replaced with an older copy.
         var wasSetBack = false
     }
@@ -51,6 +53,8 @@ final class GroundTruth: @unchecked Sendable {
     var machines: [Machine] = []
     private(set) var view: View?
     private(set) var viewSince = Instant.zero
+    /// Called when a newer view replaces `view`.
+    var viewObserver: (_ old: View, _ new: View) -> Void = { _, _ in }
     /// The digest of each view, by view number.
     private var digests: [UInt64: UInt64] = [:]
     /// The IDs of the members that a view change has removed from the cluster.
@@ -195,6 +199,7 @@ final class GroundTruth: @unchecked Sendable {
         viewCount += 1
         recordNodeNameTransfers(in: view)
         if let old = self.view {
+            viewObserver(old, view)
             for member in old.members where view.member(member.id) == nil { removedMembers.insert(member.id) }
             for ledger in view.ledgers {
                 guard let before = old.ledger(ledger.id), before.term != ledger.term else { continue }
@@ -376,7 +381,14 @@ final class GroundTruth: @unchecked Sendable {
         }
     }
 
-    func markReplicaIntact(of ledger: LedgerID, onNode node: Int) { machines[node].damagedLedgers[ledger] = nil }
+    func markReplicaIntact(of ledger: LedgerID, onNode node: Int) {
+        guard machines[node].damagedLedgers[ledger] != nil,
+            !machines[node].decayedSegments.contains(where: {
+                world.nodes[node].disk.durableByteCount(ofFileNamed: $0) > 0
+            })
+        else { return }
+        machines[node].damagedLedgers[ledger] = nil
+    }
 
     private func exemptLedgersWithoutIntactReplica(listing node: Int) {
         for ledger in view?.ledgers ?? [] where ledger.hasReplica(on: world.nodes[node].name) {

@@ -153,6 +153,9 @@ final class Submissions: @unchecked Sendable {
         var submitted = known.task.spec
         if known.changesRequested > 0 { submitted.priority = spec.priority }
         if known.isRetryRequested || lastBulkRetry != nil, spec.expiry == nil { submitted.expiry = nil }
+        // A record may hold only a reference to its payload. `PayloadChecker` checks the bytes when they are read.
+        var spec = spec
+        spec.payload = submitted.payload
         guard submitted == spec else {
             return Violation(.impossibleOutcome, "\(id) differs from what was submitted: \(spec)", at: now)
         }

@@ -59,6 +59,7 @@ package final class ModelRun {
         settings.drift = 0
         settings.hasRedis = seed % 3 != 0
         settings.tasksPerStep = seed % 2 == 0 ? 20 : 8
+        settings.drawDiskPayloads()
         cluster = try APICluster(settings)
         comparison = ModelComparison(cluster, model)
         generator = ModelGenerator(random: SeededGenerator(seed: seed, for: "model"), model: model)

@@ -36,6 +36,7 @@ final class QueueModelRun {
     private init(seed: UInt64) throws {
         var settings = WorldSettings(seed: seed, nodes: seed % 4 == 1 ? 3 : 1)
         (settings.drift, settings.hasRedis) = (0, seed % 3 != 0)
+        settings.drawDiskPayloads()
         cluster = try APICluster(settings)
         random = SeededGenerator(seed: seed, for: "queue model")
         for queue in QueueModel.Queue.allCases { try create(queue) }

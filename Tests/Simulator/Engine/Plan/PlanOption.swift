@@ -92,6 +92,10 @@ package struct PlanOption: Sendable {
         PlanOption(
             "fence", "1: check that a node without a majority stops starting tasks (rule R3)", [(1, 1)], in: 0...1),
         PlanOption(
+            "drill", "the failure that the recovered cluster must handle in time",
+            Drill.allCases.enumerated().map { ($0, $1 == .none ? 3 : 1) }, in: 0...Drill.allCases.count - 1,
+            names: Drill.allCases.map(\.rawValue)),
+        PlanOption(
             "data-loss", "1: faults may destroy more replicas than Apus guarantees to survive", [(0, 97), (1, 3)],
             in: 0...1),
     ]
@@ -101,6 +105,14 @@ package struct PlanOption: Sendable {
         PlanOption(
             "max-queued", "maximum number of unfinished tasks per node", [(10_000, 80), (400, 10), (60, 10)],
             in: 1...1_000_000),
+        PlanOption(
+            "memory", "memory limit beyond that of an idle node, in bytes; needs Redis; 0: none",
+            [(0, 75), (1 << 20, 15), (4 << 20, 10)], in: 0...1_000_000_000),
+        PlanOption(
+            "disk-payloads", "smallest payload that stays only on disk, in bytes; 0: the production value",
+            [(0, 45), (1, 40), (64, 15)], in: 0...1_000_000),
+        PlanOption(
+            "payload-cache", "cache for the payloads on disk, in bytes", [(0, 70), (2000, 30)], in: 0...1_000_000_000),
         PlanOption(
             "key-bytes", "memory limit for a ledger's idempotency keys, in bytes; 0: the production limit",
             [(0, 85), (2000, 15)], in: 0...1_000_000_000),
@@ -123,7 +135,11 @@ package struct PlanOption: Sendable {
             "cluster-key", "1: nodes have a cluster key, which is rotated, and receive forged datagrams",
             [(0, 85), (1, 15)],
             in: 0...1),
-        PlanOption("separate-machines", "1: each node runs on its own machine", [(0, 40), (1, 60)], in: 0...1),
+        PlanOption("separate-machines", "1: each host address is a separate machine", [(0, 40), (1, 60)], in: 0...1),
+        PlanOption(
+            "topology", "what groups the nodes into failure domains", [(0, 50), (1, 35), (2, 15)], in: 0...2,
+            names: Topology.Kind.allCases.map { "\($0)" }),
+        PlanOption("domains", "number of zones or shared machines", [(2, 25), (3, 65), (4, 10)], in: 1...7),
         PlanOption(
             "step-cost", "event loop time per task visited, in microseconds",
             [(0, 50), (50, 20), (400, 30)],

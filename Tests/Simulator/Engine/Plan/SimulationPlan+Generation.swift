@@ -8,7 +8,9 @@ extension SimulationPlan {
         var random = SeededGenerator(seed: seed, for: "faults of the run")
         let kinds = FaultKind.allCases.filter { $0.weight > 0 }.filter { hasRedis || !$0.needsRedis }
             .filter { nodes > 1 || $0 == .crash }
-            .filter { options["separate-machines"] == 1 || !$0.needsSeparateMachines }
+            .filter {
+                options["separate-machines"] == 1 && options.topologyKind != .machines || !$0.needsSeparateMachines
+            }
         let choices = kinds.map { (value: $0, weight: options[$0.rawValue]) }
         guard choices.contains(where: { $0.weight > 0 }), faultMilliseconds > 1000 else { return }
         let expected = options["intensity"] * faultMilliseconds / 600_000

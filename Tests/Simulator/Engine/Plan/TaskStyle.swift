@@ -166,7 +166,8 @@ extension PlannedTask {
             if random.drawBool(percent: 10) { script.outcome = .failsPermanently }
         }
         if style != .poison { script.milliseconds = max(1, script.milliseconds * UInt32(percent) / 100) }
-        spec.payload = script.payload
+        let paddingBytes = random.drawBool(percent: 10) ? random.drawLogUniform(in: 50...3000) : 0
+        spec.payload = script.payload(markedWith: serial, paddingBytes: paddingBytes)
         self.style = style
         self.script = script
         self.spec = spec

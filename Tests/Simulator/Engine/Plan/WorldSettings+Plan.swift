@@ -5,6 +5,11 @@ extension SimulationPlan {
     var checksFence: Bool { options["fence"] == 1 }
 }
 
+extension PlanOptions {
+    var drill: Drill { Drill.allCases[self["drill"]] }
+    var topologyKind: Topology.Kind { Topology.Kind.allCases[self["topology"]] }
+}
+
 extension WorldSettings {
     mutating func apply(_ options: PlanOptions) {
         slots = options["slots"]
@@ -16,6 +21,11 @@ extension WorldSettings {
         tasksPerStep = options["tasks-per-step"]
         copies = UInt8(options["copies"])
         hasRedis = options["redis"] == 1
+        // A memory limit evicts outcomes early, and the checkers can then find them only in Redis.
+        if hasRedis, options["memory"] > 0 || options.drill == .fullMemory {
+            memoryBytes = options["memory"] > 0 ? options["memory"] : 1 << 20
+        }
+        if options["disk-payloads"] > 0 { diskPayloads = (options["disk-payloads"], options["payload-cache"]) }
         sync = [.always, .interval(.milliseconds(200)), .never][options["sync"]]
         journalSegmentBytes = options["segment"]
         inlineResultBytes = options["inline"]
@@ -29,6 +39,7 @@ extension WorldSettings {
         drift = Double(options["drift"]) / 1_000_000
         yieldChance = Double(options["yield"]) / 1000
         usesSeparateMachines = options["separate-machines"] == 1
+        network.topology = Topology(options.topologyKind, nodes: nodes, domainCount: options["domains"], seed: seed)
         hasClusterKey = options["cluster-key"] == 1
         // `stepCost` is the virtual time that a node spends per task, so a high value lets a few tasks simulate the
         // load of thousands. A simulation that really has thousands of tasks uses zero.

@@ -9,6 +9,9 @@ struct RunCheckers {
     let responses: ResponseChecker
     let schedules: ScheduleChecker
     let messages: MessageChecker
+    let payloads: PayloadChecker
+    let memory: MemoryChecker
+    let placement: PlacementChecker
 
     init(_ plan: SimulationPlan, _ groundTruth: GroundTruth, _ submissions: Submissions, _ eventLog: EventLog) {
         inspector = ClusterInspector(groundTruth, submissions, eventLog)
@@ -20,6 +23,9 @@ struct RunCheckers {
         responses = ResponseChecker(groundTruth, inspector, submissions)
         schedules = ScheduleChecker(plan, groundTruth)
         messages = MessageChecker(plan, groundTruth)
+        payloads = PayloadChecker(groundTruth.world, inspector, submissions)
+        memory = MemoryChecker(groundTruth.world)
+        placement = PlacementChecker(groundTruth)
     }
 
     /// The number of times that each check applied, by its name in the report.
@@ -44,6 +50,11 @@ struct RunCheckers {
             "earlier states": responses.earlierStateCount,
             "fault-free earlier states": responses.faultFreeEarlierStateCount,
             "live stats checks": responses.liveStatsChecker.checkCount,
-        ]
+            "ledger histories with gaps": inspector.histories.values.count { !$0.isComplete },
+            "owners moved": placement.ownerMoveCount,
+            "replicas moved": placement.replicaMoveCount,
+            "memory checks under load": memory.loadedCheckCount,
+            "payloads on disk": memory.diskPayloadCount,
+        ].merging(payloads.checkCounts.map { ("\($0.key) payloads", $0.value) }, uniquingKeysWith: +)
     }
 }

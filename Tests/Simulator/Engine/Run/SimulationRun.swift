@@ -3,12 +3,13 @@ import ApusPrimitives
 import ApusTaskLedger
 import ApusViews
 
-/// One simulation: builds a `World` from a plan, runs it through three phases, and connects the checkers to it.
+/// One simulation: builds a `World` from a plan, runs it through four phases, and connects the checkers to it.
 ///
 /// 1. Formation: the nodes start one after another and must form one cluster, unless faults begin immediately.
 /// 2. Faults: clients perform the planned operations while faults are injected.
 /// 3. Healed: all faults end, and clients continue for a while. The cluster must then recover: it has one complete
 ///    view, every ledger is fully replicated, every task has finished, and every call has a response.
+/// 4. Drill: the cluster must handle one more failure within a deadline. See `Drill`.
 ///
 /// The first violation ends the run.
 ///
@@ -34,6 +35,7 @@ package final class SimulationRun: @unchecked Sendable {
     private var sqsClients: SQSClients?
     private var scenarioClients: ScenarioClients?
     private var checkedScenarioTasks = 0
+    private var hasPassedDrill = false
     private var violation: Violation?
     private var faultsAt: Instant?
     private var healedAt: Instant?
@@ -79,6 +81,8 @@ package final class SimulationRun: @unchecked Sendable {
         checkScenarios()
         recordViolation(checkers.messages.finalViolation())
         checkTaskArchive()
+        runDrill()
+        recordViolation(checkers.payloads.finalViolation())
         let report = makeReport()
         world.shutDown()
         return report
@@ -222,7 +226,11 @@ package final class SimulationRun: @unchecked Sendable {
             recordViolation(checkers.messages.firstViolation)
             recordViolation(checkTasksPerStepLimit())
         }
-        repeatEvery(.seconds(2)) { [self] in recordViolation(checkers.inspector.checkDerivedStateMatchesTasks()) }
+        repeatEvery(.seconds(2)) { [self] in
+            recordViolation(checkers.inspector.checkDerivedStateMatchesTasks())
+            recordViolation(checkers.payloads.checkNewReadings())
+            recordViolation(checkers.memory.checkBudgets())
+        }
         guard plan.options["early-faults"] == 0 else { return }
         pollUntilFormed()
         let isFormed = advanceTime(until: { hasCompleteView }, atMost: Self.formationTimeout)
@@ -317,6 +325,21 @@ package final class SimulationRun: @unchecked Sendable {
         }
     }
 
+    private func runDrill() {
+        guard violation == nil, let clients else { return }
+        let cluster = DrillCluster(clients, placement: checkers.placement) { [self] condition, limit in
+            advanceTime(until: condition, atMost: limit)
+            return violation
+        }
+        guard plan.options.drill.applies(to: cluster) else { return }
+        do {
+            try plan.options.drill.run(on: cluster)
+            hasPassedDrill = true
+        } catch {
+            recordViolation(error)
+        }
+    }
+
     private func checkScenarios() {
         guard violation == nil, let scenarioClients,
             var checker = ScenarioChecker(scenarioClients, checkers.inspector, checkers.responses)
@@ -372,7 +395,8 @@ package final class SimulationRun: @unchecked Sendable {
     private var finalChecker: FinalChecker {
         guard let clients else { preconditionFailure("connectObservers() must run before the final checks") }
         return FinalChecker(
-            world: world, groundTruth: groundTruth, inspector: checkers.inspector, submissions: submissions,
+            world: world, groundTruth: groundTruth, inspector: checkers.inspector, memory: checkers.memory,
+            placement: checkers.placement, submissions: submissions,
             responseChecker: checkers.responses,
             clients: clients,
             hasRedisLostData: checkers.responses.hasRedisLostData(), allowsDataLoss: plan.allowsDataLoss)
@@ -468,6 +492,7 @@ package final class SimulationRun: @unchecked Sendable {
             "forced recoveries": clusterOperator.recoveryCount,
             "recoveries with --give-up": clusterOperator.giveUpCount,
         ]
+        if hasPassedDrill { report.counts["\(plan.options.drill.rawValue) drills"] = 1 }
         report.counts.merge(checkers.counts, uniquingKeysWith: +)
         return report
     }

@@ -13,6 +13,8 @@ package import ApusPrimitives
 /// | Keys and limits | `keyTwice`, `outOfOrder`, `overtaken`, `rateExceeded`, `concurrencyExceeded` |
 /// | Deduplication and waits | `uniqueTwice`, `payloadLost`, `falseSignal`, `tooEarly`, `retryUsed`, `startedBlocked`, `falseWorkflow` |
 /// | SQS queues | `visibleTooEarly`, `messageTwice`, and `lost`, `changeLost`, `outOfOrder` and the two limits per key |
+/// | Payloads and memory | `falsePayload`, `payloadInMemory`, `overMemoryBudget`, `stuckWhenFull` |
+/// | Stalls and placement | `notRoutedAround`, `notBackInService`, `zoneLossFatal`, `unbalanced`, `needlessMove` |
 /// | Backups, authentication, formats | `notExported`, `forgeryAccepted`, `unreadable` |
 package enum Invariant: String, CaseIterable, Sendable {
     // Responses to clients
@@ -88,6 +90,17 @@ package enum Invariant: String, CaseIterable, Sendable {
     case memberResurrected = "member-resurrected"
     case falseForeignNode = "false-foreign-node"
     case forgeryAccepted = "forgery-accepted"
+    // Payloads and memory
+    case falsePayload = "false-payload"
+    case payloadInMemory = "payload-in-memory"
+    case overMemoryBudget = "over-memory-budget"
+    case stuckWhenFull = "stuck-when-full"
+    // Stalls and placement
+    case notRoutedAround = "not-routed-around"
+    case notBackInService = "not-back-in-service"
+    case zoneLossFatal = "zone-loss-fatal"
+    case unbalanced
+    case needlessMove = "needless-move"
     // Liveness
     case notFormed = "not-formed"
     case disagreement
@@ -102,7 +115,8 @@ package enum Invariant: String, CaseIterable, Sendable {
     /// persists long after all faults were healed.
     var mayResolveWithTime: Bool {
         switch self {
-        case .disagreement, .notDrained, .notArchived, .resultLost: true
+        case .disagreement, .notDrained, .notArchived, .resultLost, .payloadInMemory, .zoneLossFatal, .needlessMove:
+            true
         default: false
         }
     }
@@ -181,6 +195,15 @@ package enum Invariant: String, CaseIterable, Sendable {
         case .longStep: "a node processed so many tasks in one step that, at scale, it would be declared dead"
         case .falseDerivedState: "an owner's queues, timers or counts do not match its tasks"
         case .unbounded: "a collection grew beyond its limit"
+        case .falsePayload: "a payload differs from the one that was submitted"
+        case .payloadInMemory: "an idle node keeps more large payloads in memory than its cache holds"
+        case .overMemoryBudget: "a node's tasks and keys exceed its memory budget"
+        case .stuckWhenFull: "a full cluster did not reject, finish its tasks and then accept tasks again"
+        case .notRoutedAround: "a stalled or slow disk or link still affects tasks after 20 s"
+        case .notBackInService: "a node did not return to service by itself"
+        case .zoneLossFatal: "the loss of one zone or machine makes tasks unavailable"
+        case .unbalanced: "a node has too much of the backlog a minute after a rolling restart"
+        case .needlessMove: "a ledger moved without a cause, or several moved at once"
         case .notFormed: "the cluster did not form"
         case .disagreement: "the nodes do not share one complete view long after all faults were healed"
         case .notDrained: "tasks are still unfinished long after all faults were healed"

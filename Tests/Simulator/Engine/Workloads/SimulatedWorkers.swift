@@ -258,6 +258,7 @@ final class SimulatedWorkers: @unchecked Sendable {
     // MARK: Running tasks
 
     private func startTask(_ task: LeasedTask, onWorkerAt workerIndex: Int, leasedFrom node: Int) {
+        world.observations.recordPayload(task.spec.payload, of: task.lease.attempt.id, readBy: .worker)
         let scenarioTasks = ScenarioTask.decodeAll(from: task.spec.isScenarioTask ? task.spec.payload : [])
         let scenarioScript = scenarioTasks.first.map { HandlerScript(milliseconds: $0.milliseconds) }
         guard let script = scenarioScript ?? HandlerScript(task.spec.payload) else { return }

@@ -136,9 +136,11 @@ package final class SimulatedNode: @unchecked Sendable {
     }
 
     var dataPath: String { isForeign ? "/data/foreign" : "/data/\(index)" }
-    package var gossip: Address { VirtualNetwork.gossipAddress(index) }
-    package var peer: Address { VirtualNetwork.peerAddress(index) }
-    package var http: Address { VirtualNetwork.httpAddress(index) }
+    /// The number of the zone or machine with which the node fails.
+    var failureDomain: Int { world.settings.network.topology.domain(ofNode: index) }
+    package var gossip: Address { world.network.gossipAddress(index) }
+    package var peer: Address { world.network.peerAddress(index) }
+    package var http: Address { world.network.httpAddress(index) }
 
     /// The node's real components. Nil while the node is down.
     package var core: NodeCore? { running?.core }
@@ -220,6 +222,11 @@ package final class SimulatedNode: @unchecked Sendable {
         configuration.retention = settings.retention
         configuration.spareLedgers = settings.spareLedgers
         configuration.minCopies = settings.minCopies
+        configuration.maxMemoryBytes = settings.memoryLimit
+        if let payloads = settings.diskPayloads {
+            (configuration.diskPayloadBytes, configuration.payloadCacheBytes) = payloads
+        }
+        configuration.zone = settings.network.topology.zone(ofNode: index)
         return configuration
     }
 

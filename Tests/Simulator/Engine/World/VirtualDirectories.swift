@@ -26,7 +26,9 @@ struct VirtualDirectories: LocalDirectories {
 
     private func volume(at path: String) -> Result<any Volume, SystemError> {
         let world = node.world
-        guard !world.settings.usesSeparateMachines, let owner = world.nodes.first(where: { $0.dataPath == path }) else {
+        guard let owner = world.nodes.first(where: { $0.dataPath == path }),
+            !world.settings.usesSeparateMachines || owner.gossip.host == node.gossip.host
+        else {
             return .failure(SystemError(operation: "open \(path)", code: ENOENT))
         }
         guard !owner.isUp else { return .failure(SystemError(operation: "lock \(path)", code: EWOULDBLOCK)) }

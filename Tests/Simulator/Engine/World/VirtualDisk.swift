@@ -60,6 +60,7 @@ package final class VirtualDisk: @unchecked Sendable {
     /// The disk's latency and capacity, which may be changed at any time.
     package var settings: DiskSettings
     package private(set) var counters = DiskCounters()
+    package let stall = DiskStall()
     private var random: SeededGenerator
     /// The files by file number. Numbers are never reused. Iterated only in sorted order, so that runs are
     /// deterministic.
@@ -124,6 +125,16 @@ package final class VirtualDisk: @unchecked Sendable {
             position -= range.count
         }
         return nil
+    }
+
+    /// Flips a bit wherever the durable part of a file contains `pattern`, and returns the number of flipped bits.
+    package func flipBits(inEachOccurrenceOf pattern: [UInt8], inFileNamed name: String) -> Int {
+        guard let number = names[name], let file = contents[number] else { return 0 }
+        let durable = file.bytes.prefix(file.durableBytes)
+        let offsets = durable.indices.filter { durable[$0] == pattern.first && durable[$0...].starts(with: pattern) }
+        for offset in offsets { contents[number]?.bytes[offset] ^= 1 }
+        counters.damagedFiles += min(1, offsets.count)
+        return offsets.count
     }
 
     package enum Damage: Sendable, CaseIterable {

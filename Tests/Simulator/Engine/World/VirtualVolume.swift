@@ -99,9 +99,8 @@ final class VirtualVolume: Volume, @unchecked Sendable {
     private func startNextBatch() {
         guard let batch = batches.first else { return }
         batches[0].progress = drawCompletionTimes(of: batch.operations)
-        // The event belongs to no process, because the kernel finishes started I/O even if the process is paused.
-        process.timeline.schedule(
-            .disk, for: nil, node: process.index, at: batches[0].progress.ends.last ?? process.timeline.now,
+        scheduleCompletion(
+            at: batches[0].progress.ends.last ?? process.timeline.now,
             detail: Self.traceHash(of: batch.operations)
         ) { [self] in
             guard !isDetached, batches.first?.number == batch.number else { return }
@@ -113,6 +112,15 @@ final class VirtualVolume: Volume, @unchecked Sendable {
                 startNextBatch()
                 batch.completion(result)
             }
+        }
+    }
+
+    private func scheduleCompletion(
+        isRead: Bool = false, at time: Instant, detail: UInt64, _ finish: @escaping () -> Void
+    ) {
+        // The event belongs to no process, because the kernel finishes started I/O even if the process is paused.
+        process.timeline.schedule(.disk, for: nil, node: process.index, at: time, detail: detail) { [disk] in
+            disk.stall.finishWhenResponsive(isRead: isRead, finish)
         }
     }
 
@@ -160,8 +168,8 @@ final class VirtualVolume: Volume, @unchecked Sendable {
         lastNumber += 1
         let number = lastNumber
         loads[number] = completion
-        process.timeline.schedule(
-            .disk, for: nil, node: process.index, at: process.timeline.now + disk.drawLatency(.sync(name)),
+        scheduleCompletion(
+            isRead: true, at: process.timeline.now + disk.drawLatency(.sync(name)),
             detail: UInt64(count)
         ) { [self] in
             guard !isDetached else { return }
@@ -183,8 +191,8 @@ final class VirtualVolume: Volume, @unchecked Sendable {
         let progress = drawCompletionTimes(of: operations)
         replacing[name] = Replacing(
             operations: operations, completions: completions, number: number, progress: progress)
-        process.timeline.schedule(
-            .disk, for: nil, node: process.index, at: progress.ends.last ?? process.timeline.now,
+        scheduleCompletion(
+            at: progress.ends.last ?? process.timeline.now,
             detail: Self.traceHash(of: operations)
         ) { [self] in
             guard !isDetached, replacing[name]?.number == number else { return }

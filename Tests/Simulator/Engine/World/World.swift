@@ -97,7 +97,7 @@ package final class World: @unchecked Sendable {
     @discardableResult
     package func addNode(seeds seedIndexes: [Int]? = nil, named name: NodeName? = nil) -> SimulatedNode {
         let index = nodes.count
-        let seeds = (seedIndexes ?? Array(0..<min(3, max(1, settings.nodes)))).map { VirtualNetwork.gossipAddress($0) }
+        let seeds = (seedIndexes ?? Array(0..<min(3, max(1, settings.nodes)))).map { network.gossipAddress($0) }
         let node = SimulatedNode(index: index, name: name, world: self, seeds: seeds, seed: random.next())
         nodes.append(node)
         return node
@@ -110,7 +110,7 @@ package final class World: @unchecked Sendable {
     /// disk and no registry.
     package func addForeignNode(at hostIndex: Int, named name: NodeName) -> SimulatedNode {
         let foreignNode = SimulatedNode(
-            index: hostIndex, name: name, world: self, seeds: [VirtualNetwork.gossipAddress(hostIndex)],
+            index: hostIndex, name: name, world: self, seeds: [network.gossipAddress(hostIndex)],
             seed: random.next(),
             isForeign: true)
         foreignNodes.append(foreignNode)
@@ -133,6 +133,7 @@ package final class World: @unchecked Sendable {
     /// afterwards.
     package func shutDown() {
         for node in nodes + foreignNodes where node.isUp { node.crash(.kill) }
+        for node in nodes { node.disk.stall.endAll() }
         timeline.removeAllEvents()
         beforeProcessStops = {}
         network.tap = nil

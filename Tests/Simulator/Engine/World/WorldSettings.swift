@@ -17,6 +17,10 @@ package struct WorldSettings: Sendable {
     package var maxQueued = 10_000
     /// The approximate memory limit for a ledger's idempotency keys, in bytes. Nil uses the production limit.
     package var maxKeyBytes: Int?
+    /// The memory limit of each node, not counting what an idle process needs. Nil if there is none.
+    package var memoryBytes: Int?
+    /// The size from which payloads stay only on disk, and the size of their cache. Nil uses the production values.
+    package var diskPayloads: (thresholdBytes: Int, cacheBytes: Int)?
     /// Limits on the finished tasks that a ledger retains.
     package var retention = Retention()
     /// The maximum number of ledgers that departed nodes may leave behind. Once there are more, a joining node takes
@@ -30,8 +34,8 @@ package struct WorldSettings: Sendable {
     package var stepCost = Duration.zero
     /// The indices of the nodes whose event loops report full load, so that they batch leases and delay submissions.
     package var busyNodes: Set<Int> = []
-    /// Whether each node runs on its own machine. If true, a connection error alone does not prove to a node that the
-    /// peer's process has exited.
+    /// Whether each host address is a separate machine. If true, a connection error alone does not prove to a node that
+    /// the process of a peer at another address has exited.
     package var usesSeparateMachines = false
     /// Whether nodes decode every message that they encode, and also encode their calls to themselves.
     package var verifiesEncoding = true
@@ -69,7 +73,20 @@ package struct WorldSettings: Sendable {
     package var logSink: (@Sendable (_ node: Int, Logger.Level, String) -> Void)?
 
     /// Whether ledgers evict finished tasks early, so that outcomes soon exist only in Redis.
-    package var hasShortRetention: Bool { hasRedis && retention.cachedOutcomes < Limits.cachedOutcomes }
+    package var hasShortRetention: Bool {
+        hasRedis && (retention.cachedOutcomes < Limits.cachedOutcomes || memoryBytes != nil)
+    }
+
+    var memoryLimit: Int? { memoryBytes.map { MemoryBudget.baseBytes + $0 } }
+    var memoryBudget: MemoryBudget? { memoryLimit.map { MemoryBudget(limit: $0) } }
+
+    /// In half of the seeds, keeps every payload only on disk.
+    mutating func drawDiskPayloads() {
+        var random = SeededGenerator(seed: seed, for: "payloads on disk")
+        guard random.drawBool(percent: 50) else { return }
+        diskPayloads = (thresholdBytes: 1, cacheBytes: 0)
+        journalSegmentBytes = random.drawLogUniform(in: (8 << 10)...(1 << 20))
+    }
 
     package init(seed: UInt64, nodes: Int) {
         self.seed = seed

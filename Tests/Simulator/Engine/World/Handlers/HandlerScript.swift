@@ -37,6 +37,15 @@ package struct HandlerScript: Hashable, Sendable {
         return Array("[\(milliseconds),\(outcome.rawValue),\(failures),\(resultBytes)\(more)]".utf8)
     }
 
+    /// The bytes with which every marked payload ends.
+    package static let markEnd = Array(";\"]".utf8)
+
+    /// Returns `payload` with a final string element, which makes it unique and longer.
+    package func payload(markedWith mark: String, paddingBytes: Int) -> [UInt8] {
+        Array(payload.dropLast()) + Array(",\"\(mark)\(String(repeating: "x", count: paddingBytes))".utf8)
+            + Self.markEnd
+    }
+
     var result: [UInt8] { [UInt8](repeating: UInt8(ascii: "1"), count: max(1, Int(resultBytes))) }
 
     /// Whether the handler is so short that a node runs it on the event loop, without taking virtual time.
@@ -62,7 +71,8 @@ package struct HandlerScript: Hashable, Sendable {
     package init?(_ payload: [UInt8]) {
         guard payload.first == UInt8(ascii: "["), payload.last == UInt8(ascii: "]") else { return nil }
         var numbers: [UInt32] = [0]
-        for byte in payload.dropFirst().dropLast() {
+        // The numbers end before the closing bracket, or before the comma that precedes a mark.
+        for byte in payload.dropFirst().prefix(while: { $0 != UInt8(ascii: "\"") }).dropLast() {
             if byte == UInt8(ascii: ",") {
                 numbers.append(0)
                 continue

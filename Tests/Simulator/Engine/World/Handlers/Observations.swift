@@ -64,6 +64,8 @@ package final class Observations: @unchecked Sendable {
     /// The input that each handler run of a `ScenarioTask` received, by index in `runs`. Never iterated, because
     /// dictionary order is not deterministic.
     var inputs: [Int: ScenarioTask.Input] = [:]
+    /// The payloads that have left the cluster, until `PayloadChecker` takes them.
+    var payloadReadings: [PayloadChecker.Reading] = []  // Bound: the readings of one run.
     private let timeline: Timeline
     /// Called with the index in `runs` when a run starts or ends, so that checkers can react immediately.
     package var observer: ((Int) -> Void)?
@@ -89,6 +91,10 @@ package final class Observations: @unchecked Sendable {
         byTask[task, default: []].append(runs.count - 1)
         observer?(runs.count - 1)
         return runs.count - 1
+    }
+
+    func recordPayload(_ payload: [UInt8], of task: TaskID, readBy reader: PayloadChecker.Reader) {
+        payloadReadings.append(PayloadChecker.Reading(task: task, payload: payload, reader: reader))
     }
 
     func recordCallback(deliveryID delivery: TaskID, payload: [UInt8]) { callbacks.append((delivery, payload)) }

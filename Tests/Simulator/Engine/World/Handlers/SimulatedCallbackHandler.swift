@@ -24,6 +24,7 @@ final class SimulatedCallbackHandler: TaskHandler, @unchecked Sendable {
     func run(_ attempt: TaskAttempt) async throws -> [UInt8] {
         guard process.isAlive else { throw CancellationError() }
         let run = observations.recordRunStart(attempt.id, attempt.token, node: node, nodeStartCount: start)
+        observations.recordPayload(attempt.payload, of: attempt.id, readBy: .handler)
         observations.recordCallback(deliveryID: attempt.id, payload: attempt.payload)
         do {
             try await process.sleep(for: .milliseconds(Int64(1 + attempt.id.low % 20)), isCancellable: true)

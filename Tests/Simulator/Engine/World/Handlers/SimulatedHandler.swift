@@ -31,6 +31,7 @@ package final class SimulatedHandler: TaskHandler, @unchecked Sendable {
 
     package func run(_ attempt: TaskAttempt) async throws -> [UInt8] {
         guard process.isAlive else { throw CancellationError() }
+        observations.recordPayload(attempt.payload, of: attempt.id, readBy: .handler)
         let run = observations.recordRunStart(
             attempt.id, attempt.token, node: node, nodeStartCount: start, checkpoint: attempt.checkpoint)
         guard let script = HandlerScript(attempt.payload) else {

@@ -28,6 +28,7 @@ package struct PathSettings: Hashable, Sendable {
 package struct NetworkSettings: Hashable, Sendable {
     /// The initial settings of every path.
     package var path = PathSettings()
+    package var topology = Topology.flat
     package init() {}
 }
 
@@ -60,6 +61,8 @@ struct Path {
     var cutSince: Instant?
     /// Whether a firewall rejects all packets, as if no process were listening.
     var isRefusing = false
+    /// The time since which the path has dropped large packets, as with a wrong MTU. Nil if it carries them.
+    var dropsLargePacketsSince: Instant?
 }
 
 extension SeededGenerator {

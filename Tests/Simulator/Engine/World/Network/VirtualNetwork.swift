@@ -26,6 +26,8 @@ package final class VirtualNetwork: @unchecked Sendable {
     static let retransmission = Duration.milliseconds(200)
     /// The number of datagrams that the socket of a paused process buffers.
     static let receiveBuffer = 128
+    /// The size of the largest packet that passes a path that drops large packets.
+    static let smallPacketBytes = 1300
 
     let timeline: Timeline
     package internal(set) var counters = NetworkCounters()
@@ -56,12 +58,13 @@ package final class VirtualNetwork: @unchecked Sendable {
 
     // MARK: Machines
 
-    static func gossipAddress(_ node: Int) -> Address { address(ofNode: node, basePort: 20_000) }
-    static func peerAddress(_ node: Int) -> Address { address(ofNode: node, basePort: 30_000) }
-    static func httpAddress(_ node: Int) -> Address { address(ofNode: node, basePort: 40_000) }
+    func gossipAddress(_ node: Int) -> Address { address(ofNode: node, basePort: 20_000) }
+    func peerAddress(_ node: Int) -> Address { address(ofNode: node, basePort: 30_000) }
+    func httpAddress(_ node: Int) -> Address { address(ofNode: node, basePort: 40_000) }
 
-    private static func address(ofNode node: Int, basePort port: Int) -> Address {
-        Address(host: "10.0.\(node / 250).\(node % 250 + 1)", port: UInt16(port + node))
+    private func address(ofNode node: Int, basePort port: Int) -> Address {
+        let machine = settings.topology.machine(ofNode: node)
+        return Address(host: "10.0.\(machine / 250).\(machine % 250 + 1)", port: UInt16(port + node))
     }
 
     /// Adds a machine, whose index is the number of machines added before it.
@@ -186,17 +189,32 @@ package final class VirtualNetwork: @unchecked Sendable {
         paths[from * stride + to].isRefusing = isRefusing
     }
 
+    /// Makes a path drop large packets, or carry them again. A large write blocks all later data of its connection.
+    package func setDropsLargePackets(_ isDropping: Bool, from: Int, to: Int) {
+        let since = paths[from * stride + to].dropsLargePacketsSince
+        paths[from * stride + to].dropsLargePacketsSince = isDropping ? since ?? timeline.now : nil
+        guard !isDropping, let since else { return }
+        for connection in hosts[from].connections where connection.remote == to {
+            connection.retransmitHeldSegments(afterPartitionOf: timeline.now - since)
+        }
+    }
+
+    func carriesPacket(ofBytes count: Int, from: Int, to: Int) -> Bool {
+        count <= Self.smallPacketBytes || paths[from * stride + to].dropsLargePacketsSince == nil
+    }
+
     func isRefusing(from: Int, to: Int) -> Bool { paths[from * stride + to].isRefusing }
 
     package func isCut(from: Int, to: Int) -> Bool { paths[from * stride + to].cutSince != nil }
 
-    /// Heals every cut and removes every firewall rule that refuses packets. Use `setAllPaths` to reset loss and
-    /// latency.
+    /// Removes all cuts, limits on packet sizes, and firewall rules that refuse packets. Use `setAllPaths` to reset loss
+    /// and latency.
     package func healAll() {
         for from in hosts.indices {
             for to in hosts.indices {
                 healPath(from: from, to: to)
                 setRefusing(false, from: from, to: to)
+                setDropsLargePackets(false, from: from, to: to)
             }
         }
     }
@@ -253,6 +271,7 @@ package final class VirtualNetwork: @unchecked Sendable {
             return sendPortUnreachable(to: node, from: target)
         }
         guard let target = hostIndex(of: address, basePort: 20_000),
+            carriesPacket(ofBytes: bytes.count, from: node, to: target),
             drawWhetherPacketArrives(from: node, to: target, isDatagram: true)
         else {
             counters.datagramsDropped += 1
@@ -293,7 +312,7 @@ package final class VirtualNetwork: @unchecked Sendable {
             counters.datagramsDropped += 1
             return
         }
-        process.deliverInput(.datagram) { channel.receive(bytes[...], Self.gossipAddress(node)) }
+        process.deliverInput(.datagram) { channel.receive(bytes[...], self.gossipAddress(node)) }
     }
 
     /// Responds to a datagram for a closed port with an ICMP "port unreachable", which may itself be lost.
@@ -306,7 +325,7 @@ package final class VirtualNetwork: @unchecked Sendable {
         counters.unreachables += 1
         timeline.schedule(
             .unreachable, for: process, at: timeline.now + drawLatency(from: target, to: node)
-        ) { [self] in hosts[node].gossip?.unreachable(Self.gossipAddress(target)) }
+        ) { [self] in hosts[node].gossip?.unreachable(self.gossipAddress(target)) }
     }
 }
 

@@ -170,13 +170,17 @@ final class VirtualStream: ByteStream, @unchecked Sendable {
         guard isConnected else { return writtenBeforeConnect.append(segment) }
         hasSentLast = segment.isLast
         if network.isRefusing(from: node, to: remote) { return reset(after: .microseconds(100)) }
-        guard network.canDeliver(from: node, to: remote), held.isEmpty else {
+        guard network.canDeliver(from: node, to: remote), held.isEmpty, fitsPath(segment) else {
             network.counters.segmentsHeld += 1
             held.append(segment)
             queuedBytes += segment.bytes.count
             return
         }
         transmit(segment)
+    }
+
+    private func fitsPath(_ segment: Segment) -> Bool {
+        network.carriesPacket(ofBytes: segment.bytes.count, from: node, to: remote)
     }
 
     private func transmit(_ segment: Segment) {
@@ -228,11 +232,11 @@ final class VirtualStream: ByteStream, @unchecked Sendable {
         guard !held.isEmpty else { return }
         network.timeline.schedule(.segment, for: nil, node: node, at: network.timeline.now + wait) { [self] in
             guard isOpen || isLingering, network.canDeliver(from: node, to: remote) else { return }
-            let segments = held
-            held = []
-            queuedBytes = 0
+            let segments = Array(held.prefix(while: fitsPath))
+            held.removeFirst(segments.count)
+            queuedBytes = held.reduce(0) { $0 + $1.bytes.count }
             for segment in segments { transmit(segment) }
-            if isLingering { removeFromHost() }
+            if isLingering, held.isEmpty { removeFromHost() }
         }
     }
 

@@ -70,7 +70,7 @@ final class VirtualPort: StreamListener, @unchecked Sendable {
         let stream = VirtualStream(on: node, to: remote, process: process, network: network, dialler: dialler)
         prepare(stream)
         network.add(stream, on: node)
-        process.deliverInput(.connect) { [self] in accepted(stream, VirtualNetwork.peerAddress(remote)) }
+        process.deliverInput(.connect) { [self] in accepted(stream, network.peerAddress(remote)) }
         return stream
     }
 
