@@ -210,7 +210,7 @@ let package = Package(
             [
                 "Apus", "ApusPrimitives", "ApusTaskLedger", "ApusEventLoop", "ApusRegistry", "ApusTaskExecution",
                 "ApusService",
-                "ApusAPIModel", "ApusNodeCore", "ApusHTTPAPI", "ApusSecurity", logging, lifecycle,
+                "ApusAPIModel", "ApusNodeCore", "ApusWebServer", "ApusHTTPAPI", "ApusSecurity", logging, lifecycle,
             ]),
         target(
             "CLI/ClientCommands",

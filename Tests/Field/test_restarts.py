@@ -7,6 +7,7 @@ import http.client
 import json
 import os
 import pathlib
+import re
 import signal
 import threading
 from collections.abc import Iterator
@@ -36,8 +37,15 @@ def fetch(port: int, path: str, body: object = None) -> Any:
 
 
 @pytest.mark.skipif(bool(proxies.missing_programs()), reason=f"scripts/setup --all-tests installs {', '.join(proxies.missing_programs())}")
-@pytest.mark.parametrize("language", ["haproxy", "nginx", pytest.param("vcl", marks=pytest.mark.thorough)])
-def test_a_rolling_restart_fails_no_submission(cluster: proxies.Cluster, tmp_path: pathlib.Path, language: str) -> None:
+@pytest.mark.parametrize(
+    ("language", "has_default_checks"),
+    [("haproxy", True), ("nginx", False), *(pytest.param(language, False, marks=pytest.mark.thorough) for language in ("haproxy", "vcl"))],
+)
+def test_a_rolling_restart_fails_no_submission(cluster: proxies.Cluster, tmp_path: pathlib.Path, language: str, has_default_checks: bool) -> None:
+    config = proxies.documented_configs(language)[0]
+    if has_default_checks:
+        # HAProxy then retries nothing, so the stopping node must wait until it has been removed.
+        config = re.sub(r".*(redispatch|default-server).*\n", "", config) + "    retries 0\n"
     start = {"haproxy": proxies.start_haproxy, "nginx": proxies.start_nginx, "vcl": proxies.start_varnish}[language]
     proxy = proxies.Proxy(language, tmp_path, proxies.free_port())
     responses: list[tuple[int, bytes]] = []
@@ -53,11 +61,11 @@ def test_a_rolling_restart_fails_no_submission(cluster: proxies.Cluster, tmp_pat
         wait_until(lambda: len(responses) >= total or client.done(), f"{count} more responses")
 
     with contextlib.ExitStack() as stack:
-        stack.callback(start(proxy, proxies.adapt_config(proxies.documented_configs(language)[0], cluster.ports, proxy.port)).stop)
+        stack.callback(start(proxy, proxies.adapt_config(config, cluster.ports, proxy.port)).stop)
         wait_until(lambda: request(proxy.port, "/readyz")[0] == 200, "the proxy has a backend")
         client = stack.enter_context(concurrent.futures.ThreadPoolExecutor()).submit(submit_until_finished)
         stack.callback(finished.set)
-        wait_for_responses(10)
+        wait_for_responses(20)
         for node in "123":
             wait_for_responses(10)
             cluster.run("restart", node)

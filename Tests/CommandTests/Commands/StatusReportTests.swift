@@ -252,4 +252,23 @@ struct StatusReportTests {
     func largeCountsAreAbbreviated(count: Int, text: String) {
         #expect(formatCount(count) == text)
     }
+
+    @Test func zonesAreShownOnlyIfANodeHasOne() throws {
+        var cluster = try document()
+        func text() -> String { lines(StatusReport(cluster: cluster, now: Self.now)).joined(separator: "\n") }
+        #expect(!text().lowercased().contains("zone"))
+        var zones = ClusterDocument.Zones()
+        (zones.names, zones.survivesZoneLoss, zones.risks) = (["a", "b", "c"], true, [])
+        cluster.zones = zones
+        cluster.members[0].zone = "a"
+        cluster.members[0].isImpaired = true
+        #expect(text().contains("3 zones, the loss of any one zone is survivable"))
+        #expect(text().contains("node-1  impaired  a  ") && text().contains("node-2  alive     -  "))
+        (zones.survivesZoneLoss, zones.risks) = (false, ["node-2 has no zone"])
+        cluster.zones = zones
+        for warnings in [[], zones.risks] {
+            cluster.warnings = warnings
+            #expect(text().contains("may not be survivable") && text().ranges(of: zones.risks[0]).count == 1)
+        }
+    }
 }

@@ -80,7 +80,7 @@ extension ProcessTests {
         }
 
         @Test func theManualListsExactlyTheMetricsOfANode() async throws {
-            try await LocalCluster.run(.init(nodes: 1)) { cluster in
+            try await LocalCluster.run(.init(nodes: 1, nodeArguments: ["--max-memory", "1G"])) { cluster in
                 let scrape = try await MetricsScrape(cluster.nodes[0])
                 let reference = try Reference()
                 #expect(Set(reference.metrics.keys).union(reference.renamed.keys) == Set(scrape.kinds.keys))

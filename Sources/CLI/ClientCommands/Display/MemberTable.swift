@@ -12,9 +12,13 @@ struct MemberTable {
     /// Renders the table within `width` columns, or without a limit if `width` is nil. With `isWide`, the columns are
     /// split across several tables. Otherwise the least important columns are dropped.
     func renderLines(width: Int?, terminal: Terminal) -> [String] {
-        let table = Table(
-            columns: Self.columns + (isWide ? Self.wideColumns : []),
-            rows: members.map { cells(for: $0) + (isWide ? wideCells(for: $0) : []) })
+        var columns = Self.columns + (isWide ? Self.wideColumns : [])
+        var rows = members.map { cells(for: $0) + (isWide ? wideCells(for: $0) : []) }
+        if members.contains(where: { $0.zone != nil }) {
+            columns.insert(.init(title: "zone", dropPriority: 3), at: 2)
+            for (index, member) in members.enumerated() { rows[index].insert(Table.Cell(member.zone ?? "-"), at: 2) }
+        }
+        let table = Table(columns: columns, rows: rows)
         return isWide
             ? table.renderSplitTables(width: width, terminal: terminal)
             : table.renderLines(width: width, terminal: terminal)
@@ -94,6 +98,7 @@ extension MemberDocument {
     /// The node's state as `status`, `nodes` and `top` show it.
     var displayState: (String, Terminal.Color?) {
         switch state {
+        case "alive" where isImpaired == true: ("impaired", .red)
         case "alive" where load.isDraining: ("draining", .yellow)
         case "alive" where unready != nil: ("not ready", .yellow)
         case "alive": ("alive", .green)

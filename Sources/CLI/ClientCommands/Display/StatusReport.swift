@@ -96,6 +96,7 @@ struct StatusReport {
                     "\(replicationSummary(for: cluster, terminal: terminal)), \(syncPolicySummary(for: cluster)), \(resultStorageSummary(for: cluster, terminal: terminal))"
                 ]
             ),
+            ("Zones", zoneLines(for: cluster, terminal: terminal)),
             ("Tasks", [taskSummary(for: cluster)]),
             ("Waiting", [waiting]),
             ("Longest wait", [longestWaitSummary(for: cluster)]),
@@ -146,6 +147,17 @@ struct StatusReport {
             return "\(configured) (\(terminal.colorize("under-replicated", .yellow)))"
         }
         return configured
+    }
+
+    /// Says whether the loss of a zone is survivable, followed by the reasons that no warning gives.
+    private func zoneLines(for cluster: ClusterDocument, terminal: Terminal) -> [String] {
+        guard let zones = cluster.zones else { return [] }
+        let verdict =
+            zones.survivesZoneLoss
+            ? "the loss of any one zone is survivable"
+            : terminal.colorize("the loss of a zone may not be survivable", .yellow)
+        return ["\(pluralize(zones.names.count, "zone")), \(verdict)"]
+            + zones.risks.filter { risk in !cluster.warnings.contains { $0.contains(risk) } }
     }
 
     /// Describes the `--sync` setting, with the number of nodes for each value if the nodes differ.

@@ -104,6 +104,10 @@ struct NodeRunner {
         // The open file limit is split evenly between the listeners.
         let listeners = [configuration.http, configuration.readOnlyHTTP, configuration.sqs].compactMap(\.self)
         limits.connections = min(limits.connections, max(16, files.maxClientConnections / listeners.count))
+        if let budget = configuration.memoryBudget {
+            // The read-only listener takes no request bodies, so only the other two divide the buffers.
+            limits.limits.fit(intoBufferBytes: budget.bufferBytes / (configuration.sqs == nil ? 1 : 2))
+        }
         let authenticator = TokenAuthenticator(
             node.service,
             addresses: listeners + [configuration.peer, configuration.gossip],

@@ -6,6 +6,7 @@ import ApusPrimitives
 import ApusRegistry
 import ApusSecurity
 import ApusTaskExecution
+import ApusWebServer
 import Dispatch
 import Foundation
 public import Logging
@@ -78,9 +79,11 @@ public final class Node: Sendable {
             core.service, addresses: [configuration.http, configuration.peer, configuration.gossip],
             isAlwaysRequired: options.requiresTokens)
         gate.setRootTokens(configuration.keys?.rootTokens ?? [])
+        var settings = ServerSettings()
+        if let budget = configuration.memoryBudget { settings.limits.fit(intoBufferBytes: budget.bufferBytes) }
         server = APIServer(
             service: core.service, address: configuration.http, on: core.clientNetwork, scheduler: core.scheduler,
-            publicOrigins: sites, authenticator: gate, logger: logger)
+            settings: settings, publicOrigins: sites, authenticator: gate, logger: logger)
         self.logger = logger
         keyFile = options.clusterKey.flatMap { KeyRing.containsLiteralKeys(setting: $0) ? nil : $0 }
     }

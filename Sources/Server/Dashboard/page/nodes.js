@@ -45,7 +45,9 @@ const lamps = { alive: "completed", suspect: "pending", dead: "failed" };
 const nameList = (names) =>
   names.length ? [...new Set(names)].map((name, i) => [i > 0 && ", ", nameLabel(name)]) : "None";
 const memberStatus = (m) =>
-  h("span.state", h(`i.lamp.${lamps[m.state]}`), m.load?.draining ? "Draining" : stateLabels[m.state] ?? m.state);
+  m.impaired && m.state === "alive"
+    ? h("span.state", h("i.lamp.failed"), "Impaired")
+    : h("span.state", h(`i.lamp.${lamps[m.state]}`), m.load?.draining ? "Draining" : stateLabels[m.state] ?? m.state);
 
 async function sendNodeCommand(name, command, confirmation) {
   await send("POST", ["nodes", name, command]);
@@ -168,12 +170,17 @@ function openNodeList(main, app) {
     losses = h("div"),
     sample = (m, f) => live.sample?.nodes[m.name] ? f(live.sample.nodes[m.name]) : "–";
   async function read(fetchJSON) {
-    const { members: all, losses: lost, view: { voters, copies } } = live.cluster ?? await fetchJSON("/api/cluster");
+    const { members: all, losses: lost, zones, view: { voters, copies } } = live.cluster ??
+      await fetchJSON("/api/cluster");
     render(
       summary,
       `Quorum: ${Math.floor(voters.length / 2) + 1} of ${
         plural(voters.length, "voting node")
       }. Replicas per task: ${copies}.`,
+      zones &&
+        (zones.survives_zone_loss
+          ? " The loss of any one zone is survivable."
+          : ` The loss of a zone may not be survivable: ${zones.risks.join("; ")}.`),
     );
     render(
       losses,
@@ -195,7 +202,11 @@ function openNodeList(main, app) {
     source: clientPagedSource(read),
     panel: nodePanel,
     columns: [
-      column("main", "Node", (m) => routeLink(["nodes", m.name], nameLabel(m.name))),
+      column(
+        "main",
+        "Node",
+        (m) => [routeLink(["nodes", m.name], nameLabel(m.name)), m.zone && [" ", mutedText(m.zone)]],
+      ),
       column("", "Status", memberStatus),
       column("less", "Voting", (m) => m.voter ? "Yes" : "No"),
       column("num less", "Journal size", (m) => formatBytes(m.disk?.journal_bytes)),
