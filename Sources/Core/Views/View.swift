@@ -7,6 +7,9 @@ public struct Member: Hashable, Sendable {
     /// Whether the member is handing over its work in order to leave. A process never stops draining, so the view
     /// records the flag. Nodes that plan later views then know it even if gossip has not reached them yet.
     public var isDraining: Bool
+    /// Whether the member has given up its ledgers, replicas and vote until its disk or its links work again
+    /// (`ImpairmentPolicy`). It keeps its leases. The flag is set only while all members run a release that knows it.
+    public var isImpaired = false
 
     public init(id: NodeID, profile: MemberProfile, isDraining: Bool = false) {
         self.id = id
@@ -14,6 +17,8 @@ public struct Member: Hashable, Sendable {
         self.isDraining = isDraining
     }
 
+    /// Whether the member may own ledgers, hold replicas and vote.
+    public var isInService: Bool { !isDraining && !isImpaired }
     /// The member's identity as a ledger replica.
     public var replica: StoreHolder { StoreHolder(name: id.name, store: profile.store) }
     /// The member's identity as a voter.
@@ -137,6 +142,10 @@ public struct View: Hashable, Sendable {
     public func member(_ id: NodeID) -> Member? { members.first { $0.id == id } }
     /// Returns the ledger that holds the shard's keys, or nil if the view has no ledgers.
     public func homeLedger(of shard: KeyShard) -> LedgerAssignment? { ledger(shards[Int(shard.rawValue)]) }
+    /// The ledger in which each node accepts new tasks: the newest one of which it is both founder and primary.
+    public var homeLedgers: [StoreHolder: LedgerID] {
+        Dictionary(ledgers.lazy.filter { $0.founder == $0.primary }.map { ($0.primary, $0.id) }, uniquingKeysWith: max)
+    }
     public func shards(of ledger: LedgerID) -> Set<KeyShard> {
         Set(shards.indices.lazy.filter { shards[$0] == ledger }.map { KeyShard(rawValue: UInt8($0)) })
     }

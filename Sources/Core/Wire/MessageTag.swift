@@ -131,6 +131,12 @@ public enum MessageTag: UInt16, Sendable, CaseIterable {
     case createTaskFile = 89
     /// Any node to all: counts the messages of an SQS queue.
     case countMessages = 90
+    /// The first voter to all, or a stalled node to the voters: reads a node's disk condition, backlogs and move.
+    case placementReport = 95
+    /// The first voter to an owner: moves a ledger, or one of its replicas, to another node.
+    case moveLedger = 96
+    /// Node to node: returns the request's bytes, which shows whether the link carries large packets.
+    case echo = 97
 
     // Messages without a response.
 
@@ -151,7 +157,7 @@ public enum MessageTag: UInt16, Sendable, CaseIterable {
     case stop = 38
     /// Owner to executor: these outcomes have arrived but are not committed, so the executor must keep them.
     case noted = 39
-    /// Node to node: announces the task types and queues that the sender runs itself, not through workers.
+    /// Node to node: announces the sender's zone, and the task types and queues that it runs without workers.
     case serves = 40
     /// From a task owner to a node that sent a `parents` request: reports that the listed tasks, on which the
     /// receiver's tasks depend, have finished.

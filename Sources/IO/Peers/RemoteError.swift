@@ -28,6 +28,9 @@ public struct RemoteError: Hashable, Sendable {
         RemoteError("\(sender) is not a cluster member (\(receiver) \(notMemberPhrase))", wasExecuted: false)
     }
 
+    /// The response to a request whose outcome the receiver does not know. It spares the caller the wait for a timeout.
+    public static let unconfirmed = RemoteError("the outcome of the request is unknown", wasExecuted: true)
+
     /// The cause of the error. It is derived from `reason`, because the wire format has no field for it.
     public var code: Code { reason.contains(Self.notMemberPhrase) ? .notMember : .other }
 

@@ -1,6 +1,7 @@
 public import ApusAPIModel
 import ApusPrimitives
 public import ApusService
+import ApusViews
 
 /// The response body of `GET /api/cluster`: one node's view of the cluster, combined with the status that each member
 /// reports.
@@ -23,6 +24,21 @@ public struct ClusterDocument: ResponseDocument {
             agree = report.viewsAgree
             voters = report.voters.map(\.rawValue)
             copies = report.copies
+        }
+    }
+
+    public struct Zones: ResponseDocument {
+        @Field("names") public var names: [String]
+        @Field("survives_zone_loss", "Whether all tasks stay available if any one zone is lost.")
+        public var survivesZoneLoss: Bool
+        @Field("risks", "The reasons why `survives_zone_loss` is false.") public var risks: [String]
+
+        public init() {}
+
+        init(_ survival: ZoneSurvival) {
+            names = survival.zones
+            survivesZoneLoss = survival.risks.isEmpty
+            risks = survival.risks
         }
     }
 
@@ -52,6 +68,7 @@ public struct ClusterDocument: ResponseDocument {
     @Field("notices", "Informational messages that do not affect `status`.", whenNil: .olderNode)
     public var notices: [String]?
     @Field("tasks", "Task counts. Null if a node runs an older version.") public var tasks: TaskTotalsDocument?
+    @Field("zones", "Null if no member has a zone.") public var zones: Zones?
 
     public var isHealthy: Bool { status == "healthy" }
 
@@ -76,6 +93,7 @@ public struct ClusterDocument: ResponseDocument {
         warnings = report.warnings
         notices = report.notices
         tasks = report.tasks.map(TaskTotalsDocument.init)
+        zones = report.zones.map(Zones.init)
     }
 
     /// Returns true if there are no warnings, all members are alive or left gracefully, their views agree, and every

@@ -129,6 +129,9 @@ public struct MemberDocument: ResponseDocument {
     @Field("reaches_majority") public var reachesMajority: Bool?
     @Field("unready", "Why the node rejects submissions. Null if it accepts them or did not respond.")
     public var unready: String?
+    @Field("zone", "The node's failure zone. Null if it has none.") public var zone: String?
+    @Field("impaired", "Whether the node is out of service because of its disk or its links.", whenNil: .olderNode)
+    public var isImpaired: Bool?
 
     public static var schema: JSONValue { Schemas.reference(toSchema: "Member") }
 
@@ -161,6 +164,8 @@ public struct MemberDocument: ResponseDocument {
         mayStart = status?.readiness.mayStart
         reachesMajority = status?.readiness.reachesMajority
         unready = status?.readiness.notReadyReason
+        zone = member.zone
+        isImpaired = member.isImpaired
     }
 }
 

@@ -136,7 +136,8 @@ import Testing
         primary.addLearner(Self.a)
         flushPrimary { $0 == Self.a.name }
         _ = primary.handleReply(
-            .mismatch(last: Sample.position(1, 2), tail: [], isComplete: true), from: Self.a.name, epoch: 1, at: .zero,
+            .mismatch(last: Sample.position(1, 2), tail: [], isComplete: true), from: Self.a.name,
+            epoch: primary.followers[1].epoch, at: .zero,
             into: &effects)
         primary.retryLearnerPromotions(into: &effects)
         #expect(!effects.contains { if case .requestPromotion = $0 { true } else { false } })
@@ -220,7 +221,8 @@ import Testing
         flushPrimary()
         let tail = [Sample.entry(7, 9)]
         let action = primary.handleReply(
-            .mismatch(last: Sample.position(7, 9), tail: tail, isComplete: true), from: Self.a.name, epoch: 0,
+            .mismatch(last: Sample.position(7, 9), tail: tail, isComplete: true), from: Self.a.name,
+            epoch: primary.followers[0].epoch,
             at: .zero,
             into: &effects)
         guard case .adopt(tail) = action else {

@@ -6,16 +6,18 @@ extension TaskOwner {
     /// that can be deleted.
     ///
     /// - Parameters:
-    ///   - replicaCandidates: Live members that may hold a replica, least loaded first.
+    ///   - replicaCandidates: Live members that may hold a replica.
+    ///   - rank: Sorts the candidates for a new replica of a ledger, best first.
     ///   - suspectedMembers: Members that may be dead. Their replicas still count, but they get no new ones.
-    ///   - nextPrimaries: The node that should become each ledger's next primary, and therefore needs a replica.
+    ///   - incomingReplicas: The node to which each ledger or one of its replicas is moving.
     ///   - targetCopyCount: The number of nodes that should hold each task.
     ///   - roundTripAllowance: The extra time that a node's response may take because of the network round trip.
     public mutating func performMaintenance(
         replicaCandidates: [StoreHolder], suspectedMembers: [StoreHolder] = [],
-        nextPrimaries: [LedgerID: StoreHolder] = [:], targetCopyCount: Int,
+        incomingReplicas: [LedgerID: StoreHolder] = [:], targetCopyCount: Int,
         at now: Instant,
         isLinked: (NodeName) -> Bool, roundTripAllowance: (NodeName) -> Duration = { _ in .zero },
+        rank: (LedgerID, [StoreHolder]) -> [StoreHolder] = { $1 },
         into effects: inout [OwnerEffect]
     ) {
         var replication: [ReplicationEffect] = []
@@ -30,8 +32,8 @@ extension TaskOwner {
             ledgers[index].retention.resetUnwrittenCursor()
             ledgers[index].adjustBackupReplicas(
                 localNode: me.name, candidates: replicaCandidates, suspects: suspectedMembers,
-                nextPrimary: nextPrimaries[ledgers[index].primary.id],
-                targetCopyCount: targetCopyCount, at: now, isLinked: isLinked, into: &replication)
+                incoming: incomingReplicas[ledgers[index].primary.id],
+                targetCopyCount: targetCopyCount, at: now, isLinked: isLinked, rank: rank, into: &replication)
             ledgers[index].reportIfDrained(into: &effects)
         }
         effects.append(contentsOf: replication.map(OwnerEffect.replicate))

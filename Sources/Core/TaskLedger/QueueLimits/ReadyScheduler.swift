@@ -47,6 +47,14 @@ struct ReadyScheduler: Sendable {
         invariant(readyCount >= 0, "the total ready count is never negative")
     }
 
+    /// Keeps a ledger's ready tasks from starting, and removes them from the ready counts.
+    mutating func beginFencingDelay(of ledger: LedgerID, readyCounts: [String: Int]) {
+        ready.setFenced(true, ledger: ledger)
+        for (queue, count) in readyCounts.sorted(by: { $0.key < $1.key }) {
+            adjustReadyCount(by: -count, ofQueue: queue)
+        }
+    }
+
     /// Makes a ledger's ready tasks startable, and adds them to the ready counts. Called when the wait after a failover
     /// (the fencing delay) has ended.
     mutating func endFencingDelay(of ledger: LedgerID, readyCounts: [String: Int]) {

@@ -29,6 +29,10 @@ struct Follower: Sendable {
     /// A counter that increases whenever the requests in flight are abandoned, so that late replies to them can be
     /// ignored.
     var epoch: UInt32 = 0
+    /// The number of times that the replica answered a probe, but not the entries or the full copy that followed.
+    var failedTransfers = 0
+    /// When the last response arrived whose duration `SlowBackups` counted.
+    var lastSampledAt = Instant.zero
     /// When the link went down or a request first failed. Nil if the replica is healthy.
     var failingSince: Instant?
     /// The state of the timeout check while the replica owes a response: when a check first found the response
@@ -46,12 +50,28 @@ struct Follower: Sendable {
     /// The result is true only after several checks. Otherwise, a primary whose process was paused would report a
     /// timeout on resuming, before it has read the responses that arrived during the pause.
     mutating func pollIsUnresponsive(at now: Instant, longerThan timeout: Duration) -> Bool {
+        invariant(requestsInFlight >= 0, "\(holder) has answered more requests than it was sent")
         guard requestsInFlight > 0 else {
             pendingResponse = nil
             return false
         }
         pendingResponse = (pendingResponse?.since ?? now, (pendingResponse?.checks ?? 0) + 1)
         return pendingResponse.map { now - $0.since > timeout && $0.checks > 3 } ?? false
+    }
+
+    mutating func recordFailure(at now: Instant) {
+        switch progress {
+        case .probing: break
+        case .streaming, .copying: failedTransfers += 1
+        }
+        resetProgress()
+        if failingSince == nil { failingSince = now }
+    }
+
+    /// Returns whether requests have been failing for longer than `timeout`. Each answered probe restarts that time, so
+    /// a learner also counts as failing after its second failed transfer.
+    func isFailing(at now: Instant, longerThan timeout: Duration) -> Bool {
+        !isBackup && failedTransfers >= 2 || failingSince.map { now - $0 > timeout } ?? false
     }
 
     mutating func resetProgress() {
@@ -63,6 +83,11 @@ struct Follower: Sendable {
 }
 
 extension Limits {
+    /// How long a backup replica may be disconnected or unresponsive before it is replaced.
+    public static let replicaTimeout = Duration.seconds(1)
+    /// The lag, in entries, below which a new replica (learner) counts as nearly caught up. Commits then wait for the
+    /// learner, which delays them by a few milliseconds.
+    static let learnerCatchUpEntries: UInt64 = 4096
     /// The maximum number of append and copy requests in flight to one replica.
     public static let replicationWindow = 8
 }

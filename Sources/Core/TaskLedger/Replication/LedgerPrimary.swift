@@ -1,23 +1,6 @@
 public import ApusPrimitives
 import DequeModule
 
-/// A message that a primary needs to send to a replica or to the voters.
-public enum ReplicationEffect: Sendable {
-    /// Send an append request to a replica. The caller passes the reply to `handleReply`, or reports a failure to
-    /// `handleRequestFailure`.
-    case append(AppendRequest, to: StoreHolder, epoch: UInt32)
-    case copy(CopyRequest, to: StoreHolder, epoch: UInt32)
-    /// Request that the voters promote the learner (a replica that was catching up) to a backup replica. The request is
-    /// valid only in `view`, because the primary's commits wait for the learner only during that view (rule R2).
-    case requestPromotion(LedgerID, Term, learner: StoreHolder, view: UInt64)
-    /// Report to the voters that a learner (a replica that is catching up) failed after its promotion was requested.
-    /// The voters must then create a new view even if nothing else changes, because commits wait for the learner until
-    /// the next view.
-    case promotionFailed(LedgerID, Term, learner: StoreHolder, view: UInt64)
-    /// Request that the voters remove a backup replica that is disconnected or lags behind.
-    case unreachable(LedgerID, Term, backup: StoreHolder, view: UInt64)
-}
-
 /// The primary's side of one ledger's replication, which decides when entries are committed (rules R2 and R5).
 ///
 /// An entry is committed when it is durable on this node (`markDurable`) and is acknowledged by:
@@ -44,6 +27,7 @@ public struct LedgerPrimary<Action: Sendable>: Sendable {
     public private(set) var viewNumber: UInt64
     public private(set) var committed: UInt64
     private(set) var followers: [Follower] = []
+    private var followersAdded: UInt64 = 0
     /// The learner whose promotion was requested from the voters in this view. Nil if no promotion is pending.
     private var promotionCandidate: StoreHolder?
     private var hasPromotionFailed = false
@@ -108,6 +92,7 @@ public struct LedgerPrimary<Action: Sendable>: Sendable {
     /// Whether the uncommitted entries exceed their count or size limit, so that new work must be rejected.
     public var isCongested: Bool {
         copy.last.sequence - committed > UInt64(Limits.uncommittedEntries) || uncommittedCost > Limits.uncommittedBytes
+            || isLearnerFarBehind
     }
 
     // MARK: Writing
@@ -185,6 +170,10 @@ public struct LedgerPrimary<Action: Sendable>: Sendable {
         return actions.map(\.action)
     }
 
+    mutating func removeUncommittedActions(where shouldRemove: (Action) -> Bool) {
+        actions = actions.filter { !shouldRemove($0.action) }
+    }
+
     /// Whether any entry remains to be written to the journal, sent to a replica or committed. Most acknowledgements
     /// from the disk or a replica leave no such work.
     var hasPendingWork: Bool {
@@ -203,6 +192,7 @@ public struct LedgerPrimary<Action: Sendable>: Sendable {
     }
 
     private mutating func advanceCommitIndex() {
+        retainUnsentEntries()
         let replicatedUpTo = replicatedUpTo
         guard replicatedUpTo > committed else { return }
         let firstOwn = max(committed, lastInheritedSequence)
@@ -258,7 +248,7 @@ public struct LedgerPrimary<Action: Sendable>: Sendable {
         nearlyCaughtUpLearner = nil
         for index in followers.indices { followers[index].isBackup = backups.contains(followers[index].holder) }
         for backup in backups where !followers.contains(where: { $0.holder == backup }) {
-            followers.append(Follower(holder: backup, isBackup: true))
+            addFollower(backup, isBackup: true)
         }
         failedLearners.removeAll { name in backups.contains { $0.name == name } }
     }
@@ -266,7 +256,19 @@ public struct LedgerPrimary<Action: Sendable>: Sendable {
     /// Starts replicating to `learner`, unless that node is already a follower.
     public mutating func addLearner(_ learner: StoreHolder) {
         guard !followers.contains(where: { $0.holder.name == learner.name }) else { return }
-        followers.append(Follower(holder: learner, isBackup: false))
+        addFollower(learner, isBackup: false)
+    }
+
+    /// Gives each follower its own range of epochs, so that it ignores late replies to earlier followers on its node.
+    private mutating func addFollower(_ holder: StoreHolder, isBackup: Bool) {
+        let epoch = UInt32(truncatingIfNeeded: (term.rawValue &- 1) << 24 &+ followersAdded << 12)
+        followers.append(Follower(holder: holder, isBackup: isBackup, epoch: epoch))
+        followersAdded += 1
+    }
+
+    mutating func removeLearner(_ name: NodeName) {
+        if nearlyCaughtUpLearner?.name == name { nearlyCaughtUpLearner = nil }
+        if promotionCandidate?.name != name { followers.removeAll { !$0.isBackup && $0.holder.name == name } }
     }
 
     func hasFollower(on node: NodeName) -> Bool { followers.contains { $0.holder.name == node } }
@@ -278,7 +280,7 @@ public struct LedgerPrimary<Action: Sendable>: Sendable {
     private(set) var failedLearners: [NodeName] = []
     var slowBackups = SlowBackups()
     /// The former backup replicas: a view removed them during this term, and no later view has added them back.
-    private(set) var removedBackups: [StoreHolder] = []
+    var removedBackups: [StoreHolder] = []
 
     /// Sends new entries to every connected follower, up to the limit on requests in flight.
     ///
@@ -397,11 +399,6 @@ public struct LedgerPrimary<Action: Sendable>: Sendable {
         }
         followers[index].requestsInFlight -= 1
         followers[index].failingSince = nil
-        if let pending = followers[index].pendingResponse, followers[index].isBackup {
-            slowBackups.recordResponse(
-                from: name, after: now - pending.since, roundTripAllowance: followers[index].roundTripAllowance, at: now
-            )
-        }
         followers[index].pendingResponse = nil
         switch reply {
         case .held(let position):
@@ -442,6 +439,16 @@ public struct LedgerPrimary<Action: Sendable>: Sendable {
                 followers[index].requestsInFlight = 1
             }
             return tail.isEmpty ? .none : .adopt(tail)
+        }
+    }
+
+    /// Passes a response time to `SlowBackups`. Overlapping requests wait for the same sync, so only the first counts.
+    mutating func recordResponseTime(of name: NodeName, sentAt: Instant, at now: Instant) {
+        for index in followers.indices where followers[index].isBackup && followers[index].holder.name == name {
+            guard sentAt >= followers[index].lastSampledAt else { return }
+            followers[index].lastSampledAt = now
+            let allowance = followers[index].roundTripAllowance
+            slowBackups.recordResponse(from: name, after: now - sentAt, roundTripAllowance: allowance, at: now)
         }
     }
 
@@ -488,10 +495,7 @@ public struct LedgerPrimary<Action: Sendable>: Sendable {
 
     /// Handles a request that failed because the link broke or timed out. The replica may or may not have received it.
     public mutating func handleRequestFailure(to name: NodeName, epoch: UInt32, at now: Instant) {
-        guard let index = followers.firstIndex(where: { $0.holder.name == name }), followers[index].epoch == epoch
-        else {
-            return
-        }
+        guard let index = followers.firstIndex(where: { $0.holder.name == name && $0.epoch == epoch }) else { return }
         markFollowerFailing(followerIndex: index, at: now)
     }
 
@@ -502,8 +506,7 @@ public struct LedgerPrimary<Action: Sendable>: Sendable {
     }
 
     private mutating func markFollowerFailing(followerIndex: Int, at now: Instant) {
-        followers[followerIndex].resetProgress()
-        if followers[followerIndex].failingSince == nil { followers[followerIndex].failingSince = now }
+        followers[followerIndex].recordFailure(at: now)
         if followers[followerIndex].holder == nearlyCaughtUpLearner { nearlyCaughtUpLearner = nil }
     }
 
@@ -524,7 +527,7 @@ public struct LedgerPrimary<Action: Sendable>: Sendable {
             let timeout = Limits.replicaTimeout + followers[index].roundTripAllowance
             let follower = followers[index]
             if !isConnected(follower.holder.name), follower.failingSince == nil { followers[index].failingSince = now }
-            let isFailing = followers[index].failingSince.map { now - $0 > timeout } ?? false
+            let isFailing = followers[index].isFailing(at: now, longerThan: timeout)
             // Check whether the follower has stopped responding. Below, this counts as a failure only if commits need
             // the follower's acknowledgement.
             let isUnresponsive = followers[index].pollIsUnresponsive(at: now, longerThan: timeout)
@@ -532,6 +535,10 @@ public struct LedgerPrimary<Action: Sendable>: Sendable {
             // the view that it names, so an earlier report may have arrived too late.
             let hasLostEntries = follower.hasLostEntries && follower.acknowledged < committed
             if isFailing || isUnresponsive && isRequiredForCommit(follower) || hasLostEntries {
+                if isConnected(follower.holder.name), !hasLostEntries {
+                    guard !slowBackups.mayShareLocalStall(at: now) else { continue }
+                    slowBackups.failed.recordFailure(of: follower.holder.name, at: now)
+                }
                 if follower.isBackup {
                     reportUnreachableFollower(at: index, into: &effects)
                 } else {
@@ -579,8 +586,7 @@ public struct LedgerPrimary<Action: Sendable>: Sendable {
             hasPromotionFailed = true
             effects.append(.promotionFailed(id, term, learner: followers[index].holder, view: viewNumber))
         } else {
-            if followers[index].holder == nearlyCaughtUpLearner { nearlyCaughtUpLearner = nil }
-            followers.remove(at: index)
+            removeLearner(name)
         }
     }
 
@@ -589,12 +595,4 @@ public struct LedgerPrimary<Action: Sendable>: Sendable {
     public mutating func retryLearnerPromotions(into effects: inout [ReplicationEffect]) {
         for index in followers.indices { requestPromotionIfReady(ofLearnerAt: index, into: &effects) }
     }
-}
-
-extension Limits {
-    /// How long a backup replica may be disconnected or unresponsive before it is replaced.
-    public static let replicaTimeout = Duration.seconds(1)
-    /// The lag, in entries, below which a new replica (learner) counts as nearly caught up. Commits then wait for the
-    /// learner, which delays them by a few milliseconds.
-    static let learnerCatchUpEntries: UInt64 = 4096
 }

@@ -1,4 +1,4 @@
-import ApusPrimitives
+public import ApusPrimitives
 
 /// Detects backup replicas whose slow disks delay every commit while the primary's disk is fast, so that they can be
 /// replaced.
@@ -13,14 +13,18 @@ struct SlowBackups: Sendable {
     /// unchanged. Nil while the journal has no unsynced entries.
     private var localSync: (durable: UInt64, since: Instant)?
     private var localDiskSlowUntil = Instant.zero
+    private var sharedStallUntil = Instant.zero
+    /// The nodes that stopped responding although they were connected.
+    var failed = AvoidedNodes()
 
     /// Records a response, and marks the replica as slow after too many late responses.
     ///
-    /// - Parameter waited: How long requests had been waiting without a response.
+    /// - Parameter waited: The time from the request to the response.
     mutating func recordResponse(
         from name: NodeName, after waited: Duration, roundTripAllowance: Duration, at now: Instant
     ) {
         let isLate = waited > Limits.slowResponseThreshold + roundTripAllowance
+        guard isLate || !counts.isEmpty else { return }
         let count = min(max(counts[name, default: 0] + (isLate ? 1 : -1), 0), 2 * Limits.slowResponseCount)
         counts[name] = count == 0 ? nil : count
         guard count >= Limits.slowResponseCount, now >= localDiskSlowUntil else { return }
@@ -40,6 +44,17 @@ struct SlowBackups: Sendable {
         if now - localSync.since > Limits.slowResponseThreshold {
             localDiskSlowUntil = now + Limits.slowLocalDiskCooldown
         }
+        if now - localSync.since > Limits.replicaTimeout * 3 / 4 {
+            sharedStallUntil = max(sharedStallUntil, now + min(now - localSync.since, Limits.sharedStallTolerance))
+        }
+    }
+
+    /// Returns whether the primary's own disk is stalled or has only just recovered. A silent replica may then be on the
+    /// same storage, and removing it would cost a replica without speeding up any commit.
+    func mayShareLocalStall(at now: Instant) -> Bool { now < sharedStallUntil }
+
+    func isAvoided(_ name: NodeName, at now: Instant) -> Bool {
+        isMarkedSlow(name, at: now) || failed.contains(name, at: now)
     }
 
     func isMarkedSlow(_ name: NodeName, at now: Instant) -> Bool {
@@ -52,8 +67,10 @@ struct SlowBackups: Sendable {
 }
 
 extension Limits {
-    /// The response time above which a replica's response is late. A healthy disk needs a hundredth of this time.
-    static let slowResponseThreshold = Duration.milliseconds(300)
+    /// The time above which a disk sync or a replica's response is slow. A healthy disk needs a hundredth of this time.
+    public static let slowResponseThreshold = Duration.milliseconds(200)
+    /// The longest time that a primary waits for silent replicas after its own disk has recovered from a stall.
+    static let sharedStallTolerance = Duration.seconds(5)
     /// The number by which a replica's late responses must outnumber its timely responses before it is considered slow.
     static let slowResponseCount = 5
     /// How long a node whose replica was slow is avoided when nodes are chosen for new replicas.

@@ -31,6 +31,7 @@ public import ApusPrimitives
 ///   fast, even if that primary has not installed the view. Its running attempts continue, as after any failover.
 /// - The process is an earlier generation of a member with the same disk. The data directory is locked, so the process
 ///   has exited, or it gave up all of its ledgers before it announced its new generation.
+/// - For one ledger only: the process is still a member, and confirms that it has installed the view that deposed it.
 ///
 /// Only the delay for that process is lifted. Delays for earlier primaries remain, because an earlier primary may still
 /// hold a permit.
@@ -135,6 +136,16 @@ public struct FencingDelays: Sendable {
             hasChanged = true
         }
         return hasChanged
+    }
+
+    /// Returns the members for which the ledger is delayed.
+    public func deposedMembers(of ledger: LedgerID) -> [NodeID] {
+        waits[ledger, default: []].compactMap(\.process).filter { view?.member($0) != nil }
+    }
+
+    /// Lifts a ledger's delay for a former primary that has installed a view in which the ledger has the given term.
+    public mutating func clearDelay(of ledger: LedgerID, inTerm term: Term, for process: NodeID) {
+        if view?.ledger(ledger)?.term == term { waits[ledger]?.removeAll { $0.process == process } }
     }
 
     /// Returns the time before which this node must not start the ledger's tasks, which may be in the past. Returns nil

@@ -55,6 +55,8 @@ struct LedgerPlan {
                 planHandover(of: ledger, toNewMember: successor)
             } else if let candidates = failoverCandidates(of: ledger) {
                 planFailover(of: ledger, candidates: candidates)
+            } else if let next = requestedMoves(of: ledger).compactMap({ assignment(of: ledger, after: $0) }).first {
+                ledgers.append(next)
             } else {
                 ledgers.append(assignmentWithRevisedBackups(ledger))
             }
@@ -66,10 +68,10 @@ struct LedgerPlan {
     /// Returns whether the plan for the ledger depends on which of its replicas are complete.
     func needsComparison(_ ledger: LedgerAssignment) -> Bool {
         ledger.replicas.count > 1
-            && (!hasSamePrimaryProcess(ledger) || forcing != nil || situation.isDraining(ledger.primary.name)
+            && (!hasSamePrimaryProcess(ledger) || forcing != nil || situation.isOutOfService(ledger.primary.name)
                 || isReportedUnreachable(ledger.primary, in: ledger)
                 || ledger.backups.contains(where: situation.isAbsentFromNextView)
-                || !possibleSuccessors(of: ledger).isEmpty)
+                || !possibleSuccessors(of: ledger).isEmpty || !requestedMoves(of: ledger).isEmpty)
     }
 
     private func comparison(of ledger: LedgerAssignment) -> ReplicaComparison {
@@ -89,9 +91,9 @@ struct LedgerPlan {
             return others.isEmpty ? nil : others
         }
         if isServed, forcing == nil {
-            // The primary's process is still a member. Replace it only if it is alive and draining, and only with a
-            // replica that is not draining.
-            guard situation.isDraining(ledger.primary.name), situation.isAlive(ledger.primary) else { return nil }
+            // The primary's process is still a member. Replace it only if it is alive and out of service, and only with
+            // a replica that is in service.
+            guard situation.isOutOfService(ledger.primary.name), situation.isAlive(ledger.primary) else { return nil }
         }
         let living =
             forcing?.isFinal == true
@@ -102,11 +104,13 @@ struct LedgerPlan {
             return isServed && situation.isAlive(ledger.primary) ? [ledger.primary] : living
         }
         if isServed {
-            let notDraining = living.filter { !situation.isDraining($0.name) && !isReportedUnreachable($0, in: ledger) }
-            return notDraining.isEmpty ? nil : notDraining
+            let inService = living.filter {
+                !situation.isOutOfService($0.name) && !isReportedUnreachable($0, in: ledger)
+            }
+            return inService.isEmpty ? nil : inService
         }
-        let notDraining = living.filter { !situation.isDraining($0.name) }
-        return notDraining.isEmpty ? living : notDraining
+        let inService = living.filter { !situation.isOutOfService($0.name) }
+        return inService.isEmpty ? living : inService
     }
 
     /// Returns whether the process that is now the ledger's primary is also a member of the next view. False if the
@@ -139,8 +143,33 @@ struct LedgerPlan {
         let others = ledger.replicas.filter { $0 != primary && !situation.isAbsentFromNextView($0) }
         next.backups = others.filter { !(hasSamePrimaryProcess(ledger) && isReportedUnreachable($0, in: ledger)) }
             .sorted()
-        removeDrainingBackups(from: &next)
+        removeOutOfServiceBackups(from: &next)
         ledgers.append(next)
+    }
+
+    // MARK: Rebalancing
+
+    /// Returns the moves for which the ledger's primary has stepped down. If its successor does not take over, the
+    /// primary also asks for a new term for itself.
+    private func requestedMoves(of ledger: LedgerAssignment) -> [LedgerMove] {
+        observed.handovers.filter { $0.move.ledger == ledger.id && $0.term == ledger.term }.map(\.move)
+            .sorted { $0.owner < $1.owner }
+    }
+
+    /// Returns nil if the new owner cannot take over.
+    private func assignment(of ledger: LedgerAssignment, after move: LedgerMove) -> LedgerAssignment? {
+        let complete = comparison(of: ledger).completeReplicas
+        guard let owner = complete.first(where: { $0.name == move.owner }),
+            owner == ledger.primary || !situation.isOutOfService(owner.name)
+        else { return nil }
+        var next = ledger
+        next.term = ledger.term.next
+        next.primary = owner
+        next.backups = ledger.replicas.filter { $0 != owner && !situation.isAbsentFromNextView($0) }.sorted()
+        if complete.count(where: { $0.name != move.removed }) >= Int(view.settings.copies) {
+            next.backups.removeAll { $0.name == move.removed }
+        }
+        return next
     }
 
     // MARK: Succession
@@ -157,7 +186,7 @@ struct LedgerPlan {
             hasSamePrimaryProcess(ledger), !isDrained(ledger)
         else { return [] }
         return ledger.replicas.filter { backup in
-            guard let member = situation.member(named: backup.name), member.replica == backup, !member.isDraining,
+            guard let member = situation.member(named: backup.name), member.replica == backup, member.isInService,
                 situation.isAlive(backup), !isReportedUnreachable(backup, in: ledger)
             else { return false }
             return !view.hasLedgerFoundedAndServed(by: backup)
@@ -177,7 +206,7 @@ struct LedgerPlan {
             $0 != successor && !situation.isAbsentFromNextView($0) && !isReportedUnreachable($0, in: ledger)
         }
         next.backups = others.prefix(max(0, Int(view.settings.copies) - 1)).sorted()
-        removeDrainingBackups(from: &next)
+        removeOutOfServiceBackups(from: &next)
         ledgers.append(next)
     }
 
@@ -247,7 +276,7 @@ struct LedgerPlan {
         }
         for learner in requests.map(\.learner).sorted() where !next.replicas.contains(learner) {
             let isFree = !next.replicas.contains { $0.name == learner.name } && next.replicas.count < Limits.replicas
-            if situation.isAlive(learner), !situation.isDraining(learner.name), isFree {
+            if situation.isAlive(learner), !situation.isOutOfService(learner.name), isFree {
                 next.backups.append(learner)
             } else if situation.isAlive(learner) || situation.isAbsentFromNextView(learner) {
                 // The learner cannot be promoted, but the primary's commits wait for it until the next view, so a new
@@ -256,7 +285,7 @@ struct LedgerPlan {
             }
         }
         next.backups.sort()
-        removeDrainingBackups(from: &next)
+        removeOutOfServiceBackups(from: &next)
         return next
     }
 
@@ -273,11 +302,11 @@ struct LedgerPlan {
         }
     }
 
-    /// Removes draining backup replicas once the ledger has enough replicas without them.
-    private func removeDrainingBackups(from ledger: inout LedgerAssignment) {
-        let staying = ledger.replicas.count { !situation.isDraining($0.name) }
+    /// Removes draining and impaired backup replicas once the ledger has enough replicas without them.
+    private func removeOutOfServiceBackups(from ledger: inout LedgerAssignment) {
+        let staying = ledger.replicas.count { !situation.isOutOfService($0.name) }
         guard staying >= Int(view.settings.copies) else { return }
-        ledger.backups.removeAll { situation.isDraining($0.name) }
+        ledger.backups.removeAll { situation.isOutOfService($0.name) }
     }
 
     // MARK: Creation and deletion
@@ -292,7 +321,7 @@ struct LedgerPlan {
         draft.ledgers = ledgers
         var successions = countOfLedgersAwaitingSuccessor(in: draft)
         for member in situation.members where situation.isAlive(member.replica) && !founders.contains(member.replica) {
-            guard !situation.isDraining(member.id.name), ledgers.count < Limits.ledgers, nextLedger.rawValue < .max
+            guard !situation.isOutOfService(member.id.name), ledgers.count < Limits.ledgers, nextLedger.rawValue < .max
             else {
                 continue
             }
@@ -327,7 +356,7 @@ struct LedgerPlan {
         view.members.contains { $0.replica == ledger.founder }
     }
 
-    /// Deletes empty ledgers that will not get new tasks, because the ledger has failed over or its founder (the member
+    /// Deletes empty ledgers that will not get new tasks, because the ledger is no node's home or its founder (the member
     /// for which it was created) has left. A ledger that still has key shards is kept, and so is the cluster's last
     /// ledger.
     ///
@@ -337,7 +366,7 @@ struct LedgerPlan {
         let drained = view.ledgers.filter { ledger in
             isDrained(ledger)
                 && !view.shards.contains(ledger.id)
-                && (ledger.primary != ledger.founder || !isFounderInNextView(ledger))
+                && (view.homeLedgers[ledger.founder] != ledger.id || !isFounderInNextView(ledger))
                 && (ledger.term.rawValue < Limits.forcedJump || isFounderInCurrentView(ledger)
                     || situation.isPermanentlyLost(ledger.founder))
         }

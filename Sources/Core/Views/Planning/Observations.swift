@@ -35,6 +35,18 @@ public struct UnreachableBackup: Hashable, Sendable {
     }
 }
 
+/// A primary's report that it has stepped down, so that the ledger needs a new term under the owner that `move` names.
+public struct LedgerHandover: Hashable, Sendable {
+    public var move: LedgerMove
+    /// The term that has ended.
+    public var term: Term
+
+    public init(move: LedgerMove, term: Term) {
+        self.move = move
+        self.term = term
+    }
+}
+
 /// A primary's report that a ledger is empty and accepts no more tasks.
 public struct DrainedLedger: Hashable, Sendable {
     public var ledger: LedgerID
@@ -109,10 +121,11 @@ public struct ObservedNode: Hashable, Sendable {
     /// Whether the node currently responds to direct messages from the observing node. Gossip alone may be stale,
     /// because a process that was paused reads old datagrams when it resumes.
     public var isLinked: Bool
+    public var zone: ZoneAnnouncement
 
     public init(
         id: NodeID, profile: MemberProfile, condition: Condition, isDraining: Bool = false, isExitProven: Bool = false,
-        isLinked: Bool = true
+        isLinked: Bool = true, zone: ZoneAnnouncement = .unsupported
     ) {
         self.id = id
         self.profile = profile
@@ -120,6 +133,7 @@ public struct ObservedNode: Hashable, Sendable {
         self.isDraining = isDraining
         self.isExitProven = isExitProven
         self.isLinked = isLinked
+        self.zone = zone
     }
 }
 
@@ -148,6 +162,10 @@ public struct Observations: Hashable, Sendable {
     /// ties (see `TieBreaker`). Nil if no such key is available.
     public var tieMarker: UInt64?
     public var isTieMarkerLost: Bool
+    public var handovers: [LedgerHandover] = []
+    /// The members that have asked to be marked as impaired, and those that have asked to return to service.
+    public var impaired: [NodeID] = []
+    public var recovered: [NodeID] = []
     public var successions = SuccessionSupport.unsupported
     public var spareLedgers = Limits.spareLedgers
     /// The processes that have long failed to report their log positions.

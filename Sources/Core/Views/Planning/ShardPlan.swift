@@ -6,7 +6,7 @@ import ApusPrimitives
 ///   (`ShippedShards`). A shard therefore never leaves a ledger that still accepts its keys.
 /// - The shards of a ledger that is no longer listed are reassigned immediately, because their keys were lost with the
 ///   ledger.
-/// - A member that is not draining has a **home**: the newest ledger of which it is both founder and primary. Homes get
+/// - A member that is in service has a **home**: the newest ledger of which it is both founder and primary. Homes get
 ///   equal shares. Moves are planned for surplus shards, and for the shards of all other ledgers. If there is no home,
 ///   no shard moves.
 /// - Older ledgers that have returned to their founder get no shards, or a restart would move shards between dozens of them.
@@ -32,9 +32,8 @@ struct ShardPlan {
                 if shards[shard] == report.ledger { shards[shard] = move.to }
             }
         }
-        let homes = next.members.filter { !$0.isDraining }.compactMap { member in
-            next.ledgers.last { $0.founder == member.replica && $0.primary == member.replica }?.id
-        }.sorted()
+        let homeLedgers = next.homeLedgers
+        let homes = next.members.filter(\.isInService).compactMap { homeLedgers[$0.replica] }.sorted()
         let available = next.ledgers.filter(next.isAvailable).map(\.id)
         let targets = !homes.isEmpty ? homes : !available.isEmpty ? available : next.ledgers.map(\.id)
 

@@ -18,7 +18,7 @@ extension View {
     /// The existing ledgers that new members will take over, each paired with its new member and sorted by ledger. A
     /// member takes over its ledger once it holds a replica.
     public var successions: [(ledger: LedgerID, successor: StoreHolder)] {
-        let successors = members.filter { !$0.isDraining && !hasLedgerFoundedAndServed(by: $0.replica) }
+        let successors = members.filter { $0.isInService && !hasLedgerFoundedAndServed(by: $0.replica) }
         guard !successors.isEmpty else { return [] }
         return zip(ledgers.filter(canBeHandedToNewMember), successors).map { ($0.id, $1.replica) }
     }
@@ -38,7 +38,7 @@ extension View {
         else { return false }
         // The primary must be a voter, because only voters report whether their release can hand a ledger to a new
         // member.
-        return primary.replica == ledger.primary && !primary.isDraining && voters.contains(primary.voter)
+        return primary.replica == ledger.primary && primary.isInService && voters.contains(primary.voter)
     }
 }
 

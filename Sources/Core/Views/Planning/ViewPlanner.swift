@@ -4,7 +4,8 @@ public import ApusPrimitives
 /// node, in whatever order the observations are listed.
 ///
 /// - **Members.** Dead and left nodes are removed, living nodes are added, and a new generation replaces the old one.
-///   Suspects and members unknown to gossip stay unchanged. A member's draining flag is preserved.
+///   Suspects and members unknown to gossip stay unchanged. A member's draining flag is preserved. An impaired member
+///   is treated like a draining one until it asks to return.
 /// - **Voters** (`VoterPlan`). All living members that are not draining vote, up to `Limits.voters`, except that four
 ///   members have three voters and six have five. Current voters are preferred. If one of three voters dies, the other
 ///   two vote. If one of two dies, the survivor follows the tiebreak rules or waits.
@@ -125,7 +126,11 @@ struct PlannedMembers {
                 members.append(kept)
             case .alive:
                 let isDraining = node.isDraining || member.isDraining && node.id == member.id
-                members.append(Member(id: node.id, profile: node.profile, isDraining: isDraining))
+                var next = Member(id: node.id, profile: node.profile, isDraining: isDraining)
+                next.isImpaired =
+                    member.isImpaired && node.id == member.id
+                    ? !observed.recovered.contains(node.id) : observed.impaired.contains(node.id)
+                members.append(next)
             }
         }
         let previous = Dictionary(view.members.map { ($0.id.name, $0) }, uniquingKeysWith: { first, _ in first })
@@ -147,7 +152,10 @@ struct PlannedMembers {
     /// Returns the member with this name in the current view, or nil if there is none.
     func previousMember(named name: NodeName) -> Member? { previousOf[name] }
 
-    func isDraining(_ name: NodeName) -> Bool { memberOf[name]?.isDraining ?? false }
+    /// Returns whether the node is a draining or impaired member.
+    func isOutOfService(_ name: NodeName) -> Bool { memberOf[name]?.isInService == false }
+
+    func zone(of name: NodeName) -> ZoneAnnouncement { nodes[name]?.zone ?? .pending }
 
     /// Returns whether the next view lists the node, and gossip considers that generation alive.
     func isAlive(_ name: NodeName) -> Bool { memberOf[name] != nil && nodes[name]?.condition == .alive }

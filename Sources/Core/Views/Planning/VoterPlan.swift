@@ -13,6 +13,9 @@ import ApusPrimitives
 /// order. A new voter must respond directly to the observer, because making a voter of a node that has just left
 /// permanently may be impossible to undo. Draining members vote only if all members are draining. A voter whose disk
 /// was wiped stays a voter under its new disk ID.
+///
+/// Once all members have announced their zones and no voter is a suspect, `Placement` spreads the voters over zones and
+/// machines, and may choose fewer.
 enum VoterPlan {
     static func nextVoters(after view: View, among plannedMembers: PlannedMembers) -> [StoreHolder] {
         let present = Set(view.voters.map(\.name))
@@ -23,9 +26,24 @@ enum VoterPlan {
                 + voters.filter { !plannedMembers.isAlive($0.id.name) }
                 + eligible.filter { !present.contains($0.id.name) && plannedMembers.isAliveAndConnected($0.id.name) }
         }
-        var chosen = voterCandidates { !plannedMembers.isDraining($0) }
+        var chosen = voterCandidates { !plannedMembers.isOutOfService($0) }
         if chosen.isEmpty { chosen = voterCandidates { _ in true } }
-        return chosen.prefix(voterCount(forCandidateCount: chosen.count)).map(\.voter).sorted()
+        let count = voterCount(forCandidateCount: chosen.count)
+        let currentCount = chosen.count { present.contains($0.id.name) }
+        let zones = plannedMembers.members.map { plannedMembers.zone(of: $0.id.name) }
+        guard count >= 3, !zones.contains(.unsupported) else { return chosen.prefix(count).map(\.voter).sorted() }
+        guard !zones.contains(.pending), chosen.allSatisfy({ plannedMembers.isAlive($0.id.name) }) else {
+            // A planner that knows more may have chosen fewer voters on purpose.
+            let keepsVoters = currentCount == view.voters.count && currentCount >= 3
+            return chosen.prefix(keepsVoters ? currentCount : count).map(\.voter).sorted()
+        }
+        let locations = chosen.map {
+            NodeLocation(zone: plannedMembers.zone(of: $0.id.name).zone, machine: $0.profile.peer.host)
+        }
+        return Placement.voters(
+            among: locations, currentCount: currentCount, sizes: Array(stride(from: 3, through: count, by: 2))
+        )
+        .map { chosen[$0].voter }.sorted()
     }
 
     /// Returns the number of voters for the given number of candidates.

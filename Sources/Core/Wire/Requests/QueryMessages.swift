@@ -114,6 +114,8 @@ public enum ViewChangeRequest: Hashable, Sendable {
     case drained(DrainedLedger)
     case change(SettingsChange)
     case shardsShipped(ShippedShards)
+    case handover(LedgerHandover)
+    case impairment(NodeID, isImpaired: Bool)
 }
 
 extension ByteWriter {
@@ -204,6 +206,14 @@ extension ByteWriter {
         case .change(let change):
             writeUInt8(5)
             writeSettingsChange(change)
+        case .handover(let handover):
+            writeUInt8(7)
+            writeLedgerMove(handover.move)
+            writeUInt64(handover.term.rawValue)
+        case .impairment(let process, let isImpaired):
+            writeUInt8(8)
+            writeNodeID(process)
+            writeBool(isImpaired)
         }
     }
 
@@ -287,6 +297,8 @@ extension ByteReader {
                     ledger: try readLedgerID(), view: try readUInt64(), term: Term(try readUInt64()),
                     counts: try readTrailingTaskCounts()))
         case 5: .change(try readSettingsChange())
+        case 7: .handover(LedgerHandover(move: try readLedgerMove(), term: Term(try readUInt64())))
+        case 8: .impairment(try readMemberID(), isImpaired: try readBool())
         default: throw .invalid("evidence")
         }
     }

@@ -20,6 +20,7 @@ extension ByteWriter {
             writer.writeNodeID(member.id)
             writer.writeMemberProfile(member.profile)
             writer.writeBool(member.isDraining)
+            writer.writeField(1, member.isImpaired, unlessEqualTo: false) { $0.writeBool($1) }
             writer.writeEndOfFields()
         }
         writeArray(value.voters) { $0.writeStoreHolder($1) }
@@ -157,8 +158,12 @@ extension ByteReader {
     }
 
     private mutating func readMember() throws(WireError) -> Member {
-        let member = Member(id: try readMemberID(), profile: try readMemberProfile(), isDraining: try readBool())
-        try skipFields()
+        var member = Member(id: try readMemberID(), profile: try readMemberProfile(), isDraining: try readBool())
+        try readFields { reader, number throws(WireError) in
+            guard number == 1 else { return false }
+            member.isImpaired = try reader.readBool()
+            return true
+        }
         return member
     }
 

@@ -1,14 +1,16 @@
 import ApusEventLoop
 import ApusPrimitives
+import ApusViews
 import Synchronization
 
-/// The task types and queues that other nodes and workers serve, as far as this node knows. Callable from any thread.
+/// The zones of other nodes, and the task types and queues that they and workers serve. Callable from any thread.
 final class ClusterCapabilities: Sendable {
     private struct State {
         /// The task types and queues that each peer runs. An entry is kept for a day after the peer goes down, so that
         /// tasks of its types are still accepted while it is expected to return.
-        var peers = Table<NodeName, (process: NodeID, types: NameSet, queues: NameSet)>(
+        var peers = Table<NodeName, (process: NodeID, types: NameSet, queues: NameSet, zone: ZoneAnnouncement)>(
             "task_types_of_nodes", limit: 4 * Limits.members, age: .seconds(86_400), whenFull: .dropOldest)
+        var announcementCount = 0
         /// The union of all types in `peers`.
         var typesOfOthers: NameSet = []  // Bound: at most one entry per task type in `peers`.
         var typesOfWorkers: Set<String> = []  // Bound: at most `Limits.workerTypes` entries.
@@ -46,9 +48,23 @@ final class ClusterCapabilities: Sendable {
         }
     }
 
-    func recordCapabilities(taskTypes types: Set<String>, queues: [String], of peer: NodeID) {
+    func zoneAnnouncement(of peer: NodeID) -> ZoneAnnouncement {
         state.withLock { [now = clock.now] state in
-            state.peers.set(peer.name, to: (peer, NameSet(types), NameSet(queues)), at: now)
+            state.peers.value(of: peer.name, at: now).flatMap { $0.process == peer ? $0.zone : nil } ?? .pending
+        }
+    }
+
+    func lastZone(of name: NodeName) -> String? {
+        state.withLock { [now = clock.now] in $0.peers.value(of: name, at: now)?.zone.zone }
+    }
+
+    /// A counter that increases with every announcement.
+    var announcementCount: Int { state.withLock { $0.announcementCount } }
+
+    func recordCapabilities(taskTypes types: Set<String>, queues: [String], zone: ZoneAnnouncement, of peer: NodeID) {
+        state.withLock { [now = clock.now] state in
+            state.peers.set(peer.name, to: (peer, NameSet(types), NameSet(queues), zone), at: now)
+            state.announcementCount += 1
             state.recomputePeerTaskTypes(at: now)
         }
     }

@@ -200,6 +200,19 @@ final class PermitManager: @unchecked Sendable {
         permit.install(view, as: node.identity)
         updatePermitValidity()
         if !isValid || hasNewVoters { requestPermit() }
+        for ledger in view.ledgers where ledger.primary.name == node.name { awaitFormerPrimaries(of: ledger, in: view) }
+    }
+
+    /// Ends a ledger's fencing delay for each former primary that is still a member, once it has installed `view`.
+    private func awaitFormerPrimaries(of ledger: LedgerAssignment, in view: View) {
+        for process in fencingDelays.deposedMembers(of: ledger.id) {
+            node.rpc.call(.awaitView, view.number, at: process, within: Limits.fencingDelay) { [self] result in
+                // Dropped: the error, because the delay then ends by itself.
+                guard case .success = result, !isStopped else { return }
+                fencingDelays.clearDelay(of: ledger.id, inTerm: ledger.term, for: process)
+                node.components.queue.onLoop { $0.applyShortenedFencingDelays() }
+            }
+        }
     }
 
     /// Returns the time until which the ledger must stay unused because its previous primary may still be starting

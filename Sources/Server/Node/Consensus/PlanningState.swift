@@ -25,6 +25,8 @@ struct PlanningState {
         return true
     }
 
+    func isImpairmentRequested(by process: NodeID) -> Bool { evidence.contains(.impairment(process, isImpaired: true)) }
+
     func copyViewChangeRequests(into observed: inout Observations) {
         for item in evidence {
             switch item {
@@ -34,6 +36,9 @@ struct PlanningState {
             case .drained(let ledger): observed.drainedLedgers.append(ledger)
             case .change(let change): observed.changes.append(change)
             case .shardsShipped(let shipped): observed.shippedShards.append(shipped)
+            case .handover(let handover): observed.handovers.append(handover)
+            case .impairment(let process, isImpaired: true): observed.impaired.append(process)
+            case .impairment(let process, isImpaired: false): observed.recovered.append(process)
             }
         }
     }
@@ -67,6 +72,7 @@ struct PlanInputs: Equatable {
         var isDraining: Bool
         var members: UInt64
         var links: UInt64
+        var zones: Int
         /// The number of view change requests received. It serves as a change counter, because it only grows within one
         /// view.
         var evidence: Int

@@ -58,6 +58,8 @@ extension ViewDriver {
         propagation.recordDepartures(in: view, after: previous)
         resolvePendingSettingsChanges(with: view)
         propagation.notifyWaiters(ofInstalledView: view)
+        // The requests of impaired members have just expired. Other effects of the same event may still be pending.
+        node.scheduler.execute { [self] in if !isStopped { updateVoterLiveness() } }
         planNextViewIfNeeded()
     }
 

@@ -8,16 +8,24 @@ import ApusWire
 extension ViewDriver {
     func handleMembershipChange() {
         let members = node.components.membership.onLoop { $0.members }
+        updateVoterLiveness()
+        updatePeerConnections(for: members)
+        node.fence.endFencingDelaysOfExitedMembers()
+        planNextViewIfNeeded()
+    }
+
+    /// Tells `ViewAgreement` which voters can be expected to vote. An impaired one cannot, so that the other of two
+    /// voters uses the tiebreak.
+    func updateVoterLiveness() {
+        let members = node.components.membership.onLoop { $0.members }
         handle(
             .peers(
                 members.map {
                     ViewAgreement.Peer(
-                        id: $0.id, disk: $0.profile.disk, address: $0.profile.peer, isAlive: $0.state.isLiving,
+                        id: $0.id, disk: $0.profile.disk, address: $0.profile.peer,
+                        isAlive: $0.state.isLiving && !planning.isImpairmentRequested(by: $0.id),
                         hasLocalExitProof: $0.hasLocalExitProof || $0.state == .left)
                 }))
-        updatePeerConnections(for: members)
-        node.fence.endFencingDelaysOfExitedMembers()
-        planNextViewIfNeeded()
     }
 
     /// Maintains links to all live members, and to members of the view that gossip has not reported yet.
@@ -48,7 +56,9 @@ extension ViewDriver {
     /// Records a request for a view change, and plans the next view if the request is new. Recorded requests are
     /// discarded when the view changes.
     func recordViewChangeRequest(_ request: ViewChangeRequest) {
-        if planning.tryAddViewChangeRequest(request) { planNextViewIfNeeded() }
+        guard planning.tryAddViewChangeRequest(request) else { return }
+        if case .impairment = request { updateVoterLiveness() }
+        planNextViewIfNeeded()
     }
 
     /// Returns this node's current observations of the cluster, such as the state of each member. The planner computes
@@ -69,7 +79,8 @@ extension ViewDriver {
                 isExitProven: record.hasEnded,
                 // A node with a forced view is not admitted, because its vote would help that view to prevail.
                 isLinked: record.id == node.identity
-                    || node.links.isLinked(record.id) && !view.isFarBehind(viewNumber: record.viewNumber))
+                    || node.links.isLinked(record.id) && !view.isFarBehind(viewNumber: record.viewNumber),
+                zone: node.zoneAnnouncement(of: record.id))
         }
         if mayTreatAbsentAsGone {
             for member in view.members where !members.contains(where: { $0.id.name == member.id.name }) {
@@ -134,6 +145,7 @@ extension ViewDriver {
             epoch: recordWriter.epoch, view: view.number, isConfirmed: agreement.isConfirmed,
             isDraining: node.components.queue.onLoop { $0.isDraining },
             members: node.components.membership.onLoop { $0.version }, links: node.links.changeCount,
+            zones: node.capabilities.announcementCount,
             evidence: planning.evidenceCount, positions: positionSurvey.updateCount,
             overriding: agreement.numberToOutbid, dismissed: dismissedMembers(of: view).count,
             tieMark: tieBreaker.marker.available,

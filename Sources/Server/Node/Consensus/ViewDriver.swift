@@ -111,7 +111,7 @@ final class ViewDriver: @unchecked Sendable {
         guard let view else { return false }
         let members = node.components.membership.onLoop { $0.members }
         let others = members.count { record in
-            record.state == .alive && !record.load.isDraining && view.member(record.id) != nil
+            record.state == .alive && !record.load.isDraining && view.member(record.id)?.isImpaired == false
                 && record.id.name != node.name
         }
         // Count ledgers without tasks too, because a ledger whose only replica leaves is unavailable forever. A

@@ -1,6 +1,7 @@
 import ApusPrimitives
 import ApusService
 import ApusTaskLedger
+import ApusViews
 import ApusWire
 
 /// The task types and queues whose tasks a node executes. The node still accepts, owns and replicates all other tasks.
@@ -8,6 +9,7 @@ struct NodeCapabilities: Hashable, Sendable {
     var types: [String]
     /// The queues that the node serves. Empty means all queues.
     var queues: [String]
+    var zone = ZoneAnnouncement.unsupported
 }
 
 extension Codec {
@@ -17,11 +19,24 @@ extension Codec {
             { writer, capabilities in
                 types.write(&writer, capabilities.types)
                 writer.writeTrailingNames(capabilities.queues)
+                if case .announced(let zone) = capabilities.zone { writer.writeField(2) { $0.writeString(zone ?? "") } }
             },
-            {
-                NodeCapabilities(
-                    types: try types.read(&$0),
-                    queues: try $0.readTrailingNames(upTo: Limits.queuesPerWorker + 1, "queues"))
+            { reader in
+                var capabilities = NodeCapabilities(types: try types.read(&reader), queues: [])
+                try reader.readFields(untilEndOfInput: true) { reader, number throws(WireError) in
+                    switch number {
+                    case 1:
+                        capabilities.queues = try reader.readArray(upTo: Limits.queuesPerWorker + 1, "queues") {
+                            (reader) throws(WireError) in try reader.readString(upTo: Limits.nameBytes, "queues")
+                        }
+                    case 2:
+                        let zone = try reader.readString(upTo: Limits.nameBytes, "zone")
+                        capabilities.zone = .announced(zone.isEmpty ? nil : zone)
+                    default: return false
+                    }
+                    return true
+                }
+                return capabilities
             })
     }
 }

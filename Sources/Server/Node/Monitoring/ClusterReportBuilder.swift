@@ -74,6 +74,15 @@ struct ClusterReportBuilder: Sendable {
             failovers: failovers, losses: losses, deadLetters: deadLetterTotals(from: statuses),
             retention: retentionTotals(from: statuses), warnings: warnings)
         report.notices += await node.loop.run { [node] in node.unauthenticatedNotices }
+        for (index, member) in members.enumerated() {
+            report.members[index].zone = node.zone(of: member.name)
+            report.members[index].isImpaired = view?.member(member.name)?.isImpaired == true
+        }
+        report.zones = view.flatMap { ZoneSurvival($0, zoneOf: node.zone) }
+        // A risk that follows from the operator's choice of nodes must not keep the cluster degraded.
+        if let zones = report.zones, zones.isAttainable {
+            report.warnings += zones.risks.map { "\($0); rebalancing corrects this once the other zones can take over" }
+        }
         report.tasks = taskTotals(from: statuses)
         return report
     }

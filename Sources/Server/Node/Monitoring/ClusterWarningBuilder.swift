@@ -23,7 +23,8 @@ struct ClusterWarningBuilder: Sendable {
         // Deduplicate warnings that several nodes report.
         let nodeWarnings = Set(statuses.responses.values.flatMap(\.warnings)).filter { !Self.isApplicationProblem($0) }
             .sorted()
-        return nodeWarnings + quorumWarnings(for: members, in: view)
+        return nodeWarnings + quorumWarnings(for: members, in: view).filter { !nodeWarnings.contains($0) }
+            + impairmentWarnings(in: view, statuses: statuses)
             + view.ledgers.compactMap { $0.unavailabilityWarning(in: view) }
             + underReplicationWarnings(for: ledgers, members: members, in: view)
             + fullDiskWarnings(members)
@@ -55,12 +56,19 @@ struct ClusterWarningBuilder: Sendable {
             \.status?.readiness.notReadyReason)
     }
 
+    /// Returns a warning for each impaired member whose own warnings did not arrive.
+    private func impairmentWarnings(in view: View, statuses: NodeStatuses) -> [String] {
+        view.members.filter { $0.isImpaired && statuses.responses[$0.id.name] == nil }.map {
+            "\($0.id.name) is out of service, because its disk is stalled or its links drop large packets; see its log"
+        }
+    }
+
     private func underReplicationWarnings(
         for ledgers: [ClusterReport.LedgerReport], members: [ClusterReport.MemberReport], in view: View
     ) -> [String] {
         let underReplicated = ledgers.filter { $0.isAvailable && !$0.isFullyReplicated }
         guard !underReplicated.isEmpty else { return [] }
-        let living = members.count { $0.state == .alive }
+        let living = members.count { $0.state == .alive && view.member($0.name)?.isImpaired != true }
         let owners = Set(underReplicated.map(\.primary)).sorted().map(\.rawValue).joined(separator: ", ")
         let remedy = living < Int(view.settings.copies) ? "start another node" : "replication is in progress"
         return ["tasks owned by \(owners) have fewer than \(view.settings.copies) replicas; \(remedy)"]

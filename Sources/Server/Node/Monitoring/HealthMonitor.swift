@@ -49,8 +49,10 @@ final class HealthMonitor: @unchecked Sendable {
                 .fullDisk,
                 [node.ledgerWriter.isFull ? "the disk is full, so new tasks are rejected; free up disk space" : nil]
             ),
-            (.slowDisk, [slowDiskWarning]), (.wrongClock, [node.fence.clockSkew.skewWarning(forLocalNode: node.name)]),
             (.fullMemory, [queue.capacity.warning]),
+            (.slowDisk, [queue.disk.slowWarning]), (.stalledDisk, [queue.disk.stallWarning]),
+            (.packetLoss, [queue.linkProber.warning]),
+            (.wrongClock, [node.fence.clockSkew.skewWarning(forLocalNode: node.name)]),
             (.unreadLog, [node.configuration.logLoss?().warning(for: node.name)]),
             (.registry, [registry.map { "Redis is unavailable: \($0)" }]),
             (.hangingWorkers, WorkerWarnings.stuckHandlerWarnings(for: workers)),
@@ -81,18 +83,6 @@ final class HealthMonitor: @unchecked Sendable {
     }
 
     // MARK: Checks
-
-    /// A warning if disk syncs are slow, otherwise nil. Slow syncs delay the commits of every ledger that this node
-    /// owns or replicates.
-    private var slowDiskWarning: String? {
-        let status = node.ledgerWriter.status
-        guard status.averageSyncTime > Limits.slowSync, let last = status.lastSync,
-            node.now - last < Limits.slowSyncMaxAge
-        else { return nil }
-        return
-            "disk syncs on \(node.name) take \(status.averageSyncTime.milliseconds)ms, which delays every task that it accepts; "
-            + "move its data directory (--data) to a faster or dedicated disk"
-    }
 
     /// Returns a warning for each API token that expires soon. Short-lived tokens are omitted, because they are meant to
     /// expire.
@@ -149,9 +139,4 @@ extension Limits {
     /// How long a declared type with waiting tasks may lack a worker before a warning is raised.
     fileprivate static let firstWorkerGracePeriod = Duration.seconds(300)
     fileprivate static let typesPerWarning = 10
-    /// The mean sync time above which a disk is reported as slow.
-    fileprivate static let slowSync = Duration.milliseconds(200)
-    /// The maximum age of the last disk sync for a slow-disk warning. Older measurements no longer indicate the disk's
-    /// speed.
-    fileprivate static let slowSyncMaxAge = Duration.seconds(60)
 }

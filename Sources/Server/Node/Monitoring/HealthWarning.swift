@@ -22,6 +22,8 @@ struct HealthWarning: Equatable, Sendable {
         case fullDisk = "full_disk"
         case fullMemory = "full_memory"
         case slowDisk = "slow_disk"
+        case stalledDisk = "stalled_disk"
+        case packetLoss = "packet_loss"
         case wrongClock = "wrong_clock"
         case unreadLog = "unread_log"
         case registry

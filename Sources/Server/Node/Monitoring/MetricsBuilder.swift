@@ -178,6 +178,12 @@ struct MetricsBuilder: Sendable {
             .counter(
                 "apus_tasks_recovered_total", "Unfinished tasks that this node recovered in failovers.",
                 stats.counted.recovered),
+            .counter(
+                "apus_rebalance_moves_total", "Moves of this node's ledgers or their replicas by rebalancing.",
+                stats.counted.moves),
+            .gauge(
+                "apus_zone_loss_risk", "1 if nodes have zones and the loss of one zone may not be survivable.",
+                node.view.flatMap { ZoneSurvival($0, zoneOf: node.zone) }?.risks.isEmpty == false ? 1 : 0),
         ]
     }
 

@@ -17,7 +17,10 @@ struct NodeHealthService: HealthService {
         let unready = await notReadyReason()
         let status: NodeHealth.Status =
             await queue.isDraining
-            ? .draining : unready != nil ? .starting : members.contains { $0.state == .suspect } ? .degraded : .healthy
+            ? .draining
+            : queue.faultReason != nil
+                ? .degraded
+                : unready != nil ? .starting : members.contains { $0.state == .suspect } ? .degraded : .healthy
         return NodeHealth(
             status: status, node: node.name, members: others.count + 1, workers: node.configuration.slots,
             pendingTasks: others.reduce(UInt64(pending.ready)) { $0 + UInt64($1.load.ready) },

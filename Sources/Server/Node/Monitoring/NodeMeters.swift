@@ -16,6 +16,7 @@ final class NodeMeters: Sendable {
         /// The messages that this node has received from peers, plus one response for each request among them.
         var peerMessages: UInt64 = 0
         var failovers: UInt64 = 0
+        var moves: UInt64 = 0
         var recovered: UInt64 = 0
         var lostLedgers: UInt64 = 0
         var dataRepairs: UInt64 = 0

@@ -23,14 +23,20 @@ extension OwnedQueue {
     /// Why this node does not accept submissions, or nil if it does.
     var notReadyReason: String? {
         if isDraining { return "\(node.name) is draining and accepts no new tasks; use another node" }
-        return notAuthoritativeReason
+        return faultReason ?? notAuthoritativeReason
             ?? (owner.ownedLedgers.isEmpty
                 ? "\(node.name) cannot accept tasks until it has a ledger (task partition); \(ledgerAssignmentHint)"
                 : nil)
     }
 
+    /// The fault of its disk or its links that keeps this node from committing tasks, or nil if there is none.
+    var faultReason: String? { disk.stallWarning ?? (linkProber.isIsolated ? linkProber.warning : nil) }
+
     /// An explanation of how this node will get a ledger.
     private var ledgerAssignmentHint: String {
+        if view?.member(node.identity)?.isImpaired == true {
+            return "it returns to service once its disk and links have kept working for a while"
+        }
         let me = StoreHolder(name: node.name, store: node.profile.store)
         if let id = placement.successors.first(where: { $0.value == me })?.key, let ledger = view?.ledger(id) {
             return

@@ -21,7 +21,9 @@ extension OwnedQueue {
     func acceptTasks(
         _ specs: [TaskSpec], ids: [TaskID]?, _ completion: @escaping (Result<[AcceptedTask], OwnerRejection>) -> Void
     ) {
-        guard !isStopped, !isDraining, !owner.isPaused, placement.hasMinimumReplicas(owner.home, on: self) else {
+        guard !isStopped, !isDraining, !owner.isPaused, !linkProber.isIsolated,
+            placement.hasMinimumReplicas(owner.home, on: self)
+        else {
             return completion(.failure(.notAnOwner))
         }
         // Reject new tasks when the disk is nearly full, because the remaining space is reserved for the outcomes of
@@ -96,8 +98,8 @@ extension OwnedQueue {
                 reply(.queueFull(fitting: UInt32(clamping: owner.prefixLengthWithinQueueLimits(of: specs))))
             case .failure(.diskFull): reply(.diskFull(directory: node.configuration.dataDirectory))
             case .failure(.notAnOwner): reply(.unavailable)
-            // Whether the tasks were committed is unknown, because they may survive on a replica. Passing nil sends no
-            // reply, which the forwarding node treats as an unknown outcome.
+            // Whether the tasks were committed is unknown, because they may survive on a replica. The forwarding node
+            // treats nil as an unknown outcome.
             case .failure(.unconfirmed): reply(nil)
             }
         }
@@ -146,6 +148,7 @@ extension OwnedQueue {
             return reply(.evicted)
         }
         let sendReply: OutcomeWaiters.Completion = { [self] latest in
+            if latest == nil, onLoop({ $0.owner.task(id) == nil }) { return reply(.unknown(viewNumber: 0)) }
             reply(latest.map { record in .found(onLoop { $0.owner.recordWithLatestProgress(record) }) } ?? .unsettled)
         }
         guard timeout > .zero, !record.status.isFinal, owner.isVisible(record) else {

@@ -49,6 +49,11 @@ actor OwnedQueue {
     let failovers: FailoverHistory
     let payloads = PayloadLoader()
     let capacity: CapacityMonitor
+    let rebalancer: Rebalancer
+    let mover: LedgerMover
+    let disk: DiskMonitor
+    let linkProber: LinkProber
+    let impairment: ImpairmentMonitor
 
     /// Creates the queue in the paused state.
     ///
@@ -67,6 +72,11 @@ actor OwnedQueue {
         placement = ReplicaPlacement(node)
         failovers = FailoverHistory(node)
         capacity = CapacityMonitor(node)
+        rebalancer = Rebalancer(node)
+        mover = LedgerMover(node)
+        disk = DiskMonitor(node)
+        linkProber = LinkProber(node)
+        impairment = ImpairmentMonitor(node)
         var settings = TaskOwner.Settings(
             slots: node.configuration.slots, maxQueued: node.configuration.maxQueued,
             maxQueuedBytes: node.configuration.maxQueuedBytes, hasRegistry: node.registry.storesResults)
@@ -105,21 +115,25 @@ actor OwnedQueue {
     func install(_ view: View, after previousView: View?) {
         self.view = view
         placement.install(view)
+        rebalancer.install(view)
+        mover.install(view)
         failovers.recordLostLedgers(in: view, after: previousView)
         owner.mayRetryWorkflows = view.settings.featureLevel >= Limits.waitsFeatureLevel
         installSettings(of: view)
         let me = StoreHolder(name: node.name, store: node.profile.store)
         let isListed = view.member(node.identity) != nil
-        let remembered = view.ledgers.filter { $0.primary != $0.founder }.map(\.id).sorted()
+        let homes = view.homeLedgers
+        let remembered = view.ledgers.filter { homes[$0.primary] != $0.id }.map(\.id).sorted()
             .suffix(Limits.rememberedLedgers)
         let roles =
             !isListed
             ? []
             : view.ledgers.filter { ledger in
                 ledger.primary == me && !node.replicas.isReplicaUnreadable(ledger.id)
+                    && !mover.hasSteppedDown(from: ledger.id) && !impairment.isSuperseded(ledger.id, term: ledger.term)
             }.map {
                 LedgerRole(
-                    ledger: $0.id, term: $0.term, backups: $0.backups, isHome: $0.founder == me,
+                    ledger: $0.id, term: $0.term, backups: $0.backups, isHome: homes[me] == $0.id,
                     retainsOutcomes: remembered.contains($0.id),
                     fencedUntil: node.fence.fencingDeadline(ofLedger: $0.id),
                     shards: view.shards(of: $0.id), moves: view.shardMoves(from: $0.id),
@@ -141,7 +155,9 @@ actor OwnedQueue {
         outcomeWaiters.cancelWaits { owner.task($0) == nil }
         parents.removeWatchers(exceptOfLedgers: owner.ownedLedgers)
         for failover in newFailovers {
-            guard let from = previousView?.ledger(failover.ledger)?.primary.name, from != node.name else { continue }
+            guard let from = previousView?.ledger(failover.ledger)?.primary.name, from != node.name,
+                previousView.map({ view.isPlannedMove(of: failover.ledger, after: $0) }) == false
+            else { continue }
             node.logger.warning(
                 "failover: took over tasks from another node",
                 metadata: [
@@ -155,7 +171,7 @@ actor OwnedQueue {
     }
 
     /// Reevaluates whether this node may start tasks, and schedules a turn. The node may start tasks only if it has a
-    /// confirmed view, holds a permit from the voters, and is not draining.
+    /// confirmed view, holds a permit from the voters, and is neither draining nor stalled.
     func handleReadinessChange() {
         pauseOrResumeTaskStarts()
         scheduleTurn()
@@ -165,7 +181,7 @@ actor OwnedQueue {
         let wasPaused = owner.isPaused
         defer { if wasPaused, !owner.isPaused { owner.renewAllWorkerLeases(at: node.now) } }
         owner.isPaused =
-            isDraining || !node.views.isConfirmed
+            isDraining || disk.isStalled || !node.views.isConfirmed
             || !node.fence.isValid
     }
 
@@ -203,6 +219,15 @@ actor OwnedQueue {
         maintenance.publishLoadToGossip(from: self)
     }
 
+    /// Gives up ledgers before the installed view takes them away.
+    func stepDown(from ledgers: [LedgerID]) {
+        guard !ledgers.isEmpty else { return }
+        for ledger in ledgers { owner.stepDown(asPrimaryOf: ledger, into: &effects) }
+        convertDeposedLedgersToReplicas()
+        outcomeWaiters.cancelWaits { owner.task($0) == nil }
+        scheduleTurn()
+    }
+
     func releaseLedgersAndRejoin(as identity: NodeID) {
         for ledger in owner.ownedLedgers { owner.stepDown(asPrimaryOf: ledger, into: &effects) }
         convertDeposedLedgersToReplicas()
@@ -220,6 +245,11 @@ actor OwnedQueue {
     }
 
     // MARK: Waiting
+
+    /// Runs a helper's asynchronous work on this actor.
+    func startTask(_ body: @escaping @Sendable (isolated OwnedQueue) async -> Void) {
+        Task.detached(executorPreference: node.scheduler.taskExecutor) { await body(self) }
+    }
 
     /// Calls `completion` with true once the request's entries are committed. Calls it with false if the entries can no
     /// longer commit on this node, or if `Limits.commitDeadline` passes. Call this method in the event loop turn that

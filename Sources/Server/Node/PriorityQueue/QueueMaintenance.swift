@@ -28,17 +28,28 @@ final class QueueMaintenance: @unchecked Sendable {
     /// and data, and publishes the load to gossip.
     func run(on queue: isolated OwnedQueue) {
         guard !queue.isStopped else { return }
+        queue.impairment.check(on: queue)
+        queue.mover.advance(on: queue)
+        queue.rebalancer.startRoundIfDue(on: queue)
         if let view = queue.view {
-            let isLinked: (NodeName) -> Bool = { self.node.links.isLinked($0) }
+            let isLinked: (NodeName) -> Bool = { self.node.links.isUsable($0) }
             let replicas = queue.placement.replicaCandidates(in: view)
+            var incoming = queue.placement.successors
+            if let move = queue.mover.move, let added = move.added {
+                incoming[move.ledger] = view.member(added)?.replica
+            }
             queue.owner.performMaintenance(
                 replicaCandidates: replicas.alive, suspectedMembers: replicas.suspect,
-                nextPrimaries: queue.placement.successors,
-                // A draining node hands its ledgers over to backup replicas, so it needs a backup even if the
+                incomingReplicas: incoming,
+                // A draining or stalled node hands its ledgers over to backup replicas, so it needs one even if the
                 // configured replica count is 1.
-                targetCopyCount: max(Int(view.settings.copies), queue.isDraining ? 2 : 1), at: node.now,
+                targetCopyCount: max(Int(view.settings.copies), queue.isDraining || queue.disk.isStalled ? 2 : 1),
+                at: node.now,
                 isLinked: isLinked,
                 roundTripAllowance: { self.node.links.roundTripTimes.requestLatencyAllowance(to: $0) },
+                rank: { id, candidates in
+                    Placement(view) { self.node.zone(of: $0.name) }.rank(candidates, forReplicaOf: id)
+                },
                 into: &queue.effects)
             queue.convertDeposedLedgersToReplicas()
             queue.reportUnreadableLedgers(in: view)
@@ -82,7 +93,7 @@ final class QueueMaintenance: @unchecked Sendable {
     /// Returns whether no work is in progress on this node, so that maintenance can use the long interval. New work is
     /// not delayed by that: it schedules a pass of `OwnedQueue`, which restores the short interval.
     private func isIdle(_ queue: isolated OwnedQueue) -> Bool {
-        queue.commits.isEmpty && queue.effects.isEmpty && !queue.isDraining
+        queue.commits.isEmpty && queue.effects.isEmpty && !queue.isDraining && queue.mover.move == nil
             && queue.owner.isIdle { node.links.isLinked($0) }
             && !node.components.slots.onLoop { $0.isBusy }
             && !queue.owner.hasExpiredOutcomes(by: node.timestamp + Limits.idleMaintenanceInterval)

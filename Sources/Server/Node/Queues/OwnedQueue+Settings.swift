@@ -18,7 +18,7 @@ extension OwnedQueue {
     /// accept tasks up to its share without coordination, and forwards further tasks to other nodes. Tasks that a node
     /// takes over in a failover count toward its share, so a queue may temporarily hold less than its limit.
     private func queueRules(in view: View) -> [String: QueueRules] {
-        let members = view.members.filter { !$0.isDraining }
+        let members = view.members.filter(\.isInService)
         let rank = members.firstIndex { $0.id.name == node.name }
         return Dictionary(
             view.settings.queues.map { queue in
@@ -74,7 +74,8 @@ extension OwnedQueue {
     ///
     /// - Parameter startCapacity: The number of tasks that could start now.
     func sendCreditRequests(startCapacity: Int) {
-        guard let view else { return }
+        // The running tasks of a ledger between two owners would be missing from the counts in the requests.
+        guard let view, !mover.isAwaitingSuccessor else { return }
         let requestedAt = node.now
         for var request in owner.takeCreditRequests(spareCapacity: startCapacity, at: requestedAt) {
             request.view = view.number

@@ -22,8 +22,8 @@ enum SenderPolicy: Sendable {
 /// add only static definitions, and no state or behavior. The calls on the path of every task are stored constants,
 /// because building a call allocates its closures.
 struct Call<Request: Sendable, Reply: Sendable>: Sendable {
-    /// A callback that receives the handler's reply. Nil means that the outcome is unknown: no reply is sent, and a
-    /// remote caller times out.
+    /// A callback that receives the handler's reply. Nil means that the outcome is unknown, which the caller sees as an
+    /// immediate timeout. A caller that runs Apus 1.3 gets no reply.
     typealias Completion = @Sendable (Reply?) -> Void
 
     let tag: MessageTag

@@ -1,5 +1,6 @@
 import ApusPeers
 import ApusPrimitives
+import ApusViews
 import ApusWire
 
 /// The table of all RPCs between nodes, which maps each message tag to its handler.
@@ -23,7 +24,11 @@ enum CallTable {
                 }
                 let request = try call.request.decode(frame, at: node.now)
                 call.handler(node.components, request, peer) { response in
-                    if let response { reply?(node.rpc.encodeFrame(call.reply, call.tag, response)) }
+                    if let response {
+                        reply?(node.rpc.encodeFrame(call.reply, call.tag, response))
+                    } else if node.zoneAnnouncement(of: peer).isAnnounced {
+                        reply?(RemoteError.unconfirmed.frame)
+                    }
                 }
             }
         }
@@ -51,6 +56,8 @@ enum CallTable {
         // Large results.
         Row(.storeResult), Row(.readResult), Row(.scrubResult), Row(.resultNeeds), Row(.reportBadReplica),
         Row(.repairStatus),
+        // Placement.
+        Row(.placementReport), Row(.moveLedger), Row(.echo),
         // Backups.
         Row(.export), Row(.recognize), Row(.restore),
         // Metrics history and task archive.

@@ -18,6 +18,8 @@ final class LinkTable: Sendable {
         /// and only recent losses matter.
         var lostLinks = Table<NodeName, Instant>(
             "lost_links", limit: Limits.members, age: .seconds(3600), whenFull: .dropOldest)
+        /// The peers whose links drop large packets (`LinkProber`).
+        var lossy: [NodeName] = []
         var changeCount: UInt64 = 0
         var relayCount: UInt64 = 0
     }
@@ -59,6 +61,15 @@ final class LinkTable: Sendable {
 
     func isLinked(_ id: NodeID) -> Bool { state.withLock { $0.links[id.name] == id } }
 
+    /// Returns whether the node is linked, and the link carries messages of any size.
+    func isUsable(_ name: NodeName) -> Bool { isLinked(name) && !isLossy(name) }
+
+    /// Whether some peer can receive large messages, or relay them.
+    var canSendLargeMessages: Bool { state.withLock { $0.lossy.count < max(2, $0.peers.count) } }
+
+    func isLossy(_ name: NodeName) -> Bool { state.withLock { $0.lossy.contains(name) } }
+    func setLossyPeers(_ names: [NodeName]) { state.withLock { $0.lossy = names } }
+
     /// The names of the nodes with an open link, sorted.
     var linkedNames: [NodeName] { state.withLock { $0.links.keys.sorted() } }
 
@@ -98,7 +109,9 @@ final class LinkTable: Sendable {
     /// the connected peers, because any one of them may be unable to reach `target`.
     func nextRelayNode(to target: NodeID) -> NodeID? {
         state.withLock { state in
-            let candidates = state.peers.values.filter { $0 != target && state.links[$0.name] == $0 }.sorted()
+            let candidates = state.peers.values.filter {
+                $0 != target && state.links[$0.name] == $0 && !state.lossy.contains($0.name)
+            }.sorted()
             guard !candidates.isEmpty else { return nil }
             state.relayCount += 1
             return candidates[Int(truncatingIfNeeded: state.relayCount) % candidates.count]

@@ -180,7 +180,8 @@ struct RPCClient: Sendable {
     private func decodeReply<Request, Reply>(
         _ response: Result<Frame, PeerError>, to call: Call<Request, Reply>, from peer: NodeID
     ) -> Result<Reply, PeerError> {
-        response.flatMap { frame in
+        if case .failure(.refused(.unconfirmed)) = response { return .failure(.timedOut(sent: true)) }
+        return response.flatMap { frame in
             do throws(WireError) {
                 return .success(try call.reply.decode(frame, at: node.now))
             } catch {

@@ -1,5 +1,6 @@
 import ApusPeers
 import ApusPrimitives
+import ApusViews
 import ApusWire
 import Synchronization
 
@@ -98,7 +99,10 @@ final class RPCDispatcher: PeerDelegate {
         // Send this node's task types and queues first, because the peer needs them to decide which tasks this node may
         // run.
         node.rpc.notify(
-            .capabilities, NodeCapabilities(types: components.slots.taskTypes, queues: node.configuration.servedQueues),
+            .capabilities,
+            NodeCapabilities(
+                types: components.slots.taskTypes, queues: node.configuration.servedQueues,
+                zone: .announced(node.configuration.zone)),
             to: peer)
         components.workerRequests.onLoop { $0.sendTypes(to: peer) }
         node.fence.requestPermitIfInvalid()
@@ -116,6 +120,7 @@ final class RPCDispatcher: PeerDelegate {
         if reason != .goodbye, reason != .closed {
             node.reportCrashSuspects(of: peer, wasClosedByPeer: reason == .lost)
         }
+        if reason == .silent { components.queue.onLoop { $0.linkProber.suspectLink(to: peer.name) } }
         components.queue.onLoop { $0.handleLinkDown(to: peer) }
         components.slots.onLoop { $0.refreshStealVictims() }
         components.membership.onLoop { $0.handle(.connectionLost(peer)) }

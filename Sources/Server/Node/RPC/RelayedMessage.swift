@@ -64,9 +64,10 @@ extension RPCClient {
         MessageTag.append.rawValue, MessageTag.copy.rawValue, MessageTag.relay.rawValue,
     ]
 
-    /// Returns a connected peer that can probably relay to `process`. Returns nil if `process` is directly connected,
+    /// Returns a connected peer that can probably relay to `process`. Returns nil if `process` has a usable link,
     /// is not alive, or lost its connection only just now. Call on the event loop.
     private func relayNode(for process: NodeID) -> NodeID? {
+        if node.links.isLossy(process.name) { return node.links.nextRelayNode(to: process) }
         guard !node.links.isLinked(process), let since = node.links.linkOutageStart(to: process),
             node.now - since >= Limits.relayDelay
         else {

@@ -1,4 +1,6 @@
+import ApusJournal
 import ApusMembership
+import ApusPeers
 import ApusPrimitives
 import ApusTaskLedger
 import ApusViews
@@ -39,17 +41,15 @@ final class ReplicaPlacement: @unchecked Sendable {
 
     // MARK: Candidates
 
-    /// Returns the members that can hold a replica, split into those that gossip reports as alive and as suspect. Each
-    /// list starts with the member that holds the fewest replicas.
+    /// Returns the members that can hold a replica, split into those that gossip reports as alive and as suspect.
     func replicaCandidates(in view: View) -> Candidates {
         let (members, version) = node.components.membership.onLoop { ($0.members, $0.version) }
         if let cached, cached.view == view.number, cached.version == version { return cached }
-        var copies: [NodeName: Int] = [:]
-        for ledger in view.ledgers { for replica in ledger.replicas { copies[replica.name, default: 0] += 1 } }
         func candidateHolders(inState state: MemberState) -> [StoreHolder] {
             view.members.filter { member in
-                members.contains { $0.id == member.id && $0.state == state && !$0.load.isDraining }
-            }.map(\.replica).sorted { (copies[$0.name, default: 0], $0.name) < (copies[$1.name, default: 0], $1.name) }
+                !member.isImpaired
+                    && members.contains { $0.id == member.id && $0.state == state && !$0.load.isDraining }
+            }.map(\.replica)
         }
         let found = Candidates(
             view: view.number, version: version, alive: candidateHolders(inState: .alive),
@@ -59,6 +59,21 @@ final class ReplicaPlacement: @unchecked Sendable {
     }
 
     func invalidateCachedCandidates() { cached = nil }
+
+    /// Uses a replica's response, or its absence, to find slow replicas and links that drop packets.
+    func recordResponse(
+        _ result: Result<ReplicaReply, PeerError>, of ledger: LedgerID, from name: NodeName, sentAt: Instant,
+        on queue: isolated OwnedQueue
+    ) {
+        if case .failure(.timedOut) = result { queue.linkProber.suspectLink(to: name) }
+        guard case .success(.held) = result else { return }
+        // A request can wait for two syncs, so a replica whose disk is as fast as this node's must not count as slow.
+        let now = node.now
+        guard
+            now - sentAt <= Limits.slowResponseThreshold || now - sentAt > node.ledgerWriter.status.averageSyncTime * 3
+        else { return }
+        queue.owner.recordResponseTime(ofReplica: name, of: ledger, sentAt: sentAt, at: now)
+    }
 
     // MARK: Minimum replicas
 
@@ -73,7 +88,7 @@ final class ReplicaPlacement: @unchecked Sendable {
         }
         // Count peers from gossip, because gossip knows a new peer before a view lists it.
         let available = node.components.membership.onLoop { $0.members }.count {
-            $0.state == .alive && !$0.load.isDraining
+            $0.state == .alive && !$0.load.isDraining && view.member($0.id)?.isImpaired != true
         }
         return queue.owner.homeLedgerReplicaNodes().count < min(Int(view.settings.copies), available)
     }

@@ -107,6 +107,7 @@ final class ReplicationSender: @unchecked Sendable {
         node.rpc.call(call, request, at: id, within: timeout) { [self] result in
             if case .success(.held) = result { node.meters.onLoop.replication.add(node.now - begin) }
             queue.onLoop { queue in
+                queue.placement.recordResponse(result, of: ledger, from: name, sentAt: begin, on: queue)
                 if errors.count >= Limits.members { errors = [:] }
                 errors[name] = if case .failure(let error) = result { error } else { nil }
                 guard case .failure(.refused(let remoteError)) = result else {

@@ -26,7 +26,7 @@ extension OwnedQueue {
     /// Returns, for each large result, whether the node `holder` must keep its replica. The decisions are based on the
     /// tasks that this node owns.
     func resultRetentionDecisions(for ids: [ResultID], storedBy holder: StoreHolder) -> [ResultNeed] {
-        guard isAuthoritative else { return ids.map { _ in .needed } }
+        guard isAuthoritative, !mover.isAwaitingSuccessor else { return ids.map { _ in .needed } }
         let repairing = node.results.repairing
         return ids.map { repairing.contains($0) ? .needed : owner.resultRetentionDecision(for: $0, heldBy: holder) }
     }

@@ -164,6 +164,11 @@ struct KeyedSubmissionRouter: Sendable {
             next.sort { $0.position < $1.position }
             waiting = next
             guard !waiting.isEmpty, node.now < deadline, !Task.isCancelled else { break }
+            // A stalled or isolated node would not learn where the key has moved.
+            if let fault = await components.queue.faultReason {
+                reason = fault
+                break
+            }
             await node.scheduler.sleep(for: Limits.keyRetryDelay)
         }
         for pendingSubmission in waiting {
@@ -260,6 +265,7 @@ struct KeyedSubmissionRouter: Sendable {
         guard name == node.name || home.isAvailable(in: view) && node.links.peers[name] != nil else {
             return .tryAgain("\(name), which owns the task's idempotency, ordering or deduplication key, is down")
         }
+        guard node.links.canSendLargeMessages else { return .tryAgain("the links of \(node.name) drop large packets") }
         let reply: KeyedReply
         switch await node.rpc.call(.submitKeyed, request, at: name, within: Limits.keyRequestTimeout) {
         case .success(let response): reply = response

@@ -156,10 +156,11 @@ struct SubmissionForwarder: Sendable {
         guard let view = node.view else { return [] }
         let members = await components.membership.members
         let loads = Dictionary(members.map { ($0.id, $0.load) }, uniquingKeysWith: { first, _ in first })
+        let homes = view.homeLedgers
         return view.ledgers.compactMap { ledger -> (Target, UInt32)? in
-            guard ledger.primary == ledger.founder, let member = view.member(ledger.primary.name),
+            guard homes[ledger.primary] == ledger.id, let member = view.member(ledger.primary.name),
                 member.id.name != node.name, let load = loads[member.id], !load.isDraining,
-                node.links.isLinked(member.id)
+                node.links.isLinked(member.id), !node.links.isLossy(member.id.name), !member.isImpaired
             else { return nil }
             return (Target(id: member.id, ledger: ledger.id, copies: Int(view.settings.copies)), load.unfinished)
         }.sorted { ($0.1, $0.0.id) < ($1.1, $1.0.id) }.map(\.0)

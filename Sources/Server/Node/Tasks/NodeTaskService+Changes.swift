@@ -10,6 +10,10 @@ extension NodeTaskService {
     private var settingsService: NodeSettingsService { NodeSettingsService(node: node) }
 
     func cancel(_ id: TaskID) async throws(TaskLookupError) -> CancelOutcome {
+        try await finder.retryWhileMoving { () async throws(TaskLookupError) in try await cancelAtOwner(id) }
+    }
+
+    private func cancelAtOwner(_ id: TaskID) async throws(TaskLookupError) -> CancelOutcome {
         let task = try await finder.findTask(id, wait: .zero).requireSnapshot()
         guard !task.status.isFinal else { return .finished(task) }
         let owner = task.owner ?? node.name
@@ -26,7 +30,7 @@ extension NodeTaskService {
             if reply.decision == .cancelled || reply.decision == .requested {
                 throw .unconfirmed("\(owner) has not confirmed the cancellation; the task may have been cancelled")
             }
-            throw .unavailable("the task is moving to another node; try again")
+            throw .movingTask
         }
         let snapshot = TaskSnapshot(
             record, owner: owner, in: node.view, at: node.now, timestamp: node.timestamp)
@@ -39,6 +43,10 @@ extension NodeTaskService {
     }
 
     func applyChange(_ change: TaskChange, to id: TaskID) async throws(TaskLookupError) -> TaskChangeOutcome {
+        try await finder.retryWhileMoving { () async throws(TaskLookupError) in try await applyAtOwner(change, to: id) }
+    }
+
+    private func applyAtOwner(_ change: TaskChange, to id: TaskID) async throws(TaskLookupError) -> TaskChangeOutcome {
         if case .retryWithPayloads = change, await settingsService.raiseFeatureLevel() != nil {
             throw .unavailable("not all nodes have confirmed that they can retry workflows; try again")
         }
@@ -79,7 +87,7 @@ extension NodeTaskService {
                     "\(owner) has not confirmed the change; check the task, and try again if it is unchanged")
             // The lookup above found the task on this owner, but the owner no longer has it. The task must be moving to
             // another node.
-            case .unknown: throw .unavailable("the task is moving to another node; try again")
+            case .unknown: throw .movingTask
             case .running, .ended, .notEnded, .completed, .notDeadLetter, .wouldExpire, .full, .inWorkflow,
                 .notExternallyCompletable,
                 .dependenciesPending, .notRetryable, .noSuchFailedStep, .compensated, .superseded, .storageFull:

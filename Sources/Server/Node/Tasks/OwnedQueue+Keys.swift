@@ -10,7 +10,8 @@ extension OwnedQueue {
     /// Accepts or deduplicates tasks whose keys this node owns, and replies once the decisions are committed. The reply
     /// is nil if the commit cannot be confirmed.
     func acceptKeyedTasks(_ request: KeyedRequest, reply: @escaping @Sendable (KeyedReply?) -> Void) {
-        guard !isDraining, !owner.isPaused, placement.hasMinimumReplicas(request.home, on: self) else {
+        guard !isDraining, !owner.isPaused, !linkProber.isIsolated, placement.hasMinimumReplicas(request.home, on: self)
+        else {
             return reply(.unavailable)
         }
         guard !node.ledgerWriter.isFull else { return reply(.diskFull(directory: node.configuration.dataDirectory)) }

@@ -12,13 +12,48 @@ struct TaskFinder: Sendable {
 
     private var components: NodeComponents { node.components }
 
-    /// Looks up a task once in the ledgers and the registry, without fetching a large result.
+    /// Looks up a task in the ledgers and the registry, without fetching a large result.
     ///
     /// - Parameter needsCurrentRun: whether the lookup must not return a failure from before a manual retry. Such a
     ///   failure stays in the registry after the retry. If true, an unsuccessful outcome from the registry is returned
     ///   only after every node that could own the retried task has responded.
     func findTask(_ id: TaskID, wait: Duration, needsCurrentRun: Bool = false) async -> TaskLookup {
+        var deadline: Instant?
+        while true {
+            var isViewChanging = false
+            let lookup = await searchOnce(
+                for: id, wait: deadline == nil ? wait : .zero, needsCurrentRun: needsCurrentRun,
+                isViewChanging: &isViewChanging)
+            guard isViewChanging, case .unavailable = lookup, node.now < deadline ?? .distantFuture, !Task.isCancelled
+            else { return lookup }
+            deadline = deadline ?? node.now + Limits.ownerRetryTimeout
+            await node.scheduler.sleep(for: Limits.ownerRetryDelay)
+        }
+    }
+
+    /// Repeats a request for as long as it finds its task between two owners, up to `Limits.ownerRetryTimeout`.
+    func retryWhileMoving<Value>(_ request: () async throws(TaskLookupError) -> Value) async throws(TaskLookupError)
+        -> Value
+    {
+        let deadline = node.now + Limits.ownerRetryTimeout
+        while true {
+            do throws(TaskLookupError) {
+                return try await request()
+            } catch {
+                guard error == .movingTask || error == .movingWorkflow, node.now < deadline, !Task.isCancelled else {
+                    throw error
+                }
+            }
+            await node.scheduler.sleep(for: Limits.ownerRetryDelay)
+        }
+    }
+
+    /// - Parameter isViewChanging: Set if the search was inconclusive only because nodes are between two views.
+    private func searchOnce(for id: TaskID, wait: Duration, needsCurrentRun: Bool, isViewChanging: inout Bool) async
+        -> TaskLookup
+    {
         let view = node.view
+        var changingCount = 0
         var queried: Set<NodeName> = []
         var problems: [NodeName: String] = [:]
         var isEvicted = false
@@ -31,7 +66,9 @@ struct TaskFinder: Sendable {
             case .success(.found(let record)):
                 return TaskSnapshot(record, owner: name, in: view, at: node.now, timestamp: node.timestamp)
             case .success(.unknown(let number)):
-                if number != view?.number { problems[name] = "\(name) is applying a membership change" }
+                guard number != view?.number else { break }
+                problems[name] = "\(name) is applying a membership change"
+                changingCount += 1
             case .success(.evicted): isEvicted = true
             case .success(.unsettled): problems[name] = "\(name) has the task, but cannot confirm its status yet"
             case .failure(let error): problems[name] = "cannot reach \(name) (\(error.explanation))"
@@ -46,9 +83,14 @@ struct TaskFinder: Sendable {
         if isEvicted { return await lookUpInRegistry(id, view: view, lookupProblems: problems, isEvicted: true) }
         // Query every owner that the cluster view lists, not only the connected peers. An owner that gossip has
         // declared dead may still have the task, so it must be reported as unreachable instead of being skipped.
-        let others = Set([node.name] + node.links.peers.keys + (view?.ledgers.map(\.primary.name) ?? []))
+        // An impaired member that owns nothing is skipped, because it cannot install views.
+        let peers = node.links.peers.keys.filter { view?.member($0)?.isImpaired != true }
+        let others = Set([node.name] + peers + (view?.ledgers.map(\.primary.name) ?? []))
         for name in others.subtracting(queried).sorted() {
             if let found = await queryNode(name, wait: .zero) { return .found(found) }
+        }
+        if changingCount > 0, changingCount == problems.count {
+            isViewChanging = await components.queue.isAuthoritative
         }
         return await lookUpInRegistry(
             id, view: view, lookupProblems: problems, isEvicted: isEvicted,
@@ -121,4 +163,9 @@ struct TaskFinder: Sendable {
             await node.rpc.call(.inspect, id, at: owner, within: .seconds(2)), at: .request,
             effect: TaskExplainer.incompleteExplanation) ?? nil
     }
+}
+
+extension TaskLookupError {
+    static let movingTask = unavailable("the task is moving to another node; try again")
+    static let movingWorkflow = unavailable("the workflow is moving to another node; try again")
 }

@@ -15,7 +15,8 @@ extension Call {
     static var capabilities: Call<NodeCapabilities, Void> {
         .init(.serves, from: .anyNode, .capabilities, .none, by: \.queue) { queue, capabilities, executor in
             queue.node.capabilities.recordCapabilities(
-                taskTypes: Set(capabilities.types), queues: capabilities.queues, of: executor)
+                taskTypes: Set(capabilities.types), queues: capabilities.queues, zone: capabilities.zone, of: executor)
+            queue.node.views.planNextViewIfNeeded()
             queue.scheduleTurn()
         }
     }

@@ -15,6 +15,8 @@ actor SlotPool {
     private var thief: Thief
     private nonisolated let handlers: [String: any TaskHandler]
     private(set) var view: View?
+    /// A decided view that this node cannot install, because its disk is stalled. It names the owners to report to.
+    private(set) var uninstalledView: View?
     /// The number of the cluster view in which this node last returned all of its unstarted tasks to their owners.
     /// Stolen tasks that were granted in an earlier view are declined when they arrive.
     private var lastReleaseView: UInt64 = 0
@@ -127,6 +129,19 @@ actor SlotPool {
         reportAttemptsAndStealWork()
     }
 
+    /// Lets other nodes run the tasks whose handlers may be waiting for this node's stalled disk. At-most-once tasks
+    /// cannot run again, so they continue.
+    func interruptRepeatableAttempts(reportingTo decided: View) {
+        if decided.number > view?.number ?? 0 { uninstalledView = decided }
+        var effects: [LeaseEffect] = []
+        for assignment in running.map(\.assignment)
+        where assignment.spec.delivery != .atMostOnce && decided.ledger(assignment.ledger)?.primary.name != node.name {
+            holder.abandonAttempt(assignment.attempt, reporting: .stopped, into: &effects)
+            runs[assignment.attempt]?.task.cancel()
+        }
+        perform(effects)
+    }
+
     /// Handles a change of this node's permit, the time-limited permission from the voters to start tasks. While the
     /// permit is valid, the pool starts tasks. When the permit expires, the pool stops starting tasks and releases its
     /// unstarted leases, so that those tasks can run elsewhere.
@@ -140,6 +155,7 @@ actor SlotPool {
     func install(_ view: View) {
         releaseStaleLeases(previousView: self.view, newView: view)
         self.view = view
+        if view.number >= uninstalledView?.number ?? 0 { uninstalledView = nil }
         let members = Set(view.members.map(\.id.name))
         tasksRunByOwner = tasksRunByOwner.filter { members.contains($0.key) }
         pausedQueues = Set(view.settings.queues.lazy.filter(\.isPaused).map(\.name))
@@ -461,7 +477,7 @@ actor SlotPool {
     }
 
     private func reportOutcomes() {
-        guard let view else { return }
+        guard let view = uninstalledView ?? view else { return }
         for (name, reports) in reportSchedule.takeDueReports(from: &holder, view: view) {
             let isSent = node.nodeID(named: name).map {
                 node.rpc.notifyInBatches(.reportOutcomes, reports, to: $0, batchLimit: .reports, byteCount: \.cost)

@@ -1,3 +1,4 @@
+import ApusPeers
 import ApusPrimitives
 import ApusService
 import ApusTaskLedger
@@ -119,16 +120,19 @@ extension NodeWorkerService {
     func reportProgress(_ update: AttemptUpdate, for holder: NodeID) async -> AttemptUpdate.Response? {
         var response: AttemptUpdate.Response?
         await retryDuringOwnerChange {
-            let routes = LedgerRoutes([update], in: node.view, ledger: \.attempt.ledger)
+            let newerView = holder == node.identity ? await components.slots.uninstalledView : nil
+            let routes = LedgerRoutes([update], in: newerView ?? node.view, ledger: \.attempt.ledger)
             if let owner = routes.byOwner.first?.owner {
                 let result = await node.rpc.call(
                     .reportProgress, ProgressRequest(holder: holder, update: update), at: owner,
                     within: Limits.commitDeadline + .seconds(1))
                 response = node.valueOrLogError(result, at: .request, effect: "the progress update is delayed")
+                // An owner that has just given up the ledger says so at once, which appears as a timeout.
+                if case .failure(.timedOut) = result { return false }
             } else if !routes.deleted.isEmpty {
                 response = .stop(.lost)
             }
-            // Only checkpoints are retried, because the next progress update soon replaces a lost one.
+            // Otherwise only checkpoints are retried, because the next progress update soon replaces a lost one.
             return response != nil || update.checkpoint == nil
         }
         return response

@@ -40,6 +40,14 @@ struct NodeWorkflowService: WorkflowService {
         }
         var cycleFinder = DependencyCycleFinder(adding: additionalSteps, to: id, at: node)
         if await cycleFinder.findsCycle() { return .cycle }
+        return try await finder.retryWhileMoving { () async throws(TaskLookupError) in
+            try await extendAtOwner(id, with: additionalSteps)
+        }
+    }
+
+    private func extendAtOwner(_ id: TaskID, with additionalSteps: WorkflowDraft) async throws(TaskLookupError)
+        -> WorkflowExtensionOutcome
+    {
         let owner: NodeName
         switch await finder.findTask(id, wait: .zero) {
         case .found(let snapshot): owner = snapshot.owner ?? node.name
@@ -53,7 +61,7 @@ struct NodeWorkflowService: WorkflowService {
         // ledger, use the owner's first ledger. This happens if the workflow was restored from a backup or was moved
         // from another ledger.
         guard let ledger = (ledgers.first { TaskID.tag(of: $0.id) == id.ledgerTag } ?? ledgers.first)?.id else {
-            throw .unavailable("the workflow is moving to another node; try again")
+            throw .movingWorkflow
         }
         let ids = await components.queue.makeTaskIDs(for: ledger, count: additionalSteps.steps.count)
         var request = WorkflowExtensionRequest(
@@ -61,7 +69,7 @@ struct NodeWorkflowService: WorkflowService {
         request.isLastPart = additionalSteps.isLastPart
         switch await node.rpc.call(.extendWorkflow, request, at: owner, within: .seconds(5)) {
         case .success(.done): return .accepted(ids)
-        case .success(.unknown): throw .unavailable("the workflow is moving to another node; try again")
+        case .success(.unknown): throw .movingWorkflow
         case .success(.closed): return .closed
         case .success(.duplicateRef): return .refConflict
         case .success(.tooLarge): return .tooLarge

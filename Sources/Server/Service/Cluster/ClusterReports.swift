@@ -101,6 +101,9 @@ public struct ClusterReport: Sendable, Hashable {
         public var dataAge: Duration
         /// The member's own status report. Nil if the member did not respond.
         public var status: NodeStatus?
+        public var zone: String?
+        /// Whether the member is out of service because of its disk or its links.
+        public var isImpaired = false
 
         public init(
             name: NodeName, state: MemberState, since: Timestamp, generation: Generation, incarnation: Incarnation,
@@ -189,6 +192,8 @@ public struct ClusterReport: Sendable, Hashable {
     public var notices: [String] = []
     /// The cluster's lifetime task counts. Nil if any node runs an older version.
     public var tasks: ClusterTaskTotals?
+    /// Nil if no member has a zone.
+    public var zones: ZoneSurvival?
 
     public init(
         name: String, id: ClusterID?, respondingNode: NodeName, viewNumber: UInt64, viewDigest: UInt64,

@@ -7,34 +7,35 @@ extension OwnedLedger {
     ///
     /// - Parameters:
     ///   - me: This node, which already holds the primary's copy.
-    ///   - nextPrimary: The node that should become the ledger's next primary and therefore needs a replica, if any.
+    ///   - incoming: The node to which the ledger or one of its replicas is moving, if any.
     mutating func adjustBackupReplicas(
-        localNode me: NodeName, candidates: [StoreHolder], suspects: [StoreHolder], nextPrimary: StoreHolder?,
+        localNode me: NodeName, candidates: [StoreHolder], suspects: [StoreHolder], incoming: StoreHolder?,
         targetCopyCount: Int,
-        at now: Instant, isLinked: (NodeName) -> Bool, into effects: inout [ReplicationEffect]
+        at now: Instant, isLinked: (NodeName) -> Bool, rank: (LedgerID, [StoreHolder]) -> [StoreHolder],
+        into effects: inout [ReplicationEffect]
     ) {
         let backups = primary.backups
         let liveBackups = backups.filter { candidates.contains($0) || suspects.contains($0) }
         func isSlow(_ replica: StoreHolder) -> Bool { primary.slowBackups.isMarkedSlow(replica.name, at: now) }
         if liveBackups.count + 1 > targetCopyCount,
-            let slow = liveBackups.first(where: { isSlow($0) && $0 != nextPrimary })
+            let slow = liveBackups.first(where: { isSlow($0) && $0 != incoming })
         {
             primary.requestRemoval(ofBackup: slow, into: &effects)
         }
         guard primary.learner == nil else { return }
-        if let nextPrimary, candidates.contains(nextPrimary), isLinked(nextPrimary.name), !backups.contains(nextPrimary)
-        {
-            return primary.addLearner(nextPrimary)
+        if let incoming, candidates.contains(incoming), isLinked(incoming.name), !backups.contains(incoming) {
+            return primary.addLearner(incoming)
         }
+        // A removed replica is deleted once the ledger has enough others.
+        if backups.count + 1 >= targetCopyCount { primary.removedBackups = [] }
+        guard liveBackups.count(where: { !isSlow($0) }) + 1 < targetCopyCount else { return }
         let eligible = candidates.filter { candidate in
             candidate.name != me && isLinked(candidate.name) && !backups.contains { $0.name == candidate.name }
         }
-        let fast = eligible.filter { !isSlow($0) }
-        if liveBackups.count + 1 < targetCopyCount {
-            if let learner = nextReplicaCandidate(among: fast.isEmpty ? eligible : fast) { primary.addLearner(learner) }
-        } else if liveBackups.count(where: { !isSlow($0) }) + 1 < targetCopyCount {
-            if let learner = nextReplicaCandidate(among: fast) { primary.addLearner(learner) }
-        }
+        let fast = eligible.filter { !primary.slowBackups.isAvoided($0.name, at: now) }
+        let choices = fast.isEmpty && liveBackups.count + 1 < targetCopyCount ? eligible : fast
+        guard !choices.isEmpty, let learner = nextReplicaCandidate(among: rank(primary.id, choices)) else { return }
+        primary.addLearner(learner)
     }
 
     private func nextReplicaCandidate(among eligible: [StoreHolder]) -> StoreHolder? {

@@ -28,6 +28,8 @@ struct OwnedLedger: Sendable {
     /// The time until which none of the ledger's tasks may start, because the previous primary may still start them
     /// (rule R3). Nil if the tasks may start now.
     private(set) var fencedUntil: Instant?
+    /// Whether `fencedUntil` is set for a handover to another node, during which nothing is withheld from clients.
+    private var isQuiescing = false
     /// Actions whose effects clients could observe. They are held back until the safety wait after a failover ends at
     /// `fencedUntil`.
     private(set) var withheldActions: [CommitAction] = []
@@ -124,7 +126,7 @@ struct OwnedLedger: Sendable {
     mutating func deferUntilVisibleToClients(_ action: CommitAction) {
         switch action {
         case .ended, .accepted, .markDirty:
-            guard fencedUntil == nil else { return withheldActions.append(action) }
+            guard fencedUntil == nil || isQuiescing else { return withheldActions.append(action) }
         case .start, .grant, .settle, .shardsFrozen, .resultSettled, .inherited, .cancelWorkflow: break
         }
         primary.whenCommitted(action)
@@ -132,13 +134,18 @@ struct OwnedLedger: Sendable {
 
     /// Moves `fencedUntil`, the time before which the ledger's tasks must not start, to `until` if that is earlier.
     /// Never starts or extends a delay.
-    mutating func shortenFencingDelay(to until: Instant) { fencedUntil = fencedUntil.map { min($0, until) } }
+    mutating func shortenFencingDelay(to until: Instant) {
+        if !isQuiescing { fencedUntil = fencedUntil.map { min($0, until) } }
+    }
+
+    mutating func quiesce(until deadline: Instant) { (fencedUntil, isQuiescing) = (deadline, true) }
 
     /// Clears `fencedUntil` if that time has passed, and queues the actions that were held back until then. Returns
     /// whether the delay ended in this call.
     mutating func endFencingDelayIfElapsed(at now: Instant) -> Bool {
         guard let until = fencedUntil, until <= now else { return false }
         fencedUntil = nil
+        isQuiescing = false
         for action in withheldActions { primary.whenCommitted(action) }
         withheldActions = []
         return true

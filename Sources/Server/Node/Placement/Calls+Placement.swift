@@ -1,0 +1,57 @@
+import ApusPrimitives
+import ApusViews
+import ApusWire
+
+// RPCs for rebalancing and for finding impaired nodes. Send them only to nodes that have announced a zone or its absence.
+extension Call {
+    static var placementReport: Call<Void, PlacementReport> {
+        .init(
+            .placementReport, from: .members, .none,
+            .init({ $0.writePlacementReport($1) }, { try $0.readPlacementReport() }), by: \.queue
+        ) { queue, _, _ in queue.mover.report(on: queue) }
+    }
+
+    /// Starts a move. The reply is empty, because the next `placementReport` shows whether the move is in progress.
+    static var moveLedger: Call<MoveRequest, Void> {
+        .init(
+            .moveLedger, from: .members, .init({ $0.writeMoveRequest($1) }, { try $0.readMoveRequest() }), .none,
+            by: \.queue
+        ) { queue, request, _ in queue.mover.start(request, on: queue) }
+    }
+
+    static var echo: Call<[UInt8], [UInt8]> {
+        .init(.echo, from: .members, .echo, .echo, by: \.queue) { _, bytes, _ in bytes }
+    }
+}
+
+extension Codec {
+    static var echo: Codec<[UInt8]> {
+        .init({ $0.writeByteString($1) }, { try $0.readByteString(upTo: Limits.linkProbeBytes, "echo") })
+    }
+}
+
+extension NodeContext {
+    func zoneAnnouncement(of process: NodeID) -> ZoneAnnouncement {
+        process.name == name ? .announced(configuration.zone) : capabilities.zoneAnnouncement(of: process)
+    }
+
+    /// Returns the zone that the node with this name announced last, even if it has since stopped.
+    func zone(of name: NodeName) -> String? { name == self.name ? configuration.zone : capabilities.lastZone(of: name) }
+
+    /// Returns whether a member runs a release that can neither move ledgers nor take a node out of service.
+    func hasMemberWithoutPlacement(in view: View) -> Bool {
+        view.members.contains { zoneAnnouncement(of: $0.id) == .unsupported }
+    }
+
+    /// Returns the reports of those processes that respond in time.
+    func placementReports(of processes: [NodeID]) async -> [NodeName: PlacementReport] {
+        let reports = await concurrentMap(processes) { [self] process -> (NodeName, PlacementReport)? in
+            // Dropped: the error. The callers repeat their surveys, and gossip reports unreachable nodes.
+            guard zoneAnnouncement(of: process).isAnnounced,
+                case .success(let report) = await rpc.call(.placementReport, (), at: process.name, within: .seconds(1))
+            else { return nil }
+            return (process.name, report)
+        }
+        return Dictionary(uniqueKeysWithValues: reports.compactMap(\.self))
+    }
+}

@@ -1,0 +1,84 @@
+import ApusEventLoop
+import ApusPeers
+import ApusPrimitives
+import ApusViews
+import ApusWire
+
+/// Finds links that carry small packets but drop large ones, as a wrong MTU does. Gossip and handshakes pass such a
+/// link, so nothing else shows why its connections keep hanging.
+///
+/// A peer is probed only after a timeout, and until a large message gets through. Each probe has a connection of its
+/// own, because a lost packet blocks everything behind it.
+final class LinkProber {
+    private struct Suspect {
+        /// `distantFuture` while a probe is in progress.
+        var nextProbe: Instant
+        var losses = 0
+    }
+
+    private let node: NodeContext
+    private var suspects: [NodeID: Suspect] = [:]  // Bound: at most one entry per peer.
+    /// The peers whose links drop large packets, sorted.
+    private var lossyPeers: [NodeName] = []
+    /// Whether the links to all peers drop large packets. With one peer, neither end can tell whose fault that is.
+    private(set) var isIsolated = false
+
+    init(_ node: NodeContext) { self.node = node }
+
+    func suspectLink(to name: NodeName) {
+        guard let peer = node.links.peers[name], suspects[peer] == nil, node.zoneAnnouncement(of: peer).isAnnounced
+        else { return }
+        suspects[peer] = Suspect(nextProbe: node.now)
+    }
+
+    func check(on queue: isolated OwnedQueue) {
+        guard !suspects.isEmpty || !lossyPeers.isEmpty else { return }
+        let peers = node.links.peers
+        suspects = suspects.filter { peers[$0.key.name] == $0.key }
+        lossyPeers = suspects.filter { $0.value.losses >= Limits.lostLinkProbes }.map(\.key.name).sorted()
+        node.links.setLossyPeers(lossyPeers)
+        isIsolated = !node.links.canSendLargeMessages
+        for peer in suspects.filter({ $0.value.nextProbe <= node.now }).keys.sorted() {
+            guard let address = queue.view?.member(peer.name)?.profile.peer else { continue }
+            suspects[peer]?.nextProbe = .distantFuture
+            queue.startTask { queue in
+                await queue.linkProber.probe(peer, at: address, on: queue)
+            }
+        }
+    }
+
+    private func probe(_ peer: NodeID, at address: Address, on _: isolated OwnedQueue) async {
+        let arrived = await concurrentMap([1, Limits.linkProbeBytes]) { [node] count -> Bool in
+            let frame = node.rpc.encodeFrame(.echo, .echo, [UInt8](repeating: 0, count: count))
+            let timeout = Limits.linkProbeTimeout + node.links.roundTripTimes.requestLatencyAllowance(to: peer.name) * 2
+            return await node.awaitCallbackOnLoop { done in
+                node.transport.request(frame, at: address, within: timeout) { result in
+                    if case .success = result { done(true) } else { done(false) }
+                }
+            }
+        }
+        guard arrived == [true, false] else { return suspects[peer] = nil }
+        // The fault may be at this end, in which case the other links have it too.
+        if suspects.values.allSatisfy({ $0.losses == 0 }) {
+            for name in node.links.peers.keys { suspectLink(to: name) }
+        }
+        suspects[peer]?.losses += 1
+        suspects[peer]?.nextProbe = node.now
+    }
+
+    var warning: String? {
+        guard !lossyPeers.isEmpty else { return nil }
+        return
+            "the link from \(node.name) to \(lossyPeers.map(\.rawValue).joined(separator: ", ")) drops large packets, so "
+            + (isIsolated ? "\(node.name) cannot replicate and accepts no tasks" : "it is not used for replication")
+            + "; check the MTU of the network between these nodes"
+    }
+}
+
+extension Limits {
+    /// The size of a large probe, which exceeds a jumbo frame.
+    static let linkProbeBytes = 16 << 10
+    static let linkProbeTimeout = Duration.milliseconds(1500)
+    /// The number of consecutive rounds in which only the small probe must return.
+    static let lostLinkProbes = 2
+}
