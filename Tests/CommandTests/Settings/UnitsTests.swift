@@ -70,4 +70,9 @@ import Testing
             #expect(settings([.zone: zone]) == nil)
         }
     }
+
+    @Test func localNodesShareTheContainersMemoryLimit() {
+        #expect(LocalNodeLauncher.memoryShare(of: 2 << 30, nodeCount: 3) == 512 << 20)
+        #expect(settings([.maxMemory: "\(LocalNodeLauncher.memoryShare(of: 1 << 30, nodeCount: 64))"]) != nil)
+    }
 }

@@ -125,6 +125,9 @@ extension ProcessTests {
             #expect(errorMessage { $0.name = "A b" }?.hasPrefix("name: ") == true)
             #expect(errorMessage { $0.http = "8000" }?.hasPrefix("http: ") == true)
             #expect(errorMessage { $0.seeds = ["x"] }?.hasPrefix("seeds: ") == true)
+            #expect(errorMessage { $0 = .from(environment: ["APUS_ZONE": "a b"]) }?.hasPrefix("zone: ") == true)
+            #expect(
+                errorMessage { $0 = .from(environment: ["APUS_MAX_MEMORY": "127M"]) }?.hasPrefix("maxMemory: ") == true)
             #expect(errorMessage { $0.slots = 0 }?.hasPrefix("slots: ") == true)
             #expect(errorMessage { $0.redis = "http://x" }?.hasPrefix("redis: ") == true)
         }

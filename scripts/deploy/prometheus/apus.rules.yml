@@ -109,6 +109,7 @@ groups:
           summary: 'The cluster has too few nodes (alive: {{ $value }})'
           description: 'A node has left and has not been replaced. On Kubernetes, look for pending pods.'
 
+      # Remove this rule if your nodes run in only one or two zones.
       - alert: ApusZoneRisk
         expr: max(apus_zone_loss_risk) == 1
         for: 15m
