@@ -123,6 +123,15 @@ struct MutationRun {
         "waiters-dropped": ["lookups=200", "long=100", "isolate=1000", "leave=500", "intensity=160"],
         "forwarded-twice": ["max-queued=8", "load=400", "latency=20000", "reset=1000", "isolate=500", "intensity=400"],
         "not-found-despite-timeout": ["lookups=200", "crash=1000", "intensity=160"],
+        "payload-checksum-ignored": ["disk-payloads=1", "payload-rot=1000", "delayed=100", "intensity=50"],
+        "replayed-payloads-stay": ["disk-payloads=1", "kill-all=1000", "segment=1048576"],
+        "memory-limit-ignored": ["drill=full-memory", "redis=1", "intensity=0"],
+        "full-node-stays-full": ["drill=full-memory", "redis=1", "intensity=0"],
+        "stalled-node-keeps-ledgers": ["drill=stalled-disk", "intensity=0"],
+        "impaired-node-stays-out": ["drill=stalled-disk", "intensity=0"],
+        "shared-stall-hands-over": ["drill=stall-all", "intensity=0"],
+        "zones-ignored": ["topology=zones", "nodes=6", "intensity=0"],
+        "owners-never-move": ["drill=rolling-restart", "intensity=0"],
     ]
 
     /// Searches for each bug, prints the results, and returns whether all bugs were found and no run failed without
