@@ -161,6 +161,32 @@ import Testing
         #expect(primary.commitWithInstantSync().count == 3 * Limits.replicationWindow)
     }
 
+    @Test mutating func aLateReplyToARemovedBackupDoesNotCountForTheLearnerOnItsNode() {
+        primary.install(viewNumber: 2, backups: [Self.a])
+        flushPrimary()
+        let epoch = primary.followers[0].epoch
+        primary.install(viewNumber: 3, backups: [])
+        primary.addLearner(Self.a)
+        flushPrimary()
+        _ = primary.handleReply(.held(.start), from: Self.a.name, epoch: epoch, at: .zero, into: &effects)
+        #expect(primary.followers[0].requestsInFlight == 1)
+    }
+
+    @Test mutating func aLearnerThatAnswersOnlyProbesIsDroppedAndAvoided() {
+        appendEntries()
+        primary.addLearner(Self.a)
+        for _ in 0..<2 {
+            flushPrimary()
+            deliverReply(Self.a, primary.followers[0].epoch) { _ in .mismatch(last: .start, tail: [], isComplete: true)
+            }
+            flushPrimary()
+            primary.handleRequestFailure(to: Self.a.name, epoch: primary.followers[0].epoch, at: .zero)
+        }
+        primary.enforceFollowerTimeouts(at: .zero, isConnected: { _ in true }, into: &effects)
+        #expect(primary.learner == nil && primary.slowBackups.isAvoided(Self.a.name, at: .zero))
+        #expect(!primary.slowBackups.isAvoided(Self.a.name, at: .zero + Limits.failedReplicaCooldown))
+    }
+
     @Test mutating func repliesFromABrokenLinkAreIgnored() {
         primary.install(viewNumber: 2, backups: [Self.a])
         _ = exchangeMessages(with: [Self.a.name])

@@ -1,0 +1,48 @@
+import ApusPrimitives
+import ApusTaskLedger
+import ApusViews
+import Testing
+
+@testable import ApusSimulator
+
+extension APICluster {
+    /// The newest view that any node has installed.
+    var newestView: View {
+        get throws {
+            try #require(world.runningNodes.compactMap { $0.inspect(\.view) ?? nil }.max { $0.number < $1.number })
+        }
+    }
+
+    /// The numbers of unfinished tasks that each node owns and stores.
+    func backlogs() throws -> (owned: [Int], stored: [Int]) {
+        let ledgers = try newestView.ledgers
+        let served = world.runningNodes.flatMap { $0.inspect(\.servedLedgers) ?? [] }
+        func backlog(where isIncluded: (LedgerAssignment) -> Bool) -> Int {
+            ledgers.filter(isIncluded).reduce(0) { sum, ledger in
+                sum
+                    + (served.first { $0.copy.id == ledger.id && $0.term == ledger.term }?.copy.state.usage
+                        .unfinishedCount ?? 0)
+            }
+        }
+        return (
+            world.nodes.map { node in backlog { $0.primary.name == node.name } },
+            world.nodes.map { node in backlog { $0.hasReplica(on: node.name) } }
+        )
+    }
+
+    func submitToEachNode(_ count: Int) throws {
+        let tasks = Array(repeating: #"{"task_type": "work"}"#, count: count).joined(separator: ",")
+        for node in world.runningNodes { try post("/api/tasks/batch", "[\(tasks)]", at: node.index) }
+    }
+
+    /// Submits a task that runs in a node's slot.
+    func submitScript(milliseconds: UInt32, _ fields: String, at node: Int) throws -> String {
+        let payload = String(decoding: HandlerScript(milliseconds: milliseconds).payload, as: UTF8.self)
+        return try post(
+            "/api/tasks", #"{"task_type": "\#(SimulatedHandler.taskType)", "payload": \#(payload), \#(fields)}"#,
+            at: node)
+    }
+
+    func isReady(_ node: Int) throws -> Bool { try request("GET", "/readyz", at: node).status == 200 }
+    func report(at node: Int) throws -> Response { try request("GET", "/api/cluster", at: node) }
+}

@@ -1,0 +1,113 @@
+import ApusPrimitives
+import ApusService
+import ApusTaskLedger
+import ApusViews
+import Testing
+
+@testable import ApusSimulator
+
+@Suite struct RebalancingTests {
+    private func restartEachNode(of cluster: APICluster, isKilled: Bool = false, afterEach: () throws -> Void = {})
+        throws
+    {
+        for node in cluster.world.nodes {
+            if isKilled { node.crash(.kill) } else { node.leave() }
+            try cluster.wait(for: "the exit") { !node.isUp }
+            cluster.world.run(for: .milliseconds(300))
+            node.start()
+            try cluster.wait(for: "the start") { node.isUp }
+            try cluster.waitUntilReplicated()
+            try afterEach()
+        }
+    }
+
+    private func isBalanced(_ cluster: APICluster) throws -> Bool {
+        let (owned, stored) = try cluster.backlogs()
+        return [owned, stored].allSatisfy { 2 * ($0.max() ?? 0) * $0.count <= 3 * $0.reduce(0, +) }
+    }
+
+    @Test(arguments: [false, true]) func sixNodesBalanceAfterARollingRestartAndSurviveALostZone(isKilled: Bool) throws {
+        let cluster = try APICluster(nodes: 6) { $0.network.topology = Topology(.zones, domains: [0, 0, 1, 1, 2, 2]) }
+        try cluster.submitToEachNode(20)
+        try restartEachNode(of: cluster, isKilled: isKilled) { try cluster.submitToEachNode(1) }
+        try #require(try !isBalanced(cluster))
+        cluster.world.run(for: .seconds(25))
+        let backlogs = try cluster.backlogs()
+        #expect(try isBalanced(cluster), "\(backlogs)")
+        #expect(try cluster.report(at: 0)["zones.survives_zone_loss"] == "true")
+
+        let settled = try cluster.newestView.number
+        for _ in 0..<44 { try cluster.submit(at: 3) }
+        cluster.world.run(for: .seconds(10))
+        #expect(try cluster.newestView.number == settled)
+
+        for node in cluster.world.nodes.prefix(2) { node.crash(.powerLoss) }
+        cluster.world.run(for: .seconds(10))
+        #expect(try cluster.leaseReadyTasks().count + cluster.leaseReadyTasks().count == 200)
+    }
+
+    @Test func nodesOnOneMachineDoNotShareALedger() throws {
+        let cluster = try APICluster(nodes: 4) { $0.network.topology = Topology(.machines, domains: [0, 0, 1, 1]) }
+        cluster.world.run(for: .seconds(10))
+        let view = try cluster.newestView
+        #expect(view.ledgers.allSatisfy { Set($0.replicas.map { view.member($0.name)?.profile.peer.host }).count == 2 })
+        #expect(Set(view.ledgers.flatMap(\.backups)).count == 4)
+        #expect(try cluster.report(at: 0)["zones"] == "null")
+    }
+
+    /// The node that restarted last stores nothing, but no full copy reaches it from the node that owns most.
+    @Test func aMoveThatCannotFinishDoesNotBlockOthers() throws {
+        let cluster = try APICluster(nodes: 3)
+        try cluster.submitToEachNode(100)
+        try restartEachNode(of: cluster)
+        let (owned, stored) = try cluster.backlogs()
+        let (busiest, emptiest) = (try #require(owned.firstIndex { $0 >= 200 }), try #require(stored.firstIndex(of: 0)))
+        cluster.world.network.setDropsLargePackets(true, from: busiest, to: emptiest)
+        try cluster.wait(for: "a move from the third node", upTo: .seconds(40)) {
+            try cluster.backlogs().stored[emptiest] > 0
+        }
+        cluster.world.network.healAll()
+        try cluster.wait(for: "balance", upTo: .seconds(60)) { try cluster.backlogs().owned == [100, 100, 100] }
+    }
+
+    @Test func aChangeOfOwnerFailsNoRequestAndRepeatsNoTask() throws {
+        let cluster = try APICluster(nodes: 3) { $0.disk.syncLatency = .milliseconds(3) }
+        try cluster.submitToEachNode(1)
+        let leases = try cluster.leaseReadyTasks().map(\.lease)
+        let waiting = try (0..<3).map { try cluster.submit(at: $0) }
+        let scripts = try (0..<90).map { number in
+            let delivery = number.isMultiple(of: 2) ? "at_most_once" : "at_least_once"
+            return try cluster.submitScript(
+                milliseconds: 1500, #""delivery": "\#(delivery)", "delay": 5"#, at: number % 3)
+        }
+        try restartEachNode(of: cluster)
+        let terms = try cluster.newestView.ledgers.prefix(3).map(\.term)
+        cluster.world.run(for: .seconds(4))
+        // One client for each kind of request and each ledger, so that every kind meets the moment without an owner.
+        let requests =
+            waiting.flatMap { [("GET", "/api/tasks/\($0)", ""), ("PATCH", "/api/tasks/\($0)", #"{"priority": 7}"#)] }
+            + leases.flatMap {
+                [
+                    ("POST", "/api/leases/\($0)/progress", #"{"checkpoint": 1}"#),
+                    ("POST", "/api/leases/\($0)/extend", #"{"lease_seconds": 600}"#),
+                ]
+            }
+        var calls: [PendingResult<(Int, [UInt8])>] = []
+        for round in 0..<100 {
+            let api = try #require(cluster.world.nodes[round % 3].api)
+            calls += requests.map { method, path, body in
+                cluster.startCall(at: round % 3) { _ in
+                    await api.sendRequest(method: method, path: path, body: Array(body.utf8), headers: [:])
+                }
+            }
+            cluster.world.run(for: .milliseconds(30))
+        }
+        #expect(try cluster.newestView.ledgers.prefix(3).map(\.term) != terms)
+        cluster.world.run(for: .milliseconds(300))
+        let failures = calls.filter { $0.value?.0 != 200 }.map { String(decoding: $0.value?.1 ?? [], as: UTF8.self) }
+        #expect(failures.first == nil)
+        for id in scripts { try cluster.wait(for: id, toBe: "completed") }
+        #expect(cluster.world.observations.runs.count == scripts.count)
+        #expect(try cluster.report(at: 0)["takeovers"] == "[]")
+    }
+}
