@@ -75,5 +75,7 @@ public struct ServerLimits: Sendable {
         responseBudgetBytes = min(responseBudgetBytes, bytes / 8)
         maxBufferedResponseBytes = min(maxBufferedResponseBytes, max(bodyBytes + bodyBytes / 4, bytes / 4))
         countsBodiesUntilResponse = true
+        // Small bodies are not counted, so they must fit even if every connection has one.
+        smallBodyBytes = min(smallBodyBytes, max(4 << 10, bytes / (4 * ServerSettings().connections)))
     }
 }

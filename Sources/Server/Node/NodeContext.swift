@@ -29,6 +29,8 @@ final class NodeContext: Sendable {
     /// Whether a request has found the node ready, after which no request waits for its startup.
     let hasStarted = Atomic(false)
     let readinessProbes = Mutex(ReadinessProbes())
+    /// Whether the memory of any node is critical. See `StorageAllowance.isCritical`.
+    let isMemoryCritical = Atomic(false)
     let typeSearch = TypeLookupLimiter()
     let fullDisks = FullDiskCache()
     let startedAt: Instant

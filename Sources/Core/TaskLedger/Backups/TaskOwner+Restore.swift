@@ -91,7 +91,9 @@ extension TaskOwner {
             else { continue }
             unfinished.append(record.spec)
         }
-        guard capacityRejection(for: unfinished, keys: keys.map(\.name), inLedgerAt: index, at: now) == nil else {
+        guard capacityRejection(for: unfinished, keys: keys.map(\.name), inLedgerAt: index, at: now) == nil,
+            !storage.allowance.isCritical
+        else {
             return .full
         }
         var counts = RestoreDecision.Counts()

@@ -4,6 +4,7 @@ import ApusService
 import ApusTaskLedger
 import ApusViews
 import ApusWire
+import Synchronization
 
 /// Keeps a node within its `MemoryBudget` and its `SnapshotSpace`.
 ///
@@ -68,13 +69,13 @@ final class CapacityMonitor {
                 node.platform.memory?.measure(trimmingAbove: budget.residentBytesForTasks - budget.bufferBytes / 4) ?? 0
             allowance.freeBytes = max(
                 0, min(budget.admissionBytes - usedBytes, budget.residentBytesForTasks - residentBytes))
-            allowance.shortensFailures = usedBytes > budget.criticalBytes
+            allowance.isCritical = usedBytes > budget.criticalBytes
         }
         if node.ledgerWriter.isShortOfSpace { allowance.freeBytes = 0 }
         let last = reported ?? StorageAllowance()
         if abs(allowance.freeBytes - last.freeBytes) > max(last.freeBytes / 8, (budget?.admissionBytes ?? 0) / 128)
             || (allowance.freeBytes == 0) != (last.freeBytes == 0)
-            || allowance.shortensFailures != last.shortensFailures
+            || allowance.isCritical != last.isCritical
         {
             sendReports()
         }
@@ -107,6 +108,8 @@ final class CapacityMonitor {
             lowest.lower(to: report.allowance)
         }
         queue.owner.setStorageAllowance(lowest)
+        node.isMemoryCritical.store(
+            allowance.isCritical || peers.values.contains(where: \.allowance.isCritical), ordering: .relaxed)
     }
 
     // MARK: New replicas
@@ -125,10 +128,13 @@ final class CapacityMonitor {
 
     // MARK: Monitoring
 
-    var warning: String? {
+    func warning(on queue: isolated OwnedQueue) -> String? {
         guard let budget else { return nil }
         let limit = "\(node.name) is near its memory limit (--max-memory \(ByteSize.format(budget.limit)))"
-        let advice = "add workers or nodes, or raise the limit"
+        let keyBytes = queue.storedCopies.reduce(0) { $0 + $1.state.keys.cost }
+        let advice =
+            (keyBytes > usedBytes / 2 ? "shorten the idempotency_window of tasks" : "add workers")
+            + ", add nodes or raise the limit"
         if !refused.isEmpty, !node.ledgerWriter.isShortOfSpace {
             return "\(limit) and has no room for another replica; \(advice)"
         }
@@ -156,6 +162,16 @@ final class CapacityMonitor {
     }
 }
 
+extension NodeContext {
+    /// The size above which the result of an attempt is now stored as a file. Results cannot be rejected, and an
+    /// unfinished workflow keeps those of all its steps.
+    var inlineResultBytes: Int {
+        min(
+            configuration.inlineResultBytes,
+            isMemoryCritical.load(ordering: .relaxed) ? Limits.valueBytesWhenCritical : .max)
+    }
+}
+
 extension Call {
     static var storageAllowance: Call<StorageAllowance, Void> {
         let codec = Codec<StorageAllowance>(
@@ -163,7 +179,7 @@ extension Call {
                 for bytes in [allowance.freeBytes, allowance.outcomeBytes, allowance.deadLetterBytes] {
                     writer.writeVarint(UInt64(min(bytes, StorageAllowance.unlimitedBytes)))
                 }
-                writer.writeBool(allowance.shortensFailures)
+                writer.writeBool(allowance.isCritical)
             },
             { reader in
                 var allowance = StorageAllowance()
@@ -171,7 +187,7 @@ extension Call {
                     allowance[keyPath: field] = Int(
                         clamping: try reader.readBoundedVarint(upTo: UInt64(StorageAllowance.unlimitedBytes), "bytes"))
                 }
-                allowance.shortensFailures = try reader.readBool()
+                allowance.isCritical = try reader.readBool()
                 return allowance
             })
         return .init(.storageAllowance, from: .knownPeers, codec, .none, by: \.queue) { queue, allowance, peer in

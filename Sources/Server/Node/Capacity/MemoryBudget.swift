@@ -19,7 +19,7 @@ public struct MemoryBudget: Sendable {
     /// The size of the ledgers up to which the node admits new tasks. The loss of one of three nodes or zones adds half
     /// as much again, and tasks grow when they run.
     public var admissionBytes: Int { storageBytes / 2 }
-    /// The size of the ledgers above which failures are shortened. See `StorageAllowance.shortensFailures`.
+    /// The size of the ledgers above which accepted tasks must stop growing. See `StorageAllowance.isCritical`.
     var criticalBytes: Int { storageBytes / 5 * 4 }
     /// The memory for outcomes. Dead letters get the same again.
     public var finishedTaskBytes: Int { storageBytes / 8 }

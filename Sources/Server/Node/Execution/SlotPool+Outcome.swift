@@ -24,7 +24,7 @@ extension SlotPool {
                             "the result is \(result.count) bytes, which exceeds the limit of \(Limits.resultBytes)",
                         isRetryable: false))
             }
-            guard result.count > node.configuration.inlineResultBytes else { return .completed(.inline(result)) }
+            guard result.count > node.inlineResultBytes else { return .completed(.inline(result)) }
             if let detached = await LargeResultClient(node: node).storeLargeResult(result, of: attemptID) {
                 return .completed(.detached(detached))
             }

@@ -49,7 +49,7 @@ final class HealthMonitor: @unchecked Sendable {
                 .fullDisk,
                 [node.ledgerWriter.isFull ? "the disk is full, so new tasks are rejected; free up disk space" : nil]
             ),
-            (.fullMemory, [queue.capacity.warning]),
+            (.fullMemory, [queue.capacity.warning(on: queue)]),
             (.slowDisk, [queue.disk.slowWarning]), (.stalledDisk, [queue.disk.stallWarning]),
             (.packetLoss, [queue.linkProber.warning]),
             (.wrongClock, [node.fence.clockSkew.skewWarning(forLocalNode: node.name)]),

@@ -24,14 +24,22 @@ extension OwnedQueue {
     /// Calls `completion` with those assignments that can be delivered, and ends the leases of the others.
     func loadPayloads(forDeliveryOf assignments: [Assignment], _ completion: @escaping ([Assignment]) -> Void) {
         if assignments.allSatisfy({ $0.spec.hasUsablePayload }) { return completion(assignments) }
+        for assignment in assignments { payloads.pendingDeliveries[assignment.ledger, default: 0] += 1 }
         payloads.load(assignments.payloadReferences, for: .task, on: self) { [self] loaded in
+            for assignment in assignments { payloads.pendingDeliveries[assignment.ledger]? -= 1 }
+            payloads.pendingDeliveries = payloads.pendingDeliveries.filter { $0.value > 0 }
             let assignments = assignments.withPayloads(loaded)
             for assignment in assignments where !assignment.spec.hasUsablePayload {
                 owner.endLease(withoutPayload: assignment, at: node.now, timestamp: node.timestamp)
                 scheduleTurn()
             }
-            completion(assignments.filter { $0.spec.hasUsablePayload })
+            completion(assignments.filter { $0.spec.hasUsablePayload && !hasLeaseEnded(of: $0) })
         }
+    }
+
+    /// Returns whether a lease is known to have expired or to have been revoked while its payload was loading.
+    private func hasLeaseEnded(of assignment: Assignment) -> Bool {
+        owner.term(of: assignment.ledger) != nil && owner.task(assignment.id)?.lease?.token != assignment.token
     }
 
     /// Returns this node's copy of a ledger, whether the node is its primary or not.

@@ -28,6 +28,8 @@ final class PayloadLoader {
     var unavailableSince = Table<LedgerID, Instant>(
         "unavailable_payloads", limit: Limits.ledgers, age: .seconds(60), whenFull: .dropOldest)
     private var loads: [UInt64: Load] = [:]  // Bound: one entry per request in progress.
+    /// For each ledger, the number of leased tasks that wait for their payloads.
+    var pendingDeliveries: [LedgerID: Int] = [:]  // Bound: one entry per ledger with such tasks.
     private var lastNumber: UInt64 = 0
     private(set) var readCounts: [Reason: UInt64] = [:]  // Bound: one entry per reason.
 
@@ -54,8 +56,8 @@ final class PayloadLoader {
         }
     }
 
-    /// Ends the loads in progress, because a stopped node runs no timers.
-    func stop() { for number in loads.keys.sorted() { finishLoad(number) } }
+    /// Ends the loads in progress, when the node stops or its disk stalls.
+    func endPendingLoads() { for number in loads.keys.sorted() { finishLoad(number) } }
 
     private func add(_ bytes: [UInt8]?, for reference: PayloadReference, toLoad number: UInt64) {
         loads[number]?.loaded[reference] = bytes

@@ -96,7 +96,8 @@ final class Replicas: @unchecked Sendable {
     /// Appends entries to a replica, and calls `reply` once the acknowledged state is durable.
     func handle(_ request: AppendRequest, _ reply: @escaping @Sendable (ReplicaReply) -> Void) {
         guard mayAcceptPrimaryRequest(request.ledger, in: request.term),
-            !startRecoveryIfEntriesAreMissing(of: request.ledger, at: request.gaps, inTerm: request.term)
+            !startRecoveryIfEntriesAreMissing(of: request.ledger, at: request.gaps, inTerm: request.term),
+            view?.ledger(request.ledger)?.hasReplica(on: node.name) == true || admitsPart(ofCopy: request.ledger)
         else { return }
         let response = applyPrimaryRequest(toReplica: request.ledger, term: request.term) {
             $0.handle(request, into: &$1)
@@ -108,11 +109,7 @@ final class Replicas: @unchecked Sendable {
 
     func handle(_ request: CopyRequest, _ reply: @escaping @Sendable (ReplicaReply) -> Void) {
         guard mayAcceptPrimaryRequest(request.ledger, in: request.term) else { return }
-        guard node.components.queue.onLoop({ $0.capacity.admitsPart(ofCopy: request.ledger, on: $0) }) else {
-            node.platform.discard(DeferredRelease(replicas[request.ledger]?.incoming))
-            replicas[request.ledger]?.discardIncomingCopy()
-            return
-        }
+        guard admitsPart(ofCopy: request.ledger) else { return }
         receivedAt[request.ledger] = request.isLast ? nil : node.now
         let response = applyPrimaryRequest(toReplica: request.ledger, term: request.term) {
             $0.handle(request, into: &$1)
@@ -122,6 +119,14 @@ final class Replicas: @unchecked Sendable {
             markReplicaInSync(request.ledger, in: request.term)
         }
         replyWhenDurable(response, reply)
+    }
+
+    /// Returns whether a new replica may keep growing. If not, discards the incomplete copy.
+    private func admitsPart(ofCopy id: LedgerID) -> Bool {
+        if node.components.queue.onLoop({ $0.capacity.admitsPart(ofCopy: id, on: $0) }) { return true }
+        node.platform.discard(DeferredRelease(replicas[id]?.incoming))
+        replicas[id]?.discardIncomingCopy()
+        return false
     }
 
     /// Records that this node's replica of ledger `id` matches the primary's log. Such a replica has no entries that

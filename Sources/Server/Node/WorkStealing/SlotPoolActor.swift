@@ -279,7 +279,7 @@ actor SlotPool {
     // MARK: Running
 
     /// Starts an attempt once its payload is loaded. The attempt occupies its slot meanwhile, and is released if it is
-    /// stopped or this node loses its permit.
+    /// stopped, or if this node loses its permit or the ledger.
     private func loadPayloadAndStartAttempt(_ assignment: Assignment) {
         let (attempt, pass) = (assignment.attempt, node.fence.gate.pass)
         loadingAttempts.insert(attempt)
@@ -289,6 +289,8 @@ actor SlotPool {
                     self.onLoop { pool in
                         guard pool.loadingAttempts.remove(attempt) != nil, let loaded = loaded.first, !pool.isStopped,
                             !pool.pausedQueues.contains(loaded.spec.queue),
+                            pool.node.components.queue.onLoop({ $0.owner.term(of: attempt.ledger) })
+                                == attempt.token.term,
                             pool.node.fence.gate.isOpen(for: pass, at: pool.node.scheduler.boottime)
                         else { return pool.finishAttempt(attempt, outcome: .released) }
                         pool.startAttempt(loaded)

@@ -63,7 +63,7 @@ extension NodeWorkerService {
     private func areQuickToRecord(_ outcomes: [(lease: WorkerLease, outcome: LeaseOutcome)]) -> Bool {
         outcomes.allSatisfy {
             switch $0.outcome {
-            case .completed(let result): result.count <= node.configuration.inlineResultBytes
+            case .completed(let result): result.count <= node.inlineResultBytes
             case .failed, .released, .unstarted, .interrupted: true
             case .suspended: false
             }

@@ -33,7 +33,7 @@ extension NodeWorkerService {
         for (position, entry) in outcomes.enumerated() {
             let outcome: AttemptOutcome
             switch entry.outcome {
-            case .completed(let result) where result.count > node.configuration.inlineResultBytes:
+            case .completed(let result) where result.count > node.inlineResultBytes:
                 guard let detached = await largeResults.storeLargeResult(result, of: entry.lease.attempt) else {
                     verdicts[position] = .unavailable(
                         "no node has enough disk space for a result of \(result.count) bytes; see `apus status`")

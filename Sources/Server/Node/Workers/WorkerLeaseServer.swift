@@ -197,6 +197,7 @@ final class WorkerLeaseServer: @unchecked Sendable {
         _ update: ProgressRequest, on queue: isolated OwnedQueue,
         reply: @escaping @Sendable (AttemptUpdate.Response?) -> Void
     ) {
+        guard !queue.owner.lacksMemory(for: update.update) else { return reply(nil) }
         let response = queue.owner.recordProgressOrCheckpoint(
             update.update, from: update.holder, at: node.now, timestamp: node.timestamp)
         if response == .recorded, update.update.checkpoint != nil {

@@ -66,7 +66,7 @@ extension TaskOwner {
             discardReportForEvictedTask(report, from: executor, inLedgerAt: index)
             return
         }
-        if case .failed(let failure) = report.outcome, !failure.logs.isEmpty, !storage.allowance.shortensFailures,
+        if case .failed(let failure) = report.outcome, !failure.logs.isEmpty, !storage.allowance.isCritical,
             record.lacksLogs(ofAttempt: attempt.token, on: executor.name)
         {
             appendEvent(.logsAttached(attempt.id, attempt.token, failure.logs), inLedgerAt: index)
@@ -187,7 +187,7 @@ extension TaskOwner {
         at now: Instant,
         timestamp: Timestamp
     ) {
-        let failure = storage.allowance.shortensFailures ? failure.truncated : failure
+        let failure = storage.allowance.isCritical ? failure.truncated : failure
         defer {
             if failure.isRetryable, !record.isCancelRequested {
                 scheduler.recordAttemptResult(ofTaskType: record.spec.type, hasFailed: true, at: now)

@@ -1,4 +1,4 @@
-import ApusPrimitives
+public import ApusPrimitives
 
 /// What a node can still store of the ledgers that it holds. A primary obeys the lowest allowance among its replicas.
 public struct StorageAllowance: Hashable, Sendable {
@@ -11,9 +11,9 @@ public struct StorageAllowance: Hashable, Sendable {
     public var outcomeBytes = Self.unlimitedBytes
     /// The memory, in bytes, that the dead letters of one ledger may take.
     public var deadLetterBytes = Self.unlimitedBytes
-    /// Whether memory is so short that failures are recorded without logs and with shortened messages. Failures cannot
-    /// be rejected, and an outage can make a whole backlog fail with long stack traces.
-    public var shortensFailures = false
+    /// Whether memory is so short that accepted tasks must stop growing. Failures are then recorded without logs and
+    /// with shortened messages, more results are stored as files, and checkpoints cannot become large.
+    public var isCritical = false
 
     public init() {}
 
@@ -21,7 +21,7 @@ public struct StorageAllowance: Hashable, Sendable {
         freeBytes = min(freeBytes, other.freeBytes)
         outcomeBytes = min(outcomeBytes, other.outcomeBytes)
         deadLetterBytes = min(deadLetterBytes, other.deadLetterBytes)
-        shortensFailures = shortensFailures || other.shortensFailures
+        isCritical = isCritical || other.isCritical
     }
 }
 
@@ -34,6 +34,12 @@ extension TaskOwner {
 
     public mutating func limitRecentEntries(toBytes bytes: Int) {
         for index in ledgers.indices { ledgers[index].primary.copy.recentByteLimit = bytes }
+    }
+
+    /// Returns whether a checkpoint must be rejected for now, because it would add to a critical use of memory.
+    public func lacksMemory(for update: AttemptUpdate) -> Bool {
+        guard storage.allowance.isCritical, let bytes = update.checkpoint?.count else { return false }
+        return bytes > max(Limits.valueBytesWhenCritical, task(update.attempt.id)?.checkpoint.count ?? .max)
     }
 
     /// The memory that is left for new tasks, in bytes.
@@ -57,4 +63,9 @@ extension TaskOwner {
             allowed: allowance.deadLetterBytes)
         return limits
     }
+}
+
+extension Limits {
+    /// The size up to which a ledger still takes new results and checkpoints while its memory is critical.
+    public static let valueBytesWhenCritical = 1 << 10
 }
