@@ -67,6 +67,7 @@ final class ImpairmentMonitor {
     }
 
     private func releaseUnstartedWork(on queue: isolated OwnedQueue) {
+        queue.payloads.endPendingLoads()
         queue.owner.revokeUncommittedLeases(timestamp: node.timestamp)
         node.components.slots.onLoop { $0.releaseUnstartedLeases() }
     }

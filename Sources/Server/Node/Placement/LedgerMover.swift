@@ -124,6 +124,7 @@ final class LedgerMover {
     private func stepDownIfAtRest(from ledger: LedgerID, quiescingSince since: Instant, on queue: isolated OwnedQueue) {
         queue.commitDelayedEntries()
         guard node.now - since >= Limits.grantDeliveryTime + node.links.roundTripTimes.longest, queue.effects.isEmpty,
+            queue.payloads.pendingDeliveries[ledger] == nil,
             queue.owner.isAtRest(ledger, isLinked: { node.links.isLinked($0) })
         else {
             let delay = Duration.milliseconds(2)

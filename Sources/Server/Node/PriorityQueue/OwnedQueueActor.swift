@@ -104,7 +104,7 @@ actor OwnedQueue {
         maintenance.stop()
         commits.failAll()
         batches.failAll()
-        payloads.stop()
+        payloads.endPendingLoads()
         pacingAlarm.cancel()
         pacer.admitAll()
         outcomeWaiters.cancelWaits()
