@@ -15,6 +15,8 @@ final class FailoverHistory: @unchecked Sendable {
     private(set) var awaitsFirstStart = false
     /// Recently lost ledgers, each with the deadline until which a surviving replica may still turn up.
     private var recentLosses: [LedgerID: Instant] = [:]  // Bound: at most `Limits.lostLedgers` entries.
+    /// When a view last gave one of this node's ledgers to another node.
+    private var lastHandover: Instant?
 
     init(_ node: NodeContext) { self.node = node }
 
@@ -72,6 +74,15 @@ final class FailoverHistory: @unchecked Sendable {
             return failover
         }
     }
+
+    func recordHandovers(in view: View, after previousView: View?) {
+        let owned = previousView?.ledgers.filter { $0.primary.name == node.name } ?? []
+        if owned.contains(where: { view.ledger($0.id)?.primary.name ?? node.name != node.name }) {
+            lastHandover = node.now
+        }
+    }
+
+    var hasRecentlyHandedOverLedger: Bool { lastHandover.map { node.now - $0 < Limits.lostLedgerGrace } ?? false }
 
     // MARK: Lost ledgers
 

@@ -117,6 +117,7 @@ actor OwnedQueue {
         placement.install(view)
         rebalancer.install(view)
         mover.install(view)
+        failovers.recordHandovers(in: view, after: previousView)
         failovers.recordLostLedgers(in: view, after: previousView)
         owner.mayRetryWorkflows = view.settings.featureLevel >= Limits.waitsFeatureLevel
         installSettings(of: view)

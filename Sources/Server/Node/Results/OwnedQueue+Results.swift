@@ -26,9 +26,14 @@ extension OwnedQueue {
     /// Returns, for each large result, whether the node `holder` must keep its replica. The decisions are based on the
     /// tasks that this node owns.
     func resultRetentionDecisions(for ids: [ResultID], storedBy holder: StoreHolder) -> [ResultNeed] {
-        guard isAuthoritative, !mover.isAwaitingSuccessor else { return ids.map { _ in .needed } }
+        guard isAuthoritative else { return ids.map { _ in .needed } }
         let repairing = node.results.repairing
-        return ids.map { repairing.contains($0) ? .needed : owner.resultRetentionDecision(for: $0, heldBy: holder) }
+        // The holder deletes a result that no owner knows, and may have asked a moving ledger's new owner too early.
+        let hasLostLedger = mover.isAwaitingSuccessor || failovers.hasRecentlyHandedOverLedger
+        return ids.map { id in
+            let need = repairing.contains(id) ? .needed : owner.resultRetentionDecision(for: id, heldBy: holder)
+            return need == .unknown && hasLostLedger ? .needed : need
+        }
     }
 
     var repairStatus: RepairStatus {
