@@ -93,7 +93,9 @@ def test_default_memory_limit_is_that_of_the_container(network, limit, arguments
     for _ in range(40):
         node.request("POST", "/api/tasks/batch", [task] * 260)
     status, body = node.request("POST", "/api/tasks", task)
-    assert (status == 503 and "memory" in body["detail"]) if is_limited else status == 202, body
+    assert status == (503 if is_limited else 202), body
+    if is_limited:
+        node.await_warning("memory limit")
 
 
 def test_signals_and_exit_codes_pass_through_pid_1(network):

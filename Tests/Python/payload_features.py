@@ -51,8 +51,10 @@ class Features:
         word = text("search 2")[-30:]
         assert not self._find(f"task_type=search&text={word}")
         with self._reading_from_disk():
-            assert self._find(f"text={word}&in=payload") == {ids[2]}
-        cancel = lambda cursor: self.nodes.call("DELETE", f"/api/tasks?text={word}&in=payload" + (cursor and f"&cursor={cursor}"), at="b")
+            assert self._find(f"task_type=search&text={word}&in=payload") == {ids[2]}
+        cancel = lambda cursor: self.nodes.call(
+            "DELETE", f"/api/tasks?task_type=search&text={word}&in=payload" + (cursor and f"&cursor={cursor}"), at="b"
+        )
         cursor = ""
         while cursor is not None:
             cursor = cancel(cursor).get("next_cursor")

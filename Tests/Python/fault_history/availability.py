@@ -110,7 +110,7 @@ class AvailabilityEpisodes(Episodes):
             operations = backlog.offer(name, 200, metadata=METADATA)
             replicated_bytes = 2 * len(backlog.payloads) * METADATA_BYTES
             assert replicated_bytes < len(names) * MEMORY_LIMIT_BYTES, f"{len(backlog.payloads)} accepted tasks exceed the memory of all nodes"
-            return any(operation.code == 503 and "memory" in operation.detail for operation in operations)
+            return any(operation.code == 503 and "capacity" in operation.detail for operation in operations)
 
         until(lambda: sum(map(is_full, names)) == len(names), "every node rejects tasks for lack of memory", RECOVERY_SECONDS)
         self.cluster.history.note(f"the cluster is full with {len(backlog.payloads)} tasks")
