@@ -50,12 +50,18 @@ extension OwnedQueue {
         var search = TaskSearch(
             before: request.before, since: request.since, limit: limit, budget: request.budget.map { max(1, Int($0)) })
         search.scope = request.reading
+        let deadline =
+            request.readsPayloads && request.budget != nil ? node.now + Limits.payloadSearchTime : .distantFuture
         runSearchSteps(with: filter) { [self] isPreview in
             if isPreview {
                 filter.previewNextStep(of: search, at: node.timestamp, on: self)
                 return false
             }
-            let isOver = owner.inspector.advanceTaskSearch(&search, select: visibleRecordIfMatching)
+            var isOver = owner.inspector.advanceTaskSearch(&search, select: visibleRecordIfMatching)
+            if !isOver, node.now > deadline {
+                search.stop()
+                isOver = true
+            }
             if isOver { sendPage(search.tasks, stoppedAt: search.stoppedAt, isIncomplete: filter.isIncomplete) }
             return isOver
         }
@@ -162,4 +168,9 @@ extension ListRequest {
     fileprivate var isDeadLetterQuery: Bool {
         statuses == 1 << TaskStatus.failed.rawValue && !listsWorkflows && !readsPayloads
     }
+}
+
+extension Limits {
+    /// The time after which a payload search ends its page, so that a slow disk does not make the caller time out.
+    fileprivate static let payloadSearchTime = Duration.seconds(1)
 }
