@@ -46,6 +46,34 @@ import Testing
         #expect(try cluster.leaseReadyTasks().count + cluster.leaseReadyTasks().count == 200)
     }
 
+    /// A key shard with ordered tasks cannot leave its ledger, so that ledger keeps receiving submissions.
+    @Test func ledgersWithOrderingKeysMoveWhileTheirLogsAreNeverIdle() throws {
+        let cluster = try APICluster(nodes: 3) { $0.disk.syncLatency = .milliseconds(20) }
+        cluster.world.run(for: .seconds(2))
+        try cluster.submitToEachNode(1000)
+        let bodies = (0..<12).map { #"{"task_type": "work", "ordering_key": "k\#($0)"}"# }
+        let batch = "[\(bodies.joined(separator: ","))]"
+        try cluster.post("/api/tasks/batch", batch)
+        try restartEachNode(of: cluster)
+        try #require(try !isBalanced(cluster))
+        cluster.world.run(for: .seconds(3))
+        let api = try #require(cluster.world.nodes[0].api)
+        let terms = try cluster.newestView.ledgers.map(\.term)
+        var calls: [PendingResult<Int>] = []
+        while try cluster.newestView.ledgers.map(\.term) == terms, calls.count < 400 {
+            calls.append(
+                cluster.startCall(at: 0) { _ in
+                    await api.sendRequest(
+                        method: "POST", path: "/api/tasks/batch", body: Array(batch.utf8), headers: [:]
+                    ).0
+                })
+            cluster.world.run(for: .milliseconds(15))
+        }
+        try cluster.wait(for: "three owners") { try cluster.backlogs().owned.allSatisfy { $0 >= 1000 } }
+        #expect((1..<400).contains(calls.count) && calls.allSatisfy { $0.value == 202 })
+        #expect(try cluster.backlogs().owned.reduce(0, +) == 3000 + 12 * (calls.count + 1))
+    }
+
     @Test func nodesOnOneMachineDoNotShareALedger() throws {
         let cluster = try APICluster(nodes: 4) { $0.network.topology = Topology(.machines, domains: [0, 0, 1, 1]) }
         cluster.world.run(for: .seconds(10))

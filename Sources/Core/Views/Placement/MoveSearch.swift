@@ -82,7 +82,7 @@ struct MoveSearch {
         guard ledger.replicas.count <= placement.copies else {
             return backups.map { LedgerMove(ledger: id, owner: owner, removed: $0) }
         }
-        let mayChangeOwner = !ledger.isHome && !ledger.hasShards && ledger.backlog > 0
+        let mayChangeOwner = !ledger.isHome && ledger.backlog > 0
         var moves = backups.filter { mayChangeOwner && !ledger.excluded.contains($0) }.map {
             LedgerMove(ledger: id, owner: $0)
         }

@@ -18,8 +18,6 @@ public struct Placement: Sendable {
         /// The owner, followed by the other replicas.
         public var replicas: [NodeName]
         public var isHome: Bool
-        /// Whether the ledger has key shards, whose submissions and limits a change of owner would interrupt.
-        public var hasShards = false
         /// The number of unfinished tasks.
         public var backlog = 0
         /// The nodes to which the ledger cannot move at present.
@@ -47,6 +45,14 @@ public struct Placement: Sendable {
 
     /// Returns the next move towards a better arrangement, or nil if none is worthwhile.
     public func nextMove() -> LedgerMove? { MoveSearch(self).bestMove() }
+
+    /// Returns whether the node could replace a backup replica that shares a zone or a machine with another replica.
+    public func wouldSeparateReplicas(of ledger: Ledger, ifMovedTo name: NodeName) -> Bool {
+        ledger.replicas.dropFirst().contains { backup in
+            let kept = ledger.replicas.filter { $0 != backup }
+            return overlap(of: name, with: kept) < overlap(of: backup, with: kept)
+        }
+    }
 
     func overlap(of name: NodeName, with others: [NodeName]) -> Overlap {
         locations[name]?.overlap(with: others.lazy.filter { $0 != name }.compactMap { locations[$0] }) ?? Overlap()
@@ -92,11 +98,10 @@ extension Placement {
             uniqueKeysWithValues: view.members.filter(\.isInService).map {
                 ($0.id.name, NodeLocation(zone: zone($0.id), machine: $0.profile.peer.host))
             })
-        let (homes, sharded) = (view.homeLedgers, Set(view.shards))
+        let homes = view.homeLedgers
         ledgers = view.ledgers.filter(view.isAvailable).map {
             Ledger(
-                id: $0.id, replicas: $0.replicas.map(\.name), isHome: homes[$0.primary] == $0.id,
-                hasShards: sharded.contains($0.id))
+                id: $0.id, replicas: $0.replicas.map(\.name), isHome: homes[$0.primary] == $0.id)
         }
         copies = Int(view.settings.copies)
     }

@@ -17,7 +17,6 @@ public struct RebalancePlan: Sendable {
     private var members: [NodeID] = []
     private var startsAt = Instant.zero
     private var backlogs = Backlogs.unmeasured
-    private var areShardsMoving = false
     /// Whether the installed view needs no move.
     private var isSettled = false
 
@@ -25,16 +24,15 @@ public struct RebalancePlan: Sendable {
 
     public mutating func install(_ view: View, at now: Instant) {
         isSettled = false
-        areShardsMoving = !view.moves.isEmpty
         let current = view.members.filter(\.isInService).map(\.id)
         guard current != members else { return }
         startsAt = now + (current.count < members.count ? Limits.rebalanceDelayAfterDeparture : Limits.rebalanceDelay)
         (members, backlogs) = (current, .unmeasured)
     }
 
-    /// Returns whether `nextMove` may find a move. Key shards go first, because each view restarts their handover.
+    /// Returns whether `nextMove` may find a move.
     public func isDue(at now: Instant) -> Bool {
-        !isSettled && members.count > 1 && now >= startsAt + (areShardsMoving ? Limits.rebalanceDelay * 2 : .zero)
+        !isSettled && members.count > 1 && now >= startsAt
     }
 
     /// Returns the next move, given the installed view's arrangement with the current backlogs and exclusions.
@@ -52,9 +50,7 @@ public struct RebalancePlan: Sendable {
         for index in obstacles.indices { placement.ledgers[index].backlog = measured[obstacles[index].id] ?? 0 }
         if let move = placement.nextMove() { return move }
 
-        for index in obstacles.indices {
-            (placement.ledgers[index].excluded, placement.ledgers[index].hasShards) = ([], false)
-        }
+        for index in obstacles.indices { placement.ledgers[index].excluded = [] }
         let isRepairing = obstacles.contains { ledger in
             ledger.replicas.count { current.locations[$0] != nil } < min(current.copies, current.locations.count)
         }

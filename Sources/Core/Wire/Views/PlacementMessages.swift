@@ -7,12 +7,14 @@ public struct PlacementReport: Hashable, Sendable {
         public var id: LedgerID
         /// The number of unfinished tasks.
         public var backlog: Int
+        public var memoryBytes: UInt64
         /// The nodes to which the owner cannot move the ledger at present.
         public var excluded: [NodeName]
 
-        public init(id: LedgerID, backlog: Int, excluded: [NodeName]) {
+        public init(id: LedgerID, backlog: Int, memoryBytes: UInt64, excluded: [NodeName]) {
             self.id = id
             self.backlog = min(backlog, Limits.reportedBacklog)
+            self.memoryBytes = memoryBytes
             self.excluded = excluded
         }
     }
@@ -26,14 +28,17 @@ public struct PlacementReport: Hashable, Sendable {
 
     public var view: UInt64
     public var disk: Disk
+    /// The memory that the node has left before it rejects submissions.
+    public var freeMemoryBytes: UInt64
     /// Whether the node is moving one of its ledgers.
     public var isMoving: Bool
     /// The ledgers that the node owns.
     public var ledgers: [Ledger]
 
-    public init(view: UInt64, disk: Disk, isMoving: Bool, ledgers: [Ledger]) {
+    public init(view: UInt64, disk: Disk, freeMemoryBytes: UInt64, isMoving: Bool, ledgers: [Ledger]) {
         self.view = view
         self.disk = disk
+        self.freeMemoryBytes = freeMemoryBytes
         self.isMoving = isMoving
         self.ledgers = ledgers
     }
@@ -54,10 +59,12 @@ extension ByteWriter {
     public mutating func writePlacementReport(_ value: PlacementReport) {
         writeVarint(value.view)
         writeUInt8(value.disk.rawValue)
+        writeVarint(value.freeMemoryBytes)
         writeBool(value.isMoving)
         writeArray(value.ledgers) { writer, ledger in
             writer.writeLedgerID(ledger.id)
             writer.writeVarint(UInt64(ledger.backlog))
+            writer.writeVarint(ledger.memoryBytes)
             writer.writeArray(ledger.excluded) { $0.writeNodeName($1) }
             writer.writeEndOfFields()
         }
@@ -81,10 +88,11 @@ extension ByteReader {
         let view = try readVarint()
         guard let disk = PlacementReport.Disk(rawValue: try readUInt8()) else { throw .invalid("disk condition") }
         return PlacementReport(
-            view: view, disk: disk, isMoving: try readBool(),
+            view: view, disk: disk, freeMemoryBytes: try readVarint(), isMoving: try readBool(),
             ledgers: try readArray(upTo: Limits.ledgers, "ledgers") { (reader) throws(WireError) in
                 let ledger = PlacementReport.Ledger(
                     id: try reader.readLedgerID(), backlog: Int(clamping: try reader.readVarint()),
+                    memoryBytes: try reader.readVarint(),
                     excluded: try reader.readArray(upTo: Limits.members, "excluded nodes") {
                         (reader) throws(WireError) in try reader.readNodeName()
                     })

@@ -7,7 +7,7 @@ import ApusWire
 /// Performs a `LedgerMove` of a ledger that this node owns.
 ///
 /// 1. A new replica starts as a learner, and a view lists it. If the owner stays, another view removes the old replica.
-/// 2. Otherwise the owner stops starting the ledger's tasks, but serves all requests until it finds the whole log
+/// 2. Otherwise the owner stops starting the ledger's tasks, and waits until it finds the whole log
 ///    committed. It steps down at that moment, so no request has an unknown outcome and no replica diverges.
 /// 3. A view names the new owner and removes the old replica. Requests that arrive in the meantime are repeated by the
 ///    nodes that sent them. Running attempts keep their leases.
@@ -35,15 +35,24 @@ final class LedgerMover {
     /// Whether the installed view names this node as the primary of a ledger from which it has stepped down.
     var isAwaitingSuccessor: Bool { if case .steppedDown? = current?.phase { true } else { false } }
 
+    /// Returns whether outcomes, checkpoints and keyed submissions for the ledger must be turned away, because a steady
+    /// stream of them would keep its log from coming to rest. Their senders repeat them at the new owner.
+    func isQuiescing(_ ledger: LedgerID) -> Bool {
+        if case .quiescing? = current?.phase { current?.move.ledger == ledger } else { false }
+    }
+
     func hasSteppedDown(from ledger: LedgerID) -> Bool { isAwaitingSuccessor && current?.move.ledger == ledger }
 
     func report(on queue: isolated OwnedQueue) -> PlacementReport {
         let others = (queue.view?.members ?? []).map(\.id.name).filter { $0 != node.name }
+        let free = node.configuration.memoryBudget.map { $0.admissionBytes - StorageUsage(on: queue).memoryBytes }
         return PlacementReport(
-            view: queue.view?.number ?? 0, disk: queue.disk.condition, isMoving: current != nil,
+            view: queue.view?.number ?? 0, disk: queue.disk.condition, freeMemoryBytes: UInt64(clamping: free ?? .max),
+            isMoving: current != nil,
             ledgers: queue.owner.ownedLedgers.map { id in
                 PlacementReport.Ledger(
                     id: id, backlog: queue.owner.unfinishedCount(of: id) ?? 0,
+                    memoryBytes: UInt64(clamping: queue.owner.ledgerCopy(of: id)?.state.memoryCost ?? 0),
                     excluded: others.filter { !canMove(id, to: $0, on: queue) })
             })
     }
@@ -152,8 +161,9 @@ extension Limits {
     /// The time allowed for a move, in addition to the time for copying the ledger at the slowest expected rate.
     static let moveTimeout = Duration.seconds(15)
     static let slowestMoveBytesPerSecond = 1 << 20
-    /// The longest time for which a ledger starts no tasks while its owner waits for the log to come to rest.
-    static let quiesceTimeout = Duration.seconds(2)
+    /// The longest time for which a ledger starts no tasks while its owner waits for the log to come to rest. It is
+    /// shorter than `ownerRetryTimeout`.
+    static let quiesceTimeout = Duration.seconds(1)
     /// The time for the last grants to reach their nodes before a new owner asks those nodes which attempts they hold.
     static let grantDeliveryTime = Duration.milliseconds(100)
     /// How long an owner that has stepped down waits for its successor.

@@ -56,6 +56,12 @@ final class Rebalancer {
             }
             placement.ledgers[index].backlog = report.backlog
             placement.ledgers[index].excluded = full.union(report.excluded)
+            // A copy of which most does not fit would use up the room for a failover. Only fault tolerance justifies that.
+            for (name, other) in reports where other.freeMemoryBytes < report.memoryBytes / 2 {
+                guard !ledger.replicas.contains(name), !placement.wouldSeparateReplicas(of: ledger, ifMovedTo: name)
+                else { continue }
+                placement.ledgers[index].excluded.insert(name)
+            }
             // A slow replica does not delay an owner whose own disk is slow.
             if owner.disk != .slow { placement.ledgers[index].excluded.formUnion(slow) }
         }

@@ -269,7 +269,7 @@ actor OwnedQueue {
         // such repeated reports, so that the sender knows that they arrived and keeps waiting for the commit.
         let uncommitted = reports.map(\.attempt).filter { owner.isOutcomeUncommitted($0) }
         if !uncommitted.isEmpty { node.rpc.notify(.outcomesReceived, uncommitted, to: executor) }
-        for report in reports {
+        for report in reports where !mover.isQuiescing(report.attempt.ledger) {
             owner.receive(report, from: executor, at: node.now, timestamp: node.timestamp, into: &effects)
         }
         scheduleTurn()

@@ -113,6 +113,7 @@ final class ScheduleRunner: @unchecked Sendable {
             let home = view.homeLedger(ofSchedule: due.name)
         else { return "the schedule no longer exists" }
         guard !queue.isDraining else { return "\(node.name) is draining" }
+        if let fault = queue.faultReason { return fault }
         guard !queue.owner.isPaused else { return "\(node.name) cannot accept tasks without a quorum" }
         guard !node.ledgerWriter.isFull else { return "the disk of \(node.name) is full" }
         guard !node.ledgerWriter.isCongested else { return "the disk of \(node.name) is too slow" }

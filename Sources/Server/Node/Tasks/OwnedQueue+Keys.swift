@@ -14,6 +14,7 @@ extension OwnedQueue {
         else {
             return reply(.unavailable)
         }
+        guard !mover.isQuiescing(request.home) else { return reply(.moving) }
         guard !node.ledgerWriter.isFull else { return reply(.diskFull(directory: node.configuration.dataDirectory)) }
         let retryAfter = UInt32(clamping: owner.secondsUntilCapacity(for: request.specs))
         guard !node.ledgerWriter.isCongested else {

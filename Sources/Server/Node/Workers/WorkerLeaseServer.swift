@@ -155,8 +155,9 @@ final class WorkerLeaseServer: @unchecked Sendable {
         let isUrgent = reports.contains { isAwaited($0.report, on: queue) }
         var takenByLedger: [LedgerID: [Int]] = [:]
         for (index, report) in reports.enumerated()
-        where queue.owner.receive(
-            report.report, fromWorker: report.holder, at: node.now, timestamp: node.timestamp, into: &queue.effects)
+        where !queue.mover.isQuiescing(report.report.attempt.ledger)
+            && queue.owner.receive(
+                report.report, fromWorker: report.holder, at: node.now, timestamp: node.timestamp, into: &queue.effects)
         {
             takenByLedger[report.report.attempt.ledger, default: []].append(index)
         }
@@ -198,6 +199,7 @@ final class WorkerLeaseServer: @unchecked Sendable {
         reply: @escaping @Sendable (AttemptUpdate.Response?) -> Void
     ) {
         guard !queue.owner.lacksMemory(for: update.update) else { return reply(nil) }
+        guard !queue.mover.isQuiescing(update.update.attempt.ledger) else { return reply(nil) }
         let response = queue.owner.recordProgressOrCheckpoint(
             update.update, from: update.holder, at: node.now, timestamp: node.timestamp)
         if response == .recorded, update.update.checkpoint != nil {
