@@ -70,7 +70,11 @@ struct ClusterWarningBuilder: Sendable {
         guard !underReplicated.isEmpty else { return [] }
         let living = members.count { $0.state == .alive && view.member($0.name)?.isImpaired != true }
         let owners = Set(underReplicated.map(\.primary)).sorted().map(\.rawValue).joined(separator: ", ")
-        let remedy = living < Int(view.settings.copies) ? "start another node" : "replication is in progress"
+        let isStuck = underReplicated.allSatisfy { view.member($0.primary)?.isImpaired == true }
+        let remedy =
+            isStuck
+            ? "replication resumes when the owner's disk and links work"
+            : living < Int(view.settings.copies) ? "start another node" : "replication is in progress"
         return ["tasks owned by \(owners) have fewer than \(view.settings.copies) replicas; \(remedy)"]
     }
 

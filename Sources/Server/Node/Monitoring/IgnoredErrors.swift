@@ -106,7 +106,8 @@ extension NodeContext {
         case .failure(let error):
             switch error as? PeerError {
             case nil: ignore("\(error)", at: source, effect: effect)
-            case .refused(let remoteError)?: ignore(remoteError.reason, at: source, effect: effect)
+            case .refused(let remoteError)?:
+                ignore(remoteError.reason, at: source, effect: effect, raisesWarning: remoteError != .unconfirmed)
             // Record nothing, because requests are expected to fail while this node is stopping.
             case .shutDown?: break
             case let error?: ignore(error.explanation, at: source, effect: effect, raisesWarning: false)

@@ -20,7 +20,10 @@ extension Call {
     }
 
     static var echo: Call<[UInt8], [UInt8]> {
-        .init(.echo, from: .members, .echo, .echo, by: \.queue) { _, bytes, _ in bytes }
+        .init(.echo, from: .members, .echo, .echo, by: \.queue) { queue, bytes, peer in
+            if bytes == LinkProber.lossNotice { queue.linkProber.recordLossNotice(from: peer) }
+            return bytes
+        }
     }
 }
 

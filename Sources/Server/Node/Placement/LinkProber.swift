@@ -16,7 +16,12 @@ final class LinkProber {
         var losses = 0
     }
 
+    /// The small probe of a link that is known to be lossy. The peer's own connections may work, so it has to be told.
+    static let lossNotice: [UInt8] = [1]
+
     private let node: NodeContext
+    /// When each peer last sent `lossNotice`.
+    private var notices: [NodeID: Instant] = [:]  // Bound: at most one entry per peer.
     private var suspects: [NodeID: Suspect] = [:]  // Bound: at most one entry per peer.
     /// The peers whose links drop large packets, sorted.
     private var lossyPeers: [NodeName] = []
@@ -31,11 +36,15 @@ final class LinkProber {
         suspects[peer] = Suspect(nextProbe: node.now)
     }
 
+    func recordLossNotice(from peer: NodeID) { notices[peer] = node.now }
+
     func check(on queue: isolated OwnedQueue) {
-        guard !suspects.isEmpty || !lossyPeers.isEmpty else { return }
+        guard !suspects.isEmpty || !notices.isEmpty || !lossyPeers.isEmpty else { return }
         let peers = node.links.peers
         suspects = suspects.filter { peers[$0.key.name] == $0.key }
-        lossyPeers = suspects.filter { $0.value.losses >= Limits.lostLinkProbes }.map(\.key.name).sorted()
+        notices = notices.filter { peers[$0.key.name] == $0.key && node.now - $0.value < Limits.linkProbeTimeout * 3 }
+        let measured = suspects.filter { $0.value.losses >= Limits.lostLinkProbes }.keys
+        lossyPeers = Set(measured).union(notices.keys).map(\.name).sorted()
         node.links.setLossyPeers(lossyPeers)
         isIsolated = !node.links.canSendLargeMessages
         for peer in suspects.filter({ $0.value.nextProbe <= node.now }).keys.sorted() {
@@ -48,8 +57,10 @@ final class LinkProber {
     }
 
     private func probe(_ peer: NodeID, at address: Address, on _: isolated OwnedQueue) async {
-        let arrived = await concurrentMap([1, Limits.linkProbeBytes]) { [node] count -> Bool in
-            let frame = node.rpc.encodeFrame(.echo, .echo, [UInt8](repeating: 0, count: count))
+        let small = suspects[peer]?.losses ?? 0 >= Limits.lostLinkProbes ? Self.lossNotice : []
+        let large = [UInt8](repeating: 0, count: Limits.linkProbeBytes)
+        let arrived = await concurrentMap([small, large]) { [node] bytes -> Bool in
+            let frame = node.rpc.encodeFrame(.echo, .echo, bytes)
             let timeout = Limits.linkProbeTimeout + node.links.roundTripTimes.requestLatencyAllowance(to: peer.name) * 2
             return await node.awaitCallbackOnLoop { done in
                 node.transport.request(frame, at: address, within: timeout) { result in
