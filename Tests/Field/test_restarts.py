@@ -98,7 +98,7 @@ def test_up_can_be_repeated_and_keeps_zones_and_settings(cluster: proxies.Cluste
     cluster.run("up", "3", *options)
     cluster.run("up", "4", "--ports", "auto")
     port = int(json.loads(cluster.run("restart", "2", "--json"))["url"].rpartition(":")[2])
-    expected = {("zone-1", 3): 2, ("zone-2", 3): 1, ("zone-3", 3): 1}
+    expected = {("local-1", 3): 2, ("local-2", 3): 1, ("local-3", 3): 1}
     wait_until(
         lambda: collections.Counter((member["zone"], member["slots"]) for member in fetch(port, "/api/cluster")["members"]) == expected,
         "all nodes have their zones and slots",

@@ -56,7 +56,7 @@ struct LocalClusterState: Codable, Equatable, Sendable {
 
     func node(number index: Int) -> Node? { nodes.first { $0.index == index } }
 
-    func zone(of node: Node) -> String? { zoneCount.map { "zone-\((node.index - 1) % max(1, $0) + 1)" } }
+    func zone(of node: Node) -> String? { zoneCount.map { "local-\((node.index - 1) % max(1, $0) + 1)" } }
 
     /// The settings that all nodes have in common, which a new node inherits. Nil if the first node has none.
     var commonSettings: [String: String]? {
