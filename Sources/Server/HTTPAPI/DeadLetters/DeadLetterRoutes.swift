@@ -103,6 +103,7 @@ extension API {
             allowing: DeadLetterRoutes.deadLetterFilters.map(\.name) + ["limit", "cursor"])
         var query = try parseDeadLetterQuery(parameters)
         try readPagination(parameters, into: &query)
+        try await reserveMemory(forPageOf: query, request: request)
         let page = await service.tasks.tasks(matching: query)
         return jsonResponse(TaskListDocument(page), reservingBytes: 256 + 1024 * page.tasks.count)
     }

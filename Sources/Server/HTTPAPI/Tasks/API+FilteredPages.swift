@@ -61,3 +61,12 @@ extension APILimits {
     static let scannedPages = 25
     static let scannedPageSize = 200
 }
+
+extension API {
+    /// Waits until the node has memory for a long page. With the most metadata, each task takes about 24 KiB in the
+    /// owners' replies and the response. Short pages do not wait, so that large downloads cannot delay the dashboard.
+    func reserveMemory(forPageOf query: TaskQuery, request: APIRequest) async throws(Problem) {
+        guard query.limit > 100, await !request.client.tryReserveResponseBytes(query.limit * (24 << 10)) else { return }
+        throw .unavailable("the node is sending too many large responses; try again, or lower `limit`")
+    }
+}

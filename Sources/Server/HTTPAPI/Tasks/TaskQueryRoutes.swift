@@ -222,6 +222,7 @@ extension API {
             orPrefix: Self.metadataPrefix)
         let query = try parseTaskQuery(parameters)
         let onlyApprovals = try parseBooleanParameter(named: "awaiting_approval", in: parameters)
+        try await reserveMemory(forPageOf: query, request: request)
         let page =
             onlyApprovals ? await tasksAwaitingApproval(matching: query) : await service.tasks.tasks(matching: query)
         return jsonResponse(TaskListDocument(page), reservingBytes: 256 + 1024 * page.tasks.count)

@@ -68,7 +68,13 @@ final class CapacityMonitor {
             residentBytes =
                 node.platform.memory?.measure(trimmingAbove: budget.residentBytesForTasks - budget.bufferBytes / 4) ?? 0
             allowance.freeBytes = max(
-                0, min(budget.admissionBytes - usedBytes, budget.residentBytesForTasks - residentBytes))
+                0,
+                min(
+                    budget.admissionBytes - usedBytes - queue.owner.reservedMemoryCost,
+                    budget.residentBytesForTasks - residentBytes))
+            // The primaries admit batches at the same time, so they must not all count on the same free memory.
+            let primaries = Set((queue.view?.ledgers ?? []).filter { $0.hasReplica(on: node.name) }.map(\.primary.name))
+            allowance.freeBytes /= max(1, primaries.count)
             allowance.isCritical = usedBytes > budget.criticalBytes
         }
         if node.ledgerWriter.isShortOfSpace { allowance.freeBytes = 0 }
@@ -95,7 +101,7 @@ final class CapacityMonitor {
     }
 
     fileprivate func handleReport(_ allowance: StorageAllowance, from peer: NodeID, on queue: isolated OwnedQueue) {
-        peers[peer] = (allowance, queue.owner.memoryCost)
+        peers[peer] = (allowance, queue.owner.memoryCost - queue.owner.unreplicatedMemoryCost)
         measure(on: queue)
     }
 

@@ -5,7 +5,7 @@ public struct StorageAllowance: Hashable, Sendable {
     /// A size that no ledger reaches, and that can be added to without overflow.
     public static let unlimitedBytes = 1 << 50
 
-    /// The memory, in bytes, that is left for new tasks.
+    /// The memory, in bytes, that one primary may use for new tasks.
     public var freeBytes = Self.unlimitedBytes
     /// The memory, in bytes, that the outcomes of one ledger may take.
     public var outcomeBytes = Self.unlimitedBytes
@@ -28,6 +28,16 @@ public struct StorageAllowance: Hashable, Sendable {
 extension TaskOwner {
     /// The approximate memory that the owned ledgers take, in bytes.
     public var memoryCost: Int { ledgers.indices.reduce(0) { $0 + ledgers[$1].primary.state.memoryCost } }
+
+    /// The part of `memoryCost` that the secondaries may not have received yet.
+    public var unreplicatedMemoryCost: Int {
+        ledgers.indices.reduce(0) { total, index in
+            total + 400 * Int(ledgers[index].primary.copy.last.sequence - ledgers[index].primary.committed)
+        }
+    }
+
+    /// The memory for the tasks of admitted batches that are not in a ledger yet.
+    public var reservedMemoryCost: Int { reservedCapacity.cost }
 
     /// Replaces the allowance. Any growth of the ledgers from now on counts against its `freeBytes`.
     public mutating func setStorageAllowance(_ allowance: StorageAllowance) { storage = (allowance, memoryCost) }
