@@ -36,6 +36,15 @@ import Testing
         #expect(try fill(cluster).count > ids.count / 3, "finished tasks must make room")
     }
 
+    @Test func deadLettersTakePrecedenceOverNewTasks() throws {
+        let cluster = try makeCluster(nodes: 1)
+        let ids = try (0..<70).map { _ in try cluster.submit(#""max_retries": 0"#) }
+        try cluster.runReadyTasks(failing: ["null"])
+        cluster.world.run(for: .seconds(3))
+        #expect(try ids.allSatisfy { try cluster.get($0)["status"] == "failed" })
+        #expect(try cluster.request("GET", "/api/cluster").text.contains("purge dead letters"))
+    }
+
     @Test func failuresOfAFullBacklogAreShortened() throws {
         let cluster = try makeCluster(nodes: 1)
         _ = try fill(cluster)

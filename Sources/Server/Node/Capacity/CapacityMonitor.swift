@@ -137,10 +137,12 @@ final class CapacityMonitor {
     func warning(on queue: isolated OwnedQueue) -> String? {
         guard let budget else { return nil }
         let limit = "\(node.name) is near its memory limit (--max-memory \(ByteSize.format(budget.limit)))"
-        let keyBytes = queue.storedCopies.reduce(0) { $0 + $1.state.keys.cost }
-        let advice =
-            (keyBytes > usedBytes / 2 ? "shorten the idempotency_window of tasks" : "add workers")
-            + ", add nodes or raise the limit"
+        let states = queue.storedCopies.map { (keys: $0.state.keys.cost, tasks: $0.state.usage.memory) }
+        let remedies = [
+            (states.reduce(0) { $0 + $1.keys }, "shorten the idempotency_window of tasks"),
+            (states.reduce(0) { $0 + $1.tasks.deadLetters }, "retry or purge dead letters"),
+        ]
+        let advice = (remedies.first { $0.0 > usedBytes / 3 }?.1 ?? "add workers") + ", add nodes or raise the limit"
         if !refused.isEmpty, !node.ledgerWriter.isShortOfSpace {
             return "\(limit) and has no room for another replica; \(advice)"
         }

@@ -21,7 +21,7 @@ public struct MemoryBudget: Sendable {
     public var admissionBytes: Int { storageBytes / 2 }
     /// The size of the ledgers above which accepted tasks must stop growing. See `StorageAllowance.isCritical`.
     var criticalBytes: Int { storageBytes / 5 * 4 }
-    /// The memory for outcomes. Dead letters get the same again.
+    /// The memory for outcomes. Dead letters are reduced to the same size when memory is critical.
     public var finishedTaskBytes: Int { storageBytes / 8 }
     public var payloadCacheBytes: Int { storageBytes / 16 }
     var recentEntryBytes: Int { max(bufferBytes / 8, 1 << 20) }

@@ -88,7 +88,7 @@ extension TaskOwner {
         }
         while remaining > 0,
             ledgers[index].retention.evictableCount + held.count > limit
-                || ledgers[index].primary.state.usage.outcomeCost > bytes,
+                || ledgers[index].primary.state.usage.outcomeCost > bytes || exceedsOutcomeAllowance(inLedgerAt: index),
             let oldest = ledgers[index].retention.popOldestEvictable()
         {
             remaining -= 1

@@ -9,7 +9,7 @@ public struct StorageAllowance: Hashable, Sendable {
     public var freeBytes = Self.unlimitedBytes
     /// The memory, in bytes, that the outcomes of one ledger may take.
     public var outcomeBytes = Self.unlimitedBytes
-    /// The memory, in bytes, that the dead letters of one ledger may take.
+    /// The memory, in bytes, that the dead letters of one ledger may take while `isCritical` is true.
     public var deadLetterBytes = Self.unlimitedBytes
     /// Whether memory is so short that accepted tasks must stop growing. Failures are then recorded without logs and
     /// with shortened messages, more results are stored as files, and checkpoints cannot become large.
@@ -57,11 +57,13 @@ extension TaskOwner {
         storage.allowance.freeBytes - max(0, memoryCost - storage.usedWhenSet) - reservedCapacity.cost
     }
 
-    /// Returns the retention limits of a ledger, lowered to fit the allowance. The limits count payloads on disk, and
-    /// the allowance does not, so it is converted with the current ratio of the two sizes.
+    /// Returns the retention limits of a ledger. Dead letters, and outcomes that Redis or a dependent task still needs,
+    /// take precedence over new tasks, so the allowance lowers these limits only when memory is critical.
     func retentionLimits(ofLedgerAt index: Int) -> Retention {
         var limits = settings.retention
+        guard storage.allowance.isCritical else { return limits }
         let (usage, allowance) = (ledgers[index].primary.state.usage, storage.allowance)
+        // The limits count payloads on disk and the allowance does not, so convert with their current ratio.
         func lower(_ limit: inout Int, cost: Int, memory: Int, allowed: Int) {
             if memory > allowed { limit = min(limit, Int(Double(cost) * Double(allowed) / Double(memory))) }
         }
@@ -72,6 +74,14 @@ extension TaskOwner {
             &limits.deadLetterBytes, cost: usage.deadLetterCost, memory: usage.memory.deadLetters,
             allowed: allowance.deadLetterBytes)
         return limits
+    }
+
+    /// Returns whether a ledger must evict an outcome that nothing needs. The steps of unfinished workflows can use up
+    /// the allowance, so as many of the newest outcomes stay as would fit it at their maximum size.
+    func exceedsOutcomeAllowance(inLedgerAt index: Int) -> Bool {
+        let allowed = storage.allowance.outcomeBytes
+        return ledgers[index].primary.state.usage.memory.outcomes > allowed
+            && ledgers[index].retention.evictableCount > allowed / Limits.inlineResultBytes
     }
 }
 
