@@ -133,6 +133,19 @@ import Testing
         }
     }
 
+    @Test func aReplicaLeavesADiskThatIsShortOfSpace() throws {
+        let cluster = try makeCluster { $0.diskPayloads = (1000, 0) }
+        let payload = #""payload": "\#(String(repeating: "x", count: 20_000))""#
+        for number in 0..<15 { try cluster.submit(payload, at: number % 3) }
+        let full = cluster.world.nodes[1]
+        full.disk.settings.capacity = full.disk.usedBytes + 50_000
+        cluster.world.run(for: .seconds(10))
+        #expect(try cluster.newestView.ledgers.allSatisfy { $0.backups.count == 1 && $0.backups[0].name != full.name })
+        for node in [0, 2] {
+            #expect(try cluster.get(cluster.submit(at: node))["node"] == cluster.world.nodes[node].name.rawValue)
+        }
+    }
+
     @Test func aNodeWhoseLinksDropLargePacketsIsRoutedAround() throws {
         let cluster = try makeCluster()
         for peer in 0..<2 {

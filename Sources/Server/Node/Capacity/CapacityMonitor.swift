@@ -23,6 +23,7 @@ final class CapacityMonitor {
     private var peers: [NodeID: (allowance: StorageAllowance, ownedBytes: Int)] = [:]  // Bound: one entry per member.
     /// The ledgers whose full copies did not fit, and the node's size below which another attempt is worthwhile.
     private var refused: [LedgerID: (until: Instant, retryBelowBytes: Int)] = [:]  // Bound: one entry per ledger.
+    private(set) var hasFullSecondary = false
     private var usedBytes = 0
     private var residentBytes = 0
     /// The bytes written to the journal since the last measurement.
@@ -109,6 +110,7 @@ final class CapacityMonitor {
         var lowest = allowance
         let ownedBytes = queue.owner.memoryCost
         let replicas = Set(queue.owner.ownedLedgers.flatMap { queue.owner.replicaNodes(of: $0) })
+        hasFullSecondary = peers.contains { replicas.contains($0.key.name) && $0.value.allowance.freeBytes == 0 }
         for (peer, var report) in peers where replicas.contains(peer.name) {
             report.allowance.freeBytes -= max(0, ownedBytes - report.ownedBytes)
             lowest.lower(to: report.allowance)

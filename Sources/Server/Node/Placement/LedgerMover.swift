@@ -63,6 +63,10 @@ final class LedgerMover {
             && !queue.owner.isAvoided(name, asReplicaOf: ledger, at: node.now)
     }
 
+    func avoid(_ name: NodeName, for ledger: LedgerID) {
+        failures[ledger, default: AvoidedNodes()].recordFailure(of: name, at: node.now)
+    }
+
     func start(_ request: MoveRequest, on queue: isolated OwnedQueue) {
         let move = request.move
         guard current == nil, queue.view?.number == request.view, let term = queue.owner.term(of: move.ledger) else {
@@ -150,7 +154,7 @@ final class LedgerMover {
         current = nil
         guard !hasSucceeded else { return node.meters.onLoop.moves += 1 }
         guard let destination = destination(of: move) else { return }
-        failures[move.ledger, default: AvoidedNodes()].recordFailure(of: destination, at: node.now)
+        avoid(destination, for: move.ledger)
         node.logger.notice(
             "rebalancing: a move did not finish, and may be retried later",
             metadata: ["ledger": "\(move.ledger)", "to": "\(destination)"])

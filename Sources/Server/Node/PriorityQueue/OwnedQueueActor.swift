@@ -51,6 +51,7 @@ actor OwnedQueue {
     let capacity: CapacityMonitor
     let rebalancer: Rebalancer
     let mover: LedgerMover
+    let fullReplicas: FullReplicaReplacer
     let disk: DiskMonitor
     let linkProber: LinkProber
     let impairment: ImpairmentMonitor
@@ -74,6 +75,7 @@ actor OwnedQueue {
         capacity = CapacityMonitor(node)
         rebalancer = Rebalancer(node)
         mover = LedgerMover(node)
+        fullReplicas = FullReplicaReplacer(node)
         disk = DiskMonitor(node)
         linkProber = LinkProber(node)
         impairment = ImpairmentMonitor(node)

@@ -30,6 +30,7 @@ final class QueueMaintenance: @unchecked Sendable {
         guard !queue.isStopped else { return }
         queue.impairment.check(on: queue)
         queue.mover.advance(on: queue)
+        queue.fullReplicas.check(on: queue)
         queue.rebalancer.startRoundIfDue(on: queue)
         if let view = queue.view {
             let isLinked: (NodeName) -> Bool = { self.node.links.isUsable($0) }
