@@ -67,3 +67,9 @@ def test_a_violation_is_found(rule, history):
 )
 def test_a_correct_history_is_accepted(history):
     assert check(history) == []
+
+
+def test_only_a_finished_task_may_be_evicted_and_only_under_a_memory_limit():
+    submission, completion, read = at(0, "submit"), at(1, "complete", "x"), at(2, "read task", code=410)
+    assert not check([submission, completion, read], may_evict=True)
+    assert check([submission, completion, read]) and check([submission, read], may_evict=True)

@@ -87,12 +87,15 @@ class Backlog:
     def _complete(self, port: int, held: dict[str, str]) -> int:
         """Removes the leases whose outcome has been answered from `held`. Returns the number of completed tasks."""
         outcomes = post(port, "/api/leases/outcomes", [{"lease": lease, "result": None} for lease in held]).get("outcomes", [])
+        count = 0
         for lease, outcome in zip(list(held), outcomes):
-            if outcome.get("status") == "completed":
+            # A task has no status if the node has already evicted it.
+            if not outcome.get("error") and outcome["status"] in ("completed", None):
                 self.checksums.pop(held[lease], None)
+                count += 1
             if not outcome.get("error") or outcome["error"]["status"] < 500:
                 del held[lease]
-        return sum(outcome.get("status") == "completed" for outcome in outcomes)
+        return count
 
     def _note_progress(self, has_progressed: bool) -> None:
         if has_progressed:

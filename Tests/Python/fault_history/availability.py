@@ -51,7 +51,8 @@ class AvailabilityEpisodes(Episodes):
         self._make_changes(CHANGES_SECONDS)
         if len(ledgers[0]["backups"]) == 1:
             is_avoided = lambda ledger: ledger["fully_replicated"] and victim not in ledger["backups"]
-            self.cluster.wait_for_reports(f"free of secondaries on {victim}", lambda report: all(map(is_avoided, report["ledgers"])))
+            # Only the responses to writes show that a secondary is slow.
+            self.cluster.wait_for_reports(f"free of busy secondaries on {victim}", lambda report: all(map(is_avoided, home_ledgers(report))))
 
     def all_disks_slow(self, random: Random) -> None:
         backlog = self._backlog_on_every_node(10)
@@ -147,6 +148,12 @@ class AvailabilityEpisodes(Episodes):
 
 def replicas(ledger: Report) -> list[str]:
     return [ledger["primary"], *ledger["backups"]]
+
+
+def home_ledgers(report: Report) -> list[Report]:
+    """The ledgers that receive new tasks: for each node, the newest that it has founded and owns."""
+    ledgers = sorted(report["ledgers"], key=lambda ledger: ledger["id"])
+    return list({ledger["primary"]: ledger for ledger in ledgers if ledger["primary"] == ledger["founder"]}.values())
 
 
 def survives_any_zone(report: Report, zones: dict[str, str]) -> bool:

@@ -56,7 +56,7 @@ class Backlog:
         unconfirmed |= {lease["lease"]: lease["task"]["id"] for lease in leases}
         for lease, status in client.complete_batch(dict(itertools.islice(unconfirmed.items(), 500))).items():
             task = unconfirmed.pop(lease)
-            if status == "completed":
+            if status in ("completed", None):
                 self.payloads.pop(task, None)
         if not leases:
             time.sleep(0.2)

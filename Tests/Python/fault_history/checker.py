@@ -34,9 +34,9 @@ class Violation:
         return "\n    ".join([self.rule, *map(str, self.evidence)])
 
 
-def check(operations):
-    """Returns the violations in a history, in the order in which they became visible."""
-    operations = sorted(operations, key=lambda each: each.end)
+def check(operations, may_evict=False):
+    """Returns the violations in a history, in the order in which they became visible. Nodes with a memory limit `may_evict` finished tasks."""
+    operations = sorted(without_evictions(operations) if may_evict else operations, key=lambda each: each.end)
     violations = [*check_responses(operations), *check_idempotency_keys(operations), *check_payloads(operations)]
     for related in group(operations, lambda each: each.subject):
         if related[0].kind.endswith("setting"):
@@ -46,6 +46,15 @@ def check(operations):
     for at_one_node in group(operations, lambda each: each.node):
         violations += check_health(at_one_node)
     return sorted(violations, key=lambda violation: violation.evidence[-1].end)
+
+
+def without_evictions(operations):
+    """Omits the 410 responses about tasks that a client had tried to complete or cancel."""
+    finished_at = collections.defaultdict(lambda: math.inf)
+    for each in operations:
+        if each.kind in ("complete", "cancel") and each.outcome is not Outcome.REFUSED:
+            finished_at[each.subject] = min(finished_at[each.subject], each.start)
+    return [each for each in operations if not (each.code == 410 and finished_at[each.subject] < each.end)]
 
 
 def group(operations, key):

@@ -103,7 +103,7 @@ class Client:
         return self._record(operation, value=digest(result) if is_completed else None)
 
     def complete_batch(self, tasks):
-        """`tasks` maps leases to task IDs. Returns the task's status for each lease whose outcome need not be sent again."""
+        """`tasks` maps leases to task IDs. Returns the task's status for each lease whose outcome need not be sent again, or None if it is evicted."""
         if not tasks:
             return {}
         batch, body = self._send("complete", None, "POST", "/api/leases/outcomes", [{"lease": lease, "result": lease} for lease in tasks])
@@ -112,10 +112,10 @@ class Client:
             return {}
         statuses = {}
         for (lease, task), reply in zip(tasks.items(), body["outcomes"], strict=True):
-            is_completed = reply.get("recorded") and reply["status"] == "completed"
+            is_completed = reply.get("recorded") and reply["status"] in ("completed", None)
             operation = self._record(part_of(batch, task, reply.get("error")), value=digest(lease) if is_completed else None)
             if operation.outcome is not Outcome.UNKNOWN:
-                statuses[lease] = reply.get("status")
+                statuses[lease] = "rejected" if reply.get("error") else reply["status"]
         return statuses
 
     def read_task(self, task):

@@ -23,7 +23,7 @@ def run_plan(plan, directory):
             run_episodes(plan, cluster)
     except AssertionError as error:
         problems.append(str(error))
-    if violations := checker.check(history.operations):
+    if violations := checker.check(history.operations, may_evict="--max-memory" in plan.options):
         problems.insert(0, checker.describe(violations))
     (directory / "operations").write_text("".join(f"{operation}\n" for operation in history.operations))
     if not problems:

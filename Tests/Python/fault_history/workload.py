@@ -93,7 +93,7 @@ class Workload:
 
             def is_answered(client=client, read=read, subject=subject):
                 operation = read(client, subject)
-                return operation.is_acknowledged or operation.code == 404
+                return operation.is_acknowledged or operation.code in (404, 410)
 
             until(is_answered, lambda: f"a healthy cluster answers {self.history.operations[-1]}")
 
