@@ -4,6 +4,8 @@ import ApusTaskLedger
 
 /// Checks what the ledgers of each node keep in memory. Adds up the records, instead of trusting the node's running totals.
 final class MemoryChecker {
+    private static let smallTaskBytes = 500
+
     private let world: World
     /// The number of times that a node's tasks and keys were found to take more than a quarter of its budget.
     private(set) var loadedCheckCount = 0
@@ -13,7 +15,7 @@ final class MemoryChecker {
     init(_ world: World) { self.world = world }
 
     /// Returns the bytes of the tasks and keys that a node has in memory, as an owner or as another replica.
-    static func storedBytes(on node: SimulatedNode) -> Int {
+    private static func storedBytes(on node: SimulatedNode) -> Int {
         var bytes = (node.inspect(\.allCopies) ?? []).reduce(0) { $0 + $1.state.keys.cost }
         for record in records(on: node) {
             bytes += record.cost - (record.spec.payloadReference == nil ? 0 : record.spec.payloadByteCount)
@@ -23,6 +25,14 @@ final class MemoryChecker {
 
     private static func records(on node: SimulatedNode) -> [TaskRecord] {
         StepMeter.withoutCounting { node.inspect { $0.allCopies.flatMap(\.state.tasks) } ?? [] }
+    }
+
+    /// Returns whether some node may be too full for a batch. A node charges a small task up to four times its size, and
+    /// divides its free memory among its primaries.
+    func mayLackRoom(forBatchOf taskCount: Int) -> Bool {
+        guard let budget = world.settings.memoryBudget else { return false }
+        let batchBytes = taskCount * Self.smallTaskBytes * world.nodes.count
+        return world.nodes.contains { 4 * (Self.storedBytes(on: $0) + batchBytes) > budget.admissionBytes }
     }
 
     func checkBudgets() -> Violation? {

@@ -42,7 +42,8 @@ final class ResponseChecker: @unchecked Sendable {
         case .wrongTaskForKey(let id, let node):
             Violation(
                 .falseKey, "node \(node) responded with \(id), which has a different idempotency key", at: world.now)
-        case .full(let count, let node): checkCapacityRejection(taskCount: count, onNode: node)
+        case .full(let count, let batchSize, let node):
+            checkCapacityRejection(taskCount: count, ofBatch: batchSize, onNode: node)
         case .keysFull(let home): checkKeyCapacityRejection(byNode: home)
         case .overwritten(let bound, let id, let node):
             checkReusedIdempotencyKey(
@@ -113,13 +114,13 @@ final class ResponseChecker: @unchecked Sendable {
 
     /// Checks that a node which rejected `count` tasks as full was really near its capacity. Only unfinished tasks use
     /// capacity; finished tasks that wait to be written to the registry do not.
-    private func checkCapacityRejection(taskCount count: Int, onNode node: Int) -> Violation? {
-        // With a memory limit, any node may be the secondary that has no room.
-        if let budget = world.settings.memoryBudget,
-            world.nodes.contains(where: { MemoryChecker.storedBytes(on: $0) > budget.admissionBytes / 4 })
+    private func checkCapacityRejection(taskCount count: Int, ofBatch batchSize: Int, onNode node: Int) -> Violation? {
+        // Any node may be a secondary that lacks memory, or the disk space to rewrite its payloads.
+        if world.settings.diskPayloads != nil, world.nodes.contains(where: { groundTruth.mayExitOnDiskFault($0.index) })
         {
             return nil
         }
+        if MemoryChecker(world).mayLackRoom(forBatchOf: batchSize) { return nil }
         let open = world.nodes[node].inspect { core in
             core.servedLedgers.reduce(0) { $0 + $1.copy.state.usage.unfinishedCount }
         }

@@ -18,6 +18,7 @@ package enum Drill: String, CaseIterable, Sendable {
     /// Returns whether Apus guarantees to handle the failure in this cluster.
     func applies(to cluster: DrillCluster) -> Bool {
         guard cluster.canMeetDeadlines, cluster.nodes.count >= 3, cluster.copies >= 2 else { return false }
+        guard cluster.freeMemoryBytes >= (self == .rollingRestart ? 400_000 : 120_000) else { return false }
         let settings = cluster.world.settings
         return switch self {
         case .none: false

@@ -42,6 +42,12 @@ final class DrillCluster {
             && groundTruth.view?.settings.typeSettings(named: type) == TypeSettings(name: type)
     }
 
+    /// The memory that a node with all ledgers would have for new tasks. The run's keys, signals and dead letters stay.
+    var freeMemoryBytes: Int {
+        let ledgers = nodes.flatMap { $0.inspect(\.servedLedgers) ?? [] }
+        return ledgers.reduce(world.settings.memoryBudget?.admissionBytes ?? .max) { $0 - $1.copy.state.memoryCost }
+    }
+
     func pickNode() -> SimulatedNode { nodes[Int.random(in: nodes.indices, using: &random)] }
     func drawDuration(milliseconds range: ClosedRange<Int>) -> Duration {
         .milliseconds(Int.random(in: range, using: &random))

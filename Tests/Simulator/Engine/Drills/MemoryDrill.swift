@@ -32,11 +32,17 @@ struct MemoryDrill {
             tasks += outcomes.accepted.map(\.id)
             switch outcomes.last {
             case .accepted?: break
-            case .rejected(.full)?: accepting.removeAll { $0 === node }
+            case .rejected(.full)?:
+                if outcomes.accepted.isEmpty { accepting.removeAll { $0 === node } }
+                try cluster.run(for: .milliseconds(200))
             default: throw Violation(.stuckWhenFull, "node \(node.index) responded with \(outcomes.suffix(1))", at: now)
             }
         }
         cluster.log("\(tasks.count) tasks with \(paddingBytes) bytes of padding were accepted")
+        try cluster.expect(.rejectedDespiteCapacity, by: now) {
+            accepting.isEmpty && !MemoryChecker(cluster.world).mayLackRoom(forBatchOf: 1)
+                ? "all nodes reject tasks, but none is nearly full" : nil
+        }
         return tasks
     }
 }

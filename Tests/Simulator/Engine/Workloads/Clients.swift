@@ -73,9 +73,9 @@ final class Clients: @unchecked Sendable {
         case repeated(first: TaskID, TaskID, by: Int)
         /// A response named the task of a different idempotency key.
         case wrongTaskForKey(TaskID, by: Int)
-        /// A node rejected a number of tasks because it is at capacity. The values are the task count and the node
-        /// index.
-        case full(Int, by: Int)
+        /// A node rejected a number of tasks because it is at capacity. The values are that number, the size of the
+        /// submission and the node index.
+        case full(Int, ofBatch: Int, by: Int)
         /// The named node has no capacity for another idempotency key.
         case keysFull(NodeName)
         /// A conflicting request was accepted although its key is bound to another task.
@@ -235,7 +235,7 @@ final class Clients: @unchecked Sendable {
                 guard case .rejected(.full) = outcome else { return false }
                 return task.spec.homeShard == nil
             }
-            if full > 0 { report(.full(full, by: node)) }
+            if full > 0 { report(.full(full, ofBatch: tasks.count, by: node)) }
             for (task, outcome) in zip(tasks, outcomes) {
                 guard case .rejected(.unknownParents(let positions)) = outcome else { continue }
                 for position in positions {
