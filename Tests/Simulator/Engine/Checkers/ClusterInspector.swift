@@ -71,6 +71,7 @@ final class ClusterInspector: @unchecked Sendable {
             }
         }
         groundTruth.exemptDivergedLedgersFromChecks()
+        if MemoryChecker(world).isAnyNodeCritical { groundTruth.wasMemoryCritical = true }
         for node in world.nodes {
             guard let members = node.inspect({ $0.knownMembers }),
                 let observer = members.first(where: { $0.id.name == node.name }),

@@ -35,6 +35,14 @@ final class MemoryChecker {
         return world.nodes.contains { 4 * (Self.storedBytes(on: $0) + batchBytes) > budget.admissionBytes }
     }
 
+    /// Whether a node may be above 80% of its budget. The margin is for incoming full copies, which are not inspected.
+    var isAnyNodeCritical: Bool {
+        guard let budget = world.settings.memoryBudget?.storageBytes else { return false }
+        return world.nodes.contains { node in
+            (node.inspect(\.allCopies) ?? []).reduce(0) { $0 + $1.state.memoryCost } > budget / 3 * 2
+        }
+    }
+
     func checkBudgets() -> Violation? {
         guard let budget = world.settings.memoryBudget?.storageBytes else { return nil }
         for node in world.nodes {

@@ -259,7 +259,9 @@ final class ResponseChecker: @unchecked Sendable {
             }
             run = transition.run
         }
-        if let problem = problemWithReportedBlockers(in: diagnosis) ?? LogChecker.problem(in: diagnosis) {
+        if let problem = problemWithReportedBlockers(in: diagnosis)
+            ?? (groundTruth.wasMemoryCritical ? nil : LogChecker.problem(in: diagnosis))
+        {
             return Violation(
                 .impossibleOutcome, "node \(node) returned a wrong diagnosis for \(id): \(problem)", at: world.now)
         }
@@ -386,7 +388,7 @@ final class ResponseChecker: @unchecked Sendable {
         of id: TaskID, snapshot: TaskSnapshot, fromNode node: Int, requestedAt: Instant, confirmsChange: Bool = false
     ) -> Violation? {
         world.observations.recordPayload(snapshot.spec.payload, of: id, readBy: .lookup)
-        if let problem = LogChecker.problem(in: snapshot) {
+        if !groundTruth.wasMemoryCritical, let problem = LogChecker.problem(in: snapshot) {
             return Violation(.impossibleOutcome, "node \(node) returned \(id), but \(problem)", at: world.now)
         }
         // Treat the task as possibly uncommitted. Unlike real clients, simulated clients can look up task IDs that no
@@ -517,7 +519,8 @@ final class ResponseChecker: @unchecked Sendable {
         let isKept =
             hadDiskSpace && !world.settings.hasShortRetention
             && groundTruth.view.map { Int($0.nextLedger.rawValue) <= Limits.rememberedLedgers } ?? false
-        return hasRedisLostData() && !isKept && isOnlyInRegistry(id)
+        // With critically little memory, a ledger also evicts outcomes that never reached Redis.
+        return (hasRedisLostData() || groundTruth.wasMemoryCritical) && !isKept && isOnlyInRegistry(id)
     }
 
     /// Returns whether the task's ledger no longer holds the task, because the ledger has evicted the task or was

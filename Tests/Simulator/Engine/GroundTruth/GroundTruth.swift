@@ -438,6 +438,11 @@ final class GroundTruth: @unchecked Sendable {
 
     func recordMaxClockError() { for node in world.nodes { clockError = max(clockError, node.clock.wallError) } }
 
+    // MARK: Memory
+
+    /// Whether a node's ledgers have come close to its whole budget, at which point it drops logs and finished tasks.
+    var wasMemoryCritical = false
+
     // MARK: Active faults
 
     func recordFaultStart(onNodes nodes: [Int]) { for node in nodes { machines[node].activeFaults += 1 } }

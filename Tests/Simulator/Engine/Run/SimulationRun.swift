@@ -488,6 +488,7 @@ package final class SimulationRun: @unchecked Sendable {
             "external completions": scenarioClients?.sent.completions.count { $0.isRecorded == true } ?? 0,
             "attempts suspended": world.observations.runs.count { $0.end == .suspended },
             "workflows retried": scenarioClients?.sent.workflows.values.reduce(0) { $0 + $1.retriesConfirmed } ?? 0,
+            "runs with critical memory": groundTruth.wasMemoryCritical ? 1 : 0,
             "ledgers destroyed": groundTruth.exemptLedgers.count,
             "forced recoveries": clusterOperator.recoveryCount,
             "recoveries with --give-up": clusterOperator.giveUpCount,
