@@ -53,6 +53,6 @@ import Testing
         let tasks = try cluster.leaseReadyTasks().prefix(20)
         for task in tasks { try cluster.reportOutcome(task.lease, .failed(failure)) }
         let lengths = try tasks.map { try cluster.get("\($0.lease.attempt.id)")["error.message"]?.count ?? 0 }
-        #expect(lengths.last == Limits.historyErrorBytes)
+        #expect(lengths.last == Limits.errorBytesWhenCritical)
     }
 }

@@ -35,7 +35,7 @@ struct TaskTotals: Equatable {
         cost = record.cost
         diskPayloadBytes = record.spec.payloadReference?.byteCount ?? 0
         memoryCost =
-            cost + record.spec.memoryOverhead + (record.executionState.isEmpty ? 0 : 400)
+            cost + record.spec.memoryOverhead
             + (diskPayloadBytes > 0 ? 96 - diskPayloadBytes : 0)
         waitingCost = kind == .unfinished ? record.spec.cost : 0
         isOrdered = status != .completed && (record.spec.orderingKey != nil || record.spec.isRoutedByFairnessKey)

@@ -30,11 +30,13 @@ public struct TaskFailure: Hashable, Sendable {
     var cost: Int { message.utf8.count + logs.count }
 
     /// A copy without logs, whose message is limited to `Limits.historyErrorBytes`.
-    var truncated: TaskFailure {
+    var truncated: TaskFailure { truncated(toBytes: Limits.historyErrorBytes) }
+
+    func truncated(toBytes limit: Int) -> TaskFailure {
         var copy = self
         copy.logs = []
-        guard message.utf8.count > Limits.historyErrorBytes else { return copy }
-        var bytes = message.utf8.prefix(Limits.historyErrorBytes)
+        guard message.utf8.count > limit else { return copy }
+        var bytes = message.utf8.prefix(limit)
         while String(bytes) == nil { bytes = bytes.dropLast() }
         copy.message = String(bytes) ?? ""
         return copy

@@ -219,8 +219,8 @@ public struct TaskSpec: Hashable, Sendable {
         Dictionary(metadata.map { ($0.key, $0.value) }, uniquingKeysWith: { first, _ in first })
     }
 
-    /// The approximate memory that `cost` leaves out: the allocations for labels and optional fields.
-    var memoryOverhead: Int { 80 * metadata.count + (optionalFields.isEmpty ? 0 : 320) }
+    /// The approximate memory that `cost` leaves out: the allocations for labels, optional fields and attempts.
+    var memoryOverhead: Int { Limits.executionStateBytes + 80 * metadata.count + (optionalFields.isEmpty ? 0 : 320) }
 
     /// The approximate size in bytes, wherever the payload is stored.
     public var cost: Int {
@@ -282,6 +282,9 @@ public enum TaskStatus: UInt8, Sendable, CaseIterable {
 
 extension Limits {
     public static let submitterBytes = 128
+    /// The memory that a task gains with its first attempt. It is charged from the start, because attempts cannot be
+    /// rejected, and an outage can make a whole backlog wait for retries.
+    static let executionStateBytes = 400
 }
 
 extension TaskSpec {

@@ -34,7 +34,7 @@ final class HealthMonitor: @unchecked Sendable {
         let workers = node.workerPresence.snapshots(at: node.now)
         return [
             (.notReady, [queue.isDraining ? nil : queue.notReadyReason]), (.closedLedger, node.replicas.warnings),
-            (.damagedData, [actors.scrubber.onLoop { $0.warning }]),
+            (.damagedData, [actors.scrubber.onLoop { $0.warning }, queue.payloads.warning(for: node)]),
             (.rejectedReplica, queue.replication.rejectionWarnings),
             (.fullTable, TableReport(of: queue).warnings(for: node.name)),
             (.missedSchedule, node.schedules.warnings),

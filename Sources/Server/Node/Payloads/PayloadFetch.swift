@@ -62,9 +62,7 @@ struct PayloadFetch: Sendable {
         guard haveAllResponded, queue.isAuthoritative,
             !mayHaveAbsentReplica || node.now - since > Limits.payloadRecoveryPeriod
         else {
-            node.ignore(
-                "a payload is damaged, and no reachable node has another copy", at: .disk,
-                effect: "its task waits; restart the nodes that are down")
+            queue.payloads.lastUnavailable = (reference.task, node.now)
             return completion(queue, nil)
         }
         var isInLedger = false

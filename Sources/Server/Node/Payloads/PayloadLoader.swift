@@ -27,6 +27,8 @@ final class PayloadLoader {
     /// Since when each ledger has had a damaged payload that no member can supply.
     var unavailableSince = Table<LedgerID, Instant>(
         "unavailable_payloads", limit: Limits.ledgers, age: .seconds(60), whenFull: .dropOldest)
+    /// The last task whose damaged payload no member could supply.
+    var lastUnavailable: (task: TaskID, at: Instant)?
     private var loads: [UInt64: Load] = [:]  // Bound: one entry per request in progress.
     /// For each ledger, the number of leased tasks that wait for their payloads.
     var pendingDeliveries: [LedgerID: Int] = [:]  // Bound: one entry per ledger with such tasks.
@@ -69,6 +71,14 @@ final class PayloadLoader {
         guard let load = loads.removeValue(forKey: number) else { return }
         load.timer.cancel()
         load.completion(load.loaded)
+    }
+
+    /// The snapshot that repairs the journal tries the payload again and again, which keeps this warning current.
+    func warning(for node: NodeContext) -> String? {
+        guard let (task, at) = lastUnavailable, node.now - at < Limits.payloadLoadTimeout else { return nil }
+        return
+            "the payload of task \(task) is damaged on \(node.name), and no reachable node has another copy, so the task "
+            + "and new replicas of its ledger wait; restart the nodes that are down"
     }
 
     var metric: Metric {

@@ -187,7 +187,7 @@ extension TaskOwner {
         at now: Instant,
         timestamp: Timestamp
     ) {
-        let failure = storage.allowance.isCritical ? failure.truncated : failure
+        let failure = storage.allowance.isCritical ? failure.truncated(toBytes: Limits.errorBytesWhenCritical) : failure
         defer {
             if failure.isRetryable, !record.isCancelRequested {
                 scheduler.recordAttemptResult(ofTaskType: record.spec.type, hasFailed: true, at: now)

@@ -32,12 +32,13 @@ extension TaskOwner {
     /// The part of `memoryCost` that the secondaries may not have received yet.
     public var unreplicatedMemoryCost: Int {
         ledgers.indices.reduce(0) { total, index in
-            total + 400 * Int(ledgers[index].primary.copy.last.sequence - ledgers[index].primary.committed)
+            total + 2 * Limits.executionStateBytes
+                * Int(ledgers[index].primary.copy.last.sequence - ledgers[index].primary.committed)
         }
     }
 
     /// The memory for the tasks of admitted batches that are not in a ledger yet.
-    public var reservedMemoryCost: Int { reservedCapacity.cost }
+    public var reservedMemoryCost: Int { reservedCapacity.cost + reservedCapacity.count * Limits.executionStateBytes }
 
     /// Replaces the allowance. Any growth of the ledgers from now on counts against its `freeBytes`.
     public mutating func setStorageAllowance(_ allowance: StorageAllowance) { storage = (allowance, memoryCost) }
@@ -54,7 +55,7 @@ extension TaskOwner {
 
     /// The memory that is left for new tasks, in bytes.
     var remainingMemoryBytes: Int {
-        storage.allowance.freeBytes - max(0, memoryCost - storage.usedWhenSet) - reservedCapacity.cost
+        storage.allowance.freeBytes - max(0, memoryCost - storage.usedWhenSet) - reservedMemoryCost
     }
 
     /// Returns the retention limits of a ledger. Dead letters, and outcomes that Redis or a dependent task still needs,
@@ -88,4 +89,6 @@ extension TaskOwner {
 extension Limits {
     /// The size up to which a ledger still takes new results and checkpoints while its memory is critical.
     public static let valueBytesWhenCritical = 1 << 10
+    /// The length of a recorded error message while memory is critical, in bytes.
+    public static let errorBytesWhenCritical = 80
 }
