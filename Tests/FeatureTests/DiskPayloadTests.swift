@@ -74,6 +74,7 @@ import Testing
         cluster.world.run(for: .seconds(20))
         #expect(try cluster.runReadyTasks() == [payload("other")])
         #expect(try cluster.get(id).status == 503)
+        #expect(try cluster.request("GET", "/api/cluster").text.contains("no reachable node has another copy"))
         cluster.world.nodes[1].start()
         cluster.world.run(for: .seconds(15))
         #expect(try cluster.runReadyTasks() == [payload("precious")])
