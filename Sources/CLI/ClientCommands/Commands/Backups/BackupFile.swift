@@ -60,13 +60,23 @@ struct BackupFile {
     var parts: some Sequence<[UInt8]> {
         sequence(state: bytes.startIndex) { [bytes] start -> [UInt8]? in
             guard start < bytes.endIndex else { return nil }
-            let limit = start + Self.maxPartBytes
-            let end =
-                limit < bytes.endIndex
-                ? bytes[start..<limit].lastIndex(of: 0x0A) ?? bytes[limit...].firstIndex(of: 0x0A) : nil
+            let end = bytes[start...].withUnsafeBytes(Self.lengthOfPart).map { start + $0 }
             defer { start = (end ?? bytes.endIndex) + 1 }
             return BackupText.withoutCarriageReturns([UInt8](bytes[start..<(end ?? bytes.endIndex)]) + [0x0A])
         }
+    }
+
+    /// Returns the offset of the line feed that ends the first part of `text`, or nil if all of it is one part. Uses
+    /// `memchr`, because lines can be megabytes long and this target is compiled without optimization.
+    private static func lengthOfPart(in text: UnsafeRawBufferPointer) -> Int? {
+        guard text.count > maxPartBytes, let base = text.baseAddress else { return nil }
+        var end: Int?
+        while case let start = (end ?? -1) + 1, let found = memchr(base + start, 0x0A, text.count - start) {
+            let offset = UnsafeRawPointer(found) - base
+            guard offset < maxPartBytes else { return end ?? offset }
+            end = offset
+        }
+        return end
     }
 
     var firstLine: ControlLine? { ControlLine(lastLineOf: [UInt8](bytes.prefix { $0 != 0x0A })[...]) }
