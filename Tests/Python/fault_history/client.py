@@ -103,7 +103,7 @@ class Client:
         return self._record(operation, value=digest(result) if is_completed else None)
 
     def complete_batch(self, tasks):
-        """`tasks` maps leases to task IDs. Returns the task's status for each lease whose outcome need not be sent again, or None if it is evicted."""
+        """`tasks` maps leases to task IDs. Returns the task's status, or None after its eviction, for each lease that was answered."""
         if not tasks:
             return {}
         batch, body = self._send("complete", None, "POST", "/api/leases/outcomes", [{"lease": lease, "result": lease} for lease in tasks])
