@@ -93,6 +93,7 @@ final class CapacityMonitor {
 
     private func sendReports() {
         reported = allowance
+        guard node.view?.member(node.name) != nil else { return }
         for peer in node.links.peers.values.sorted() {
             node.featureLevels.queryWhetherPeer(peer.name, supportsFeatureLevel: Limits.taskFilesFeatureLevel) {
                 [node, allowance] in
@@ -200,7 +201,7 @@ extension Call {
                 allowance.isCritical = try reader.readBool()
                 return allowance
             })
-        return .init(.storageAllowance, from: .knownPeers, codec, .none, by: \.queue) { queue, allowance, peer in
+        return .init(.storageAllowance, from: .members, codec, .none, by: \.queue) { queue, allowance, peer in
             queue.capacity.handleReport(allowance, from: peer, on: queue)
         }
     }
