@@ -1,3 +1,4 @@
+import ApusMutator
 import ApusPrimitives
 import ApusViews
 import Testing
@@ -19,7 +20,7 @@ import Testing
     }
 
     /// The stalled node is the first voter, which normally proposes the views.
-    @Test(arguments: [(3, 2), (2, 2), (3, 1), (3, 3)] as [(Int, UInt8)])
+    @Test(arguments: TestScale.sample([(3, 2), (3, 1), (2, 2), (3, 3)] as [(Int, UInt8)], every: 2))
     func anIdleNodeWithAStalledDiskHandsOverItsTasksAndGetsThemBack(nodes: Int, copies: UInt8) throws {
         let cluster = try makeCluster(nodes: nodes) { $0.copies = copies }
         cluster.world.nodes[0].disk.stall.begin(.writes)
@@ -74,7 +75,7 @@ import Testing
     }
 
     /// Columns: the number of nodes, and how many of their disks stall.
-    @Test(arguments: [(3, 3), (3, 2), (2, 2), (1, 1)])
+    @Test(arguments: TestScale.sample([(3, 3), (3, 2), (2, 2), (1, 1)], every: 3))
     func aStallOfMostDisksChangesNoOwner(nodes: Int, stalled: Int) throws {
         let cluster = try makeCluster(nodes: nodes)
         let terms = try cluster.newestView.ledgers.map(\.term)
@@ -117,7 +118,9 @@ import Testing
         }
     }
 
-    @Test(arguments: [230, 600, 1300]) func aReplicaLeavesASlowDiskAndStaysAway(syncMilliseconds: Int) throws {
+    @Test(arguments: TestScale.sample([230, 600, 1300], every: 2)) func aReplicaLeavesASlowDiskAndStaysAway(
+        syncMilliseconds: Int
+    ) throws {
         let cluster = try makeCluster()
         func backups() throws -> [NodeName] {
             try cluster.newestView.ledgers.filter { $0.primary.name == cluster.world.nodes[2].name }.flatMap(\.backups)

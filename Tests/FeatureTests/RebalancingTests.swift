@@ -1,3 +1,4 @@
+import ApusMutator
 import ApusPrimitives
 import ApusService
 import ApusTaskLedger
@@ -26,7 +27,8 @@ import Testing
         return [owned, stored].allSatisfy { 2 * ($0.max() ?? 0) * $0.count <= 3 * $0.reduce(0, +) }
     }
 
-    @Test(arguments: [false, true]) func sixNodesBalanceAfterARollingRestartAndSurviveALostZone(isKilled: Bool) throws {
+    @Test(arguments: TestScale.sample([false, true], every: 2))
+    func sixNodesBalanceAfterARollingRestartAndSurviveALostZone(isKilled: Bool) throws {
         let cluster = try APICluster(nodes: 6) { $0.network.topology = Topology(.zones, domains: [0, 0, 1, 1, 2, 2]) }
         try cluster.submitToEachNode(20)
         try restartEachNode(of: cluster, isKilled: isKilled) { try cluster.submitToEachNode(1) }

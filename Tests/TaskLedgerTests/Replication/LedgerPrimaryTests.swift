@@ -301,6 +301,7 @@ import Testing
         appendEntries()
         flushPrimary()
         effects = []
+        #expect(primary.commitWithInstantSync() == [])
         let late = Instant.zero + Limits.replicaTimeout + .nanoseconds(1)
         for now in [.zero, late, late] {
             primary.enforceFollowerTimeouts(at: now, isConnected: { _ in true }, into: &effects)
@@ -308,6 +309,20 @@ import Testing
         }
         primary.enforceFollowerTimeouts(at: late, isConnected: { _ in true }, into: &effects)
         #expect(effects.contains { if case .unreachable(_, _, Self.a, view: 2) = $0 { true } else { false } })
+    }
+
+    @Test mutating func silentBackupIsToleratedWhileThePrimarysOwnDiskIsStalledAndShortlyAfter() {
+        primary.install(viewNumber: 2, backups: [Self.a])
+        _ = exchangeMessages(with: [Self.a.name])
+        appendEntries()
+        flushPrimary()
+        effects = []
+        for second in 0...15 {
+            #expect(effects.isEmpty, "before second \(second)")
+            primary.enforceFollowerTimeouts(at: .zero + .seconds(second), isConnected: { _ in true }, into: &effects)
+            if second == 10 { _ = primary.commitWithInstantSync() }
+        }
+        #expect(effects.count == 1)
     }
 
     @Test mutating func primaryIsIdleOnlyWhenAllFollowersAreCaughtUp() {
