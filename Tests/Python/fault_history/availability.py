@@ -108,7 +108,7 @@ class AvailabilityEpisodes(Episodes):
         names, backlog = self.cluster.names, Backlog(self.workload)
 
         def is_full(name: str) -> bool:
-            operations = backlog.offer(name, 200, metadata=METADATA)
+            operations = backlog.offer(name, 100, metadata=METADATA)
             replicated_bytes = 2 * len(backlog.payloads) * METADATA_BYTES
             assert replicated_bytes < len(names) * MEMORY_LIMIT_BYTES, f"{len(backlog.payloads)} accepted tasks exceed the memory of all nodes"
             return any(operation.code == 503 and "capacity" in operation.detail for operation in operations)

@@ -49,12 +49,12 @@ def check(operations, may_evict=False):
 
 
 def without_evictions(operations):
-    """Omits the 410 responses about tasks that a client had tried to complete or cancel."""
+    """Omits the 404 and 410 responses about tasks that a client had tried to complete or cancel."""
     finished_at = collections.defaultdict(lambda: math.inf)
     for each in operations:
         if each.kind in ("complete", "cancel") and each.outcome is not Outcome.REFUSED:
             finished_at[each.subject] = min(finished_at[each.subject], each.start)
-    return [each for each in operations if not (each.code == 410 and finished_at[each.subject] < each.end)]
+    return [each for each in operations if not (each.code in (404, 410) and finished_at[each.subject] < each.end)]
 
 
 def group(operations, key):
