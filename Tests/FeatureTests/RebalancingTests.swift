@@ -124,6 +124,7 @@ import Testing
             }
         var calls: [PendingResult<(Int, [UInt8])>] = []
         for round in 0..<100 {
+            if TestScale.isQuick, try cluster.newestView.ledgers.prefix(3).map(\.term) != terms { break }
             let api = try #require(cluster.world.nodes[round % 3].api)
             calls += requests.map { method, path, body in
                 cluster.startCall(at: round % 3) { _ in
