@@ -99,7 +99,7 @@ import Testing
 
     @Test func aBacklogThatFillsTheDiskFreesItAgain() throws {
         let cluster = try makeCluster(diskBytes: 1 << 20)
-        let body = #"{"task_type": "work", "result_ttl": 0, \#(field("a", bytes: 10_000))}"#
+        let body = #"{"task_type": "work", "result_ttl": 1, \#(field("a", bytes: 10_000))}"#
         for _ in 0..<2 {
             var (accepted, status) = (0, 202)
             while status == 202, accepted < 200 {

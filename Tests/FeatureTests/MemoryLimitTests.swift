@@ -23,7 +23,7 @@ import Testing
 
     @Test func aFullClusterHasRoomForAFailoverAndAcceptsTasksAgain() throws {
         let cluster = try makeCluster(nodes: 3)
-        cluster.world.run(for: .seconds(15))
+        cluster.world.run(for: .seconds(8))
         let ids = try fill(cluster)
         for node in 0..<3 {
             #expect(try cluster.sumOfMetric("apus_memory_stored_bytes", at: node) < storageBytes * 11 / 20)

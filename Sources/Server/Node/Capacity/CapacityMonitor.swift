@@ -78,6 +78,8 @@ final class CapacityMonitor {
             allowance.freeBytes /= max(1, primaries.count)
             allowance.isCritical = usedBytes > budget.criticalBytes
         }
+        applyAllowances(on: queue)
+        // Only the peers need this, because this node rejects submissions with the more precise error for a full disk.
         if node.ledgerWriter.isShortOfSpace { allowance.freeBytes = 0 }
         let last = reported ?? StorageAllowance()
         if abs(allowance.freeBytes - last.freeBytes) > max(last.freeBytes / 8, (budget?.admissionBytes ?? 0) / 128)
@@ -86,7 +88,6 @@ final class CapacityMonitor {
         {
             sendReports()
         }
-        applyAllowances(on: queue)
     }
 
     // MARK: Secondaries

@@ -25,7 +25,7 @@ public struct MemoryBudget: Sendable {
     public var finishedTaskBytes: Int { storageBytes / 8 }
     public var payloadCacheBytes: Int { storageBytes / 16 }
     var recentEntryBytes: Int { max(bufferBytes / 8, 1 << 20) }
-    var leaseResponseBytes: Int { bufferBytes / 128 }
+    var leaseResponseBytes: Int { max(bufferBytes / 128, 64 << 10) }
     /// The size of a journal segment. Recovery holds one whole segment in memory.
     var segmentBytes: Int { max(bufferBytes / 2, 16 << 20) }
 
