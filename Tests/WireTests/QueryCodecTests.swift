@@ -20,7 +20,7 @@ import Testing
             .keep: 48, .read: 49, .needed: 50, .scrub: 51, .doubt: 52, .installed: 53,
             .historyInventory: 73, .historyAggregate: 74, .searchArchive: 75, .hidden: 76, .historyChunk: 69,
             .acquireLeases: 54, .finish: 55, .note: 59, .expect: 56, .ready: 57, .types: 58, .suspects: 64,
-            .fetchPayload: 100, .storageAllowance: 101,
+            .placementReport: 95, .moveLedger: 96, .echo: 97, .fetchPayload: 100, .storageAllowance: 101,
             .relay: 65, .tokenless: 70, .keys: 71, .underReplicatedResults: 72,
             .errors: 79, .retried: 80, .stalledKeys: 87, .keepResults: 88, .createTaskFile: 89, .countMessages: 90,
         ]
