@@ -5,10 +5,16 @@ import Synchronization
 
 /// The zones of other nodes, and the task types and queues that they and workers serve. Callable from any thread.
 final class ClusterCapabilities: Sendable {
+    private typealias Announcement = (process: NodeID, types: NameSet, queues: NameSet, zone: ZoneAnnouncement)
+
+    /// The number of processes of one name whose announcements are kept. A replaced process can connect after its
+    /// successor, which announces itself only once per connection.
+    private static let processesPerName = 4
+
     private struct State {
         /// The task types and queues that each peer runs. An entry is kept for a day after the peer goes down, so that
         /// tasks of its types are still accepted while it is expected to return.
-        var peers = Table<NodeName, (process: NodeID, types: NameSet, queues: NameSet, zone: ZoneAnnouncement)>(
+        var peers = Table<NodeName, [Announcement]>(
             "task_types_of_nodes", limit: 4 * Limits.members, age: .seconds(86_400), whenFull: .dropOldest)
         var announcementCount = 0
         /// The union of all types in `peers`.
@@ -16,7 +22,7 @@ final class ClusterCapabilities: Sendable {
         var typesOfWorkers: Set<String> = []  // Bound: at most `Limits.workerTypes` entries.
 
         mutating func recomputePeerTaskTypes(at now: Instant) {
-            typesOfOthers = NameSet(peers.unexpiredEntries(at: now).flatMap { $0.value.types })
+            typesOfOthers = NameSet(peers.unexpiredEntries(at: now).flatMap { $0.value.last?.types ?? [] })
         }
     }
 
@@ -37,25 +43,25 @@ final class ClusterCapabilities: Sendable {
     /// Returns the task types that a process has advertised, or nil if it has not advertised any yet.
     func taskTypes(of peer: NodeID) -> NameSet? {
         state.withLock { [now = clock.now] state in
-            state.peers.value(of: peer.name, at: now).flatMap { $0.process == peer ? $0.types : nil }
+            state.peers.value(of: peer.name, at: now)?.last { $0.process == peer }?.types
         }
     }
 
     /// Returns the queues that a process has advertised. Empty means all queues.
     func queues(of peer: NodeID) -> NameSet {
         state.withLock { [now = clock.now] state in
-            state.peers.value(of: peer.name, at: now).flatMap { $0.process == peer ? $0.queues : nil } ?? []
+            state.peers.value(of: peer.name, at: now)?.last { $0.process == peer }?.queues ?? []
         }
     }
 
     func zoneAnnouncement(of peer: NodeID) -> ZoneAnnouncement {
         state.withLock { [now = clock.now] state in
-            state.peers.value(of: peer.name, at: now).flatMap { $0.process == peer ? $0.zone : nil } ?? .pending
+            state.peers.value(of: peer.name, at: now)?.last { $0.process == peer }?.zone ?? .pending
         }
     }
 
     func lastZone(of name: NodeName) -> String? {
-        state.withLock { [now = clock.now] in $0.peers.value(of: name, at: now)?.zone.zone }
+        state.withLock { [now = clock.now] in $0.peers.value(of: name, at: now)?.last?.zone.zone }
     }
 
     /// A counter that increases with every announcement.
@@ -63,7 +69,9 @@ final class ClusterCapabilities: Sendable {
 
     func recordCapabilities(taskTypes types: Set<String>, queues: [String], zone: ZoneAnnouncement, of peer: NodeID) {
         state.withLock { [now = clock.now] state in
-            state.peers.set(peer.name, to: (peer, NameSet(types), NameSet(queues), zone), at: now)
+            var announcements = state.peers.value(of: peer.name, at: now)?.filter { $0.process != peer } ?? []
+            announcements.append((peer, NameSet(types), NameSet(queues), zone))
+            state.peers.set(peer.name, to: announcements.suffix(Self.processesPerName), at: now)
             state.announcementCount += 1
             state.recomputePeerTaskTypes(at: now)
         }

@@ -38,8 +38,11 @@ extension NodeContext {
         process.name == name ? .announced(configuration.zone) : capabilities.zoneAnnouncement(of: process)
     }
 
-    /// Returns the zone that the node with this name announced last, even if it has since stopped.
-    func zone(of name: NodeName) -> String? { name == self.name ? configuration.zone : capabilities.lastZone(of: name) }
+    /// Returns the zone of the process that has this name, or else the zone that was last announced under the name.
+    func zone(of name: NodeName) -> String? {
+        if case .announced(let zone)? = nodeID(named: name).map(zoneAnnouncement) { return zone }
+        return capabilities.lastZone(of: name)
+    }
 
     /// Returns whether a member runs a release that can neither move ledgers nor take a node out of service.
     func hasMemberWithoutPlacement(in view: View) -> Bool {
