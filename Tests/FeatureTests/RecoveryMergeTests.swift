@@ -109,13 +109,22 @@ import Testing
 
     @Test(arguments: [2, 3]) func idempotencyKeysAreMerged(nodes: Int) throws {
         let cluster = try makeCluster(nodes: nodes)
+        var keys = Array(0..<45)
         func submitAll() throws -> [String] {
-            try (0..<30).map { try cluster.submit(#""idempotency_key": "key-\#($0)""#, at: 0) }
+            try keys.map { try cluster.submit(#""idempotency_key": "key-\#($0)""#, at: 0) }
         }
         // This task keeps the survivor's ledger in existence after it has handed over its shards.
         try cluster.submit(at: 0)
         var ids: [String] = []
-        try makeChangesOnSurvivorAndMerge(in: cluster) { ids = try submitAll() }
+        try makeChangesOnSurvivorAndMerge(in: cluster) {
+            // Of three ledgers, one has no replica on the survivor.
+            let view = try cluster.newestView
+            keys = keys.filter {
+                view.homeLedger(of: KeyShard(of: "key-\($0)", in: .idempotency)).map(view.isAvailable) == true
+            }
+            try #require(keys.count >= 20)
+            ids = try submitAll()
+        }
         #expect(try statuses(of: ids, in: cluster) == ["pending"])
         #expect(try submitAll() == ids)
     }
