@@ -7,6 +7,8 @@ import ApusViews
 ///
 /// The checker compares consecutive views with the simulator's own `Topology`, and uses none of the placement code.
 final class PlacementChecker {
+    /// How long an owner avoids a node that was slow or failed, even if no other node can take the replica.
+    static let longestAvoidance = Duration.seconds(610)
     /// How long no ledger must have moved for the cluster to count as settled.
     private static let quietPeriod = Duration.seconds(35)
 

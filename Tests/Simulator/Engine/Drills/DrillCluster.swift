@@ -33,7 +33,7 @@ final class DrillCluster {
     }
 
     var copies: Int { Int(world.settings.copies) }
-    var ledgers: [LedgerAssignment] { groundTruth.view?.ledgers ?? [] }
+    var hadFaults: Bool { !clients.plan.faults.isEmpty || !groundTruth.isNetworkReliable }
 
     /// False on a very slow network, after data loss, or if a limit on the task type is still in force.
     var canMeetDeadlines: Bool {

@@ -61,6 +61,8 @@ struct ImpairmentDrills {
 
     /// The replica must move to a healthy node, and stay there.
     func slowDownSecondary() throws(Violation) {
+        // The owner may still be avoiding the only healthy node.
+        if cluster.hadFaults { try cluster.run(for: PlacementChecker.longestAvoidance) }
         let owner = cluster.pickNode()
         let holders = try cluster.submit(1, to: owner).accepted.first?.holders ?? []
         guard holders.count > 1, let victim = cluster.nodes.first(where: { $0.name == holders.last }) else {

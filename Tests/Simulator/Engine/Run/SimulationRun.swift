@@ -317,7 +317,9 @@ package final class SimulationRun: @unchecked Sendable {
         let recoveryTimeout = Self.recoveryTimeout * (groundTruth.isNetworkReliable ? 1 : 3)
         while violation == nil, let last = finalChecker.firstViolation() {
             // A short run may end before the cluster has had time to recover, so extend the run up to the timeout.
-            guard last.invariant.mayResolveWithTime, let healedAt, world.now - healedAt < recoveryTimeout else {
+            let isAboutPlacement = last.invariant == .zoneLossFatal || last.invariant == .needlessMove
+            let timeout = recoveryTimeout + (isAboutPlacement ? PlacementChecker.longestAvoidance : .zero)
+            guard last.invariant.mayResolveWithTime, let healedAt, world.now - healedAt < timeout else {
                 return recordViolation(last)
             }
             advanceTime(until: { false }, atMost: .seconds(5))
