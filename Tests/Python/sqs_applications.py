@@ -71,7 +71,7 @@ class LoadBalancer:
         packaged = pathlib.Path("/etc/haproxy/haproxy.cfg").read_text()
         [site] = re.findall(r"```haproxy\n(.*?)```", MANUAL.read_text(), re.DOTALL)
         site = re.sub(r"bind \S+", f"bind {self.address}", site)
-        site = re.sub(r"server (\S+) \S+", lambda match: f"server {match[1]} {sqs_addresses[match[1]]}", site)
+        site = re.sub(r"(?<= )server (\S+) \S+", lambda match: f"server {match[1]} {sqs_addresses[match[1]]}", site)
         settings = f"global\n    maxconn 100\n    log stdout format raw daemon\n    stats socket 127.0.0.1:{self.admin_port} level admin\n"
         (processes.directory / "haproxy.cfg").write_text(settings + packaged[packaged.index("\ndefaults") :] + "\n" + site)
         processes.start("haproxy", ["haproxy", "-db", "-f", "haproxy.cfg"])
