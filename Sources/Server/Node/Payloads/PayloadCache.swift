@@ -29,7 +29,7 @@ struct PayloadCache: Sendable {
 
     private let minimumBytes: Int
     private let capacityBytes: Int
-    // Bound: `capacityBytes`.
+    /// Bound: `capacityBytes`.
     private var payloads: [Key: (bytes: [UInt8], location: PayloadReference.Location)] = [:]
     private var oldestFirst: Deque<Key> = []  // Bound: one entry per entry of `payloads`.
     private var usedBytes = 0

@@ -24,7 +24,7 @@ final class PayloadReader {
     }
 
     private var waiting: Deque<Read> = []  // Bound: `Limits.waitingPayloadReads`.
-    // Bound: `Limits.concurrentPayloadReads` entries.
+    /// Bound: `Limits.concurrentPayloadReads` entries.
     private var running: [UInt64: [(read: Read, position: JournalPosition)]] = [:]
     private var lastNumber: UInt64 = 0
 

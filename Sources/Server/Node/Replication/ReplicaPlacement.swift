@@ -66,6 +66,7 @@ final class ReplicaPlacement: @unchecked Sendable {
         on queue: isolated OwnedQueue
     ) {
         if case .failure(.timedOut) = result { queue.linkProber.suspectLink(to: name) }
+        // Dropped: the error, which `ReplicationSender` logs.
         guard case .success(.held) = result else { return }
         // A request can wait for two syncs, so a replica whose disk is as fast as this node's must not count as slow.
         let now = node.now
