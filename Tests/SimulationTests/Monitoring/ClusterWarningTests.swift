@@ -134,11 +134,14 @@ import Testing
         func lookUpTask(_ id: TaskID, at node: Int) -> TaskLookup? {
             Self.call(cluster, at: node) { await $0.tasks.task(id, wait: nil) }
         }
-        // A stolen task's result is stored on the thief and the owner, but not on the ledger's backup replica.
+        // A stolen task's result is stored on the thief and the owner. The ledger's backup replica must survive them.
         let tasks = cluster.accepted.compactMap { accepted -> TaskSnapshot? in
             if case .found(let task)? = lookUpTask(accepted.id, at: 0) { task } else { nil }
         }
-        let task = try #require(tasks.first { $0.stolenBy != nil && $0.result?.count == 5000 })
+        let view = try #require(cluster.world.nodes[0].inspect(\.view) ?? nil)
+        let backups = view.ledgers.filter { $0.primary.name == cluster.world.nodes[0].name }.flatMap(\.backups)
+        let stolen = tasks.filter { $0.stolenBy != nil && $0.result?.count == 5000 }
+        let task = try #require(stolen.first { $0.detached?.holders.contains(where: backups.contains) == false })
         let holders = try #require(task.detached?.holders.map(\.name))
         for node in cluster.world.nodes where holders.contains(node.name) { node.crash(.kill) }
         let survivor = try #require(cluster.world.nodes.firstIndex { !holders.contains($0.name) })
