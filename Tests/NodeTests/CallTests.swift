@@ -19,7 +19,7 @@ import Testing
             Set(CallTable.rows.filter { $0.senderPolicy == policy }.map(\.tag))
         }
         #expect(tags(.anyNode) == [.pushPull, .view, .permit, .serves])
-        #expect(tags(.knownPeers) == [.status, .types, .storageAllowance])
+        #expect(tags(.knownPeers) == [.status, .types])
     }
 
     @Test func frameWithUnknownTagIsRejected() {
