@@ -212,8 +212,9 @@ import Testing
             let (id, accepted) = try #require(received.value)
             let own = Self.runs(cluster, of: [id])
             let run = try #require(own.first)
+            // Handlers that get their slots in the same turn begin microseconds apart, in any order.
             let earlier = cluster.world.observations.runs.count {
-                $0.node == run.node && $0.began > accepted && $0.began < run.began
+                $0.node == run.node && $0.began > accepted && $0.began < run.began - .microseconds(100)
             }
             worst = max(worst, earlier)
             cluster.world.run(for: .milliseconds(37))
