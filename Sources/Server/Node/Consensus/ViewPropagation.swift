@@ -15,16 +15,13 @@ final class ViewPropagation: @unchecked Sendable {
 
     private let node: NodeContext
     private var waiters: [Waiter] = []
-    /// Recently removed members, with the time at which this node saw the removal.
-    /// Bound: at most one entry per member removed in the last few seconds.
-    private var former: [NodeName: Instant] = [:]
-    /// The time at which this process started, or at which it last skipped a view number. The views that this process
-    /// missed may have listed members that it does not know.
-    private var lastViewGapAt: Instant
+    /// When this node last saw a process leave the view that may still be running, or missed views that may have listed
+    /// one. Such a process keeps acting on an earlier view until its permit expires.
+    private var lastDepartureAt: Instant
 
     init(_ node: NodeContext) {
         self.node = node
-        lastViewGapAt = node.now
+        lastDepartureAt = node.now
     }
 
     /// Calls `completion` once a view with at least this number is installed. If the view does not arrive soon,
@@ -42,29 +39,29 @@ final class ViewPropagation: @unchecked Sendable {
         for waiter in due { waiter.completion() }
     }
 
-    /// Records the members that `view` removed. Such members may keep acting on an earlier view until their permits to
-    /// start tasks expire.
     func recordDepartures(in view: View, after previousView: View?) {
-        let now = node.now
-        if previousView.map({ view.number > $0.number + 1 }) ?? true { lastViewGapAt = now }
-        former = former.filter { now - $0.value < Limits.fencingDelay && view.member($0.key) == nil }
-        for member in previousView?.members ?? [] where view.member(member.id.name) == nil {
-            former[member.id.name] = now
+        guard let previousView, view.number <= previousView.number + 1 else { return lastDepartureAt = node.now }
+        // A data directory is locked, so a successor on the same disk proves that its predecessor has stopped.
+        if previousView.members.contains(where: { view.member($0.id.name)?.voter != $0.voter }) {
+            lastDepartureAt = node.now
         }
     }
 
     /// Reports how far `view` has spread through the cluster.
     ///
-    /// - Parameter informed: The nodes that are known to have installed `view`.
+    /// - Parameter informed: The processes that are known to have installed `view`. Names are not enough, because a
+    ///   node and its replacement share one.
     /// - Returns: `isEverybodyInformed` is true if no node can still be acting on an earlier view. `isMajorityInformed`
     ///   is true if a majority of the voters has installed `view`.
-    func propagationProgress(of view: View, informedNodes informed: Set<NodeName>) -> (
+    func propagationProgress(of view: View, informedProcesses informed: Set<NodeID>) -> (
         isEverybodyInformed: Bool, isMajorityInformed: Bool
     ) {
-        let all = Set(view.members.map(\.id.name)).union(former.keys)
-        let voters = view.voters.count { informed.contains($0.name) }
-        let isAnybodyUnknown = node.now - lastViewGapAt < Limits.fencingDelay
-        return (all.isSubset(of: informed) && !isAnybodyUnknown, voters >= view.majority)
+        let members = (node.views.view ?? view).members
+        let voters = members.count { informed.contains($0.id) && view.voters.contains($0.voter) }
+        return (
+            members.allSatisfy { informed.contains($0.id) } && node.now - lastDepartureAt >= Limits.fencingDelay,
+            voters >= view.majority
+        )
     }
 }
 

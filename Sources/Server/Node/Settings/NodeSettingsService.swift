@@ -137,23 +137,31 @@ struct NodeSettingsService: SettingsService {
     /// Waits until no node can act on a view older than `view`. Returns false on timeout.
     private func confirmViewIsInEffect(_ view: View) async -> Bool {
         let startedAt = node.now
-        var informed: Set<NodeName> = [node.name]
+        var informed: Set<NodeID> = [node.identity]
         var majorityReachedAt: Instant?
         while true {
             let (isInstalledEverywhere, isMajority) = await node.loop.run { [informed] in
-                node.views.propagation.propagationProgress(of: view, informedNodes: informed)
+                node.views.propagation.propagationProgress(of: view, informedProcesses: informed)
             }
             if isInstalledEverywhere { return true }
             let now = node.now
             if isMajority, majorityReachedAt == nil { majorityReachedAt = now }
             if let majorityReachedAt, now - majorityReachedAt >= Limits.fencingDelay { return true }
             guard now - startedAt < Limits.settingsChangeTimeout else { return false }
-            let responses = await node.rpc.callPeers(.awaitView, view.number, within: Limits.changeInterval).responses
-            guard informed.isSuperset(of: responses.keys) else {
-                informed.formUnion(responses.keys)
-                continue
+            let others = (node.view ?? view).members.map(\.id).filter { !informed.contains($0) }
+            let confirmed = await concurrentMap(others) { await hasInstalled(view, at: $0) ? $0 : nil }.compactMap(
+                \.self)
+            informed.formUnion(confirmed)
+            if confirmed.isEmpty { await node.scheduler.sleep(for: Limits.changeInterval) }
+        }
+    }
+
+    private func hasInstalled(_ view: View, at process: NodeID) async -> Bool {
+        await node.awaitCallbackOnLoop { [node] done in
+            node.rpc.call(.awaitView, view.number, at: process, within: Limits.changeInterval) { result in
+                // Dropped: the error, because the caller asks again.
+                if case .success = result { done(true) } else { done(false) }
             }
-            await node.scheduler.sleep(for: Limits.changeInterval)
         }
     }
 }
