@@ -43,6 +43,27 @@ extension APICluster {
             at: node)
     }
 
+    /// Returns the sum of all series of a metric on one node.
+    func sumOfMetric(_ name: String, at node: Int = 0) throws -> Int {
+        let lines = try request("GET", "/metrics", at: node).text.split(separator: "\n").filter { $0.hasPrefix(name) }
+        try #require(!lines.isEmpty)
+        return Int(lines.compactMap { $0.split(separator: " ").last.flatMap { Double($0) } }.reduce(0, +))
+    }
+
+    func restartEachNode(isKilled: Bool = false, afterEach: () throws -> Void = {})
+        throws
+    {
+        for node in world.nodes {
+            if isKilled { node.crash(.kill) } else { node.leave() }
+            try wait(for: "the exit") { !node.isUp }
+            world.run(for: .milliseconds(300))
+            node.start()
+            try wait(for: "the start") { node.isUp }
+            try waitUntilReplicated()
+            try afterEach()
+        }
+    }
+
     func isReady(_ node: Int) throws -> Bool { try request("GET", "/readyz", at: node).status == 200 }
     func report(at node: Int) throws -> Response { try request("GET", "/api/cluster", at: node) }
 }

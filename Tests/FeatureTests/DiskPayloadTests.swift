@@ -52,6 +52,19 @@ import Testing
         }
     }
 
+    @Test func aSearchOnASlowDiskEndsItsPageInTimeAndContinues() throws {
+        let cluster = try APICluster { ($0.diskPayloads, $0.tasksPerStep) = ((100, 0), 5) }
+        let needle = try cluster.submit(field("needle"))
+        for _ in 0..<60 { try cluster.submit(field("other", bytes: 2000)) }
+        cluster.world.nodes[0].disk.settings.syncLatency = .seconds(3)
+        let path = "/api/tasks?text=needle&in=payload"
+        var pages = [try cluster.request("GET", path)]
+        while pages.count < 60, let next = pages.last?["next_cursor"], next != "null" {
+            pages.append(try cluster.request("GET", path + "&cursor=\(next)"))
+        }
+        #expect(pages.count > 1 && pages.count { $0["tasks"]?.contains(needle) == true } == 1)
+    }
+
     @Test func aDamagedPayloadIsFetchedAndTheJournalIsRewritten() throws {
         let cluster = try makeCluster(nodes: 2)
         let id = try cluster.submit(field("precious"), at: 0)
@@ -111,14 +124,5 @@ import Testing
             #expect(try cluster.runReadyTasks().count == accepted)
             cluster.world.run(for: .seconds(10))
         }
-    }
-}
-
-extension APICluster {
-    /// Returns the sum of all series of a metric on one node.
-    func sumOfMetric(_ name: String, at node: Int = 0) throws -> Int {
-        let lines = try request("GET", "/metrics", at: node).text.split(separator: "\n").filter { $0.hasPrefix(name) }
-        try #require(!lines.isEmpty)
-        return Int(lines.compactMap { $0.split(separator: " ").last.flatMap { Double($0) } }.reduce(0, +))
     }
 }

@@ -1,5 +1,7 @@
 import ApusMutator
 import ApusPrimitives
+import ApusService
+import ApusTaskLedger
 import ApusViews
 import Testing
 
@@ -91,6 +93,24 @@ import Testing
         #expect(try cluster.newestView.ledgers.map(\.term) == terms)
     }
 
+    @Test func aStalledNodeRelaysTheReportsOfWorkersAndLeavesAtOnce() throws {
+        let cluster = try makeCluster()
+        let node = cluster.world.nodes[2]
+        let home = try cluster.newestView.ledgers.first { $0.primary.name == node.name }?.id
+        let lease = try #require(cluster.leaseReadyTasks(at: 2).first { $0.lease.attempt.ledger == home }).lease
+        node.disk.stall.begin(.writes)
+        cluster.world.run(for: .seconds(18))
+        for (action, body) in [
+            ("extend", #"{"lease_seconds": 600}"#), ("progress", #"{"checkpoint": 1}"#),
+            ("complete", #"{"result": 1}"#),
+        ] {
+            #expect(
+                try cluster.request("POST", "/api/leases/\(lease)/\(action)", body, at: 2).status == 200, "\(action)")
+        }
+        node.leave()
+        try cluster.wait(for: "the departure", upTo: .seconds(3)) { try cluster.newestView.member(node.name) == nil }
+    }
+
     @Test func aDrainOutlastsAStall() throws {
         let cluster = try makeCluster()
         cluster.world.nodes[2].disk.stall.begin(.writes)
@@ -149,11 +169,12 @@ import Testing
         }
     }
 
-    @Test func aNodeWhoseLinksDropLargePacketsIsRoutedAround() throws {
+    @Test(arguments: TestScale.sample([(true, false), (true, true), (false, true)], every: 2))
+    func aNodeWhoseLinksDropLargePacketsIsRoutedAround(outbound: Bool, inbound: Bool) throws {
         let cluster = try makeCluster()
         for peer in 0..<2 {
-            cluster.world.network.setDropsLargePackets(true, from: 2, to: peer)
-            cluster.world.network.setDropsLargePackets(true, from: peer, to: 2)
+            cluster.world.network.setDropsLargePackets(outbound, from: 2, to: peer)
+            cluster.world.network.setDropsLargePackets(inbound, from: peer, to: 2)
         }
         let body = #"{"task_type": "work", "payload": "\#(String(repeating: "x", count: 3000))"}"#
         for node in 0..<3 { _ = try cluster.request("POST", "/api/tasks", body, at: node) }
@@ -168,6 +189,11 @@ import Testing
         #expect(try !cluster.isReady(2) && cluster.world.now - start < .seconds(1))
         #expect(
             try cluster.report(at: 0)["warnings"]?.contains("to \(cluster.world.nodes[2].name) drops large") == true)
+        #expect(try cluster.leaseReadyTasks(at: 0).count { $0.spec.payload.count < 3000 } == 60)
+        for key in 0..<8 {
+            let keyed = body.dropLast() + #", "idempotency_key": "k\#(key)"}"#
+            #expect(try cluster.request("POST", "/api/tasks", String(keyed), at: 0).status == 202)
+        }
         cluster.world.network.healAll()
         try cluster.wait(for: "the node's return") { try !isImpaired(2, in: cluster) && cluster.isReady(2) }
     }

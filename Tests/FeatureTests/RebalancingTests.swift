@@ -9,20 +9,6 @@ import Testing
 @testable import ApusSimulator
 
 @Suite struct RebalancingTests {
-    private func restartEachNode(of cluster: APICluster, isKilled: Bool = false, afterEach: () throws -> Void = {})
-        throws
-    {
-        for node in cluster.world.nodes {
-            if isKilled { node.crash(.kill) } else { node.leave() }
-            try cluster.wait(for: "the exit") { !node.isUp }
-            cluster.world.run(for: .milliseconds(300))
-            node.start()
-            try cluster.wait(for: "the start") { node.isUp }
-            try cluster.waitUntilReplicated()
-            try afterEach()
-        }
-    }
-
     private func isBalanced(_ cluster: APICluster) throws -> Bool {
         let (owned, stored) = try cluster.backlogs()
         return [owned, stored].allSatisfy { 2 * ($0.max() ?? 0) * $0.count <= 3 * $0.reduce(0, +) }
@@ -32,7 +18,7 @@ import Testing
     func sixNodesBalanceAfterARollingRestartAndSurviveALostZone(isKilled: Bool) throws {
         let cluster = try APICluster(nodes: 6) { $0.network.topology = Topology(.zones, domains: [0, 0, 1, 1, 2, 2]) }
         try cluster.submitToEachNode(20)
-        try restartEachNode(of: cluster, isKilled: isKilled) { try cluster.submitToEachNode(1) }
+        try cluster.restartEachNode(isKilled: isKilled) { try cluster.submitToEachNode(1) }
         try #require(try !isBalanced(cluster))
         cluster.world.run(for: .seconds(25))
         let backlogs = try cluster.backlogs()
@@ -57,7 +43,7 @@ import Testing
         let bodies = (0..<12).map { #"{"task_type": "work", "ordering_key": "k\#($0)"}"# }
         let batch = "[\(bodies.joined(separator: ","))]"
         try cluster.post("/api/tasks/batch", batch)
-        try restartEachNode(of: cluster)
+        try cluster.restartEachNode()
         try #require(try !isBalanced(cluster))
         cluster.world.run(for: .seconds(3))
         let api = try #require(cluster.world.nodes[0].api)
@@ -99,7 +85,7 @@ import Testing
     @Test func aMoveThatCannotFinishDoesNotBlockOthers() throws {
         let cluster = try APICluster(nodes: 3)
         try cluster.submitToEachNode(100)
-        try restartEachNode(of: cluster)
+        try cluster.restartEachNode()
         let (owned, stored) = try cluster.backlogs()
         let (busiest, emptiest) = (try #require(owned.firstIndex { $0 >= 200 }), try #require(stored.firstIndex(of: 0)))
         cluster.world.network.setDropsLargePackets(true, from: busiest, to: emptiest)
@@ -120,7 +106,7 @@ import Testing
             return try cluster.submitScript(
                 milliseconds: 1500, #""delivery": "\#(delivery)", "delay": 5"#, at: number % 3)
         }
-        try restartEachNode(of: cluster)
+        try cluster.restartEachNode()
         let terms = try cluster.newestView.ledgers.prefix(3).map(\.term)
         cluster.world.run(for: .seconds(4))
         // One client for each kind of request and each ledger, so that every kind meets the moment without an owner.

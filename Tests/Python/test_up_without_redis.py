@@ -2,6 +2,7 @@
 
 import json
 import os
+import signal
 import subprocess
 
 import pytest
@@ -58,6 +59,18 @@ def test_a_private_cluster_grows_and_gets_redis_later(apus):
 
     # Without its Redis the cluster would silently lack the results that are stored there.
     assert "stores its results in Redis, but redis-server is not in PATH" in apus("up", code=1)
+
+
+def test_up_restarts_a_node_that_is_shutting_down_but_not_a_drained_one(apus, tmp_path):
+    apus("up", "1", "--ports", "auto")
+    id = apus("submit", "sleep", '{"seconds": 4}')[:36]
+    until(lambda: json.loads(apus("get", id, "--json", code=None))["status"] == "processing", "the task runs")
+    os.kill(json.loads((tmp_path / "cluster/cluster.json").read_text())["nodes"][0]["process"]["pid"], signal.SIGTERM)
+    until(lambda: "healthy" not in apus("status", code=None), "the shutdown begins")
+    assert "Restarting node-1" in apus("up")
+    wait_until_healthy(apus, 1)
+    apus("drain", "node-1")
+    assert "Already running: node-1" in apus("up", code=None)
 
 
 def test_drain_prefers_a_local_node_to_the_cluster_in_apus_url(apus):

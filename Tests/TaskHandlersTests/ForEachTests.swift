@@ -142,8 +142,15 @@ import Testing
         #expect(two?.message.contains("this task has 2") == true)
     }
 
-    @Test func workflowRejectionFailsTheAttempt() async throws {
+    @Test func aFullNodeSuspendsTheAttempt() async throws {
         let rejection = HandlerError(type: "workflow_full", message: "m", isRetryable: true)
+        await #expect(throws: AttemptSuspended.self) {
+            try await run(#"{"task_type":"echo","items":[1]}"#, failing: rejection)
+        }
+    }
+
+    @Test func workflowRejectionFailsTheAttempt() async throws {
+        let rejection = HandlerError(type: "workflow_unavailable", message: "m", isRetryable: true)
         let failure = await #expect(throws: HandlerError.self) {
             try await run(#"{"task_type":"echo","items":[1]}"#, failing: rejection)
         }

@@ -41,6 +41,7 @@ final class NodeContext: Sendable {
         var dismissed = Table<NodeID, Void>(
             "dismissed_nodes", limit: Limits.members, age: .seconds(86_400), whenFull: .dropOldest)
         var view: View?
+        var decidedView: View?
         var tokenRules: TokenRules?
         var settings: ClusterSettings?
         var seeds: [Seed]
@@ -109,6 +110,15 @@ final class NodeContext: Sendable {
     /// component learns of the new view.
     var tokenRules: TokenRules? { shared.withLock { $0.tokenRules } }
 
+    /// A decided view that this node cannot install, because its disk is stalled. See `ImpairmentMonitor`.
+    var uninstalledView: View? {
+        get { shared.withLock { $0.decidedView?.number ?? 0 > $0.view?.number ?? 0 ? $0.decidedView : nil } }
+        set { shared.withLock { $0.decidedView = newValue } }
+    }
+
+    /// The view that names the owners to which the holders of leases report.
+    var reportingView: View? { uninstalledView ?? view }
+
     /// The settings of the view that this process has installed, or nil if it has installed none.
     var settings: ClusterSettings? {
         get { shared.withLock { $0.settings } }
@@ -162,6 +172,20 @@ final class NodeContext: Sendable {
     ) async -> Value {
         await withCheckedContinuation { continuation in
             scheduler.execute { operation { continuation.resume(returning: $0) } }
+        }
+    }
+
+    /// Wraps the completion of a disk operation, which never ends on a stalled disk. `completion` is called once: with
+    /// the operation's result, or with `fallback` after `timeout`. Call on the event loop.
+    func withTimeout<Value: Sendable>(
+        _ timeout: Duration, fallback: Value, _ completion: @escaping @Sendable (Value) -> Void
+    ) -> @Sendable (Value) -> Void {
+        let isDone = Atomic(false)
+        let finish: @Sendable (Value) -> Void = { if !isDone.exchange(true, ordering: .relaxed) { completion($0) } }
+        let timer = scheduler.schedule(after: timeout) { finish(fallback) }
+        return { value in
+            timer.cancel()
+            finish(value)
         }
     }
 }

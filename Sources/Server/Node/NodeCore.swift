@@ -120,7 +120,10 @@ package final class NodeCore: Sendable {
         let actors = context.components
         let deadline = context.now + timeout
         await runOnEventLoop {
-            actors.queue.onLoop { $0.drain() }
+            actors.queue.onLoop {
+                $0.isLeaving = true
+                $0.drain()
+            }
             actors.slots.onLoop { $0.drain() }
         }
         // Leave only after two consecutive checks find no remaining work. A single check is not enough, because a voter

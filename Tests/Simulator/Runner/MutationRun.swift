@@ -131,6 +131,8 @@ struct MutationRun {
         "impaired-node-stays-out": ["drill=stalled-disk", "intensity=0"],
         "shared-stall-hands-over": ["drill=stall-all", "intensity=0"],
         "zones-ignored": ["topology=zones", "nodes=6", "intensity=0"],
+        "result-zones-ignored": ["topology=zones", "nodes=6", "inline=4", "redis=0", "intensity=0"],
+        "isolated-node-drops-replica": ["drill=mtu", "intensity=0"],
         "owners-never-move": ["drill=rolling-restart", "intensity=0"],
     ]
 

@@ -103,9 +103,9 @@ public struct TaskOwner: ~Copyable, Sendable {
     /// The finished parents whose results this node's tasks still have to fetch.
     var resultsToFetch = ParentTracker()
     var signals = SignalTracker()
-    /// Whether workflows may be retried. False while any cluster member runs an older release, because older releases
-    /// cannot read the ledger entries that a workflow retry writes.
-    public var mayRetryWorkflows = true
+    /// Whether the cluster's feature level guarantees that all members can read `Amendment` entries, which a workflow
+    /// retry writes, for example.
+    public var mayWriteAmendments = true
     /// The workflows whose tasks have changed, so that the owner must decide their next actions again.
     var dirtyWorkflows: Set<TaskID> = []  // Bound: one entry per workflow.
     /// Finished tasks whose webhook delivery is not created yet. See `TaskOwner+Webhooks.swift`.
@@ -206,6 +206,7 @@ public struct TaskOwner: ~Copyable, Sendable {
         {
             updateDerivedState(for: next, previousStatus: .blocked, inLedgerAt: index)
         }
+        if before?.status == .processing { shortenHistoryIfNeeded(of: record, inLedgerAt: index) }
     }
 
     /// Appends a ledger entry that changes a waiting task's payload or timing, and updates the task's timers.

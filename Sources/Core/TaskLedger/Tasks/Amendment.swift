@@ -45,6 +45,8 @@ public struct Amendment: Hashable, Sendable {
     public var resultTTL: UInt64?
     /// The signals that the task depends on, each with the task that now represents the signal.
     public var signalParents: [SignalParent] = []
+    /// Whether all but the newest `Limits.shortHistorySteps` steps of the history are dropped.
+    public var shortensHistory = false
 
     public init(
         payload: Payload? = nil, start: Start? = nil, expiry: Expiry? = nil, staleParents: [TaskID] = [],
@@ -77,6 +79,7 @@ extension TaskRecord {
 
     mutating func applyAmendment(_ change: Amendment) {
         guard status != .processing else { return }
+        if change.shortensHistory { history.shorten() }
         switch change.payload {
         case .replaced(let bytes): spec.payload = bytes
         case .appended(let bytes):

@@ -82,7 +82,7 @@ public struct TaskHistory: Hashable, Sendable {
 
     /// The retained steps, oldest first.
     public private(set) var steps: [Step]
-    /// The number of older events that were dropped to keep the history within `Limits.historySteps`.
+    /// The number of older events that were dropped.
     public private(set) var truncatedCount: UInt32
 
     public init(steps: [Step] = [], truncatedCount: UInt32 = 0) {
@@ -101,6 +101,11 @@ public struct TaskHistory: Hashable, Sendable {
         guard let failure = step.failure else { return }
         steps[steps.count - 1].failure = failure.truncated
         if step.isFailedAttempt, !failure.logs.isEmpty { setLogs(failure.logs, ofStepAt: steps.count - 1) }
+    }
+
+    mutating func shorten() {
+        truncatedCount &+= UInt32(max(0, steps.count - Limits.shortHistorySteps))
+        steps = Array(steps.suffix(Limits.shortHistorySteps))
     }
 
     /// Sets the logs of a failed attempt, and drops all but the newest `Limits.historyLogs` logs.
@@ -245,6 +250,8 @@ extension TaskRecord {
 extension Limits {
     /// The maximum number of events (steps) that a task's history keeps. A whole attempt counts as one event.
     public static let historySteps = 32
+    /// The number of steps that a history keeps while memory is critical.
+    public static let shortHistorySteps = 1
     /// The maximum bytes of an error message in a history. Longer messages are truncated.
     public static let historyErrorBytes = 1024
     /// The maximum number of attempts whose logs a history keeps.

@@ -101,7 +101,9 @@ extension TaskSpec {
     /// sent.
     ///
     /// - Parameter milliseconds: How long the caller waits for the signal. Nil means the longest allowed wait.
-    public static func signalTaskSpec(named name: String, waitMilliseconds milliseconds: UInt64?) -> TaskSpec {
+    public static func signalTaskSpec(
+        named name: String, waitMilliseconds milliseconds: UInt64?, awaitedBy task: TaskID? = nil
+    ) -> TaskSpec {
         let horizon = Limits.horizonMilliseconds
         var spec = TaskSpec(
             type: waitType, queue: signalQueue,
@@ -109,6 +111,7 @@ extension TaskSpec {
             resultTTL: Limits.defaultSignalTTLMilliseconds, metadata: [Label(key: "signal", value: name)],
             orderingKey: reservedKeyPrefix + "signal/" + name)
         spec.unique = Uniqueness(key: name, onRepeat: .keep, until: .end)
+        spec.addedBy = task
         return spec
     }
 

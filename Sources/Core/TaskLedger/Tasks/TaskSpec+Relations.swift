@@ -54,7 +54,7 @@ extension TaskSpec {
         var cost: Int { signalParents.reduce(64) { $0 + 32 + $1.name.utf8.count } }
     }
 
-    /// The ID of the step that added this step to the running workflow. Nil if this step was not added by another step.
+    /// The step that added this step to the running workflow, or the accepted task whose wait created this signal.
     public var addedBy: TaskID? {
         get { relations.addedBy }
         set { relations.addedBy = newValue }

@@ -11,7 +11,7 @@ public import ApusPrimitives
 /// 4. The nodes store more equal backlogs.
 ///
 /// Evenness is measured by the sum of squares. Every move leads to a better arrangement, so moves come to an end as
-/// long as the inputs stay the same. Voters follow the first rule only.
+/// long as the inputs stay the same. Voters and large results follow the first rule only.
 public struct Placement: Sendable {
     public struct Ledger: Hashable, Sendable {
         public var id: LedgerID
@@ -94,10 +94,7 @@ public struct Placement: Sendable {
 extension Placement {
     /// Describes a view's arrangement, without backlogs.
     public init(_ view: View, zoneOf zone: (NodeID) -> String?) {
-        locations = Dictionary(
-            uniqueKeysWithValues: view.members.filter(\.isInService).map {
-                ($0.id.name, NodeLocation(zone: zone($0.id), machine: $0.profile.peer.host))
-            })
+        locations = view.locations(zoneOf: zone)
         let homes = view.homeLedgers
         ledgers = view.ledgers.filter(view.isAvailable).map {
             Ledger(
@@ -124,6 +121,14 @@ public struct LedgerMove: Hashable, Sendable {
 }
 
 extension View {
+    /// Returns the locations of the members in service.
+    public func locations(zoneOf zone: (NodeID) -> String?) -> [NodeName: NodeLocation] {
+        Dictionary(
+            uniqueKeysWithValues: members.filter(\.isInService).map {
+                ($0.id.name, NodeLocation(zone: zone($0.id), machine: $0.profile.peer.host))
+            })
+    }
+
     /// Returns whether a ledger's new primary took over in a planned move rather than a failover: the former primary is
     /// still in service, and was not dropped for an unreadable replica.
     public func isPlannedMove(of id: LedgerID, after previous: View) -> Bool {

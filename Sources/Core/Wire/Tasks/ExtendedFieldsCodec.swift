@@ -16,7 +16,7 @@ extension ByteWriter {
             if spec.round > 0 { writeField(20, isEssential: true) { $0.writeVarint(UInt64(spec.round)) } }
         }
         if spec.plan?.pausesOnFailure == true { writeField(21, isEssential: true) { $0.writeBool(true) } }
-        if spec.workflow != nil || !spec.dependencies.isEmpty {
+        if spec.workflow != nil || !spec.dependencies.isEmpty || spec.isExternalWait {
             writeField(22, spec.addedBy) { $0.writeTaskID($1) }
             writeField(23, spec.saga) { $0.writeUInt8($1.rawValue) }
             writeField(24, spec.signalParents, unlessEqualTo: []) { $0.writeSignalParents($1) }
@@ -115,6 +115,7 @@ extension ByteWriter {
         writeField(8, value.removesExpiry, unlessEqualTo: false) { $0.writeBool($1) }
         writeField(9, value.resultTTL) { $0.writeVarint($1) }
         writeField(10, value.signalParents, unlessEqualTo: []) { $0.writeSignalParents($1) }
+        writeField(11, value.shortensHistory, unlessEqualTo: false) { $0.writeBool($1) }
         writeEndOfFields()
     }
 
@@ -247,6 +248,7 @@ extension ByteReader {
             case 8: change.removesExpiry = try reader.readBool()
             case 9: change.resultTTL = try reader.readPeriodMilliseconds("lifetime of a signal")
             case 10: change.signalParents = try reader.readSignalParents()
+            case 11: change.shortensHistory = try reader.readBool()
             default: return false
             }
             return true

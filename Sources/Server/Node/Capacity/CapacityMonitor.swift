@@ -59,28 +59,34 @@ final class CapacityMonitor {
         measure(on: queue)
         refused = refused.filter { node.now < $0.value.until && usedBytes >= $0.value.retryBelowBytes }
         if reported != nil { sendReports() }
+        if allowance.isCritical, !queue.owner.mayWriteAmendments {
+            // Owners shorten histories with amendments. Dropped: the failure, because this is repeated.
+            queue.startTask { [node] _ in _ = await NodeSettingsService(node: node).raiseFeatureLevel() }
+        }
     }
 
     private func measure(on queue: isolated OwnedQueue) {
         unmeasuredBytes = 0
         allowance.freeBytes = StorageAllowance.unlimitedBytes
+        allowance.continuationBytes = StorageAllowance.unlimitedBytes
         if let budget {
             usedBytes = StorageUsage(on: queue).memoryBytes
             residentBytes =
                 node.platform.memory?.measure(trimmingAbove: budget.residentBytesForTasks - budget.bufferBytes / 4) ?? 0
-            allowance.freeBytes = max(
-                0,
-                min(
-                    budget.admissionBytes - usedBytes - queue.owner.reservedMemoryCost,
-                    budget.residentBytesForTasks - residentBytes))
             // The primaries admit batches at the same time, so they must not all count on the same free memory.
             let primaries = Set((queue.view?.ledgers ?? []).filter { $0.hasReplica(on: node.name) }.map(\.primary.name))
-            allowance.freeBytes /= max(1, primaries.count)
+            let committedBytes = usedBytes + queue.owner.reservedMemoryCost
+            func share(ofStorage storage: Int, resident: Int) -> Int {
+                max(0, min(storage - committedBytes, resident - residentBytes)) / max(1, primaries.count)
+            }
+            allowance.freeBytes = share(ofStorage: budget.admissionBytes, resident: budget.residentBytesForTasks)
+            allowance.continuationBytes = share(
+                ofStorage: budget.continuationBytes, resident: budget.residentBytesForReplicas)
             allowance.isCritical = usedBytes > budget.criticalBytes
         }
         applyAllowances(on: queue)
         // Only the peers need this, because this node rejects submissions with the more precise error for a full disk.
-        if node.ledgerWriter.isShortOfSpace { allowance.freeBytes = 0 }
+        if node.ledgerWriter.isShortOfSpace { (allowance.freeBytes, allowance.continuationBytes) = (0, 0) }
         let last = reported ?? StorageAllowance()
         if abs(allowance.freeBytes - last.freeBytes) > max(last.freeBytes / 8, (budget?.admissionBytes ?? 0) / 128)
             || (allowance.freeBytes == 0) != (last.freeBytes == 0)
@@ -114,7 +120,9 @@ final class CapacityMonitor {
         let replicas = Set(queue.owner.ownedLedgers.flatMap { queue.owner.replicaNodes(of: $0) })
         hasFullSecondary = peers.contains { replicas.contains($0.key.name) && $0.value.allowance.freeBytes == 0 }
         for (peer, var report) in peers where replicas.contains(peer.name) {
-            report.allowance.freeBytes -= max(0, ownedBytes - report.ownedBytes)
+            let growth = max(0, ownedBytes - report.ownedBytes)
+            report.allowance.freeBytes -= growth
+            report.allowance.continuationBytes -= growth
             lowest.lower(to: report.allowance)
         }
         queue.owner.setStorageAllowance(lowest)
@@ -142,9 +150,12 @@ final class CapacityMonitor {
         guard let budget else { return nil }
         let limit = "\(node.name) is near its memory limit (--max-memory \(ByteSize.format(budget.limit)))"
         let states = queue.storedCopies.map { (keys: $0.state.keys.cost, tasks: $0.state.usage.memory) }
+        let deadLetters = states.reduce(0) { $0 + $1.tasks.deadLetters }
+        // A failed workflow keeps the outcomes of all its steps, beyond the memory for finished tasks.
+        let keptOutcomes = max(0, states.reduce(0) { $0 + $1.tasks.outcomes } - budget.finishedTaskBytes)
         let remedies = [
             (states.reduce(0) { $0 + $1.keys }, "shorten the idempotency_window of tasks"),
-            (states.reduce(0) { $0 + $1.tasks.deadLetters }, "retry or purge dead letters"),
+            (deadLetters > 0 ? deadLetters + keptOutcomes : 0, "retry or purge dead letters"),
         ]
         let advice = (remedies.first { $0.0 > usedBytes / 3 }?.1 ?? "add workers") + ", add nodes or raise the limit"
         if !refused.isEmpty, !node.ledgerWriter.isShortOfSpace {
@@ -188,14 +199,16 @@ extension Call {
     static var storageAllowance: Call<StorageAllowance, Void> {
         let codec = Codec<StorageAllowance>(
             { writer, allowance in
-                for bytes in [allowance.freeBytes, allowance.outcomeBytes, allowance.deadLetterBytes] {
+                for bytes in [
+                    allowance.freeBytes, allowance.continuationBytes, allowance.outcomeBytes, allowance.deadLetterBytes,
+                ] {
                     writer.writeVarint(UInt64(min(bytes, StorageAllowance.unlimitedBytes)))
                 }
                 writer.writeBool(allowance.isCritical)
             },
             { reader in
                 var allowance = StorageAllowance()
-                for field in [\StorageAllowance.freeBytes, \.outcomeBytes, \.deadLetterBytes] {
+                for field in [\StorageAllowance.freeBytes, \.continuationBytes, \.outcomeBytes, \.deadLetterBytes] {
                     allowance[keyPath: field] = Int(
                         clamping: try reader.readBoundedVarint(upTo: UInt64(StorageAllowance.unlimitedBytes), "bytes"))
                 }

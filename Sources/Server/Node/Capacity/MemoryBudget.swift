@@ -19,6 +19,9 @@ public struct MemoryBudget: Sendable {
     /// The size of the ledgers up to which the node admits new tasks. The loss of one of three nodes or zones adds half
     /// as much again, and tasks grow when they run.
     public var admissionBytes: Int { storageBytes / 2 }
+    /// The size of the ledgers up to which the node admits what accepted tasks need in order to finish. It is above the
+    /// size after such a loss, and below `criticalBytes`.
+    var continuationBytes: Int { storageBytes / 40 * 31 }
     /// The size of the ledgers above which accepted tasks must stop growing. See `StorageAllowance.isCritical`.
     var criticalBytes: Int { storageBytes / 5 * 4 }
     /// The memory for outcomes. Dead letters are reduced to the same size when memory is critical.
@@ -31,7 +34,7 @@ public struct MemoryBudget: Sendable {
 
     /// The resident memory above which the node admits no tasks, whatever the estimated size of its ledgers.
     var residentBytesForTasks: Int { limit - (bufferBytes + storageBytes) / 4 }
-    /// The resident memory above which the node accepts no new replicas.
+    /// The resident memory above which the node accepts no new replicas or continuations.
     var residentBytesForReplicas: Int { limit - (bufferBytes + storageBytes) / 8 }
 
     /// Returns the size to which each of `sizes` must be limited so that their sum fits `total`. Small ledgers leave

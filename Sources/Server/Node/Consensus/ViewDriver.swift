@@ -108,7 +108,7 @@ final class ViewDriver: @unchecked Sendable {
     /// - This node holds a ledger replica that another node could take over.
     /// - A majority of the voters has not installed the current view yet.
     var isNeeded: Bool {
-        guard let view else { return false }
+        guard let view = node.uninstalledView ?? view else { return false }
         let members = node.components.membership.onLoop { $0.members }
         let others = members.count { record in
             record.state == .alive && !record.load.isDraining && view.member(record.id)?.isImpaired == false

@@ -39,7 +39,9 @@ extension SlotPool {
             // lookup until it succeeds or the attempt times out. The attempt keeps its execution slot in the meantime.
             let resolver = DependencyResolver(node: node)
             while !Task.isCancelled {
-                if let outcome = await resolver.attemptOutcome(for: suspended.suspension) { return outcome }
+                if let outcome = await resolver.attemptOutcome(for: suspended.suspension, of: attemptID.id) {
+                    return outcome
+                }
                 await node.scheduler.sleep(for: Limits.changeInterval)
             }
             return .stopped

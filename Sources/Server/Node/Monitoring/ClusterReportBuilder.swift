@@ -83,6 +83,9 @@ struct ClusterReportBuilder: Sendable {
         if let zones = report.zones, zones.isAttainable {
             report.warnings += zones.risks.map { "\($0); rebalancing corrects this once the other zones can take over" }
         }
+        for owner in statuses.responses.filter(\.value.isRepairingResults).keys.sorted() {
+            report.zones?.risks.append("large results of tasks owned by \(owner) are not spread across the zones yet")
+        }
         report.tasks = taskTotals(from: statuses)
         return report
     }

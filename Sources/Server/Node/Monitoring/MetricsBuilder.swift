@@ -183,7 +183,9 @@ struct MetricsBuilder: Sendable {
                 stats.counted.moves),
             .gauge(
                 "apus_zone_loss_risk", "1 if nodes have zones and the loss of one zone may not be survivable.",
-                node.view.flatMap { ZoneSurvival($0, zoneOf: node.zone) }?.risks.isEmpty == false ? 1 : 0),
+                node.view.flatMap { ZoneSurvival($0, zoneOf: node.zone) }.map {
+                    !$0.risks.isEmpty || stats.storage.underReplicatedResults > 0
+                } ?? false),
         ]
     }
 

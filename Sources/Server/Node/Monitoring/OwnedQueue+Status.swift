@@ -63,6 +63,7 @@ extension OwnedQueue {
             status.ledgers[index].counts = owner.ledgerCopy(of: ledger.id)?.state.counts ?? TaskCounts()
         }
         status.featureLevel = Limits.featureLevel
+        status.isRepairingResults = node.results.underReplicatedCount > 0
         status.newTypes = node.components.workerRequests.onLoop { $0.newTypes }
         status.registryProblem = node.components.registry.onLoop { $0.problem }
         let files = node.results.capacity

@@ -9,7 +9,8 @@ import ApusWire
 ///
 /// This is independent of a drain, which never ends. The node stays a member under the same generation, so its leases
 /// stay valid. A node with a stalled disk cannot install views, because it cannot store them. It therefore uses the
-/// newest *decided* view, but only for actions that are safe in any view: stepping down and reporting outcomes.
+/// newest *decided* view, but only for actions that are safe in any view: stepping down, reporting outcomes
+/// and leaving.
 final class ImpairmentMonitor {
     private let node: NodeContext
     private var policy = ImpairmentPolicy()
@@ -35,7 +36,7 @@ final class ImpairmentMonitor {
             if queue.disk.isStalled { releaseUnstartedWork(on: queue) }
         }
         guard let view = decidedView else { return }
-        recordImpairment(view.member(node.identity)?.isImpaired == true)
+        if let member = view.member(node.identity) { recordImpairment(member.isImpaired) }
         let isFailing = queue.faultReason != nil
         policy.update(
             isFailing ? .failing : Self.condition(of: queue.disk.condition), isImpaired: isImpaired, at: node.now)
@@ -73,8 +74,9 @@ final class ImpairmentMonitor {
     }
 
     private func giveUpWork(accordingTo view: View, on queue: isolated OwnedQueue) {
+        node.uninstalledView = view
         queue.stepDown(from: queue.owner.terms.filter { isSuperseded($0.key, term: $0.value) }.keys.sorted())
-        node.components.slots.onLoop { $0.interruptRepeatableAttempts(reportingTo: view) }
+        node.components.slots.onLoop { $0.interruptRepeatableAttempts(accordingTo: view) }
     }
 
     private func considerHandover(in view: View, on queue: isolated OwnedQueue) async {

@@ -27,6 +27,10 @@ final class LinkProber {
     private var lossyPeers: [NodeName] = []
     /// Whether the links to all peers drop large packets. With one peer, neither end can tell whose fault that is.
     private(set) var isIsolated = false
+    /// When a large probe last returned from any peer.
+    private var lastSuccess: Instant?
+    /// The first and the latest of the consecutive calls of `mayBeIsolated` that no probe has answered.
+    private var doubt: (since: Instant, latest: Instant)?
 
     init(_ node: NodeContext) { self.node = node }
 
@@ -36,7 +40,27 @@ final class LinkProber {
         suspects[peer] = Suspect(nextProbe: node.now)
     }
 
-    func recordLossNotice(from peer: NodeID) { notices[peer] = node.now }
+    func recordLossNotice(from peer: NodeID) {
+        if notices.updateValue(node.now, forKey: peer) == nil { suspectAllLinks() }
+    }
+
+    /// The fault of one link may be at this end, in which case the other links have it too.
+    private func suspectAllLinks() { for name in node.links.peers.keys { suspectLink(to: name) } }
+
+    /// Returns true, and probes the voters, unless a large message has just got through. The caller must ask again.
+    /// After `Limits.isolationDoubtPeriod`, returns false in any case.
+    func mayBeIsolated(on queue: isolated OwnedQueue) -> Bool {
+        let (now, peers) = (node.now, node.links.peers)
+        guard peers.count > 1, let view = queue.view, !node.hasMemberWithoutPlacement(in: view),
+            lastSuccess.map({ now - $0 > Limits.replicaTimeout }) ?? true
+        else { return false }
+        let since = doubt.flatMap { now - $0.latest < Limits.isolationDoubtPeriod ? $0.since : nil } ?? now
+        doubt = (since, now)
+        // A node can change the view only if it reaches a voter.
+        for voter in view.voters { suspectLink(to: voter.name) }
+        startDueProbes(on: queue)
+        return now - since < Limits.isolationDoubtPeriod
+    }
 
     func check(on queue: isolated OwnedQueue) {
         guard !suspects.isEmpty || !notices.isEmpty || !lossyPeers.isEmpty else { return }
@@ -47,6 +71,10 @@ final class LinkProber {
         lossyPeers = Set(measured).union(notices.keys).map(\.name).sorted()
         node.links.setLossyPeers(lossyPeers)
         isIsolated = !node.links.canSendLargeMessages
+        startDueProbes(on: queue)
+    }
+
+    private func startDueProbes(on queue: isolated OwnedQueue) {
         for peer in suspects.filter({ $0.value.nextProbe <= node.now }).keys.sorted() {
             guard let address = queue.view?.member(peer.name)?.profile.peer else { continue }
             suspects[peer]?.nextProbe = .distantFuture
@@ -68,11 +96,9 @@ final class LinkProber {
                 }
             }
         }
+        if arrived[1] { (lastSuccess, doubt) = (node.now, nil) }
         guard arrived == [true, false] else { return suspects[peer] = nil }
-        // The fault may be at this end, in which case the other links have it too.
-        if suspects.values.allSatisfy({ $0.losses == 0 }) {
-            for name in node.links.peers.keys { suspectLink(to: name) }
-        }
+        if suspects.values.allSatisfy({ $0.losses == 0 }) { suspectAllLinks() }
         suspects[peer]?.losses += 1
         suspects[peer]?.nextProbe = node.now
     }
@@ -92,4 +118,6 @@ extension Limits {
     static let linkProbeTimeout = Duration.milliseconds(1500)
     /// The number of consecutive rounds in which only the small probe must return.
     static let lostLinkProbes = 2
+    /// The time within which an isolated node finds that out and hands over its ledgers, if any node can take them.
+    static let isolationDoubtPeriod = Duration.seconds(15)
 }

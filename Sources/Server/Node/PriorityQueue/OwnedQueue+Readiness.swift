@@ -1,5 +1,6 @@
 import ApusMembership
 import ApusPrimitives
+import ApusService
 import ApusViews
 import ApusWire
 
@@ -22,7 +23,10 @@ extension OwnedQueue {
 
     /// Why this node does not accept submissions, or nil if it does.
     var notReadyReason: String? {
-        if isDraining { return "\(node.name) is draining and accepts no new tasks; use another node" }
+        if isDraining {
+            return "\(node.name) is draining and accepts no new tasks; use another node"
+                + (isLeaving ? MessageText.shutdownSuffix : "")
+        }
         return faultReason ?? notAuthoritativeReason
             ?? (owner.ownedLedgers.isEmpty
                 ? "\(node.name) cannot accept tasks until it has a ledger (task partition); \(ledgerAssignmentHint)"

@@ -21,6 +21,8 @@ actor OwnedQueue {
     var owner: TaskOwner
     private(set) var view: View?
     private(set) var isDraining = false
+    /// Whether the process exits once it has drained.
+    var isLeaving = false
     /// Whether gossip reports the drain, which starts the handover of the ledgers.
     private(set) var isDrainAnnounced = false
     private(set) var isStopped = false
@@ -121,7 +123,7 @@ actor OwnedQueue {
         mover.install(view)
         failovers.recordHandovers(in: view, after: previousView)
         failovers.recordLostLedgers(in: view, after: previousView)
-        owner.mayRetryWorkflows = view.settings.featureLevel >= Limits.waitsFeatureLevel
+        owner.mayWriteAmendments = view.settings.featureLevel >= Limits.waitsFeatureLevel
         installSettings(of: view)
         let me = StoreHolder(name: node.name, store: node.profile.store)
         let isListed = view.member(node.identity) != nil

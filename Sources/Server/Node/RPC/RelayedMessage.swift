@@ -130,10 +130,13 @@ extension RPCClient {
     // MARK: Relaying and receiving
 
     fileprivate func relayToTarget(_ message: RelayedMessage, _ reply: @escaping @Sendable (Frame?) -> Void) {
-        guard node.links.isLinked(message.target) else {
+        // A lossy link would drop a large message, and with it the small ones behind it.
+        guard node.links.isLinked(message.target),
+            message.frame.body.count <= Limits.smallMessageBytes || !node.links.isLossy(message.target.name)
+        else {
             return reply(
                 RemoteError(
-                    "relay node \(node.name) cannot forward the message, because it is not connected to \(message.target.name)",
+                    "relay node \(node.name) cannot forward the message, because it has no working link to \(message.target.name)",
                     wasExecuted: false
                 )
                 .frame)
@@ -169,6 +172,8 @@ extension RPCClient {
 }
 
 extension Limits {
+    /// The size up to which a message fits one packet on any network.
+    fileprivate static let smallMessageBytes = 1024
     /// How long a connection must be down before messages are relayed. Reconnection attempts continue in the meantime.
     fileprivate static let relayDelay = Duration.seconds(1)
     /// The longest time that a relay node waits for the target's reply.

@@ -54,6 +54,9 @@ final class ReplicationSender: @unchecked Sendable {
             queue.notifyVoters(
                 .promotionFailed(LearnerPromotion(ledger: ledger, view: view, term: term, learner: learner)))
         case .unreachable(let ledger, let term, let backup, let view):
+            // An isolated node cannot create another replica, and needs this one to hand the ledger over. The primary
+            // repeats its report.
+            guard !queue.linkProber.mayBeIsolated(on: queue) else { return }
             logReplicaReplacement(backup.name, of: ledger, inView: view)
             queue.notifyVoters(.unreachable(UnreachableBackup(ledger: ledger, view: view, term: term, backup: backup)))
         }

@@ -13,9 +13,10 @@ extension Call {
     }
 
     /// Reads one part of a large result. The reply is nil if the node does not have the result. No reply is sent if the
-    /// disk read fails.
+    /// disk read fails or stalls.
     static var readResult: Call<FetchResultRequest, [UInt8]?> {
         .init(.read, from: .members, .readRequest, .resultPart, deferredIn: \.results) { results, request, _, reply in
+            let reply = results.node.withTimeout(Limits.resultPartTimeout, fallback: .none, reply)
             results.readPart(of: request.id, fromOffset: Int(request.offset)) { part in
                 if case .success(let bytes) = part { reply(.some(bytes)) } else { reply(.none) }
             }

@@ -11,24 +11,41 @@ struct LargeResultClient: Sendable {
 
     private var components: NodeComponents { node.components }
 
-    /// Stores a large result on several nodes, up to the cluster's replica count. Prefers this node, and then the nodes
-    /// that replicate the task's ledger. Uses fewer nodes if too few have disk space.
+    /// Stores a large result on several nodes, up to the cluster's replica count. Among equally placed nodes, prefers
+    /// this node, and then the nodes that replicate the task's ledger. Uses fewer nodes if too few have disk space.
     ///
     /// - Returns: The result's location, or nil if no node could store it.
     func storeLargeResult(_ bytes: [UInt8], of attempt: AttemptID) async -> DetachedResult? {
         let id = ResultID(task: attempt.id, token: attempt.token)
-        let (alive, copies) = await components.queue.resultPlacement
+        let (members, copies) = await components.queue.resultPlacement
         let ledger = node.view?.ledger(attempt.ledger)
         let preferred = [node.name] + (ledger.map { [$0.primary.name] + $0.backups.map(\.name) } ?? [])
         func preferenceRank(of holder: StoreHolder) -> Int { preferred.firstIndex(of: holder.name) ?? preferred.count }
-        var holders: [StoreHolder] = []
-        for holder in alive.sorted(by: { (preferenceRank(of: $0), $0) < (preferenceRank(of: $1), $1) })
-        where holders.count < copies {
-            if await trySendResult(bytes, id: id, to: holder) { holders.append(holder) }
+        let candidates = members.alive.sorted { (preferenceRank(of: $0), $0) < (preferenceRank(of: $1), $1) }
+        var holders = await addReplicas(of: bytes, id: id, to: [], from: candidates, among: members, upTo: copies)
+        if holders.isEmpty {
+            // Waiting for this node's disk, even a stalled one, is better than failing the task. A draining node would
+            // take the only replica with it, so it is used only if it is the last node.
+            guard await !components.queue.isDraining || candidates.isEmpty,
+                await node.awaitCallbackOnLoop({ [node] in node.results.writeResult(bytes, as: id, completion: $0) })
+            else { return nil }
+            holders = [StoreHolder(name: node.name, store: node.profile.store)]
         }
-        guard !holders.isEmpty else { return nil }
         return DetachedResult(
             byteCount: UInt32(clamping: bytes.count), checksum: CRC32C.checksum(of: bytes), holders: holders.sorted())
+    }
+
+    /// Copies a result to the best placed candidates until it has `copies` replicas, and returns all its holders.
+    private func addReplicas(
+        of bytes: [UInt8], id: ResultID, to holders: [StoreHolder], from candidates: [StoreHolder],
+        among members: ResultHolders, upTo copies: Int
+    ) async -> [StoreHolder] {
+        var (holders, candidates) = (holders, candidates)
+        while holders.count < copies, let next = members.bestCandidate(among: candidates, joining: holders) {
+            candidates.removeAll { $0 == next }
+            if await trySendResult(bytes, id: id, to: next) { holders.append(next) }
+        }
+        return holders
     }
 
     /// Sends a result to the node `holder`. Returns true once the result is on that node's disk, or false if the
@@ -36,7 +53,8 @@ struct LargeResultClient: Sendable {
     private func trySendResult(_ bytes: [UInt8], id: ResultID, to holder: StoreHolder) async -> Bool {
         if holder.name == node.name {
             return await node.awaitCallbackOnLoop { [node] done in
-                node.results.writeResult(bytes, as: id, completion: done)
+                node.results.writeResult(
+                    bytes, as: id, completion: node.withTimeout(Limits.resultPartTimeout, fallback: false, done))
             }
         }
         var offset = 0
@@ -68,8 +86,10 @@ struct LargeResultClient: Sendable {
         var loaded: [UInt8]?
         var isAnyHolderUnreachable = false
         var hasBadReplica = false
-        // Try this node's own disk first.
-        for holder in result.holders.sorted(by: { $0.name == node.name && $1.name != node.name }) where loaded == nil {
+        // Try this node's own disk first, and the nodes that would probably time out last.
+        let alive = await components.queue.resultHolders?.alive ?? []
+        func rank(of holder: StoreHolder) -> Int { !alive.contains(holder) ? 2 : holder.name == node.name ? 0 : 1 }
+        for holder in result.holders.sorted(by: { (rank(of: $0), $0) < (rank(of: $1), $1) }) where loaded == nil {
             switch await fetchResult(id, byteCount: Int(result.byteCount), from: holder) {
             case .available(let bytes) where CRC32C.checksum(of: bytes) == result.checksum: loaded = bytes
             case .available:
@@ -126,7 +146,7 @@ struct LargeResultClient: Sendable {
         return .found(task)
     }
 
-    /// Copies a large result to more nodes, to replace replicas that are unusable or on departed nodes.
+    /// Copies a large result to more nodes, to replace replicas that are unusable, badly placed or on departed nodes.
     ///
     /// - Parameter badReplicas: The nodes whose replicas are unusable. Such a node may receive a new replica, unless
     ///   its state is `.unreadable`.
@@ -136,16 +156,15 @@ struct LargeResultClient: Sendable {
         _ id: ResultID, location result: DetachedResult, among members: ResultHolders, replicaCount: Int,
         badReplicas: [StoreHolder: CopyState] = [:]
     ) async -> [StoreHolder]? {
-        guard case .available(let bytes) = await fetchResultFromAnyReplica(id, location: result).result else {
-            return nil
-        }
-        var holders = result.holders.filter { members.contains($0) && badReplicas[$0] == nil }
-        let before = holders.count
-        let candidates = members.alive.filter { !holders.contains($0) && badReplicas[$0] != .unreadable }
-        for holder in candidates where holders.count < replicaCount {
-            if await trySendResult(bytes, id: id, to: holder) { holders.append(holder) }
-        }
-        return holders.count > before ? holders.sorted() : nil
+        guard
+            let (kept, candidates) = members.repair(
+                of: result.holders.filter { badReplicas[$0] == nil }, copies: replicaCount),
+            case .available(let bytes) = await fetchResultFromAnyReplica(id, location: result).result
+        else { return nil }
+        let holders = await addReplicas(
+            of: bytes, id: id, to: kept, from: candidates.filter { badReplicas[$0] != .unreadable }, among: members,
+            upTo: max(replicaCount, kept.count + 1))
+        return holders.count > kept.count ? holders.sorted() : nil
     }
 
     /// Makes each live node that stores the result read and verify its replica.

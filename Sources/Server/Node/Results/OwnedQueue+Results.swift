@@ -9,18 +9,18 @@ extension OwnedQueue {
     var resultHolders: ResultHolders? {
         view.map { view in
             let members = placement.replicaCandidates(in: view)
-            return ResultHolders(alive: members.alive.sorted(), suspect: members.suspect.sorted())
+            return ResultHolders(
+                // A node with a stalled disk cannot install the view that takes it out of service.
+                alive: members.alive.filter { $0.name != node.name || !disk.isStalled }, suspect: members.suspect,
+                locations: view.locations { node.zone(of: $0.name) })
         }
     }
 
     var desiredReplicaCount: Int { max(1, Int(view?.settings.copies ?? 1)) }
 
     /// The nodes that may store a new large result, and the number of replicas that it needs.
-    var resultPlacement: (alive: [StoreHolder], copies: Int) {
-        let me = StoreHolder(name: node.name, store: node.profile.store)
-        let alive = resultHolders?.alive ?? []
-        // If no live member is available to store the result, fall back to this node, so that the result is not lost.
-        return (alive.isEmpty ? [me] : alive, desiredReplicaCount)
+    var resultPlacement: (members: ResultHolders, copies: Int) {
+        (resultHolders ?? ResultHolders(alive: [], suspect: [], locations: [:]), desiredReplicaCount)
     }
 
     /// Returns, for each large result, whether the node `holder` must keep its replica. The decisions are based on the

@@ -2,7 +2,8 @@ import ApusEventLoop
 import ApusJournal
 import ApusPrimitives
 import ApusService
-package import ApusTaskLedger
+import ApusTaskLedger
+import ApusViews
 import ApusWire
 import DequeModule
 
@@ -62,7 +63,7 @@ final class ResultStore: @unchecked Sendable {
     /// The results of this node's tasks that are being repaired or verified. Their new replicas may not be recorded in
     /// the ledger yet.
     private(set) var repairing: Set<ResultID> = []  // Bound: at most one batch of results.
-    /// The number of results of this node's tasks that have some, but too few, replicas.
+    /// The number of results of this node's tasks that are available, but whose replicas are too few or badly placed.
     var underReplicatedCount = 0
     /// The large results that are unavailable because every node that stores them has left the cluster. `count` is the
     /// number of such results, and `holders` lists the departed nodes.
@@ -338,17 +339,24 @@ final class ResultStore: @unchecked Sendable {
         return now == lastHealthyBasis ? nil : now
     }
 
-    private func underReplicatedResults(given now: RepairBasis) -> [(id: ResultID, result: DetachedResult)] {
-        node.components.queue.onLoop { $0.owner.inspector.detachedResults }.filter { item in
-            item.result.holders.count { now.members.contains($0) } < min(now.copies, now.members.alive.count)
+    private func resultsToRepair(given now: RepairBasis) -> [(id: ResultID, result: DetachedResult)] {
+        // Many results share their holders.
+        var verdicts: [[StoreHolder]: Bool] = [:]
+        return node.components.queue.onLoop { $0.owner.inspector.detachedResults }.filter { _, result in
+            if let known = verdicts[result.holders] { return known }
+            let needsRepair = now.members.repair(of: result.holders, copies: now.copies) != nil
+            verdicts[result.holders] = needsRepair
+            return needsRepair
         }
     }
 
-    /// Counts the large results of this node's tasks that currently have some, but too few, replicas. The next
-    /// maintenance run stores the same count in `underReplicatedCount`.
+    /// Counts the large results of this node's tasks that currently have some, but too few, replicas.
     func countUnderReplicatedResults() -> Int {
         basisToRepair.map { now in
-            underReplicatedResults(given: now).count { $0.result.holders.contains(where: now.members.contains) }
+            resultsToRepair(given: now).count {
+                $0.result.holders.contains(where: now.members.contains)
+                    && now.members.lacksReplica($0.result.holders, copies: now.copies)
+            }
         } ?? 0
     }
 
@@ -357,7 +365,7 @@ final class ResultStore: @unchecked Sendable {
     private func repairResults() {
         guard !isRepairing, let now = basisToRepair else { return }
         let (members, copies) = (now.members, now.copies)
-        let underReplicated = underReplicatedResults(given: now).sorted { $0.id < $1.id }
+        let underReplicated = resultsToRepair(given: now).sorted { $0.id < $1.id }
         let without = underReplicated.filter { !$0.result.holders.contains(where: members.contains) }
         underReplicatedCount = underReplicated.count - without.count
         stranded = (without.count, Set(without.flatMap(\.result.holders)))
@@ -488,45 +496,6 @@ final class ResultStore: @unchecked Sendable {
         node.logger.error(
             "deleting a corrupt replica of a result", metadata: ["task": "\(id.task)", "token": "\(id.token)"])
         deleteResults([id])
-    }
-}
-
-/// The members that can store results.
-struct ResultHolders: Hashable, Sendable {
-    /// The members that are alive and not draining, in ascending order.
-    var alive: [StoreHolder]
-    /// The members that are suspected of having failed. Their replicas still count, but they receive no new replicas.
-    var suspect: [StoreHolder]
-
-    func contains(_ holder: StoreHolder) -> Bool { alive.contains(holder) || suspect.contains(holder) }
-}
-
-/// Formats and parses the names of result files. A name includes the file size, which saves a `stat` call.
-package enum ResultFile {
-    package static func checksum(of bytes: [UInt8]) -> UInt32 { CRC32C.checksum(of: bytes) }
-
-    private static let prefix = "result-"
-    private static let unfinished = ".part"
-
-    package static func fileName(for id: ResultID, byteCount: Int) -> String {
-        "\(prefix)\(id.task)-\(id.token.run)-\(id.token.term)-\(id.token.attempt)-\(byteCount)"
-    }
-
-    static func partialFileName(sequenceNumber number: UInt64) -> String { "\(prefix)\(number)\(unfinished)" }
-
-    /// Returns whether the file is an unfinished write of a previous process.
-    static func isUnfinishedWrite(fileName name: String) -> Bool {
-        name.hasPrefix(prefix) && name.hasSuffix(unfinished)
-    }
-
-    package static func parse(fileName name: String) -> (id: ResultID, byteCount: Int)? {
-        guard name.hasPrefix(prefix), let task = TaskID(name.dropFirst(prefix.count).prefix(36)) else { return nil }
-        let numbers = name.dropFirst(prefix.count + 36).split(separator: "-")
-        guard numbers.count == 4, let run = UInt32(numbers[0]), let term = UInt64(numbers[1]),
-            let attempt = UInt32(numbers[2]), let count = Int(numbers[3]), (1...Limits.resultBytes).contains(count)
-        else { return nil }
-        let id = ResultID(task: task, token: FencingToken(run: run, term: Term(term), attempt: attempt))
-        return Self.fileName(for: id, byteCount: count) == name ? (id, count) : nil
     }
 }
 

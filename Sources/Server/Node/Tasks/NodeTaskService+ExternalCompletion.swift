@@ -64,7 +64,7 @@ extension NodeTaskService {
         let token = FencingToken(run: task.run, term: Term(0), attempt: 1 + UInt32(number % (1 << 30)))
         switch completion {
         case .failure(let failure): return (.failure(failure), token)
-        case .value(let value) where value.count <= node.configuration.inlineResultBytes:
+        case .value(let value) where value.count <= node.inlineResultBytes:
             return (.value(.inline(value)), token)
         case .value(let value):
             let ledger = node.view?.ledgers.first { $0.primary.name == task.owner }?.id ?? LedgerID(1)

@@ -15,8 +15,6 @@ actor SlotPool {
     private var thief: Thief
     private nonisolated let handlers: [String: any TaskHandler]
     private(set) var view: View?
-    /// A decided view that this node cannot install, because its disk is stalled. It names the owners to report to.
-    private(set) var uninstalledView: View?
     /// The number of the cluster view in which this node last returned all of its unstarted tasks to their owners.
     /// Stolen tasks that were granted in an earlier view are declined when they arrive.
     private var lastReleaseView: UInt64 = 0
@@ -131,8 +129,7 @@ actor SlotPool {
 
     /// Lets other nodes run the tasks whose handlers may be waiting for this node's stalled disk. At-most-once tasks
     /// cannot run again, so they continue.
-    func interruptRepeatableAttempts(reportingTo decided: View) {
-        if decided.number > view?.number ?? 0 { uninstalledView = decided }
+    func interruptRepeatableAttempts(accordingTo decided: View) {
         var effects: [LeaseEffect] = []
         for assignment in running.map(\.assignment)
         where assignment.spec.delivery != .atMostOnce && decided.ledger(assignment.ledger)?.primary.name != node.name {
@@ -155,7 +152,6 @@ actor SlotPool {
     func install(_ view: View) {
         releaseStaleLeases(previousView: self.view, newView: view)
         self.view = view
-        if view.number >= uninstalledView?.number ?? 0 { uninstalledView = nil }
         let members = Set(view.members.map(\.id.name))
         tasksRunByOwner = tasksRunByOwner.filter { members.contains($0.key) }
         pausedQueues = Set(view.settings.queues.lazy.filter(\.isPaused).map(\.name))
@@ -479,7 +475,7 @@ actor SlotPool {
     }
 
     private func reportOutcomes() {
-        guard let view = uninstalledView ?? view else { return }
+        guard let view = node.uninstalledView ?? view else { return }
         for (name, reports) in reportSchedule.takeDueReports(from: &holder, view: view) {
             let isSent = node.nodeID(named: name).map {
                 node.rpc.notifyInBatches(.reportOutcomes, reports, to: $0, batchLimit: .reports, byteCount: \.cost)

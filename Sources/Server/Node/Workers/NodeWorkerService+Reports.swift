@@ -45,7 +45,14 @@ extension NodeWorkerService {
             case .released, .unstarted: outcome = .released
             case .interrupted: outcome = .stopped
             case .suspended(let suspension):
-                guard let prepared = await dependencyResolver.attemptOutcome(for: suspension) else { continue }
+                guard
+                    let prepared = await dependencyResolver.attemptOutcome(for: suspension, of: entry.lease.attempt.id)
+                else {
+                    verdicts[position] = .unavailable(
+                        "the wait cannot be recorded now, because a node is full or unreachable; resend the same request"
+                    )
+                    continue
+                }
                 outcome = prepared
             }
             var report = AttemptReport(attempt: entry.lease.attempt, outcome: outcome)
@@ -71,7 +78,7 @@ extension NodeWorkerService {
         _ reports: [(position: Int, report: WorkerReport)], mayDelayCommit: Bool,
         storingVerdictsIn verdicts: inout [LeaseVerdict]
     ) async -> [(position: Int, report: WorkerReport)] {
-        let routes = LedgerRoutes(reports, in: node.view, ledger: \.report.report.attempt.ledger)
+        let routes = LedgerRoutes(reports, in: node.reportingView, ledger: \.report.report.attempt.ledger)
         var remaining = routes.unknown
         for (position, _) in routes.deleted { verdicts[position] = .settled(isRecorded: false, status: nil, next: nil) }
         let parts = routes.byOwner.flatMap { owner, reports in
@@ -120,8 +127,7 @@ extension NodeWorkerService {
     func reportProgress(_ update: AttemptUpdate, for holder: NodeID) async -> AttemptUpdate.Response? {
         var response: AttemptUpdate.Response?
         await retryDuringOwnerChange {
-            let newerView = holder == node.identity ? await components.slots.uninstalledView : nil
-            let routes = LedgerRoutes([update], in: newerView ?? node.view, ledger: \.attempt.ledger)
+            let routes = LedgerRoutes([update], in: node.reportingView, ledger: \.attempt.ledger)
             if let owner = routes.byOwner.first?.owner {
                 let result = await node.rpc.call(
                     .reportProgress, ProgressRequest(holder: holder, update: update), at: owner,
@@ -142,7 +148,7 @@ extension NodeWorkerService {
         var remaining = leases
         var stopped: [StoppedLease] = []
         await retryDuringOwnerChange {
-            let routes = LedgerRoutes(remaining, in: node.view, ledger: \.attempt.ledger)
+            let routes = LedgerRoutes(remaining, in: node.reportingView, ledger: \.attempt.ledger)
             remaining = routes.unknown
             stopped += routes.deleted.map { StoppedLease($0, .lost) }
             let grants = await concurrentMap(routes.byOwner) { [node] owner, held in

@@ -13,7 +13,7 @@ extension NodeWorkerService {
         var decision: TaskFileDecision?
         // A repeated request can leave an empty file's task behind, which expires like an abandoned upload.
         await retryDuringOwnerChange {
-            let routes = LedgerRoutes([lease], in: node.view, ledger: \.attempt.ledger)
+            let routes = LedgerRoutes([lease], in: node.reportingView, ledger: \.attempt.ledger)
             if let owner = routes.byOwner.first?.owner {
                 let result = await node.rpc.call(
                     .createTaskFile, TaskFileRequest(lease: lease, spec: spec), at: owner,

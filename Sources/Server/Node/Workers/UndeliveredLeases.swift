@@ -37,7 +37,7 @@ struct UndeliveredLeases: Sendable {
     }
 
     private func unconfirmed(of ledgers: [LedgerID], revoking holder: NodeID) async -> [LedgerID] {
-        let routes = LedgerRoutes(ledgers, in: node.view) { $0 }
+        let routes = LedgerRoutes(ledgers, in: node.reportingView) { $0 }
         let unconfirmed = await concurrentMap(routes.byOwner) { owner, ledgers -> [LedgerID] in
             var request = WorkerLeaseRequest(worker: holder.name, leaseMilliseconds: 0)
             (request.generation, request.revokedLedgers) = (holder.generation, ledgers)

@@ -192,7 +192,7 @@ actor WorkerRequests {
     }
 
     private func reportDisconnect(ofWorker worker: NodeName, heldLeases held: [WorkerLease]) {
-        for (name, held) in LedgerRoutes(held, in: node.view, ledger: \.attempt.ledger).byOwner {
+        for (name, held) in LedgerRoutes(held, in: node.reportingView, ledger: \.attempt.ledger).byOwner {
             guard let owner = node.nodeID(named: name) else { continue }
             let request = WorkerLeaseRequest(
                 worker: worker, leaseMilliseconds: UInt32(Limits.workerReconnectGracePeriod.milliseconds), held: held,

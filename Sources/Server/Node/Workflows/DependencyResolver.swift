@@ -3,6 +3,7 @@ import ApusService
 import ApusTaskLedger
 import ApusViews
 import ApusWire
+import Synchronization
 
 /// Looks up and validates task dependencies across the cluster, and creates the tasks that represent awaited signals.
 struct DependencyResolver: Sendable {
@@ -164,12 +165,13 @@ struct DependencyResolver: Sendable {
     /// Converts a handler's request to suspend its task into the attempt outcome that is reported to the task's owner.
     /// First creates a task to represent each signal that the handler waits for.
     ///
-    /// - Returns: nil if the suspension cannot be reported now, because the cluster's feature level cannot be raised or
-    ///   the signal tasks cannot be created.
-    func attemptOutcome(for suspension: Suspension) async -> AttemptOutcome? {
+    /// - Returns: nil if the suspension cannot be reported now, because the cluster's feature level cannot be raised,
+    ///   the signal tasks cannot be created, or there is no memory for the checkpoint.
+    func attemptOutcome(for suspension: Suspension, of task: TaskID) async -> AttemptOutcome? {
         if let violation = suspension.limitViolation {
             return .failed(TaskFailure(type: "cannot_wait", message: violation, isRetryable: false))
         }
+        guard await hasMemory(forCheckpointOf: suspension, of: task) else { return nil }
         switch await settingsService.raiseFeatureLevel() {
         case nil: break
         case .olderMember(let name):
@@ -180,13 +182,21 @@ struct DependencyResolver: Sendable {
         var suspension = suspension
         let named = suspension.awaited.enumerated().compactMap { index, awaited in awaited.signal.map { (index, $0) } }
         let signals = named.map { [delay = suspension.delay] in
-            TaskSpec.signalTaskSpec(named: $0.1, waitMilliseconds: delay)
+            TaskSpec.signalTaskSpec(named: $0.1, waitMilliseconds: delay, awaitedBy: task)
         }
         for ((index, _), outcome) in zip(named, signals.isEmpty ? [] : await submitSignalTasks(signals)) {
             guard case .accepted(let task) = outcome else { return nil }
             suspension.awaited[index].id = task.id
         }
         return .suspended(suspension)
+    }
+
+    /// Applies the rule of `TaskOwner.lacksMemory` here, because an owner cannot reject an outcome.
+    private func hasMemory(forCheckpointOf suspension: Suspension, of id: TaskID) async -> Bool {
+        guard node.isMemoryCritical.load(ordering: .relaxed), let bytes = suspension.checkpoint?.count,
+            bytes > Limits.valueBytesWhenCritical, case .found(let task) = await finder.findTask(id, wait: .zero)
+        else { return true }
+        return bytes <= task.checkpoint.count || task.status != .processing
     }
 }
 

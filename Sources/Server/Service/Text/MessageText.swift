@@ -2,6 +2,9 @@ import ApusPrimitives
 
 /// Formats counts and durations for warnings, alerts and explanations.
 package enum MessageText {
+    /// Ends the response of `/readyz` while a node shuts down, which tells `apus up` that the node is not merely drained.
+    package static let shutdownSuffix = ", because this one is shutting down"
+
     /// Formats a count with its noun: `1 task`, `2 tasks`. The noun must form its plural with an "s".
     package static func formatCount(_ count: some BinaryInteger, _ noun: String) -> String {
         "\(count) \(noun)\(count == 1 ? "" : "s")"

@@ -67,6 +67,11 @@ struct ForEachHandler: TaskHandler {
                 return OrderedJSON.object([.init("added", .array(ids.map { .string("\($0)") }))]).bytes
             } catch let error as HandlerError where error.type == "added_tasks_refused" && !groups.isEmpty {
                 continue
+            } catch let error as HandlerError
+                where error.type == "workflow_full" && attempt.token.attempt < Self.capacityWaits
+            {
+                // A full node must not use up the retries of an accepted workflow.
+                throw AttemptSuspended(Suspension(delay: Self.capacityWaitMilliseconds))
             }
         }
     }
@@ -102,6 +107,9 @@ struct ForEachHandler: TaskHandler {
         return ids
     }
 
+    /// The waits for capacity add up to an hour. They are limited, because the tasks may never fit.
+    private static let capacityWaits: UInt32 = 720
+    private static let capacityWaitMilliseconds: UInt64 = 5000
     /// The group that all `for_each` steps of a workflow share, because a workflow has only `Limits.workflowGroups`.
     private static let sharedGroup = "(for_each)"
     private static let batchBound = Bound(count: Limits.workflowTasks, bytes: Limits.workflowBytes)

@@ -65,8 +65,8 @@ final class PlacementChecker {
     /// Names what the loss of one failure domain would make unavailable, although another placement would survive it.
     var spreadProblem: String? {
         guard let view = groundTruth.view else { return nil }
-        let domainCount = Set(domains(of: view.members.map(\.replica))).count
-        let voters = domains(of: view.voters)
+        let domainCount = Set(groundTruth.domains(of: view.members.map(\.replica))).count
+        let voters = groundTruth.domains(of: view.voters)
         if domainCount >= 3,
             let domain = voters.first(where: { lost in 2 * voters.count { $0 != lost } <= voters.count })
         {
@@ -74,18 +74,20 @@ final class PlacementChecker {
                 "the voters \(view.voters.map(\.name)) are in the domains \(voters), and have no majority without \(domain)"
         }
         guard domainCount >= 2, view.settings.copies >= 2 else { return nil }
-        return ledgersInUse.first { Set(domains(of: $0.replicas)).count < 2 }.map {
+        return ledgersInUse.first { Set(groundTruth.domains(of: $0.replicas)).count < 2 }.map {
             "all replicas of \($0.id) are in one domain: \($0.replicas.map(\.name))"
         }
-    }
-
-    private func domains(of holders: [StoreHolder]) -> [Int] {
-        holders.compactMap { groundTruth.nodeIndex(named: $0.name) }.map { groundTruth.world.nodes[$0].failureDomain }
     }
 
     func finalViolation() -> Violation? {
         let now = groundTruth.world.now
         return spreadProblem.map { Violation(.zoneLossFatal, $0, at: now) }
             ?? describeMove(since: now - Self.quietPeriod).map { Violation(.needlessMove, $0, at: now) }
+    }
+}
+
+extension GroundTruth {
+    func domains(of holders: [StoreHolder]) -> [Int] {
+        holders.compactMap { nodeIndex(named: $0.name) }.map { world.nodes[$0].failureDomain }
     }
 }

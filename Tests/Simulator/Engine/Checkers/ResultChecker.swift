@@ -9,8 +9,7 @@ struct ResultChecker {
     let groundTruth: GroundTruth
     let isExempt: (TaskID) -> Bool
 
-    /// Returns a violation for the first result that is missing or has too few copies, or nil if all results are
-    /// intact.
+    /// Returns a violation for the first result that is missing, or whose copies are too few or share a failure domain.
     /// - Parameter records: The records of all tasks in all ledgers.
     func firstViolation(in records: [TaskID: TaskRecord]) -> Violation? {
         guard let view = groundTruth.view else { return nil }
@@ -42,6 +41,10 @@ struct ResultChecker {
                     .resultLost,
                     "\(result) is stored on \(intact), but needs \(wanted) replicas; the replicas on \(damaged) are damaged",
                     at: world.now)
+            }
+            let domainCount = Set(groundTruth.domains(of: view.members.map(\.replica))).count
+            guard Set(groundTruth.domains(of: intact.filter(isMember))).count >= min(wanted, domainCount) else {
+                return Violation(.zoneLossFatal, "replicas of \(result) share a domain: \(intact)", at: world.now)
             }
         }
         return nil

@@ -87,16 +87,19 @@ struct ImpairmentDrills {
         }
     }
 
-    /// The other nodes must replicate among themselves, and the node must reject submissions at once.
+    /// The other nodes must replicate among themselves and run the node's tasks, and the node must reject submissions at once.
     func dropLargePackets() throws(Violation) {
         let victim = cluster.pickNode()
         let others = cluster.nodes.filter { $0 !== victim }
         let (network, bytes) = (cluster.world.network, 2 * VirtualNetwork.smallPacketBytes)
-        cluster.log("the links of node \(victim.index) drop large packets")
+        let tasks = try cluster.submitBacklog(3, toEachOf: [victim], delay: .seconds(10))
+        let (outbound, inbound) = [(true, true), (true, false), (false, true)][
+            Int.random(in: 0..<3, using: &cluster.random)]
+        cluster.log("the links of node \(victim.index) drop large packets (outbound: \(outbound), inbound: \(inbound))")
         cluster.groundTruth.recordFaultStart(onNodes: [victim.index])
         for other in others {
-            network.setDropsLargePackets(true, from: victim.index, to: other.index)
-            network.setDropsLargePackets(true, from: other.index, to: victim.index)
+            network.setDropsLargePackets(outbound, from: victim.index, to: other.index)
+            network.setDropsLargePackets(inbound, from: other.index, to: victim.index)
         }
         try cluster.expect(.notRoutedAround, by: now + Self.reactionLimit) { () throws(Violation) in
             let outcomes = try cluster.submit(1, to: victim, paddingBytes: bytes, within: .seconds(1))
@@ -105,7 +108,8 @@ struct ImpairmentDrills {
             guard case .rejected(.unavailable)? = outcomes.first else {
                 return "node \(victim.index) responded to a submission with \(outcomes)"
             }
-            return try cluster.isReady(victim) ? "node \(victim.index) is ready" : problem
+            return try cluster.isReady(victim)
+                ? "node \(victim.index) is ready" : problem ?? cluster.unfinishedProblem(among: tasks)
         }
         try cluster.run(for: cluster.drawDuration(milliseconds: 0...10_000))
         network.healAll()

@@ -1,5 +1,7 @@
+import ApusNodeCore
 import ApusPrimitives
 import ApusService
+import ApusTaskLedger
 
 /// Fills a cluster that has a memory limit, and kills a node. `MemoryChecker` checks the limit throughout.
 struct MemoryDrill {
@@ -40,9 +42,15 @@ struct MemoryDrill {
         }
         cluster.log("\(tasks.count) tasks with \(paddingBytes) bytes of padding were accepted")
         try cluster.expect(.rejectedDespiteCapacity, by: now) {
-            accepting.isEmpty && !MemoryChecker(cluster.world).mayLackRoom(forBatchOf: 1)
+            accepting.isEmpty && !cluster.nodes.allSatisfy(hasReachedTaskLimit)
+                && !MemoryChecker(cluster.world).mayLackRoom(forBatchOf: 1)
                 ? "all nodes reject tasks, but none is nearly full" : nil
         }
         return tasks
+    }
+
+    private func hasReachedTaskLimit(_ node: SimulatedNode) -> Bool {
+        let ledgers = node.inspect(\.servedLedgers) ?? []
+        return ledgers.reduce(0) { $0 + $1.copy.state.usage.unfinishedCount } >= cluster.world.settings.maxQueued
     }
 }

@@ -222,7 +222,7 @@ package final class SimulatedNode: @unchecked Sendable {
         configuration.retention = settings.retention
         configuration.spareLedgers = settings.spareLedgers
         configuration.minCopies = settings.minCopies
-        configuration.maxMemoryBytes = settings.memoryLimit
+        configuration.maxMemoryBytes = settings.memoryLimit(ofNode: index)
         if let payloads = settings.diskPayloads {
             (configuration.diskPayloadBytes, configuration.payloadCacheBytes) = payloads
         }

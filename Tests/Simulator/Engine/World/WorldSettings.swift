@@ -19,6 +19,8 @@ package struct WorldSettings: Sendable {
     package var maxKeyBytes: Int?
     /// The memory limit of each node, not counting what an idle process needs. Nil if there is none.
     package var memoryBytes: Int?
+    /// Overrides `memoryBytes`, by node index.
+    package var memoryBytesByNode: [Int: Int] = [:]
     /// The size from which payloads stay only on disk, and the size of their cache. Nil uses the production values.
     package var diskPayloads: (thresholdBytes: Int, cacheBytes: Int)?
     /// Limits on the finished tasks that a ledger retains.
@@ -77,8 +79,11 @@ package struct WorldSettings: Sendable {
         hasRedis && (retention.cachedOutcomes < Limits.cachedOutcomes || memoryBytes != nil)
     }
 
-    var memoryLimit: Int? { memoryBytes.map { MemoryBudget.baseBytes + $0 } }
-    var memoryBudget: MemoryBudget? { memoryLimit.map { MemoryBudget(limit: $0) } }
+    func memoryLimit(ofNode index: Int) -> Int? {
+        (memoryBytesByNode[index] ?? memoryBytes).map { MemoryBudget.baseBytes + $0 }
+    }
+
+    var memoryBudget: MemoryBudget? { memoryBytes.map { MemoryBudget(limit: MemoryBudget.baseBytes + $0) } }
 
     /// In half of the seeds, keeps every payload only on disk.
     mutating func drawDiskPayloads() {

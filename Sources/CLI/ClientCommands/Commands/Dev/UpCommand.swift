@@ -1,3 +1,4 @@
+import ApusService
 import ArgumentParser
 import Foundation
 
@@ -146,6 +147,19 @@ struct UpCommand<Validator: NodeSettingsValidator>: AsyncParsableCommand {
         }
     }
 
+    private func waitIfStopping(_ node: LocalClusterState.Node) async throws {
+        guard await !ClusterClient.isNodeReady(at: node.url) else { return }
+        guard let reason = await ClusterClient.fetchNotReadyReason(from: node.url) else {
+            // A node closes its HTTP port shortly before it exits.
+            _ = try await node.process?.waitForExit(within: .seconds(2))
+            return
+        }
+        guard reason.hasSuffix(MessageText.shutdownSuffix) else { return }
+        output.printMessage("Waiting for \(node.name) to stop.")
+        guard try await node.process?.waitForExit(within: .seconds(35)) == false else { return }
+        throw CommandFailure("\(node.name) is still shutting down; run `\(programName) restart \(node.index)`")
+    }
+
     private func startCluster(in home: LocalClusterDirectory) async throws -> LocalClusterState {
         var state = try home.loadState() ?? LocalClusterState(cluster: Self.randomClusterName())
         let nodeCount = count ?? (state.nodes.isEmpty ? 3 : state.nodes.count)
@@ -157,6 +171,7 @@ struct UpCommand<Validator: NodeSettingsValidator>: AsyncParsableCommand {
         let settings = try nodeSettings
         let requestedPorts = try portChoice
         let ports = requestedPorts ?? .inferred(from: state.nodes)
+        for node in state.nodes where node.processStatus == .running { try await waitIfStopping(node) }
         try applyClusterOptions(to: &state, in: home)
         let nodes = try LocalNodeLauncher(home: home)
         var planned = state

@@ -92,6 +92,12 @@ extension OwnedLedger {
         }
     }
 
+    /// Makes a failed workflow evictable after one of its steps was purged, because it can no longer be retried.
+    mutating func releaseFailedWorkflow(_ root: TaskID) {
+        guard isRetainedForRetry(workflow: root), !retention.isUnwritten(root) else { return }
+        retention.stopRetainingForRetry(workflow: root, in: primary.state)
+    }
+
     /// Returns whether a finished task's record must not be evicted yet, because its workflow or its webhook still
     /// needs it.
     @inline(__always)

@@ -126,6 +126,7 @@ extension TaskOwner {
         if record.spec.isWorkflow || ledgers[index].isRetainedByWorkflow(record) { return .inWorkflow }
         guard record.isDeadLetter else { return .notDeadLetter }
         evict(record, inLedgerAt: index)
+        if let part = record.spec.workflow, part.isStep { ledgers[index].releaseFailedWorkflow(part.workflow) }
         return .done
     }
 }

@@ -7,18 +7,23 @@ public struct StorageAllowance: Hashable, Sendable {
 
     /// The memory, in bytes, that one primary may use for new tasks.
     public var freeBytes = Self.unlimitedBytes
+    /// The same for tasks and values without which accepted tasks cannot finish. It is larger, or a full cluster would
+    /// stay full. See `TaskSpec.isContinuation`.
+    public var continuationBytes = Self.unlimitedBytes
     /// The memory, in bytes, that the outcomes of one ledger may take.
     public var outcomeBytes = Self.unlimitedBytes
     /// The memory, in bytes, that the dead letters of one ledger may take while `isCritical` is true.
     public var deadLetterBytes = Self.unlimitedBytes
     /// Whether memory is so short that accepted tasks must stop growing. Failures are then recorded without logs and
-    /// with shortened messages, more results are stored as files, and checkpoints cannot become large.
+    /// with shortened messages, histories are shortened, more results are stored as files, and checkpoints cannot
+    /// become large.
     public var isCritical = false
 
     public init() {}
 
     public mutating func lower(to other: StorageAllowance) {
         freeBytes = min(freeBytes, other.freeBytes)
+        continuationBytes = min(continuationBytes, other.continuationBytes)
         outcomeBytes = min(outcomeBytes, other.outcomeBytes)
         deadLetterBytes = min(deadLetterBytes, other.deadLetterBytes)
         isCritical = isCritical || other.isCritical
@@ -54,8 +59,19 @@ extension TaskOwner {
     }
 
     /// The memory that is left for new tasks, in bytes.
-    var remainingMemoryBytes: Int {
-        storage.allowance.freeBytes - max(0, memoryCost - storage.usedWhenSet) - reservedMemoryCost
+    func remainingMemoryBytes(forContinuation isContinuation: Bool) -> Int {
+        (isContinuation ? storage.allowance.continuationBytes : storage.allowance.freeBytes)
+            - max(0, memoryCost - storage.usedWhenSet) - reservedMemoryCost
+    }
+
+    /// Keeps a task that is attempted again and again from growing while memory is critical.
+    mutating func shortenHistoryIfNeeded(of record: TaskRecord, inLedgerAt index: Int) {
+        guard storage.allowance.isCritical, mayWriteAmendments, record.lease == nil, !record.status.isFinal,
+            record.history.steps.count > Limits.shortHistorySteps
+        else { return }
+        var change = Amendment()
+        change.shortensHistory = true
+        ledgers[index].primary.append(.amended(record.id, change))
     }
 
     /// Returns the retention limits of a ledger. Dead letters, and outcomes that Redis or a dependent task still needs,
@@ -84,6 +100,11 @@ extension TaskOwner {
         return ledgers[index].primary.state.usage.memory.outcomes > allowed
             && ledgers[index].retention.evictableCount > allowed / Limits.inlineResultBytes
     }
+}
+
+extension TaskSpec {
+    /// Whether an accepted task needs this one: as its nested workflow, an added step, a signal or a file.
+    var isContinuation: Bool { addedBy != nil || owningTask != nil || startingTask != nil }
 }
 
 extension Limits {

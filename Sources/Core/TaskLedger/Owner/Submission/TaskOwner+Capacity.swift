@@ -29,11 +29,12 @@ extension TaskOwner {
         }
     }
 
-    /// Returns the length of the longest prefix of `specs` that fits the remaining capacity.
+    /// Returns the length of the longest prefix of `specs` that fits the remaining capacity. The first task of a
+    /// workflow is its root, which decides whether all are continuations.
     public func prefixLengthWithinCapacity(of specs: some Sequence<TaskSpec>) -> Int {
         let remainingCapacity = remainingCapacity
         var bytes = remainingCapacityBytes
-        var memory = remainingMemoryBytes
+        var memory = remainingMemoryBytes(forContinuation: specs.first { _ in true }?.isContinuation == true)
         var count = 0
         for spec in specs {
             let cost = spec.capacityCost
@@ -53,7 +54,11 @@ extension TaskOwner {
             return 1
         }
         var excessTasks = Double(remainingCapacity == 0 ? 1 : 0)
-        let bytes = first.capacityCost - min(remainingCapacityBytes, remainingMemoryBytes - first.memoryOverhead)
+        let bytes =
+            first.capacityCost
+            - min(
+                remainingCapacityBytes,
+                remainingMemoryBytes(forContinuation: first.isContinuation) - first.memoryOverhead)
         if bytes > 0 {
             let open = ledgers.reduce(0) { $0 + $1.primary.state.usage.unfinishedCount }
             let cost = ledgers.reduce(0) { $0 + $1.primary.state.usage.unfinishedCost }
@@ -69,7 +74,7 @@ extension TaskOwner {
     public func canOwnAllTasks(like specs: [TaskSpec]) -> Bool {
         guard !isPaused, unfinishedCount + Limits.batchTasks <= settings.maxQueued / 10,
             usedCapacityBytes + Limits.bodyBytes <= settings.maxQueuedBytes / 10,
-            memoryCost + Limits.bodyBytes <= remainingMemoryBytes / 2,
+            memoryCost + Limits.bodyBytes <= remainingMemoryBytes(forContinuation: false) / 2,
             ledgers.indices.allSatisfy({ ledgers[$0].primary.state.keys.cost <= settings.maxKeyBytes / 2 })
         else { return false }
         return specs.allSatisfy { spec in

@@ -164,7 +164,9 @@ extension TaskOwner {
         let bytes = ((keys ?? specs.compactMap(\.keyName)) + unique).reduce(0) {
             $0 + KeyBindings.estimatedBytes(of: PackedKeyName($1))
         }
-        guard bytes == 0 || bytes <= remainingMemoryBytes else { return .full }
+        guard bytes == 0 || bytes <= remainingMemoryBytes(forContinuation: specs.first?.isContinuation == true) else {
+            return .full
+        }
         func keysFitCapacity() -> Bool { ledgers[index].primary.state.keys.cost + bytes <= settings.maxKeyBytes }
         guard bytes > 0, !keysFitCapacity() else { return nil }
         ledgers[index].primary.pruneExpiredKeys(at: now, limit: max(specs.count, settings.tasksPerStep))

@@ -60,7 +60,7 @@ extension TaskOwner {
     private func canStore(_ value: TaskResult, for record: TaskRecord, inLedgerAt index: Int) -> Bool {
         let cost = ledgers[index].primary.state.usage.storedValues.cost + record.cost + value.cost
         guard cost <= settings.retention.storedValueBytes else { return false }
-        guard value.cost <= max(remainingMemoryBytes, record.cost) else { return false }
+        guard value.cost <= max(remainingMemoryBytes(forContinuation: true), record.cost) else { return false }
         guard value.detached != nil else { return true }
         let stored = ledgers.map(\.primary.state.usage.storedValues)
         return stored.reduce(value.byteCount) { $0 + $1.fileBytes } <= fileQuota.bytes / 4 * 3

@@ -55,7 +55,8 @@ extension TaskOwner {
             lookups.append(
                 SignalLookup(
                     task: id, run: record.run,
-                    signals: names.map { .signalTaskSpec(named: $0.name, waitMilliseconds: time) })
+                    signals: names.map { .signalTaskSpec(named: $0.name, waitMilliseconds: time, awaitedBy: record.id) }
+                )
             )
         }
         signals.isResolving = !lookups.isEmpty

@@ -29,11 +29,11 @@ extension TaskOwner {
         guard task.lease?.token == attempt.token, task.lease?.holder == lease.holder else {
             return .stop(stopReason(for: attempt, task: task))
         }
-        guard prefixLengthWithinCapacity(of: [spec]) == 1, !ledgers[index].primary.isCongested else { return .full }
         var spec = spec
         spec.owningTask = OwningTask(
             id: task.id, workflow: task.spec.workflow?.workflow,
             shard: OrphanedCopy.adoptingShard(for: task.id, spec: task.spec))
+        guard prefixLengthWithinCapacity(of: [spec]) == 1, !ledgers[index].primary.isCongested else { return .full }
         let id = ids.nextID(for: attempt.ledger, microsecondsSinceEpoch: microsecondsSinceEpoch)
         appendEvent(.accepted(Acceptance(id: id, spec: spec, at: now)), inLedgerAt: index)
         ledgers[index].primary.whenCommitted(.accepted(request: requestID))
