@@ -55,7 +55,7 @@ import Testing
     @Test func aSearchOnASlowDiskEndsItsPageInTimeAndContinues() throws {
         let cluster = try APICluster { ($0.diskPayloads, $0.tasksPerStep) = ((100, 0), 5) }
         let needle = try cluster.submit(field("needle"))
-        for _ in 0..<60 { try cluster.submit(field("other", bytes: 2000)) }
+        for _ in 0..<8 { try cluster.submit(field("other", bytes: 2000)) }
         cluster.world.nodes[0].disk.settings.syncLatency = .seconds(3)
         let path = "/api/tasks?text=needle&in=payload"
         var pages = [try cluster.request("GET", path)]

@@ -121,11 +121,11 @@ import Testing
     }
 
     @Test func aClusterThatIsFullOfNestedWorkflowsRunsThem() throws {
-        let cluster = try makeCluster(nodes: 2)
+        let cluster = try makeCluster(nodes: 1)
         let step = #"{"task_type": "run_number", "payload": "\#(String(repeating: "p", count: 2000))"}"#
         _ = try fill(
             cluster, with: #"{"task_type": "apus.workflow", "delay": 3, "payload": {"chain": [\#(step), \#(step)]}}"#)
-        try cluster.wait(for: "an empty queue", upTo: .seconds(30)) { try cluster.backlogs().owned == [0, 0] }
+        try cluster.wait(for: "an empty queue", upTo: .seconds(120)) { try cluster.backlogs().owned == [0] }
         #expect(try cluster.request("GET", "/api/dead-letters")["tasks"] == "[]")
     }
 

@@ -86,6 +86,7 @@ import Testing
         #expect(lookup.value == 200)
 
         // Once the stall is known, nothing waits for that disk.
+        try cluster.wait(for: "the stall to be noticed") { try !cluster.isReady(stalled.index) }
         let start = cluster.world.now
         let later = try completeTask(ownedBy: 0, reportingTo: stalled.index, in: cluster)
         #expect(try cluster.request("GET", "/api/tasks/\(earlier)", at: stalled.index)["result"] == result)

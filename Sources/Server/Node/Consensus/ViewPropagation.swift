@@ -15,13 +15,16 @@ final class ViewPropagation: @unchecked Sendable {
 
     private let node: NodeContext
     private var waiters: [Waiter] = []
-    /// When this node last saw a process leave the view that may still be running, or missed views that may have listed
-    /// one. Such a process keeps acting on an earlier view until its permit expires.
-    private var lastDepartureAt: Instant
+    /// The disks of recently removed members, with the time at which this node saw the removal.
+    /// Bound: at most one entry per member removed in the last few seconds.
+    private var former: [StoreHolder: Instant] = [:]
+    /// The time at which this process started, or at which it last skipped a view number. The views that this process
+    /// missed may have listed members that it does not know.
+    private var lastViewGapAt: Instant
 
     init(_ node: NodeContext) {
         self.node = node
-        lastDepartureAt = node.now
+        lastViewGapAt = node.now
     }
 
     /// Calls `completion` once a view with at least this number is installed. If the view does not arrive soon,
@@ -39,12 +42,14 @@ final class ViewPropagation: @unchecked Sendable {
         for waiter in due { waiter.completion() }
     }
 
+    /// Records the members that `view` removed. Such members may keep acting on an earlier view until their permits to
+    /// start tasks expire.
     func recordDepartures(in view: View, after previousView: View?) {
-        guard let previousView, view.number <= previousView.number + 1 else { return lastDepartureAt = node.now }
+        let now = node.now
+        if previousView.map({ view.number > $0.number + 1 }) ?? true { lastViewGapAt = now }
+        for member in previousView?.members ?? [] { former[member.voter] = now }
         // A data directory is locked, so a successor on the same disk proves that its predecessor has stopped.
-        if previousView.members.contains(where: { view.member($0.id.name)?.voter != $0.voter }) {
-            lastDepartureAt = node.now
-        }
+        former = former.filter { now - $0.value < Limits.fencingDelay && view.member($0.key.name)?.voter != $0.key }
     }
 
     /// Reports how far `view` has spread through the cluster.
@@ -58,6 +63,7 @@ final class ViewPropagation: @unchecked Sendable {
     ) {
         let members = (node.views.view ?? view).members
         let voters = members.count { informed.contains($0.id) && view.voters.contains($0.voter) }
+        let lastDepartureAt = former.values.reduce(lastViewGapAt, max)
         return (
             members.allSatisfy { informed.contains($0.id) } && node.now - lastDepartureAt >= Limits.fencingDelay,
             voters >= view.majority

@@ -75,11 +75,18 @@ struct KeptResults: Sendable {
     /// Until when the requests that the previous owner had received may still be unrenewed.
     var inheritedUntil: Timestamp?
 
+    var isEmpty: Bool { ends.isEmpty }
+
     func contains(_ id: TaskID) -> Bool { !ends.isEmpty && ends[id] != nil }
 
     mutating func keep(_ id: TaskID, until end: Timestamp) {
         if let old = ends.updateValue(end, forKey: id) { schedule.remove(id, expiringAt: old) }
         schedule.add(id, expiringAt: end)
+    }
+
+    /// Keeps a step for as long as its workflow is kept at present.
+    mutating func keep(_ step: TaskID, withWorkflow workflow: TaskID) {
+        if let end = ends[workflow], ends[step] == nil { keep(step, until: end) }
     }
 
     /// Ends one period that has elapsed, and returns its task.

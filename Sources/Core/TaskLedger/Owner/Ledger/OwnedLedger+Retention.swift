@@ -6,6 +6,19 @@ extension OwnedLedger {
     mutating func addOutcome(of record: TaskRecord) {
         retention.addOutcome(of: record)
         if record.isStoredValue { addToTaskFiles(record) }
+        // The request of the task that collects the results could arrive after an eviction.
+        if !hasRegistry, record.status == .completed, record.spec.startingTask != nil, let end = record.finishedAt {
+            retention.keptResults.keep(record.id, until: end + Limits.keptResultPeriod)
+        }
+    }
+
+    /// Returns whether a dependent task needs this result. Without a registry, a kept workflow needs its steps too.
+    mutating func keepsResult(of id: TaskID) -> Bool {
+        guard !retention.keptResults.isEmpty else { return false }
+        if !hasRegistry, let root = primary.state.tasks.withRecord(id, { $0.spec.workflow?.workflow }) ?? nil {
+            retention.keptResults.keep(id, withWorkflow: root)
+        }
+        return retention.keptResults.contains(id)
     }
 
     /// Returns whether a finished task's lifetime is over. That of a task's file ends with the task.

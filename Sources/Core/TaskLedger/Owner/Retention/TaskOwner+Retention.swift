@@ -92,7 +92,7 @@ extension TaskOwner {
             let oldest = ledgers[index].retention.popOldestEvictable()
         {
             remaining -= 1
-            if ledgers[index].retention.keptResults.contains(oldest),
+            if ledgers[index].keepsResult(of: oldest),
                 ledgers[index].primary.state.usage.outcomeCost <= retention.outcomeBytes
             {
                 ledgers[index].retention.keptResults.setAside.insert(oldest)
