@@ -266,6 +266,11 @@ extension NodeCore {
         }
     }
 
+    /// Returns whether the ledger starts no tasks, because it is about to move to another owner.
+    package func isQuiescing(_ ledger: LedgerID) -> Bool {
+        context.components.queue.onLoop { $0.mover.isQuiescing(ledger) }
+    }
+
     /// The number of fairness keys for which this node keeps the state of a limit.
     package var limitedKeyCount: Int { context.components.queue.onLoop { $0.owner.limitedKeyCount } }
 

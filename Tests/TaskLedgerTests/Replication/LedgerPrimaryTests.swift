@@ -274,6 +274,22 @@ import Testing
         }
     }
 
+    @Test mutating func aBackupThatNeverLearnsOfItsSuccessorIsReported() {
+        primary.install(viewNumber: 2, backups: [Self.a])
+        appendEntries()
+        let late = Instant.zero + Limits.replicaTimeout * 2
+        for now in [.zero, late] {
+            effects = []
+            flushPrimary()
+            #expect(effects.count == 1)
+            for case .append(_, _, let epoch) in effects {
+                _ = primary.handleReply(.sealed(Term(1)), from: Self.a.name, epoch: epoch, at: now, into: &effects)
+            }
+        }
+        primary.enforceFollowerTimeouts(at: late, isConnected: { _ in false }, into: &effects)
+        #expect(effects.contains { if case .unreachable(_, _, Self.a, view: 2) = $0 { true } else { false } })
+    }
+
     @Test mutating func disconnectedBackupAndLearnerAreReportedAfterTheTimeout() {
         primary.install(viewNumber: 2, backups: [Self.a])
         _ = exchangeMessages(with: [Self.a.name])

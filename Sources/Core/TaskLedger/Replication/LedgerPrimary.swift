@@ -398,7 +398,7 @@ public struct LedgerPrimary<Action: Sendable>: Sendable {
             return .none
         }
         followers[index].requestsInFlight -= 1
-        followers[index].failingSince = nil
+        let failingSince = followers[index].failingSince.take()
         followers[index].pendingResponse = nil
         switch reply {
         case .held(let position):
@@ -418,7 +418,7 @@ public struct LedgerPrimary<Action: Sendable>: Sendable {
                 // The replica rejected the request but has no higher term. It still has an earlier view, in which it is
                 // the ledger's primary. Treat this as a failed request instead of stepping down.
                 followers[index].resetProgress()
-                followers[index].failingSince = now
+                followers[index].failingSince = failingSince ?? now
                 return .none
             }
             return .sealed(term)

@@ -494,7 +494,9 @@ final class HandlerRunChecker: @unchecked Sendable {
                     case let rules = view.settings.queueSettings(named: item.queue), !rules.isPaused, rules.rate == nil,
                     rules.concurrency == nil
                 else { continue }
-                guard let other = served.lazy.compactMap({ $0.copy.state[item.id] }).first, other.status == .pending,
+                guard let ledger = served.first(where: { $0.copy.state[item.id] != nil })?.copy,
+                    !core.isQuiescing(ledger.id),
+                    let other = ledger.state[item.id], other.status == .pending,
                     other.attempts == item.attempts,
                     // Skip a task whose type has settings, because a concurrency limit or circuit breaker may hold it
                     // back.

@@ -93,8 +93,13 @@ struct ImpairmentDrills {
         let others = cluster.nodes.filter { $0 !== victim }
         let (network, bytes) = (cluster.world.network, 2 * VirtualNetwork.smallPacketBytes)
         let tasks = try cluster.submitBacklog(3, toEachOf: [victim], delay: .seconds(10))
-        let (outbound, inbound) = [(true, true), (true, false), (false, true)][
-            Int.random(in: 0..<3, using: &cluster.random)]
+        // Only a secondary of a ledger with new tasks is certain to receive large packets.
+        let view = cluster.groundTruth.view
+        let isSecondary = view?.homeLedgers.values.contains {
+            view?.ledger($0)?.backups.contains { $0.name == victim.name } == true
+        }
+        let direction = Int.random(in: 0..<3, using: &cluster.random)
+        let (outbound, inbound) = (direction != 2 || isSecondary != true, direction != 1)
         cluster.log("the links of node \(victim.index) drop large packets (outbound: \(outbound), inbound: \(inbound))")
         cluster.groundTruth.recordFaultStart(onNodes: [victim.index])
         for other in others {
