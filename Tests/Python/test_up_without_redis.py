@@ -2,6 +2,7 @@
 
 import json
 import os
+import re
 import signal
 import subprocess
 
@@ -66,9 +67,9 @@ def test_up_restarts_a_node_that_is_shutting_down_but_not_a_drained_one(apus, tm
     id = apus("submit", "sleep", '{"seconds": 4}')[:36]
     until(lambda: json.loads(apus("get", id, "--json", code=None))["status"] == "processing", "the task runs")
     os.kill(json.loads((tmp_path / "cluster/cluster.json").read_text())["nodes"][0]["process"]["pid"], signal.SIGTERM)
-    until(lambda: "healthy" not in apus("status", code=None), "the shutdown begins")
+    until(lambda: re.search("draining|unreachable", apus("status", code=None)), "the shutdown begins")
     assert "Restarting node-1" in apus("up")
-    wait_until_healthy(apus, 1)
+    assert json.loads(apus("get", id, "--wait", "--json"))["status"] == "completed"
     apus("drain", "node-1")
     assert "Already running: node-1" in apus("up", code=None)
 
