@@ -43,6 +43,13 @@ import Testing
             at: 2, headers: ["Apus-Prefetch": "8", "Apus-Unstarted": unstarted])
     }
 
+    @Test func theAttemptAfterItsReturnIsTheFirstInItsEvents() throws {
+        try cluster.reportOutcome(lease, .released)
+        try expectUnusedRetry()
+        let history = try cluster.request("GET", "/api/tasks/\(id)/events")
+        #expect(history["events.5.event"] == "attempt_failed" && history["events.5.attempt"] == "1", "\(history.text)")
+    }
+
     @Test func listingItAsUnstartedNeitherStartsNorRevokesIt() throws {
         let start = cluster.world.now
         #expect(try prefetchAhead()["leases"] == "[]")

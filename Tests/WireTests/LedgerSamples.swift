@@ -224,6 +224,7 @@ extension SeededGenerator {
         record.run = randomCount()
         record.attempts = randomCount()
         record.unstartedLeases = randomCount()
+        record.returnedLeases = randomCount()
         record.failures = randomCount()
         record.interruptions = randomCount()
         record.interruptionsBeforeProgress = randomCount()
@@ -268,7 +269,7 @@ extension SeededGenerator {
             kind: kind, at: randomTimestamp(), run: randomCount(), token: randomOptional { $0.randomToken() },
             node: randomOptional { $0.randomNodeName() },
             leasedAt: randomOptional { $0.randomTimestamp() }, startedAt: randomOptional { $0.randomTimestamp() },
-            due: randomOptional { $0.randomInstant() })
+            due: randomOptional { $0.randomInstant() }, returnedLeases: randomCount())
     }
 
     mutating func randomReplicaReply() -> ReplicaReply {

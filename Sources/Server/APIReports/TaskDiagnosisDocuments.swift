@@ -54,7 +54,7 @@ extension TaskEventsDocument.Event {
         node = transition.node?.rawValue
         run = transition.run
         attempt = transition.attempt
-        term = transition.term?.rawValue
+        term = transition.token?.term.rawValue
         priority = transition.priority.map { Int($0.rawValue) }
         counts = transition.kind == .interrupted ? transition.isBlamed : nil
         error = transition.failure.map { TaskDocument.Failure($0, includesLogs: true) }

@@ -40,6 +40,8 @@ public struct TaskAttempt: Sendable {
     /// The fencing token of this attempt. Later attempts have greater tokens, so external systems can use it to reject
     /// older attempts.
     public let token: FencingToken
+    /// The attempt number, starting at 1 in each run. A manual retry starts a new run.
+    public var number: UInt32
     /// The time at which the attempt times out, by this node's clock.
     public let deadline: Timestamp
     /// The local directory in which handlers may write files.
@@ -73,6 +75,7 @@ public struct TaskAttempt: Sendable {
         self.id = id
         self.spec = spec
         self.token = token
+        number = token.attempt
         self.deadline = deadline
         self.workDirectory = workDirectory
         self.node = node
@@ -85,8 +88,6 @@ public struct TaskAttempt: Sendable {
 
     /// The JSON payload, byte for byte as the client sent it.
     public var payload: [UInt8] { spec.payload }
-    /// The attempt number, starting at 1 in each run. A manual retry starts a new run.
-    public var number: UInt32 { token.attempt }
 
     /// Reports progress as a fraction from 0 to 1, for clients that inspect the task. Never blocks or fails.
     public func reportProgress(_ fraction: Double, _ note: String? = nil) { reporter.progress(fraction, note) }

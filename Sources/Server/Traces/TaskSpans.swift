@@ -102,7 +102,7 @@ struct TaskSpans {
         let start = max(start ?? waitingSince, waitingSince)
         addWaitSpan(from: waitingSince, until: start, id: spanID(for: .wait, token: token))
         var attributes: [Span.Attribute] = [
-            .init("apus.attempt", Int64(token.attempt)), .init("apus.run", Int64(token.run)),
+            .init("apus.attempt", Int64(record.attemptNumber(of: token))), .init("apus.run", Int64(token.run)),
         ]
         if let node { attributes.append(.init("apus.node", node.rawValue)) }
         if let problem { attributes.append(.init("error.type", problem.type)) }

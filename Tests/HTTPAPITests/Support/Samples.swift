@@ -37,8 +37,9 @@ enum Samples {
         task: task,
         transitions: TaskTransition.Kind.allCases.map {
             TaskTransition(
-                kind: $0, at: time, node: node(2), run: 1, attempt: 2, term: Term(3), failure: task.failure,
-                priority: .high, isBlamed: true)
+                kind: $0, at: time, node: node(2), run: 1, attempt: 2,
+                token: FencingToken(run: 1, term: Term(3), attempt: 2), failure: task.failure, priority: .high,
+                isBlamed: true)
         } + [TaskTransition(kind: .accepted, at: time, run: 1)],
         truncatedCount: 4,
         explanation: Explanation(reason: .behind, detail: "others come first", ahead: 7, until: time))

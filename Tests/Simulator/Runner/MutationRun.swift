@@ -93,6 +93,7 @@ struct MutationRun {
         "at-most-once-prefetched": ["workers=4", "once=100", "load=400"],
         "limited-task-prefetched": ["workers=4", "queues=4", "settings=20", "load=400"],
         "prefetched-task-suspected": ["workers=4", "load=400"],
+        "returned-lease-numbered": ["workers=4", "load=400"],
         "worker-lease-not-monitored": ["workers=4", "crash=1000"],
         "worker-at-most-once-rerun": ["workers=4", "once=60"],
         "export-outruns-ledger": ["lookups=20", "load=400", "intensity=5", "power-loss=0"],

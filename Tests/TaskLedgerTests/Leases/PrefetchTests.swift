@@ -100,11 +100,11 @@ import Testing
         let first = lease(prefetch: 1)
         report(first[0], .completed(.inline([0x31])))
         report(first[1], .released)
-        #expect(lease().map(\.wasReturnedUnstarted) == [true])
+        let next = try #require(lease().first)
+        #expect(next.attemptNumber == 1 && next.wasReturnedUnstarted)
         advance(by: .seconds(30))
         #expect(harness.task(ids[1])?.interruptions == 0)
         report(try #require(lease().first), .completed(.inline([0x31])))
-        #expect(
-            harness.owner.leases.workers.returnedPrefetches.isEmpty && harness.owner.firstInvariantViolation() == nil)
+        #expect(harness.owner.firstInvariantViolation() == nil)
     }
 }

@@ -208,9 +208,6 @@ struct WorkerLeaseTracker: Sendable {
     /// The workers that must be notified that one of their leases has ended or should stop, keyed by the node that each
     /// worker contacted last.
     private var workersToNotify: [NodeName: Set<NodeName>] = [:]  // Bound: one entry per member.
-    /// The tasks whose first lease was prefetched and returned unstarted, with their ledgers. A new owner does not know
-    /// them, and treats that lease like any other whose start was not reported.
-    var returnedPrefetches: [TaskID: LedgerID] = [:]  // Bound: one entry per unfinished task.
 
     subscript(id: TaskID) -> TrackedLease? { trackedLeases[id] }
 
@@ -318,7 +315,6 @@ struct WorkerLeaseTracker: Sendable {
     }
 
     mutating func removeAll(of ledger: LedgerID) {
-        returnedPrefetches = returnedPrefetches.filter { $0.value != ledger }
         for id in trackedLeases.values.lazy.filter({ $0.lease.attempt.ledger == ledger }).map(\.lease.attempt.id) {
             removeLeaseReturningTimer(of: id)
         }

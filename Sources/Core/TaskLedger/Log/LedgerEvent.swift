@@ -58,9 +58,9 @@ public enum LedgerEvent: Hashable, Sendable {
     /// `isBlamed` is true if the interruption counts as a crash caused by the task. That is the case if the attempt had
     /// started, or if an earlier lease also ended without a reported start.
     ///
-    /// `retractsStart` is true if the ledger has recorded a start that did not happen, such as that of a message that
-    /// was put in no response. Earlier releases ignore it, and count the attempt.
-    case interrupted(TaskID, FencingToken, isBlamed: Bool, at: Timestamp, retractsStart: Bool = false)
+    /// `isReturned` is true if the attempt is known not to have started, even if the ledger has recorded a start, such as
+    /// that of a message that was put in no response. Earlier releases ignore it, and count the attempt.
+    case interrupted(TaskID, FencingToken, isBlamed: Bool, at: Timestamp, isReturned: Bool = false)
     /// A client requested cancellation while an executor holds the task.
     case cancelRequested(TaskID, at: Timestamp)
     case cancelled(TaskID, at: Timestamp)

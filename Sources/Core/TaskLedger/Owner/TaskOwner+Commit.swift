@@ -69,7 +69,6 @@ extension TaskOwner {
                 case .settle(let attempt, let executor): effects.append(.settled([attempt], for: executor))
                 case .ended(let id):
                     uncommittedOutcomes.remove(id)
-                    leases.workers.returnedPrefetches[id] = nil
                     // Skip the task if it is no longer finished: a client may have retried it while its outcome was
                     // being committed.
                     guard let record = ledgers[index].primary.state[id], record.status.isFinal else { continue }

@@ -38,10 +38,12 @@ public struct TaskHistory: Hashable, Sendable {
         public var startedAt: Timestamp?
         /// When the task was due to start next after this history event, or nil if it could start immediately.
         public var due: Instant?
+        /// The task's `returnedLeases` when the attempt was leased.
+        public var returnedLeases: UInt32
 
         public init(
             kind: Kind, at: Timestamp, run: UInt32, token: FencingToken? = nil, node: NodeName? = nil,
-            leasedAt: Timestamp? = nil, startedAt: Timestamp? = nil, due: Instant? = nil
+            leasedAt: Timestamp? = nil, startedAt: Timestamp? = nil, due: Instant? = nil, returnedLeases: UInt32 = 0
         ) {
             self.kind = kind
             self.at = at
@@ -51,6 +53,7 @@ public struct TaskHistory: Hashable, Sendable {
             self.leasedAt = leasedAt
             self.startedAt = startedAt
             self.due = due
+            self.returnedLeases = returnedLeases
         }
 
         /// Setting it has no effect on a step that did not fail.
@@ -151,8 +154,8 @@ public struct TaskTransition: Hashable, Sendable {
     public var run: UInt32
     /// The attempt's number, or nil if the event belongs to no attempt.
     public var attempt: UInt32?
-    /// The ledger's term when the attempt was leased, or nil if the event belongs to no attempt.
-    public var term: Term?
+    /// The attempt's fencing token, or nil if the event belongs to no attempt.
+    public var token: FencingToken?
     public var failure: TaskFailure?
     /// The task's new priority. Nil unless `kind` is `changed`.
     public var priority: Priority?
@@ -160,15 +163,15 @@ public struct TaskTransition: Hashable, Sendable {
     public var isBlamed: Bool
 
     public init(
-        kind: Kind, at: Timestamp, node: NodeName? = nil, run: UInt32, attempt: UInt32? = nil, term: Term? = nil,
-        failure: TaskFailure? = nil, priority: Priority? = nil, isBlamed: Bool = false
+        kind: Kind, at: Timestamp, node: NodeName? = nil, run: UInt32, attempt: UInt32? = nil,
+        token: FencingToken? = nil, failure: TaskFailure? = nil, priority: Priority? = nil, isBlamed: Bool = false
     ) {
         self.kind = kind
         self.at = at
         self.node = node
         self.run = run
         self.attempt = attempt
-        self.term = term
+        self.token = token
         self.failure = failure
         self.priority = priority
         self.isBlamed = isBlamed
@@ -185,39 +188,39 @@ extension TaskRecord {
     ///   if unknown.
     public func transitions(acceptedBy accepter: NodeName?) -> [TaskTransition] {
         var all = [TaskTransition(kind: .accepted, at: id.createdAt, node: accepter, run: 1)]
-        for step in history.steps { all += Self.transitions(of: step) }
+        for step in history.steps { all += transitions(of: step) }
         if status.isFinal {
             let end = TaskHistory.Step(
                 kind: .ended(status, failure), at: finishedAt ?? id.createdAt, run: run,
                 token: spec.isExternalWait ? nil : finalToken,
                 node: finalToken == nil ? nil : worker, leasedAt: leasedAt, startedAt: startedAt)
-            all += Self.transitions(of: end)
+            all += transitions(of: end)
         } else if let lease {
-            all += Self.attemptTransitions(
+            all += attemptTransitions(
                 token: lease.token, node: lease.holder.name, run: run, leasedAt: leasedAt,
                 startedAt: lease.isStarted ? startedAt : nil)
         }
         return all
     }
 
-    private static func attemptTransitions(
+    private func attemptTransitions(
         token: FencingToken?, node: NodeName?, run: UInt32, leasedAt: Timestamp?, startedAt: Timestamp?
     ) -> [TaskTransition] {
         [(TaskTransition.Kind.leased, leasedAt), (.started, startedAt)].compactMap { kind, at in
             at.map {
                 TaskTransition(
-                    kind: kind, at: $0, node: node, run: run, attempt: token?.attempt, term: token?.term)
+                    kind: kind, at: $0, node: node, run: run, attempt: token.map(attemptNumber), token: token)
             }
         }
     }
 
-    private static func transitions(of step: TaskHistory.Step) -> [TaskTransition] {
+    private func transitions(of step: TaskHistory.Step) -> [TaskTransition] {
         var all = attemptTransitions(
             token: step.token, node: step.node, run: step.run, leasedAt: step.leasedAt,
             startedAt: step.leasedAt == nil ? nil : step.startedAt)
         var last = TaskTransition(
-            kind: .retried, at: step.at, node: step.node, run: step.run, attempt: step.token?.attempt,
-            term: step.token?.term)
+            kind: .retried, at: step.at, node: step.node, run: step.run, attempt: step.token.map(attemptNumber),
+            token: step.token)
         switch step.kind {
         case .attemptFailed(let failure):
             last.kind = .attemptFailed

@@ -23,6 +23,7 @@ struct ExecutionState: Boxable {
     var progress: TaskProgress?
     var history = TaskHistory()
     var rareFields = Boxed<RareFields>()
+    var returnedLeases: UInt32 = 0
 }
 
 /// The execution fields that few tasks use. They have their own heap box, so that other tasks do not pay for them.
@@ -111,11 +112,16 @@ extension TaskRecord {
         get { executionState.readField { $0.attempts } ?? 0 }
         set { executionState.updateValue(isSettingDefault: newValue == 0) { $0.attempts = newValue } }
     }
-    /// The number of leases in this run that ended before their attempt started, because the executor never received
-    /// the task or returned it.
+    /// The number of leases in this run that ended without a reported start.
     public package(set) var unstartedLeases: UInt32 {
         get { executionState.readField { $0.unstartedLeases } ?? 0 }
         set { executionState.updateValue(isSettingDefault: newValue == 0) { $0.unstartedLeases = newValue } }
+    }
+    /// The number of `unstartedLeases` that are known not to have started, because the executor never received the task
+    /// or returned it. They take no attempt number.
+    public package(set) var returnedLeases: UInt32 {
+        get { executionState.readField { $0.returnedLeases } ?? 0 }
+        set { executionState.updateValue(isSettingDefault: newValue == 0) { $0.returnedLeases = newValue } }
     }
     /// The number of failed attempts in this run.
     public package(set) var failures: UInt32 {

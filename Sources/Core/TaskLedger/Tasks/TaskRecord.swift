@@ -120,6 +120,10 @@ public struct TaskRecord: Hashable, Sendable {
         return attempts > idle ? attempts - idle : 0
     }
 
+    /// Whether a lease of this run ended without a report of either its start or its return. The task may have crashed
+    /// its executor before that could report the start.
+    var hasUnreportedLease: Bool { unstartedLeases > returnedLeases }
+
     /// Whether the task has failed permanently, and can be inspected and retried.
     var isDeadLetter: Bool { status == .failed && !spec.isWorkflow }
 
@@ -294,16 +298,17 @@ public struct TaskRecord: Hashable, Sendable {
             lease = nil
             status = .scheduled
             self.due = due
-        case .interrupted(_, let token, let isBlamed, let at, let retractsStart):
+        case .interrupted(_, let token, let isBlamed, let at, let isReturned):
             if token == .inLostLedger { interruptions &+= 1 }
             guard lease?.token == token else { return }
-            if retractsStart {
+            if isReturned {
                 lease?.isStarted = false
                 startedAt = nil
             }
             moveAttemptToHistory(as: .interrupted(isBlamed: isBlamed), token: token, at: at)
             if isBlamed { interruptions &+= 1 }
             if lease?.isStarted == false { unstartedLeases &+= 1 }
+            if isReturned { returnedLeases &+= 1 }
             lease = nil
             status = .pending
         case .cancelRequested(_, let at):
@@ -349,7 +354,8 @@ public struct TaskRecord: Hashable, Sendable {
         history.append(
             TaskHistory.Step(
                 kind: kind, at: at, run: run, token: token, node: token == nil ? nil : worker, leasedAt: leasedAt,
-                startedAt: leasedAt == nil ? nil : startedAt, due: nextStart))
+                startedAt: leasedAt == nil ? nil : startedAt, due: nextStart,
+                returnedLeases: returnedLeases(before: token)))
         leasedAt = nil
     }
 
@@ -375,6 +381,7 @@ public struct TaskRecord: Hashable, Sendable {
         spec.expiry = timing.expiry
         attempts = 0
         unstartedLeases = 0
+        returnedLeases = 0
         failures = 0
         interruptions = 0
         interruptionsBeforeProgress = 0

@@ -72,7 +72,7 @@ extension ByteWriter {
         writeField(4, value.isLastAttempt, unlessEqualTo: false) { $0.writeBool($1) }
         writeField(5, value.wasReturnedUnstarted, unlessEqualTo: false) { $0.writeBool($1) }
         writeField(6, value.firstLeasedAt) { $0.writeTimestamp($1) }
-        writeField(7, value.undeliveredLeases, unlessEqualTo: 0) { $0.writeVarint(UInt64($1)) }
+        writeField(7, value.returnedLeases, unlessEqualTo: 0) { $0.writeVarint(UInt64($1)) }
         writeEndOfFields()
     }
 
@@ -178,7 +178,7 @@ extension ByteReader {
             case 4: assignment.isLastAttempt = try reader.readBool()
             case 5: assignment.wasReturnedUnstarted = try reader.readBool()
             case 6: assignment.firstLeasedAt = try reader.readTimestamp()
-            case 7: assignment.undeliveredLeases = try reader.readCounter("undelivered leases")
+            case 7: assignment.returnedLeases = try reader.readCounter("returned leases")
             default: return false
             }
             return true

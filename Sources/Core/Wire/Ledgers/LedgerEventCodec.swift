@@ -24,8 +24,8 @@ extension ByteWriter {
                 writer.writeOptional(timing.expires) { $0.writeInstant($1) }
                 writer.writeOptional(timing.expiry) { $0.writeVarint($1) }
             }
-        case .interrupted(_, _, _, _, let retractsStart):
-            writeField(4, retractsStart, unlessEqualTo: false) { $0.writeBool($1) }
+        case .interrupted(_, _, _, _, let isReturned):
+            writeField(4, isReturned, unlessEqualTo: false) { $0.writeBool($1) }
         case .checkpointSaved(_, _, _, let sequence): writeField(5, sequence, unlessEqualTo: 0) { $0.writeVarint($1) }
         case .logsAttached(_, _, let logs): writeField(6, logs) { $0.writeByteString($1) }
         default: break
@@ -140,7 +140,7 @@ extension ByteReader {
                     expiry: try reader.readOptionalPeriodMilliseconds("expiry"))
                 entry.event = .retried(id, run: run, enqueuedAt: enqueuedAt, at: at, timing: timing)
             case (4, .interrupted(let id, let token, let isBlamed, let at, _)):
-                entry.event = .interrupted(id, token, isBlamed: isBlamed, at: at, retractsStart: try reader.readBool())
+                entry.event = .interrupted(id, token, isBlamed: isBlamed, at: at, isReturned: try reader.readBool())
             case (5, .checkpointSaved(let id, let token, let checkpoint, _)):
                 entry.event = .checkpointSaved(id, token, checkpoint, sequence: try reader.readVarint())
             case (6, .checkpointSaved(let id, let token, _, _)):

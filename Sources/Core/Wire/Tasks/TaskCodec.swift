@@ -125,6 +125,7 @@ extension ByteWriter {
         writeField(27, value.interruptionsBeforeProgress, unlessEqualTo: 0) { $0.writeVarint(UInt64($1)) }
         if value.hasRareFields { writeRareFields(of: value) }
         writeField(40, value.isBeingRestored, unlessEqualTo: false) { $0.writeBool($1) }
+        writeField(41, value.returnedLeases, unlessEqualTo: 0) { $0.writeVarint(UInt64($1)) }
         writeEndOfFields()
     }
 }
@@ -366,6 +367,7 @@ extension ByteReader {
         case 23: record.isBlockedByOrderingKey = try readBool()
         case 24: record.hasCallbackDelivery = try readBool()
         case 40: record.isBeingRestored = try readBool()
+        case 41: record.returnedLeases = try readCounter("returned leases")
         case 25: record.checkpoint = try readCheckpoint()
         case 26: record.progress = try readTaskProgress()
         case 27: record.interruptionsBeforeProgress = try readCounter("excused interruptions")

@@ -43,6 +43,7 @@ extension ByteWriter {
         writeOptional(value.leasedAt) { $0.writeTimestamp($1) }
         writeOptional(value.startedAt) { $0.writeTimestamp($1) }
         writeOptional(value.due) { $0.writeInstant($1) }
+        writeField(1, value.returnedLeases, unlessEqualTo: 0) { $0.writeVarint(UInt64($1)) }
         writeEndOfFields()
     }
 }
@@ -72,13 +73,17 @@ extension ByteReader {
         case 8: kind = .suspended(isBlocked: try readBool())
         default: throw .invalid("kind of a step")
         }
-        let step = TaskHistory.Step(
+        var step = TaskHistory.Step(
             kind: kind, at: try readTimestamp(), run: try readCounter("run"),
             token: try readOptionalBoundedFencingToken(),
             node: try readOptionalNodeName(),
             leasedAt: try readOptionalTimestamp(), startedAt: try readOptionalTimestamp(),
             due: try readOptionalInstant())
-        try skipFields()
+        try readFields { (reader, number) throws(WireError) in
+            guard number == 1 else { return false }
+            step.returnedLeases = try reader.readCounter("returned leases")
+            return true
+        }
         return step
     }
 }

@@ -311,6 +311,7 @@ actor SlotPool {
             workflow: ChildTaskSubmitter(node: node).workflowAccess(of: assignment), checkpoint: assignment.checkpoint,
             reporter: makeProgressReporter(for: attempt),
             fetchResult: { [node] id in await NodeTaskService(node: node).result(of: id) })
+        prepared.number = assignment.attemptNumber
         prepared.awaited = assignment.awaited
         prepared.lease = WorkerLease(attempt: attempt, holder: node.identity)
         prepared.isLastAttempt = assignment.isLastAttempt

@@ -72,8 +72,7 @@ struct LeaseAcquirer: Sendable {
                     lease: WorkerLease(attempt: assignment.attempt, holder: grant.holder), spec: assignment.spec,
                     parents: assignment.parents, checkpoint: assignment.checkpoint, awaited: assignment.awaited,
                     isLastAttempt: assignment.isLastAttempt)
-                let unstarted = max(assignment.undeliveredLeases, assignment.wasReturnedUnstarted ? 1 : 0)
-                if task.attemptNumber > unstarted { task.attemptNumber -= unstarted }
+                task.attemptNumber = assignment.attemptNumber
                 task.isPrefetched = index >= wanted
                 task.firstLeasedAt = assignment.firstLeasedAt
                 if task.isPrefetched { prefetched.append(task) } else { tasks.append(task) }

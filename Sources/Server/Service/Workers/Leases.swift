@@ -59,8 +59,7 @@ public struct LeasedTask: Sendable, Hashable {
     public var isLastAttempt: Bool
     /// Whether the task was leased beyond the worker's limit, because the worker requested prefetching.
     public var isPrefetched = false
-    /// The number of this attempt, from 1. Unlike the fencing token, it ignores a prefetched lease that was returned,
-    /// and fixed leases that reached no consumer.
+    /// The number of this attempt, from 1. Unlike the fencing token, it ignores leases that were returned unstarted.
     public var attemptNumber: UInt32
     /// When the task was first leased. Nil unless the lease is fixed.
     public var firstLeasedAt: Timestamp?

@@ -4,10 +4,9 @@ import ApusTaskExecution
 /// The `fail` task type, which fails on purpose to test retries and dead letters. The payload's optional fields are
 /// `message`, `retryable`, `times`, `retry_after` (in seconds) and `count_file` (see `RunRecord`).
 ///
-/// With `times`, only that many attempts fail, and later ones return `{"attempt": n}`. The attempt number comes from
-/// the fencing token. It counts the attempts of the task's current run that its owner knows of, including interrupted
-/// ones, and restarts after a manual retry. It may also restart after a failover, so more attempts than requested can
-/// fail, but never fewer.
+/// With `times`, only that many attempts fail, and later ones return `{"attempt": n}`. The attempt number counts the
+/// attempts of the task's current run that its owner knows of, including interrupted ones, and restarts after a manual
+/// retry. It may also restart after a failover, so more attempts than requested can fail.
 struct FailHandler: TaskHandler {
     let taskType = "fail"
 

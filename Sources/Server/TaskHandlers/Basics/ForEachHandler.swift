@@ -68,7 +68,7 @@ struct ForEachHandler: TaskHandler {
             } catch let error as HandlerError where error.type == "added_tasks_refused" && !groups.isEmpty {
                 continue
             } catch let error as HandlerError
-                where error.type == "workflow_full" && attempt.token.attempt < Self.capacityWaits
+                where error.type == "workflow_full" && attempt.number < Self.capacityWaits
             {
                 // A full node must not use up the retries of an accepted workflow.
                 throw AttemptSuspended(Suspension(delay: Self.capacityWaitMilliseconds))

@@ -34,6 +34,7 @@ public enum AttemptProcess {
                 id: attempt.id, spec: attempt.spec, token: attempt.token, deadline: attempt.deadline,
                 workDirectory: attempt.workDirectory, node: attempt.node, parents: attempt.parents, workflow: workflow,
                 checkpoint: attempt.checkpoint, fetchResult: { cluster.result(of: $0) })
+            taskAttempt.number = attempt.number
             taskAttempt.cluster = cluster
             return .result(try await handler.run(taskAttempt))
         } catch {

@@ -8,6 +8,7 @@ struct SubprocessAttempt: Sendable {
     var id: TaskID
     var spec: TaskSpec
     var token: FencingToken
+    var number: UInt32
     var deadline: Timestamp
     var workDirectory: String
     var node: NodeName
@@ -23,6 +24,7 @@ struct SubprocessAttempt: Sendable {
         id = attempt.id
         spec = attempt.spec
         token = attempt.token
+        number = attempt.number
         deadline = attempt.deadline
         workDirectory = attempt.workDirectory
         node = attempt.node
@@ -42,6 +44,7 @@ struct SubprocessAttempt: Sendable {
         writer.writeTaskID(id)
         writer.writeTaskSpec(spec)
         writer.writeFencingToken(token)
+        writer.writeVarint(UInt64(number))
         writer.writeTimestamp(deadline)
         writer.writeString(workDirectory)
         writer.writeNodeName(node)
@@ -69,6 +72,7 @@ struct SubprocessAttempt: Sendable {
         id = try reader.readTaskID()
         spec = try reader.readTaskSpec()
         token = try reader.readFencingToken()
+        number = try reader.readVarint32("attempt number")
         deadline = try reader.readTimestamp()
         workDirectory = try reader.readString(upTo: .max, "folder")
         node = try reader.readNodeName()

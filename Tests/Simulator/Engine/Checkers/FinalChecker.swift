@@ -223,6 +223,11 @@ struct FinalChecker {
             return violation
         }
         if let record, let violation = checkDependencyOutcomes(of: record) { return violation }
+        if let transitions = record?.transitions(acceptedBy: nil),
+            let problem = AttemptNumberChecker.problem(in: transitions, runs: world.observations.runs(of: id))
+        {
+            return Violation(.impossibleOutcome, "\(id): \(problem)", at: now)
+        }
         if let record, record.status == .completed, let token = record.finalToken,
             !world.observations.runs(of: id).contains(where: { $0.token == token && $0.end == .completed })
         {

@@ -38,10 +38,9 @@ enum LogChecker {
             return "too many attempts have logs"
         }
         for transition in failures.suffix(Limits.historyLogs) {
-            guard let failure = transition.failure, let term = transition.term, let attempt = transition.attempt,
+            guard let failure = transition.failure, let token = transition.token,
                 mustHaveLogs(failure, of: diagnosis.task) || !failure.logs.isEmpty
             else { continue }
-            let token = FencingToken(run: transition.run, term: term, attempt: attempt)
             if failure.logs != logs(of: diagnosis.task.id, token: token) { return "\(token) lacks its own logs" }
         }
         return problem(in: diagnosis.task)

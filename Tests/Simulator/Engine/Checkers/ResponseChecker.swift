@@ -245,12 +245,11 @@ final class ResponseChecker: @unchecked Sendable {
     {
         diagnosisCount += 1
         if isExemptFromChecks(id) { return nil }
-        var leases: Set<[UInt64]> = []
+        var leases: Set<FencingToken?> = []
         var run: UInt32 = 1
         for (number, transition) in diagnosis.transitions.enumerated() {
             let isFirst = number == 0
-            let lease = [UInt64(transition.run), transition.term?.rawValue ?? 0, UInt64(transition.attempt ?? 0)]
-            let isDuplicateLease = transition.kind == .leased && !leases.insert(lease).inserted
+            let isDuplicateLease = transition.kind == .leased && !leases.insert(transition.token).inserted
             if (transition.kind == .accepted) != isFirst || transition.run < run || isDuplicateLease {
                 let kinds = diagnosis.transitions.map { "\($0.kind) \($0.run)/\($0.attempt ?? 0)" }
                 return Violation(
@@ -260,6 +259,7 @@ final class ResponseChecker: @unchecked Sendable {
             run = transition.run
         }
         if let problem = problemWithReportedBlockers(in: diagnosis)
+            ?? AttemptNumberChecker.problem(in: diagnosis.transitions, runs: world.observations.runs(of: id))
             ?? (groundTruth.wasMemoryCritical ? nil : LogChecker.problem(in: diagnosis))
         {
             return Violation(

@@ -264,8 +264,8 @@ final class SimulatedWorkers: @unchecked Sendable {
         guard let script = scenarioScript ?? HandlerScript(task.spec.payload) else { return }
         let attempt = task.lease.attempt
         let run = world.observations.recordRunStart(
-            attempt.id, attempt.token, node: node, nodeStartCount: world.nodes[node].startCount, worker: workerIndex,
-            checkpoint: task.checkpoint)
+            attempt.id, attempt.token, number: task.attemptNumber, node: node,
+            nodeStartCount: world.nodes[node].startCount, worker: workerIndex, checkpoint: task.checkpoint)
         if !scenarioTasks.isEmpty {
             world.observations.inputs[run] = ScenarioTask.Input(scenarioTasks: scenarioTasks, awaited: task.awaited)
         }

@@ -20,12 +20,12 @@ public struct Assignment: Hashable, Sendable {
     /// Whether the task has no retries left, so that a failure of this attempt is final. Always false if the owner runs
     /// an older release that does not send this flag.
     public var isLastAttempt = false
-    /// Whether the task's first lease was prefetched and returned unstarted, and therefore was no attempt.
+    /// Whether `returnedLeases` is positive. Nodes of release 1.3 send and read only this flag.
     public var wasReturnedUnstarted = false
     /// When the task was first leased in this run, as far as its history reaches. Nil unless the lease is fixed.
     public var firstLeasedAt: Timestamp?
-    /// The number of earlier leases in this run that reached no consumer. Zero unless the lease is fixed.
-    public var undeliveredLeases: UInt32 = 0
+    /// The number of earlier leases in this run that are known not to have started.
+    public var returnedLeases: UInt32 = 0
 
     public init(
         ledger: LedgerID, id: TaskID, token: FencingToken, spec: TaskSpec, isIsolated: Bool,
@@ -56,6 +56,8 @@ extension Assignment {
             isSuspect: record.interruptions > 0 || record.failure?.type == TaskFailure.processEnded)
         awaited = record.awaited
         isLastAttempt = !record.hasRetriesLeft
+        returnedLeases = record.returnedLeases
+        wasReturnedUnstarted = returnedLeases > 0
     }
 }
 

@@ -148,7 +148,9 @@ extension TaskOwner {
                 timestamp: timestamp)
             scheduler.recordAttemptResult(ofTaskType: type, hasFailed: false, at: now)
         case .released:
-            revokeUnstartedLease(of: record, lease: lease, inLedgerAt: index, timestamp: timestamp)
+            revokeUnstartedLease(
+                of: record, lease: lease, isReturned: report.isUnstarted || lease.workerLeaseMilliseconds == nil,
+                inLedgerAt: index, timestamp: timestamp)
         case .stopped:
             // A former owner may have stopped this attempt after it had started. Record an interruption, so that an
             // at-most-once task does not start again.

@@ -23,14 +23,16 @@ extension TaskOwner {
         return ids.allSatisfy { ledgerIndex(of: $0).map { !ledgers[$0].recovery.isScanning } ?? false }
     }
 
-    mutating func revokeUnstartedLease(of record: TaskRecord, lease: Lease, inLedgerAt index: Int, timestamp: Timestamp)
-    {
+    /// - Parameter isReturned: False if the attempt is only presumed not to have started, so that it keeps its number.
+    mutating func revokeUnstartedLease(
+        of record: TaskRecord, lease: Lease, isReturned: Bool = true, inLedgerAt index: Int, timestamp: Timestamp
+    ) {
         guard !record.isCancellationDue else {
             return interruptAttempt(
                 of: record, lease: lease, countsAgainstTask: false, inLedgerAt: index, timestamp: timestamp)
         }
         appendEvent(
-            .interrupted(record.id, lease.token, isBlamed: false, at: timestamp, retractsStart: lease.isStarted),
+            .interrupted(record.id, lease.token, isBlamed: false, at: timestamp, isReturned: isReturned),
             inLedgerAt: index)
     }
 }

@@ -46,14 +46,12 @@ extension TaskOwner {
         func leaseTask(_ record: TaskRecord, inLedgerAt index: Int) {
             size += record.cost
             var assignment = ledgers[index].makeAssignment(forNextAttemptOf: record)
-            assignment.wasReturnedUnstarted = leases.workers.returnedPrefetches[record.id] != nil
             var lease = Lease(
                 token: assignment.token, holder: holder, at: timestamp, isStarted: leaseRequest.isFixed,
                 workerLeaseMilliseconds: leaseRequest.leaseMilliseconds)
             if leaseRequest.isFixed {
                 lease.deadline = now + .milliseconds(Int64(leaseRequest.leaseMilliseconds))
                 assignment.firstLeasedAt = record.firstLeasedAt ?? timestamp
-                assignment.undeliveredLeases = record.unstartedLeases
                 meters.recordAttemptStart(of: record, attemptNumber: record.attempts + 1, at: now)
             }
             self.appendEvent(.leased(record.id, lease), inLedgerAt: index)
@@ -315,7 +313,8 @@ extension TaskOwner {
                 interruptAttempt(
                     of: record, lease: lease, countsAgainstTask: true, inLedgerAt: index, timestamp: timestamp)
             } else {
-                revokeUnstartedLease(of: record, lease: lease, inLedgerAt: index, timestamp: timestamp)
+                revokeUnstartedLease(
+                    of: record, lease: lease, isReturned: false, inLedgerAt: index, timestamp: timestamp)
             }
         }
     }
@@ -360,11 +359,7 @@ extension TaskOwner {
         } else if now < tracked.nextDeadline {
             updateLeaseTimer(for: tracked.lease.attempt)
         } else if tracked.expiresAt <= now || Self.wouldHaveExpired(lease, of: record) {
-            // Count the expired lease as a crash caused by the task if the attempt had started, or if an earlier lease
-            // also ended without a reported start. The second case catches a task that crashes its worker before the
-            // start can be reported.
-            let returnedCount: UInt32 = leases.workers.returnedPrefetches[record.id] == nil ? 0 : 1
-            let isBlamed = lease.isStarted || record.unstartedLeases > returnedCount
+            let isBlamed = lease.isStarted || record.hasUnreportedLease
             interruptAttempt(
                 of: record, lease: lease, countsAgainstTask: isBlamed, inLedgerAt: index, timestamp: timestamp)
         } else {
@@ -410,7 +405,7 @@ extension TaskOwner {
                 if report.outcome != .released {
                     recordAttemptsStarted([attempt], at: now, timestamp: lease.at)
                 } else if !lease.isStarted, leases.workers[attempt.id]?.isPrefetched == true {
-                    leases.workers.returnedPrefetches[attempt.id] = attempt.ledger
+                    report.isUnstarted = true
                 } else if lease.isStarted, !report.isUnstarted {
                     // Workers also release attempts that they have interrupted, and an at-most-once task must not start
                     // again.

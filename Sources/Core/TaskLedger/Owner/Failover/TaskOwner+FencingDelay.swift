@@ -65,11 +65,8 @@ extension TaskOwner {
         if let holderMayStartUntil, holderMayStartUntil > now {
             preventStart(of: record, until: holderMayStartUntil, inLedgerAt: index)
         }
-        // Count the revoked lease as a crash caused by the task if the attempt had started, or if an earlier lease also
-        // ended without a reported start. The second case catches a task that crashes its process before the start can
-        // be reported.
         interruptAttempt(
-            of: record, lease: lease, countsAgainstTask: lease.isStarted || record.unstartedLeases > 0,
+            of: record, lease: lease, countsAgainstTask: lease.isStarted || record.hasUnreportedLease,
             inLedgerAt: index, timestamp: timestamp)
     }
 

@@ -9,6 +9,8 @@ package final class Observations: @unchecked Sendable {
     package struct HandlerRun: Sendable {
         package let task: TaskID
         package let token: FencingToken
+        /// The attempt number that the handler was told.
+        package let number: UInt32
         /// The index of the node that ran the handler. If an external worker ran the handler, the index of the node
         /// that granted the lease. The `start` property below holds that node's `startCount` at the time.
         package let node: Int
@@ -79,15 +81,15 @@ package final class Observations: @unchecked Sendable {
     }
 
     func recordRunStart(
-        _ task: TaskID, _ token: FencingToken, node: Int, nodeStartCount: Int, worker: Int? = nil,
+        _ task: TaskID, _ token: FencingToken, number: UInt32, node: Int, nodeStartCount: Int, worker: Int? = nil,
         checkpoint: [UInt8] = []
     )
         -> Int
     {
         runs.append(
             HandlerRun(
-                task: task, token: token, node: node, start: nodeStartCount, worker: worker, began: timeline.now,
-                checkpoint: Int(String(decoding: checkpoint, as: UTF8.self)) ?? 0))
+                task: task, token: token, number: number, node: node, start: nodeStartCount, worker: worker,
+                began: timeline.now, checkpoint: Int(String(decoding: checkpoint, as: UTF8.self)) ?? 0))
         byTask[task, default: []].append(runs.count - 1)
         observer?(runs.count - 1)
         return runs.count - 1

@@ -23,7 +23,8 @@ final class SimulatedCallbackHandler: TaskHandler, @unchecked Sendable {
 
     func run(_ attempt: TaskAttempt) async throws -> [UInt8] {
         guard process.isAlive else { throw CancellationError() }
-        let run = observations.recordRunStart(attempt.id, attempt.token, node: node, nodeStartCount: start)
+        let run = observations.recordRunStart(
+            attempt.id, attempt.token, number: attempt.number, node: node, nodeStartCount: start)
         observations.recordPayload(attempt.payload, of: attempt.id, readBy: .handler)
         observations.recordCallback(deliveryID: attempt.id, payload: attempt.payload)
         do {

@@ -33,7 +33,8 @@ package final class SimulatedHandler: TaskHandler, @unchecked Sendable {
         guard process.isAlive else { throw CancellationError() }
         observations.recordPayload(attempt.payload, of: attempt.id, readBy: .handler)
         let run = observations.recordRunStart(
-            attempt.id, attempt.token, node: node, nodeStartCount: start, checkpoint: attempt.checkpoint)
+            attempt.id, attempt.token, number: attempt.number, node: node, nodeStartCount: start,
+            checkpoint: attempt.checkpoint)
         guard let script = HandlerScript(attempt.payload) else {
             let scenarioTasks = ScenarioTask.decodeAll(from: attempt.payload)
             if let scenarioTask = scenarioTasks.first {
