@@ -120,8 +120,12 @@ import Testing
         #expect(try cluster.runReadyTasks().count == ids.count)
     }
 
-    @Test func aClusterThatIsFullOfNestedWorkflowsRunsThem() throws {
-        let cluster = try makeCluster(nodes: 1)
+    @Test(arguments: ["memory", "max-queued", #"{"max_length": 8}"#, #"{"max_bytes": 40000}"#])
+    func aClusterThatIsFullOfNestedWorkflowsRunsThem(limit: String) throws {
+        let cluster =
+            try limit == "memory"
+            ? makeCluster(nodes: 1) : APICluster(nodes: 1) { if limit == "max-queued" { $0.maxQueued = 8 } }
+        if limit.hasPrefix("{") { try #require(cluster.request("PATCH", "/api/queues/default", limit).status == 200) }
         let step = #"{"task_type": "run_number", "payload": "\#(String(repeating: "p", count: 2000))"}"#
         _ = try fill(
             cluster, with: #"{"task_type": "apus.workflow", "delay": 3, "payload": {"chain": [\#(step), \#(step)]}}"#)

@@ -77,14 +77,17 @@ extension TaskOwner {
     }
 
     /// Returns the queue's remaining capacity, or nil if the queue has no limit.
-    private func remainingCapacity(ofQueue queue: String) -> QueueCapacity? {
+    private func remainingCapacity(ofQueue queue: String, forContinuation isContinuation: Bool) -> QueueCapacity? {
         guard let rules = scheduler.limits.rules[queue], rules.maxLength != nil || rules.maxBytes != nil else {
             return nil
         }
         let length = unfinishedTaskCount(inQueue: queue)
+        func remaining(of limit: Int?, used: Int) -> Int {
+            limit.map { max(0, Limits.backlogLimit($0, forContinuation: isContinuation) - used) } ?? .max
+        }
         return QueueCapacity(
-            tasks: rules.maxLength.map { max(0, $0 - length) } ?? .max,
-            bytes: rules.maxBytes.map { max(0, $0 - unfinishedTaskBytes(inQueue: queue)) } ?? .max,
+            tasks: remaining(of: rules.maxLength, used: length),
+            bytes: remaining(of: rules.maxBytes, used: unfinishedTaskBytes(inQueue: queue)),
             isEmpty: length == 0 && rules.maxBytes != 0)
     }
 
@@ -102,7 +105,10 @@ extension TaskOwner {
         guard !scheduler.limits.rules.isEmpty else { return specs.count }
         var capacities: [String: QueueCapacity?] = [:]
         for (position, spec) in specs.enumerated() {
-            if capacities[spec.queue] == nil { capacities[spec.queue] = .some(remainingCapacity(ofQueue: spec.queue)) }
+            if capacities[spec.queue] == nil {
+                capacities[spec.queue] = .some(
+                    remainingCapacity(ofQueue: spec.queue, forContinuation: specs[0].isContinuation))
+            }
             if capacities[spec.queue]??.tryReserveTask(bytes: spec.cost) == false { return position }
         }
         return specs.count

@@ -127,7 +127,7 @@ import Testing
     @Test func bulkRetryStopsAtTheNodesCapacity() throws {
         let harness = OwnerHarness(slots: 1, maxQueued: 3)
         let ids = try Self.makeDeadLetters(harness, 3)
-        #expect(harness.owner.remainingCapacity == 3)
+        #expect(harness.owner.remainingCapacity() == 3)
         for id in ids { harness.markOutcomeStored(id) }
         _ = try harness.submit(TaskOwnerTests.makeSpec())
         let counts = Self.runBulkChange(harness, isPurge: false)

@@ -11,6 +11,16 @@ import Testing
         return spec
     }
 
+    @Test(arguments: [false, true]) func continuationsMayExceedALimitByHalf(limitsBytes: Bool) throws {
+        let plain = Self.makeSpec(bytes: 1000)
+        let harness =
+            limitsBytes ? OwnerHarness(maxQueuedBytes: 4 * plain.capacityCost + 500) : OwnerHarness(maxQueued: 4)
+        var added = plain
+        added.addedBy = try harness.submit(plain, plain, plain, plain)[0]
+        #expect(harness.owner.prefixLengthWithinCapacity(of: [plain]) == 0)
+        #expect(harness.owner.prefixLengthWithinCapacity(of: [added, added, added]) == 2)
+    }
+
     @Test func submissionsAreLimitedByQueuedBytes() throws {
         let harness = OwnerHarness(slots: 1, maxQueuedBytes: 10_000)
         let small = Self.makeSpec(bytes: 10)

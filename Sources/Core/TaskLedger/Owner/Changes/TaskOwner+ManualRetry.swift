@@ -55,7 +55,7 @@ extension TaskOwner {
         if record.spec.isSignal || !hasNewPayload, ledgers[index].wouldRetryOverrideNewerTask(record, at: now) {
             return .superseded
         }
-        return remainingCapacity > 0 && !ledgers[index].primary.isCongested ? nil : .full
+        return remainingCapacity() > 0 && !ledgers[index].primary.isCongested ? nil : .full
     }
 
     mutating func startNewRun(

@@ -9,14 +9,16 @@ public import ApusPrimitives
 /// A rejected client should retry when enough tasks will have finished, estimated from the rate over the last
 /// `Limits.drainWindow`.
 extension TaskOwner {
-    /// The number of additional tasks that the node can accept.
-    public var remainingCapacity: Int {
-        return max(0, settings.maxQueued - unfinishedCount - reservedCapacity.count)
+    /// Returns the number of additional tasks that the node can accept.
+    func remainingCapacity(forContinuation isContinuation: Bool = false) -> Int {
+        let limit = Limits.backlogLimit(settings.maxQueued, forContinuation: isContinuation)
+        return max(0, limit - unfinishedCount - reservedCapacity.count)
     }
 
-    /// The approximate number of additional bytes that the node can accept.
-    public var remainingCapacityBytes: Int {
-        max(0, settings.maxQueuedBytes - usedCapacityBytes - reservedCapacity.cost)
+    /// Returns the approximate number of additional bytes that the node can accept.
+    private func remainingCapacityBytes(forContinuation isContinuation: Bool) -> Int {
+        let limit = Limits.backlogLimit(settings.maxQueuedBytes, forContinuation: isContinuation)
+        return max(0, limit - usedCapacityBytes - reservedCapacity.cost)
     }
 
     /// The approximate number of bytes that count against the node's size limit. The total includes all unfinished
@@ -32,9 +34,10 @@ extension TaskOwner {
     /// Returns the length of the longest prefix of `specs` that fits the remaining capacity. The first task of a
     /// workflow is its root, which decides whether all are continuations.
     public func prefixLengthWithinCapacity(of specs: some Sequence<TaskSpec>) -> Int {
-        let remainingCapacity = remainingCapacity
-        var bytes = remainingCapacityBytes
-        var memory = remainingMemoryBytes(forContinuation: specs.first { _ in true }?.isContinuation == true)
+        let isContinuation = specs.first { _ in true }?.isContinuation == true
+        let remainingCapacity = remainingCapacity(forContinuation: isContinuation)
+        var bytes = remainingCapacityBytes(forContinuation: isContinuation)
+        var memory = remainingMemoryBytes(forContinuation: isContinuation)
         var count = 0
         for spec in specs {
             let cost = spec.capacityCost
@@ -53,11 +56,11 @@ extension TaskOwner {
         else {
             return 1
         }
-        var excessTasks = Double(remainingCapacity == 0 ? 1 : 0)
+        var excessTasks = Double(remainingCapacity(forContinuation: first.isContinuation) == 0 ? 1 : 0)
         let bytes =
             first.capacityCost
             - min(
-                remainingCapacityBytes,
+                remainingCapacityBytes(forContinuation: first.isContinuation),
                 remainingMemoryBytes(forContinuation: first.isContinuation) - first.memoryOverhead)
         if bytes > 0 {
             let open = ledgers.reduce(0) { $0 + $1.primary.state.usage.unfinishedCount }
@@ -125,4 +128,10 @@ extension Limits {
     public static let drainWindow = Duration.seconds(10)
     /// The longest retry delay that is suggested to a client, in seconds.
     public static let retryAfterSeconds = 60
+
+    /// Returns the effective value of a node's or a queue's limit on unfinished tasks. Continuations may exceed it by half,
+    /// or a backlog of the tasks that need them would never shrink. See `TaskSpec.isContinuation`.
+    static func backlogLimit(_ limit: Int, forContinuation isContinuation: Bool) -> Int {
+        isContinuation ? limit + min(limit - limit / 2, .max - limit) : limit
+    }
 }

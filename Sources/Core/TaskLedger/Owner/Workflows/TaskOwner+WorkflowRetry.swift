@@ -68,7 +68,7 @@ extension TaskOwner {
         else {
             return .noSuchFailedStep
         }
-        return remainingCapacity > 0 && !ledgers[index].primary.isCongested ? nil : .full
+        return remainingCapacity() > 0 && !ledgers[index].primary.isCongested ? nil : .full
     }
 
     private func unsuccessfulStep(
