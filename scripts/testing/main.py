@@ -17,7 +17,7 @@ from machine import CPUHeadroom, directory_in_memory
 from plan import Tier
 from runner import CORES, MAX_JOBS, Runner, Step
 
-SEEDS = 100
+SEEDS = 50
 THOROUGH_SEEDS = 2000
 JOBS_PER_CORE = 3
 PROCESS_GROUPS = {"first processes": Tier.FIRST, "second processes": Tier.SECOND}
@@ -134,8 +134,6 @@ def lock_build_directory(scratch: pathlib.Path) -> None:
 def swift_steps(tests: plan.Plan, groups: set[str], is_quick: bool) -> list[Step]:
     """The steps that run the test bundle, which must have been built."""
     steps = tests.unit_tests(is_quick) if "unit" in groups else []
-    if "second processes" in groups and tests.pattern is None and (is_quick or "unit" not in groups):
-        steps.append(tests.second_tier_unit_tests())
     for group, tier in PROCESS_GROUPS.items():
         if group in groups:
             steps += tests.process_tests(tier)

@@ -59,8 +59,6 @@ SANITIZED_TARGETS = {
 }
 #: The suites of `Tests/ProcessTests` in the first tier: submit anywhere, steal, kill, restart, status, and the README.
 FIRST_TIER_SUITES = {"AnyNode", "WorkStealing", "Crash", "Restart", "LocalClusterCommands", "ReadmeCommands", "DocumentedLayout"}
-#: The unit tests that a quick run leaves to the second tier.
-SECOND_TIER_UNIT_TESTS = ("retainedStateDoesNotGrowOverAYear", "orderHoldsWithFiftyOwnersWhenOneIsSlow")
 #: The oldest and the newest version that the library supports.
 PYTHON_VERSIONS = ("3.10", "3.15")
 #: Prefixes of the names of the steps that take longest. They start first, so that the run does not end with one of them alone.
@@ -105,11 +103,6 @@ class Plan:
     def unit_tests(self, is_quick: bool) -> list[Step]:
         targets = sorted({test.split(".")[0] for test in self._swift_tests()} - {"ProcessTests"})
         return [self._unit_step(target, is_quick) for target in targets]
-
-    def second_tier_unit_tests(self) -> Step:
-        for name in SECOND_TIER_UNIT_TESTS:
-            assert any(f"/{name}(" in test for test in self._swift_tests()), f"this test does not exist: {name}"
-        return self._swift_step("SimulationTests of the second tier", "|".join(SECOND_TIER_UNIT_TESTS), Load.COMPUTE)
 
     def process_tests(self, tier: Tier) -> list[Step]:
         tests = [test for test in self._swift_tests() if test.startswith("ProcessTests.")]
@@ -209,8 +202,6 @@ class Plan:
             # The journal's crash tests abandon journals on purpose.
             suppressions = pathlib.Path("scripts/testing/leak-suppressions").absolute()
             step.environment["LSAN_OPTIONS"] = "detect_leaks=0" if target == "JournalTests" else f"suppressions={suppressions}"
-        if is_quick:
-            step.command.extend(["--skip", "|".join(SECOND_TIER_UNIT_TESTS)])
         if target == "RegistryTests" and self.is_thorough:
             step.environment["PATH"] = f"{os.environ['PATH']}:{VALKEY_PREFIX}/bin"
             return dataclasses.replace(step, after=(*step.after, VALKEY))

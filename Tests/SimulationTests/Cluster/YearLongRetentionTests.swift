@@ -1,3 +1,4 @@
+import ApusMutator
 import ApusNodeCore
 import ApusPrimitives
 import ApusService
@@ -149,7 +150,8 @@ import Testing
         "queues_with_metrics": 10, "task_types_of_nodes": 5, "lost_links": 2,
     ]
 
-    @Test func retainedStateDoesNotGrowOverAYear() {
+    @Test(.disabled(if: TestScale.isQuick, "runs only with --thorough"))
+    func retainedStateDoesNotGrowOverAYear() {
         let workload = DailyWorkload(Self.settings)
         workload.world.run(for: .seconds(10))
         workload.run(through: 0..<1)

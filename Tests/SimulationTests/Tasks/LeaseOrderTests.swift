@@ -1,3 +1,4 @@
+import ApusMutator
 import ApusPrimitives
 import ApusService
 import ApusTaskLedger
@@ -85,7 +86,8 @@ import Testing
     }
 
     /// With 50 owners, a node's information about the other owners is at most 250 ms old.
-    @Test func orderHoldsWithFiftyOwnersWhenOneIsSlow() throws {
+    @Test(.disabled(if: TestScale.isQuick, "runs only with --thorough"))
+    func orderHoldsWithFiftyOwnersWhenOneIsSlow() throws {
         let cluster = try Self.makeCluster(57, nodes: 50)
         for node in 0..<50 { try Self.submit(cluster, at: node, 8, key: "large") }
         for _ in 0..<5 { _ = try Self.lease(cluster, at: 0) }
