@@ -66,9 +66,9 @@ class Node:
         except OSError:
             return False
 
-    def request(self, method, path, body=None):
+    def request(self, method, path, body=None, headers=None):
         data = None if body is None else json.dumps(body).encode()
-        request = urllib.request.Request(self.url + path, data, {"Content-Type": "application/json"}, method=method)
+        request = urllib.request.Request(self.url + path, data, {"Content-Type": "application/json"} | (headers or {}), method=method)
         with urllib.request.urlopen(request, timeout=90) as response:
             return json.loads(response.read() or b"{}")
 

@@ -262,8 +262,9 @@ def test_a_shutdown_fails_only_at_most_once_tasks(shop, node):
         assert (signals, mails) == ([status], status == FAILED) and events <= mails
 
 
-def test_the_last_attempt_is_recognized_on_nodes_that_do_not_name_it(shop):
-    shop.project.start(*WORKERS["threads"])
+def test_the_last_attempt_is_recognized_on_nodes_that_do_not_name_it(shop, node):
+    poll = {"worker": "prefetcher", "task_types": ["shop.tasks.plain", "shop.tasks.coroutine"]}
+    node.request("POST", "/api/leases", poll)
     cases = [
         ("twice", {"max_retries": 2}, [READY, READY, SUCCESSFUL], 0),
         ("raise", {}, [READY, FAILED], 1),
@@ -272,13 +273,17 @@ def test_the_last_attempt_is_recognized_on_nodes_that_do_not_name_it(shop):
     ]
     # The worker logs these failures at WARNING, and since version 3 the SDK ignores Django's record.
     has_events = sentry_sdk.VERSION.startswith("2.")
-    shop.check(
-        {
-            shop.submit(function, how, metadata={"node": "1.2"}, **options): (f"{function} {how} {options}", (statuses, count, count * has_events))
-            for function in ("plain", "coroutine")
-            for how, options, statuses, count in cases
-        }
-    )
+    expected = {
+        shop.submit(function, how, metadata={"node": "1.2"}, **options): (f"{function} {how} {options}", (statuses, count, count * has_events))
+        for function in ("plain", "coroutine")
+        for how, options, statuses, count in cases
+    }
+    # The backend compares its attempt's number with those in the history, so a returned lease must count in neither.
+    leases = node.request("POST", "/api/leases", poll, {"Apus-Prefetch": "2"})["leases"]
+    assert len(leases) == 3
+    node.request("POST", "/api/leases/outcomes", [{"lease": each["lease"], "release": True, "started": False} for each in leases])
+    shop.project.start(*WORKERS["threads"])
+    shop.check(expected)
 
 
 def test_the_status_is_right_in_the_in_memory_cluster(shop):
