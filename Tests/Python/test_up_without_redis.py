@@ -65,7 +65,7 @@ def test_a_private_cluster_grows_and_gets_redis_later(apus):
 def test_up_restarts_a_node_that_is_shutting_down_but_not_a_drained_one(apus, tmp_path):
     apus("up", "1", "--ports", "auto")
     id = apus("submit", "sleep", '{"seconds": 4}')[:36]
-    until(lambda: json.loads(apus("get", id, "--json", code=None))["status"] == "processing", "the task runs")
+    until(lambda: json.loads(apus("get", id, "--json", code=None))["status"] != "pending", "the task starts")
     os.kill(json.loads((tmp_path / "cluster/cluster.json").read_text())["nodes"][0]["process"]["pid"], signal.SIGTERM)
     until(lambda: re.search("draining|unreachable", apus("status", code=None)), "the shutdown begins")
     assert "Restarting node-1" in apus("up")
