@@ -67,6 +67,11 @@ final class LinkTable: Sendable {
     /// Whether some peer can receive large messages, or relay them.
     var canSendLargeMessages: Bool { state.withLock { $0.lossy.count < max(2, $0.peers.count) } }
 
+    /// Returns false if the link to the node drops large packets, and so do the links to all possible relays.
+    func canSendLargeMessages(to name: NodeName) -> Bool {
+        state.withLock { !$0.lossy.contains(name) || $0.lossy.count < $0.peers.count }
+    }
+
     func isLossy(_ name: NodeName) -> Bool { state.withLock { $0.lossy.contains(name) } }
     func setLossyPeers(_ names: [NodeName]) { state.withLock { $0.lossy = names } }
 

@@ -173,7 +173,7 @@ extension RPCClient {
 
 extension Limits {
     /// The size up to which a message fits one packet on any network.
-    fileprivate static let smallMessageBytes = 1024
+    static let smallMessageBytes = 1024
     /// How long a connection must be down before messages are relayed. Reconnection attempts continue in the meantime.
     fileprivate static let relayDelay = Duration.seconds(1)
     /// The longest time that a relay node waits for the target's reply.

@@ -13,14 +13,19 @@ struct OutcomeReportSchedule {
     private var firstReported: [AttemptID: Instant] = [:]  // Bound: at most one entry per unconfirmed outcome.
     /// The next time at which all outcomes whose commit is unconfirmed are resent to their owners.
     private var nextResend = Instant.zero
+    var lossyLinks: LossyLinkReporter
 
-    init(node: NodeContext) { self.node = node }
+    init(node: NodeContext) {
+        self.node = node
+        lossyLinks = LossyLinkReporter(node: node)
+    }
 
     /// Makes the next call of `takeDueReports` return all unconfirmed outcomes.
     mutating func resendAtOnce() { nextResend = node.now }
 
     mutating func stopReporting(_ attempts: [AttemptID], in holder: inout LeaseHolder) {
         holder.removeSettledReports(attempts)
+        lossyLinks.stopReporting(attempts)
         for attempt in attempts { firstReported[attempt] = nil }
     }
 
@@ -48,6 +53,7 @@ struct OutcomeReportSchedule {
         guard !reports.isEmpty else { return [] }
         var due: [NodeName: [AttemptReport]] = [:]
         var undeliverable: [AttemptID] = []
+        let isIsolated = !node.links.canSendLargeMessages
         for report in reports {
             let attempt = report.attempt
             guard let ledger = view.ledger(attempt.ledger) else {
@@ -55,12 +61,18 @@ struct OutcomeReportSchedule {
                 if attempt.ledger < view.nextLedger { undeliverable.append(attempt) }
                 continue
             }
+            guard node.links.canSendLargeMessages(to: ledger.primary.name) else {
+                // `lossyLinks` sends the report.
+                firstReported[attempt] = nil
+                continue
+            }
             let first = firstReported[attempt] ?? now
             if now - first > Limits.outcomeReportTimeout {
                 undeliverable.append(attempt)
                 continue
             }
-            firstReported[attempt] = first
+            // An isolated node may only believe that it is the owner, so the timeout does not run.
+            firstReported[attempt] = isIsolated ? nil : first
             due[ledger.primary.name, default: []].append(report)
         }
         if !undeliverable.isEmpty {

@@ -15,6 +15,7 @@ actor SlotPool {
     private var thief: Thief
     private nonisolated let handlers: [String: any TaskHandler]
     private(set) var view: View?
+    private var isImpaired = false
     /// The number of the cluster view in which this node last returned all of its unstarted tasks to their owners.
     /// Stolen tasks that were granted in an earlier view are declined when they arrive.
     private var lastReleaseView: UInt64 = 0
@@ -92,6 +93,7 @@ actor SlotPool {
         guard !isStopped else { return }
         sendProgressToOwners()
         releaseStalledAssignments()
+        if let view { reportSchedule.lossyLinks.sendReports(of: holder, view: view) }
         reportAttemptsAndStealWork()
         maintenanceTimer = node.scheduler.schedule(after: Limits.reportInterval / 2) { [self] in
             onLoop { $0.runMaintenance() }
@@ -152,6 +154,7 @@ actor SlotPool {
     func install(_ view: View) {
         releaseStaleLeases(previousView: self.view, newView: view)
         self.view = view
+        isImpaired = view.member(node.identity)?.isImpaired == true
         let members = Set(view.members.map(\.id.name))
         tasksRunByOwner = tasksRunByOwner.filter { members.contains($0.key) }
         pausedQueues = Set(view.settings.queues.lazy.filter(\.isPaused).map(\.name))
@@ -222,12 +225,12 @@ actor SlotPool {
 
     /// Accepts the tasks that another owner granted in response to a steal request.
     ///
-    /// The tasks are declined immediately, so that none is lost, in three cases: this node is draining, it has no
+    /// The tasks are declined immediately, so that none is lost, in three cases: this node is out of service, it has no
     /// permit to start tasks, or it has released all of its leases since the view in which the tasks were granted.
     func acceptStolenTasks(_ grant: Grant, from victim: NodeID) {
         thief.recordGrant(taskCount: grant.assignments.count, from: victim, load: grant.load)
         var effects: [LeaseEffect] = []
-        if isDraining || holder.isFenced || grant.view < lastReleaseView {
+        if isDraining || isImpaired || holder.isFenced || grant.view < lastReleaseView {
             holder.decline(grant.assignments, into: &effects)
         } else {
             acceptAssignments(grant.assignments, into: &effects)
@@ -263,7 +266,9 @@ actor SlotPool {
         }
         for effect in effects {
             switch effect {
-            case .run(let assignment): startAttempt(assignment)
+            case .run(let assignment):
+                reportSchedule.lossyLinks.recordStart(of: assignment)
+                startAttempt(assignment)
             case .stop(let attempt):
                 runs[attempt]?.task.cancel()
                 loadingAttempts.remove(attempt)
@@ -516,8 +521,9 @@ actor SlotPool {
             slots: holder.slots, freeSlots: holder.freeSlots, soonFreeSlots: slotsFreeingSoon, held: holder.heldCount,
             heldWork: holder.heldTypes.reduce(.zero) { $0 + durations.meanDuration(ofTaskType: $1) },
             ready: queue.ready,
-            headPriority: queue.head, isPaused: queue.isPaused || isDraining)
-        for request in thief.makeStealRequests(for: own, at: node.now) {
+            headPriority: queue.head, isPaused: queue.isPaused || isDraining || isImpaired)
+        for request in thief.makeStealRequests(for: own, at: node.now)
+        where node.links.canSendLargeMessages(to: request.victim.name) {
             guard let minimum = Priority(Int(request.minimumPriority)) else { continue }
             node.rpc.notify(.steal, StealRequest(wanted: request.wanted, minimumPriority: minimum), to: request.victim)
         }
