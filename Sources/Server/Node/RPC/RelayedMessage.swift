@@ -59,9 +59,9 @@ extension Codec {
 
 extension RPCClient {
     /// The messages that are never relayed. For replication, a new view assigns a directly connected backup replica
-    /// instead.
+    /// instead. Capabilities are sent only once per connection, so they must not be lost unless that connection fails.
     private static let neverRelayedTags: Set<UInt16> = [
-        MessageTag.append.rawValue, MessageTag.copy.rawValue, MessageTag.relay.rawValue,
+        MessageTag.append.rawValue, MessageTag.copy.rawValue, MessageTag.relay.rawValue, MessageTag.serves.rawValue,
     ]
 
     /// Returns a connected peer that can probably relay to `process`. Returns nil if `process` has a usable link,
