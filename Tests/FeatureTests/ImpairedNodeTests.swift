@@ -93,6 +93,25 @@ import Testing
         #expect(try cluster.newestView.ledgers.map(\.term) == terms)
     }
 
+    /// The owner's own disk works, but as one of two voters it cannot replace its stalled secondary.
+    @Test(arguments: [4, 7], [#""delivery": "at_most_once""#, #""timeout": 5, "max_retries": 0"#])
+    func aLeaseStartsWhenItsCommitEnds(stallSeconds: Int, options: String) throws {
+        let cluster = try APICluster(nodes: 2)
+        let id = try cluster.submit(options, at: 0)
+        cluster.world.run(for: .milliseconds(300))
+        cluster.world.nodes[1].disk.stall.begin(.writes)
+        let request = LeaseRequest(
+            worker: try #require(NodeName("w")), taskTypes: ["work"],
+            leaseDuration: .seconds(options.contains("timeout") ? 30 : 5))
+        let response = cluster.startCall(at: 0) { await $0.workers.leaseTasks(request) }
+        cluster.world.run(for: .seconds(stallSeconds))
+        try #require(response.value == nil)
+        cluster.world.nodes[1].disk.stall.endAll()
+        cluster.world.run(for: .seconds(4))
+        #expect(try response.value != nil && cluster.get(id)["status"] == "processing")
+        try cluster.wait(for: id, toBe: "failed")
+    }
+
     @Test func aStalledNodeRelaysTheReportsOfWorkersAndLeavesAtOnce() throws {
         let cluster = try makeCluster()
         let node = cluster.world.nodes[2]

@@ -196,6 +196,9 @@ struct WorkerLeaseTracker: Sendable {
         /// The sequence number of the ledger entry that last changed the lease's duration, or 0 if the duration has not
         /// changed.
         var durationChangeSequence: UInt64 = 0
+        /// The sequence number of the `leased` entry, before whose commit the worker does not have the task. It is 0 if
+        /// an earlier owner granted the lease.
+        var grantSequence: UInt64 = 0
         var isPrefetched = false
         /// Whether `expiresAt` is the lease's recorded deadline, which no renewal changes.
         var isFixed = false
@@ -255,6 +258,15 @@ struct WorkerLeaseTracker: Sendable {
         guard let tracked = trackedLeases[id] else { return }
         trackedLeases[id]?.expiresAt = max(tracked.expiresAt, time)
         trackedLeases[id]?.attemptDeadline = max(tracked.attemptDeadline, time)
+    }
+
+    /// Counts the lease's duration and the attempt's timeout from `now`.
+    mutating func restartDeadlines(of attempt: AttemptID, timeout: Duration, at now: Instant) {
+        guard let tracked = trackedLeases[attempt.id], tracked.lease.attempt == attempt, !tracked.isFixed else {
+            return
+        }
+        trackedLeases[attempt.id]?.expiresAt = now + tracked.duration
+        trackedLeases[attempt.id]?.attemptDeadline = now + timeout
     }
 
     /// Sets the lease's timer to the lease's next deadline, unless the timer is already set to that time or earlier.

@@ -58,6 +58,7 @@ final class WorkerLeaseServer: @unchecked Sendable {
                     offers: readyTaskOffers(for: leaseRequest, from: workerNode, on: queue),
                     hasUnknownLeases: hasUnknownLeases))
         }
+        let grantedAt = node.now
         whenAllCommitted(extended.union(tasks.map(\.ledger)).sorted(), on: queue) { [self] isCommitted in
             guard isCommitted else {
                 // The leases of a lost ledger may have reached its successor. Without a response, the worker's node
@@ -67,6 +68,7 @@ final class WorkerLeaseServer: @unchecked Sendable {
             }
             queue.onLoop { queue in
                 queue.loadPayloads(forDeliveryOf: tasks) { [self] tasks in
+                    queue.owner.restartDeadlines(of: tasks, grantedAt: grantedAt, deliveredAt: node.now)
                     queue.failovers.recordTaskStarts(in: tasks.lazy.map(\.ledger), at: node.timestamp)
                     let offers = readyTaskOffers(
                         for: leaseRequest, from: workerNode, grantedCount: tasks.count, on: queue)

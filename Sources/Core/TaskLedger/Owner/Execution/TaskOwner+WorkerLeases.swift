@@ -56,7 +56,9 @@ extension TaskOwner {
             }
             self.appendEvent(.leased(record.id, lease), inLedgerAt: index)
             chargeLimits(forStartOf: record, inLedgerAt: index, at: now)
-            trackWorkerLease(lease, of: assignment.attempt, spec: record.spec, at: now, contactNode: contactNode)
+            trackWorkerLease(
+                lease, of: assignment.attempt, spec: record.spec, at: now, contactNode: contactNode,
+                grantSequence: ledgers[index].primary.copy.last.sequence)
             if assignments.count >= leaseRequest.wanted { leases.workers.markPrefetched(record.id) }
             assignments.append(assignment)
         }
@@ -160,13 +162,14 @@ extension TaskOwner {
     // MARK: Tracking leases
 
     mutating func trackWorkerLease(
-        _ lease: Lease, of attempt: AttemptID, spec: TaskSpec, at now: Instant, contactNode: NodeName? = nil
+        _ lease: Lease, of attempt: AttemptID, spec: TaskSpec, at now: Instant, contactNode: NodeName? = nil,
+        grantSequence: UInt64 = 0
     ) {
         guard let duration = lease.workerLeaseMilliseconds else { return }
         var tracked = WorkerLeaseTracker.TrackedLease(
             lease: WorkerLease(attempt: attempt, holder: lease.holder), duration: .milliseconds(Int64(duration)),
             expiresAt: now + .milliseconds(Int64(duration)), attemptDeadline: now + .milliseconds(Int64(spec.timeout)),
-            contactNode: contactNode)
+            contactNode: contactNode, grantSequence: grantSequence)
         if let deadline = lease.deadline {
             (tracked.isFixed, tracked.expiresAt, tracked.attemptDeadline, tracked.contactNode) = (
                 true, deadline, deadline, nil
@@ -174,6 +177,16 @@ extension TaskOwner {
         }
         leases.workers.startTracking(tracked)
         updateLeaseTimer(for: attempt)
+    }
+
+    /// Gives a worker the full duration and timeout of leases whose delivery was delayed, for example by a stalled disk.
+    public mutating func restartDeadlines(of assignments: [Assignment], grantedAt: Instant, deliveredAt now: Instant) {
+        guard now - grantedAt > Limits.negligibleDeliveryDelay else { return }
+        for assignment in assignments {
+            leases.workers.restartDeadlines(
+                of: assignment.attempt, timeout: .milliseconds(Int64(assignment.spec.timeout)), at: now)
+            updateLeaseTimer(for: assignment.attempt)
+        }
     }
 
     private mutating func updateLeaseTimer(for attempt: AttemptID) {
@@ -351,9 +364,9 @@ extension TaskOwner {
         if tracked.isFixed {
             interruptAttempt(
                 of: record, lease: lease, countsAgainstTask: false, inLedgerAt: index, timestamp: timestamp)
-        } else if isPaused {
-            // This node is paused, possibly because of a network partition. The worker may be renewing the lease with a
-            // new owner, so postpone the deadlines instead of enforcing them.
+        } else if isPaused || tracked.grantSequence > ledgers[index].primary.committed {
+            // A paused node may be partitioned, while the worker renews the lease with a new owner. An uncommitted lease
+            // has not reached the worker yet.
             leases.workers.postponeDeadlines(of: record.id, to: now + Limits.pausedLeaseCheckInterval)
             updateLeaseTimer(for: tracked.lease.attempt)
         } else if now < tracked.nextDeadline {
@@ -445,6 +458,8 @@ extension TaskOwner {
 extension Limits {
     /// The maximum number of tasks that a worker can prefetch in one request.
     public static let prefetchTasks = 100
+    /// The delay of a grant up to which its deadlines are left unchanged, which saves work for each task.
+    static let negligibleDeliveryDelay = Duration.milliseconds(50)
     /// A task is not prefetched if it expires within this time.
     static let prefetchExpiryMargin = Duration.seconds(1)
     /// The time by which a paused owner postpones the deadlines of a worker's lease at each check. An owner is paused
