@@ -78,8 +78,9 @@ final class ScheduleChecker: @unchecked Sendable {
                     } ?? true
                 guard !isBound else { continue }
                 let problem = world.nodes[home].inspect { $0.problemBlockingNextRun(ofSchedule: schedule.name) } ?? nil
-                // A schedule whose queue is full fires when the queue has capacity again.
+                // A schedule whose queue or cluster is full fires when there is capacity again.
                 if let problem, problem.hasSuffix("is full"), hasBoundedQueue(schedule, in: view) { break }
+                if problem?.contains("no capacity") == true, MemoryChecker(world).mayLackRoom(forBatchOf: 1) { break }
                 return Violation(
                     .notFired,
                     "\(schedule.name), version \(schedule.version), should have fired at \(next.milliseconds); the time is "
