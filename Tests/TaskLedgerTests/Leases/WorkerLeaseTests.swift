@@ -46,6 +46,7 @@ import Testing
         let harness = OwnerHarness()
         _ = try harness.submit(spec)
         let lease = try #require(leaseTasks(harness, makeRequest(wanted: 1)).first)
+        harness.commitPendingEntries()
         return (harness, lease)
     }
 

@@ -97,6 +97,7 @@ import Testing
         let harness = OwnerHarness()
         let id = try harness.submit(TaskSpec(type: "t"))[0]
         let attempt = try Self.leaseTask(harness)
+        harness.commitPendingEntries()
         for _ in 1...4 {
             harness.now = harness.now + .milliseconds(4000)
             harness.fireDueTimers()
