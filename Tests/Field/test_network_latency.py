@@ -13,11 +13,17 @@ def start_distant_nodes(network, milliseconds, loss=0, environment=()):
     return [machine.node("--peer", f"{machine.delayed_address}:9000", "--seeds", seeds, environment=environment) for machine in machines], relay
 
 
+def balanced_view_number(nodes):
+    report = nodes[0].cluster
+    return sorted(ledger["backups"] for ledger in report["ledgers"]) == [[node.name] for node in nodes] and report["view"]["number"]
+
+
 @pytest.mark.parametrize("round_trip", [pytest.param(0.1, marks=pytest.mark.thorough), pytest.param(100, marks=pytest.mark.thorough), 600])
 def test_cluster_forms_and_fails_over_at_any_round_trip_time(network, round_trip):
     nodes, _ = start_distant_nodes(network, round_trip / 2)
     formed = await_healthy(nodes)
-    view = nodes[0].cluster["view"]["number"]
+    # Nodes that did not join at the same time are rebalanced, which changes the view.
+    view = wait_until(lambda: balanced_view_number(nodes), "each node is the secondary of one ledger")
     nodes[1].await_completed(nodes[0].submit({"task_type": "sleep", "payload": {"milliseconds": 20}}, 100))
     assert nodes[0].cluster["view"]["number"] == view, "load causes no view change"
 
