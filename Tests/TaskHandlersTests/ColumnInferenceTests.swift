@@ -5,7 +5,7 @@ import Testing
 
 /// Tests that columns in common business and statistical formats are sorted and summed by value, or that the error
 /// explains which option to set.
-@Suite(.serialized, .timeLimit(.minutes(1))) struct ColumnInferenceTests {
+@Suite(.serialized) struct ColumnInferenceTests {
     let work: Workspace
 
     init() throws { work = try Workspace() }

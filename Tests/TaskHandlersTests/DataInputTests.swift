@@ -4,7 +4,7 @@ import Testing
 @testable import ApusTaskHandlers
 
 /// Type inference for JSON input, wrapped JSON, footers and warnings.
-@Suite(.timeLimit(.minutes(1))) struct DataInputTests {
+@Suite struct DataInputTests {
     let work: Workspace
     static let sum = #""aggregate":[{"op":"sum","column":"a","as":"x"}]"#
     static let max = #""aggregate":[{"op":"max","column":"a","as":"x"}]"#

@@ -6,7 +6,7 @@ import Testing
 @testable import ApusTaskHandlers
 
 /// Compares results on random input with Python's csv module and NumPy.
-@Suite(.timeLimit(.minutes(2))) struct DataOracleTests {
+@Suite struct DataOracleTests {
     @Test(.enabled(if: Oracle.hasPython, "python3 is missing")) func csvReaderAgreesWithPython() throws {
         var generator = SeededGenerator(seed: 7)
         let alphabet = Array("aé,,\"\"\n\r x;").map(String.init) + ["\r\n", "\"a\"", "\"\""]

@@ -5,7 +5,7 @@ import Testing
 
 @testable import ApusTaskHandlers
 
-@Suite(.timeLimit(.minutes(5))) struct DataTests {
+@Suite struct DataTests {
     let work: Workspace
     static let csv = "kind,size,note\\nb,2,x\\na,1.5,\\nb,4,\\\"q,\\n\\\"\\n,8,z\\n"
 

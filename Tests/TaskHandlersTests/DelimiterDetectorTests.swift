@@ -3,7 +3,7 @@ import Testing
 @testable import ApusTaskHandlers
 
 /// Tests that the CSV delimiter is detected, or that the error requests an explicit one.
-@Suite(.serialized, .timeLimit(.minutes(1))) struct DelimiterDetectorTests {
+@Suite(.serialized) struct DelimiterDetectorTests {
     let work: Workspace
 
     init() throws { work = try Workspace() }

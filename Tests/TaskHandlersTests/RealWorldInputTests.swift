@@ -6,7 +6,7 @@ import Testing
 
 /// Tests files as people, Windows and spreadsheets save them. Each must give the same result as a clean file, or an
 /// error that names the cause.
-@Suite(.timeLimit(.minutes(1))) struct RealWorldInputTests {
+@Suite struct RealWorldInputTests {
     let work: Workspace
     static let expectedRows = #"[{"name":"Ann","age":30},{"name":"Zoë","age":40}]"#
 

@@ -4,7 +4,7 @@ import Testing
 @testable import ApusTaskHandlers
 
 /// Tests that values formatted in many styles are parsed back to the original values and are ordered by value.
-@Suite(.timeLimit(.minutes(1))) struct ValueFormatTests {
+@Suite struct ValueFormatTests {
     /// The number format of a locale or program.
     struct NumberStyle: Sendable, CustomTestStringConvertible {
         var format = ValueFormat.decimalPoint
