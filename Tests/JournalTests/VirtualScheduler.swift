@@ -6,8 +6,8 @@ import ApusPrimitives
 /// `@unchecked`: only used by one test, on one thread.
 final class VirtualScheduler: Scheduler, @unchecked Sendable {
     private final class Action: ScheduledAction, @unchecked Sendable {
-        var run: (@Sendable () -> Void)?
-        init(_ run: @escaping @Sendable () -> Void) { self.run = run }
+        var run: (() -> Void)?
+        init(_ run: @escaping () -> Void) { self.run = run }
         func cancel() { run = nil }
     }
 
@@ -19,20 +19,21 @@ final class VirtualScheduler: Scheduler, @unchecked Sendable {
     }
 
     private let executor = UnusedExecutor()
-    private var jobs: [@Sendable () -> Void] = []
+    private var jobs: [() -> Void] = []
     private var timers: [(due: Instant, action: Action)] = []
     private(set) var now = Instant(nanoseconds: 1_000_000_000)
 
     var serialExecutor: UnownedSerialExecutor { executor.asUnownedSerialExecutor() }
+    var isCurrent: Bool { true }
     var taskExecutor: any TaskExecutor { executor }
     /// The offset of the wall clock, in microseconds.
     var wallClockOffset: Int64 = 0
     var microsecondsSince1970: UInt64 { UInt64(1_700_000_000_000_000 + wallClockOffset + now.nanoseconds / 1000) }
 
     func execute(_ job: @escaping @Sendable () -> Void) { jobs.append(job) }
-    func execute(in _: TurnPhase, _ job: @escaping @Sendable () -> Void) { execute(job) }
+    func execute(in _: TurnPhase, _ job: @escaping () -> Void) { jobs.append(job) }
 
-    func schedule(after delay: Duration, _ action: @escaping @Sendable () -> Void) -> any ScheduledAction {
+    func schedule(after delay: Duration, _ action: @escaping () -> Void) -> any ScheduledAction {
         let action = Action(action)
         timers.append((now + delay, action))
         return action

@@ -124,8 +124,8 @@ public final class EventLoop: Scheduler, @unchecked Sendable {
 
     public func execute(_ job: @escaping @Sendable () -> Void) { queue.enqueue(.action(job), executorOwner: self) }
 
-    public func execute(in phase: TurnPhase, _ job: @escaping @Sendable () -> Void) {
-        guard queue.isOnThread, !isClosing else { return execute(job) }
+    public func execute(in phase: TurnPhase, _ job: @escaping () -> Void) {
+        guard queue.isOnThread, !isClosing else { return executeLater(job) }
         turnEnd.add(job, to: phase)
     }
 
@@ -135,7 +135,7 @@ public final class EventLoop: Scheduler, @unchecked Sendable {
     /// same millisecond run in scheduling order. If `delay` is zero or negative, the action runs after the jobs already
     /// queued, so an action that reschedules itself does not starve I/O. An action scheduled during shutdown never
     /// runs.
-    public func schedule(after delay: Duration, _ action: @escaping @Sendable () -> Void) -> any ScheduledAction {
+    public func schedule(after delay: Duration, _ action: @escaping () -> Void) -> any ScheduledAction {
         assertOnLoop()
         let timer = LoopTimer(action)
         guard !isClosing else {
@@ -189,8 +189,6 @@ public final class EventLoop: Scheduler, @unchecked Sendable {
 
     /// Whether shutdown has begun, after which no new handles can be opened. Must be read on the loop.
     public var isShuttingDown: Bool { isClosing }
-
-    func assertOnLoop() { precondition(isCurrent, "Must be called on the event loop: use `execute`.") }
 
     /// Records the start of a turn and checks for pauses. Every libuv callback calls this first.
     func beginTurn() {

@@ -7,10 +7,10 @@ import ApusPrimitives
 ///
 /// `@unchecked`: accessed only on the loop.
 final class LoopTimer: ScheduledAction, @unchecked Sendable {
-    private var action: (@Sendable () -> Void)?
+    private var action: (() -> Void)?
     private var timer: UnsafeMutablePointer<uv_timer_t>?
 
-    init(_ action: @escaping @Sendable () -> Void) { self.action = action }
+    init(_ action: @escaping () -> Void) { self.action = action }
 
     func start(on uv: UnsafeMutablePointer<uv_loop_t>, dueTime: Instant) {
         let timer = UnsafeMutablePointer<uv_timer_t>.allocate(capacity: 1)

@@ -4,6 +4,9 @@ public import ApusPrimitives
 ///
 /// In production, this is the libuv loop (`EventLoop`). In simulation, it is a seeded executor with a virtual clock.
 /// Actors depend only on this protocol.
+///
+/// A method that must be called on the loop takes a closure that is not `Sendable`, because the closure never leaves
+/// the loop. Such a closure inherits the isolation of the actor that creates it, and can use that actor's state.
 public protocol Scheduler: AnyObject, Sendable {
     /// The executor that the node's actors return from `unownedExecutor`.
     var serialExecutor: UnownedSerialExecutor { get }
@@ -26,16 +29,17 @@ public protocol Scheduler: AnyObject, Sendable {
     /// loop.
     var load: Double { get }
 
+    /// Whether the caller is running on the loop. Thread-safe.
+    var isCurrent: Bool { get }
+
     /// Runs `job` on the loop, after all previously submitted jobs. Thread-safe. Many jobs can share one wakeup.
     func execute(_ job: @escaping @Sendable () -> Void)
 
-    /// Runs `job` in the given phase at the end of this turn (see `TurnEnd`). If called off the loop, runs it as an
-    /// ordinary job.
-    func execute(in phase: TurnPhase, _ job: @escaping @Sendable () -> Void)
+    /// Runs `job` in the given phase at the end of this turn (see `TurnEnd`). Must be called on the loop.
+    func execute(in phase: TurnPhase, _ job: @escaping () -> Void)
 
-    /// Runs `action` after `delay`. Must be called on the loop. The action runs on the loop's thread, so it can use an
-    /// actor's `assumeIsolated`.
-    func schedule(after delay: Duration, _ action: @escaping @Sendable () -> Void) -> any ScheduledAction
+    /// Runs `action` after `delay`. Must be called on the loop.
+    func schedule(after delay: Duration, _ action: @escaping () -> Void) -> any ScheduledAction
 }
 
 extension Scheduler {
@@ -44,6 +48,14 @@ extension Scheduler {
 
     /// The wall-clock time, for display.
     public var timestamp: Timestamp { Timestamp(milliseconds: Int64(microsecondsSince1970 / 1000)) }
+
+    /// Traps unless the caller is on the loop, also in a release build.
+    @inlinable public func assertOnLoop() {
+        precondition(isCurrent, "Must be called on the event loop: use `execute`.")
+    }
+
+    /// Like `execute(_:)`, for a caller that is on the loop.
+    public func executeLater(_ job: @escaping () -> Void) { execute(bind(job)) }
 }
 
 /// A handle to a scheduled action that has not run yet.

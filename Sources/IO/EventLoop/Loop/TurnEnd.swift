@@ -16,24 +16,24 @@ public enum TurnPhase: Int, CaseIterable, Sendable {
 ///
 /// A phase runs once no ordinary jobs and no jobs of earlier phases remain. A loop that has been busy for `maxDelay`
 /// runs each phase once regardless, so that work that keeps creating more work cannot delay writes.
-public struct TurnEnd: Sendable {
+public struct TurnEnd {
     public static let maxDelay = Duration.milliseconds(2)
 
-    private var jobs = [[@Sendable () -> Void]](repeating: [], count: TurnPhase.allCases.count)
+    private var jobs = [[() -> Void]](repeating: [], count: TurnPhase.allCases.count)
 
     public init() {}
 
     /// The earliest phase that has jobs. Nil if no jobs are waiting.
     public var nextPhase: TurnPhase? { jobs.firstIndex { !$0.isEmpty }.flatMap(TurnPhase.init) }
 
-    public mutating func add(_ job: @escaping @Sendable () -> Void, to phase: TurnPhase) {
+    public mutating func add(_ job: @escaping () -> Void, to phase: TurnPhase) {
         jobs[phase.rawValue].append(job)
     }
 
-    public mutating func takeJobs(of phase: TurnPhase) -> [@Sendable () -> Void] {
+    public mutating func takeJobs(of phase: TurnPhase) -> [() -> Void] {
         exchange(&jobs[phase.rawValue], with: [])
     }
 
     /// Removes and returns the jobs of all phases, in order. Used when the loop shuts down.
-    public mutating func takeAll() -> [@Sendable () -> Void] { TurnPhase.allCases.flatMap { takeJobs(of: $0) } }
+    public mutating func takeAll() -> [() -> Void] { TurnPhase.allCases.flatMap { takeJobs(of: $0) } }
 }

@@ -58,7 +58,7 @@ struct VirtualJobQueue {
 
     // MARK: End of the turn
 
-    mutating func addTurnEndJob(_ job: @escaping @Sendable () -> Void, to phase: TurnPhase, at now: Instant) {
+    mutating func addTurnEndJob(_ job: @escaping () -> Void, to phase: TurnPhase, at now: Instant) {
         if turnEnd.nextPhase == nil { turnEndSince = now }
         turnEnd.add(job, to: phase)
     }

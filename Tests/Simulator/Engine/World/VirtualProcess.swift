@@ -152,8 +152,9 @@ final class VirtualProcess: Scheduler, @unchecked Sendable {
 
     func execute(_ job: @escaping @Sendable () -> Void) { enqueue(.action(job)) }
 
-    func execute(in phase: TurnPhase, _ job: @escaping @Sendable () -> Void) {
-        guard isAlive, isCurrent else { return execute(job) }
+    func execute(in phase: TurnPhase, _ job: @escaping () -> Void) {
+        assertOnLoop()
+        guard isAlive else { return enqueue(.action(job)) }
         queue.addTurnEndJob(job, to: phase, at: timeline.now)
     }
 
@@ -162,8 +163,8 @@ final class VirtualProcess: Scheduler, @unchecked Sendable {
 
     /// Schedules a timer at the first whole millisecond of the process's clock after `delay`, plus up to 0.6 ms of
     /// jitter. All timers of one millisecond get the same jitter, so that they keep their order.
-    func schedule(after delay: Duration, _ action: @escaping @Sendable () -> Void) -> any ScheduledAction {
-        precondition(isCurrent, "Must be called on the event loop: use `execute` to get there.")
+    func schedule(after delay: Duration, _ action: @escaping () -> Void) -> any ScheduledAction {
+        assertOnLoop()
         return schedule(.timer, after: delay, action)
     }
 
