@@ -39,7 +39,7 @@ extension APICluster {
         let name = try get(id)["node"]
         let owner = try #require(world.nodes.first { $0.name.rawValue == name })
         let ledger = try #require(owner.inspect { $0.view?.ledgers.first { $0.primary.name == owner.name } } ?? nil)
-        let replica = try #require(world.nodes.first { $0.name == ledger.backups.first?.name })
+        let replica = try #require(world.nodes.first { $0.name == ledger.secondaries.first?.name })
         replica.pause()
         let result = start(try #require(world.nodes.firstIndex { $0 !== owner && $0 !== replica }))
         world.run(for: .milliseconds(800))

@@ -43,15 +43,15 @@ import Testing
         }
     }
 
-    private var backupOfFirstNode: SimulatedNode? {
+    private var secondaryOfFirstNode: SimulatedNode? {
         let ledger = (nodes[0].inspect(\.view) ?? nil)?.ledgers.first { $0.founder.name == nodes[0].name }
-        return nodes.first { $0.name == ledger?.backups.first?.name }
+        return nodes.first { $0.name == ledger?.secondaries.first?.name }
     }
 
-    /// Returns the node with the backup replica of node 0's ledger, and the node without a replica.
-    private func backupAndBystander() throws -> (backup: SimulatedNode, bystander: SimulatedNode) {
-        let backup = try #require(backupOfFirstNode)
-        return (backup, nodes[3 - backup.index])
+    /// Returns the node with the secondary of node 0's ledger, and the node without a replica.
+    private func secondaryAndBystander() throws -> (secondary: SimulatedNode, bystander: SimulatedNode) {
+        let secondary = try #require(secondaryOfFirstNode)
+        return (secondary, nodes[3 - secondary.index])
     }
 
     private func firstSegment(of node: SimulatedNode) throws -> String {
@@ -67,8 +67,8 @@ import Testing
     // MARK: Damaged replicas
 
     @Test(arguments: [true, false]) func replicaThatLostItsEndWaitsForTheIntactOne(isPrimaryDamaged: Bool) throws {
-        let (backup, bystander) = try backupAndBystander()
-        let (damaged, intact) = isPrimaryDamaged ? (nodes[0], backup) : (backup, nodes[0])
+        let (secondary, bystander) = try secondaryAndBystander()
+        let (damaged, intact) = isPrimaryDamaged ? (nodes[0], secondary) : (secondary, nodes[0])
         let segment = try firstSegment(of: damaged)
         let length = damaged.disk.durableByteCount(ofFileNamed: segment)
         let ids = try submit(10)
@@ -85,14 +85,14 @@ import Testing
     }
 
     @Test func changesThatAnOperatorGaveUpReturnWithTheirReplica() throws {
-        let (backup, bystander) = try backupAndBystander()
+        let (secondary, bystander) = try secondaryAndBystander()
         let cancelled = try submit(5)
-        let copy = backup.disk.snapshot()
+        let copy = secondary.disk.snapshot()
         try cancel(cancelled, at: 0)
         let accepted = try submit(5)
         for node in nodes { node.crash(.kill) }
-        backup.disk.restore(copy)
-        backup.start()
+        secondary.disk.restore(copy)
+        secondary.start()
         bystander.start()
         cluster.world.run(for: .seconds(40))
         try recover(at: bystander.index)
@@ -139,9 +139,9 @@ import Testing
         #expect(nodes[0].disk.contents(ofFileNamed: segment) == nil)
 
         // The repaired replica is now the only one.
-        let (backup, _) = try backupAndBystander()
+        let (secondary, _) = try secondaryAndBystander()
         nodes[0].crash(.powerLoss)
-        backup.loseDisk()
+        secondary.loseDisk()
         for node in nodes { node.start() }
         try cluster.wait(for: "the tasks", upTo: .seconds(60)) { try statuses(of: ids, at: 0) == ["pending"] }
     }
@@ -173,11 +173,11 @@ import Testing
     }
 
     @Test func ledgerWhoseJournalsWereAllEmptiedWaitsForAnOperator() throws {
-        let (backup, bystander) = try backupAndBystander()
+        let (secondary, bystander) = try secondaryAndBystander()
         let ids = try submit(5)
-        for node in [nodes[0], backup] { node.crash(.powerLoss) }
-        for node in [nodes[0], backup] { try node.disk.apply(.truncate(firstSegment(of: node), to: 0)) }
-        for node in [nodes[0], backup] { node.start() }
+        for node in [nodes[0], secondary] { node.crash(.powerLoss) }
+        for node in [nodes[0], secondary] { try node.disk.apply(.truncate(firstSegment(of: node), to: 0)) }
+        for node in [nodes[0], secondary] { node.start() }
         cluster.world.run(for: .seconds(60))
         #expect(try statuses(of: ids, at: bystander.index) == ["503"])
         #expect(try health(at: bystander.index)["status"] == "degraded")
@@ -254,13 +254,13 @@ import Testing
     }
 
     @Test func unlistedReplicaIsDeleted() throws {
-        let (backup, _) = try backupAndBystander()
+        let (secondary, _) = try secondaryAndBystander()
         let id = try #require(TaskID(try cluster.submit(at: 0)))
-        backup.pause()
-        try cluster.wait(for: "a new backup replica") { backupOfFirstNode.map { $0 !== backup } ?? false }
-        backup.resume()
+        secondary.pause()
+        try cluster.wait(for: "a new secondary") { secondaryOfFirstNode.map { $0 !== secondary } ?? false }
+        secondary.resume()
         try cluster.wait(for: "the deletion") {
-            backup.inspect { $0.copies.allSatisfy { $0.state[id] == nil } } == true
+            secondary.inspect { $0.copies.allSatisfy { $0.state[id] == nil } } == true
         }
     }
 

@@ -161,17 +161,17 @@ import Testing
         syncMilliseconds: Int
     ) throws {
         let cluster = try makeCluster()
-        func backups() throws -> [NodeName] {
-            try cluster.newestView.ledgers.filter { $0.primary.name == cluster.world.nodes[2].name }.flatMap(\.backups)
+        func secondaries() throws -> [NodeName] {
+            try cluster.newestView.ledgers.filter { $0.primary.name == cluster.world.nodes[2].name }.flatMap(\.secondaries)
                 .map(\.name)
         }
-        let before = try backups()
+        let before = try secondaries()
         let slow = try #require(cluster.world.nodes.first { before == [$0.name] })
         slow.disk.settings.syncLatency = .milliseconds(syncMilliseconds)
         for round in 0..<40 {
             try cluster.submit(at: 2)
             cluster.world.run(for: .seconds(1))
-            if round >= 8 { try #require(try backups().count == 1 && backups() != before, "round \(round)") }
+            if round >= 8 { try #require(try secondaries().count == 1 && secondaries() != before, "round \(round)") }
         }
     }
 
@@ -182,7 +182,7 @@ import Testing
         let full = cluster.world.nodes[1]
         full.disk.settings.capacity = full.disk.usedBytes + 50_000
         cluster.world.run(for: .seconds(10))
-        #expect(try cluster.newestView.ledgers.allSatisfy { $0.backups.count == 1 && $0.backups[0].name != full.name })
+        #expect(try cluster.newestView.ledgers.allSatisfy { $0.secondaries.count == 1 && $0.secondaries[0].name != full.name })
         for node in [0, 2] {
             #expect(try cluster.get(cluster.submit(at: node))["node"] == cluster.world.nodes[node].name.rawValue)
         }

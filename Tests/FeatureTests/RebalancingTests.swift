@@ -77,7 +77,7 @@ import Testing
         cluster.world.run(for: .seconds(10))
         let view = try cluster.newestView
         #expect(view.ledgers.allSatisfy { Set($0.replicas.map { view.member($0.name)?.profile.peer.host }).count == 2 })
-        #expect(Set(view.ledgers.flatMap(\.backups)).count == 4)
+        #expect(Set(view.ledgers.flatMap(\.secondaries)).count == 4)
         #expect(try cluster.report(at: 0)["zones"] == "null")
     }
 

@@ -38,8 +38,8 @@ int fsync(int file) {
 """
 
 
-def test_backup_replica_with_a_slow_disk_is_replaced_and_reported(network):
-    """Each sync on node-2 takes 800 ms, which would delay every task that has its backup replica there."""
+def test_secondary_with_a_slow_disk_is_replaced_and_reported(network):
+    """Each sync on node-2 takes 800 ms, which would delay every task that has its secondary there."""
     preload = network.preload(SLOW_SYNC)
     machines = [network.machine() for _ in range(3)]
     seeds = f"{machines[0].address}:9000"

@@ -82,21 +82,21 @@ import Testing
     @Test func replicatedRowsAreCountedOnce() throws {
         let (a, b, c) = (try name("a"), try name("b"), try name("c"))
         var owner = HistoryStore(in: directory, node: a, process: 1)
-        let backup = HistoryStore(in: InMemoryHistoryDirectory(), node: b, process: 2)
+        let secondary = HistoryStore(in: InMemoryHistoryDirectory(), node: b, process: 2)
         let former = HistoryStore(in: InMemoryHistoryDirectory(), node: c, process: 3)
         for minute in 0..<70 {
             try owner.write(row(minute: minute))
             if minute == 30 { try replicate(owner, to: former) }
-            if minute % 20 == 9 { try replicate(owner, to: backup) }
+            if minute % 20 == 9 { try replicate(owner, to: secondary) }
         }
         let wiped = HistoryStore(in: InMemoryHistoryDirectory(), node: a, process: 4)
         func completed(_ nodes: [NodeName: HistoryStore]) throws -> UInt64? {
             try clusterAggregate(nodes, query(.minute)).totals["a"]?.stats.completed
         }
-        #expect(try completed([a: owner, b: backup, c: former]) == 70)
-        #expect(try completed([a: wiped, b: backup, c: former]) == 70)
+        #expect(try completed([a: owner, b: secondary, c: former]) == 70)
+        #expect(try completed([a: wiped, b: secondary, c: former]) == 70)
         #expect(try completed([c: former]) == 31)
-        try replicate(backup, to: wiped)
+        try replicate(secondary, to: wiped)
         #expect(try completed([a: wiped, c: former]) == 70)
     }
 

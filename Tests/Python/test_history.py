@@ -96,7 +96,7 @@ def test_history_survives_a_full_restart_and_a_lost_disk(three_nodes):
 
     three_nodes.start("a", "b", "c")
     three_nodes.wait_until_healthy()
-    until(lambda: max(stored_hours("b"), stored_hours("c")) == 166, "the backup replica of node a has its history", 90)
+    until(lambda: max(stored_hours("b"), stored_hours("c")) == 166, "the secondary of node a has its history", 90)
     three_nodes.kill("a", "b", "c")
     three_nodes.start("a", "b", "c")
     three_nodes.wait_until_healthy()

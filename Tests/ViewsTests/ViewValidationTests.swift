@@ -30,9 +30,9 @@ import Testing
         Case(title: "ledger 0") { $0.ledgers[0].id = LedgerID(0) },
         Case(title: "next ledger ID is in use") { $0.nextLedger = LedgerID(2) },
         Case(title: "term 0") { $0.ledgers[0].term = Term(0) },
-        Case(title: "primary is its own backup") { $0.ledgers[0].backups = [member("a").replica] },
-        Case(title: "backups out of order") { $0.ledgers[0].backups = ["c", "b"].map { member($0).replica } },
-        Case(title: "too many backups") { $0.ledgers[0].backups = "bcdefghi".map { member(String($0)).replica } },
+        Case(title: "primary is its own secondary") { $0.ledgers[0].secondaries = [member("a").replica] },
+        Case(title: "secondaries out of order") { $0.ledgers[0].secondaries = ["c", "b"].map { member($0).replica } },
+        Case(title: "too many secondaries") { $0.ledgers[0].secondaries = "bcdefghi".map { member(String($0)).replica } },
         Case(title: "one shard missing") { $0.shards.removeLast() },
         Case(title: "shard of an unlisted ledger") { $0.shards[255] = LedgerID(9) },
         Case(title: "unassigned shard although ledgers exist") { $0.shards[0] = LedgerID(0) },
@@ -72,7 +72,7 @@ import Testing
         Case(title: "the term decreases") { $0.ledgers[0].term = Term(2) },
         Case(title: "different primary in the same term") {
             $0.ledgers[0].primary = member("b").replica
-            $0.ledgers[0].backups = []
+            $0.ledgers[0].secondaries = []
         },
         Case(title: "an unlisted replica takes over") {
             $0.ledgers[0].primary = member("c").replica
@@ -80,7 +80,7 @@ import Testing
         },
         Case(title: "a failover lists a learner") {
             $0.ledgers[0].term = Term(4)
-            $0.ledgers[0].backups.append(member("c").replica)
+            $0.ledgers[0].secondaries.append(member("c").replica)
         },
         Case(title: "a wiped store takes over") {
             $0.ledgers[0].primary.store = StoreID(1)
@@ -96,7 +96,7 @@ import Testing
             $0.shards = Array(repeating: LedgerID(1), count: Limits.keyShards)
             $0.nextLedger = LedgerID(3)
         },
-        Case(title: "a new ledger with backups") {
+        Case(title: "a new ledger with secondaries") {
             $0.ledgers.append(ledger(4, "c", "d"))
             $0.nextLedger = LedgerID(5)
         },

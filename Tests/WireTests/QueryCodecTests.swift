@@ -86,7 +86,7 @@ import Testing
         let all: [(ViewChangeRequest, [UInt8])] = [
             (.promoteLearner(promotion), [1] + tail), (.promotionFailed(promotion), [2] + tail),
             (
-                .unreachable(UnreachableBackup(ledger: LedgerID(300), view: 5, term: Term(2), backup: holder)),
+                .unreachable(UnreachableSecondary(ledger: LedgerID(300), view: 5, term: Term(2), secondary: holder)),
                 [3] + tail
             ),
             (.drained(DrainedLedger(ledger: LedgerID(300), view: 5, term: Term(2))), [4] + tail.prefix(18)),

@@ -48,9 +48,9 @@ import Testing
             number: 7, cluster: ClusterID(high: 1, low: 2), members: [x, y], voters: [x.voter, y.voter],
             ledgers: [
                 LedgerAssignment(
-                    id: LedgerID(1), term: Term(3), primary: x.replica, backups: [y.replica], founder: x.replica),
-                LedgerAssignment(id: LedgerID(2), term: Term(1), primary: y.replica, backups: [], founder: y.replica),
-                LedgerAssignment(id: LedgerID(5), term: Term(9), primary: lost, backups: [], founder: lost),
+                    id: LedgerID(1), term: Term(3), primary: x.replica, secondaries: [y.replica], founder: x.replica),
+                LedgerAssignment(id: LedgerID(2), term: Term(1), primary: y.replica, secondaries: [], founder: y.replica),
+                LedgerAssignment(id: LedgerID(5), term: Term(9), primary: lost, secondaries: [], founder: lost),
             ],
             nextLedger: LedgerID(6), shards: (0..<256).map { LedgerID($0.isMultiple(of: 2) ? 1 : 5) },
             moves: [ShardMove(shard: KeyShard(rawValue: 3), to: LedgerID(2))],
@@ -138,7 +138,7 @@ import Testing
             { $0.members[1].profile.http = Address(host: "10.0.0.2", port: 4) },
             { $0.voters = [$0.members[1].voter] }, { $0.moves = [] }, { $0.exits = [] }, { $0.tieMarker = nil },
             { $0.tieMarker = 1 },
-            { $0.ledgers[0].term = Term(4) }, { $0.ledgers[0].backups = [] },
+            { $0.ledgers[0].term = Term(4) }, { $0.ledgers[0].secondaries = [] },
             { $0.ledgers[1].founder = $0.members[0].replica }, { $0.nextLedger = LedgerID(7) },
             { $0.shards[0] = LedgerID(2) }, { $0.settings.copies = 2 }, { $0.losses = [] },
             { $0.settings.queues = [] }, { $0.settings.queues[0].isPaused = false },

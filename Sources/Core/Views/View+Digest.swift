@@ -25,7 +25,7 @@ extension View {
             hash.mix(UInt64(ledger.id.rawValue))
             hash.mix(ledger.term.rawValue)
             hash.mix(ledger.primary)
-            hash.mix(ledger.backups) { $0.mix($1) }
+            hash.mix(ledger.secondaries) { $0.mix($1) }
             hash.mix(ledger.founder)
         }
         hash.mix(UInt64(nextLedger.rawValue))

@@ -58,13 +58,13 @@ extension View {
                 ledger.term >= .first,
                 errorMessage: "task partition \(ledger.id) has invalid ownership epoch \(ledger.term)")
             try require(
-                ledger.backups.count < Limits.replicas,
-                errorMessage: "task partition \(ledger.id) has too many replicas (\(ledger.backups.count))")
+                ledger.secondaries.count < Limits.replicas,
+                errorMessage: "task partition \(ledger.id) has too many replicas (\(ledger.secondaries.count))")
             try require(
-                isSortedByName(ledger.backups),
+                isSortedByName(ledger.secondaries),
                 errorMessage: "the replicas of task partition \(ledger.id) are not sorted by name")
             try require(
-                ledger.backups.allSatisfy { $0.name != ledger.primary.name },
+                ledger.secondaries.allSatisfy { $0.name != ledger.primary.name },
                 errorMessage: "the owner of task partition \(ledger.id) is also listed as its replica")
         }
         try require(shards.count == Limits.keyShards, errorMessage: "invalid key shard count (\(shards.count))")
@@ -132,7 +132,7 @@ extension View {
                     ledger.id.rawValue >= firstNew,
                     errorMessage: "task partition ID \(ledger.id) may have been used before")
                 try require(
-                    ledger.backups.isEmpty,
+                    ledger.secondaries.isEmpty,
                     errorMessage: "new task partition \(ledger.id) lists replicas that have no data yet")
                 continue
             }

@@ -25,29 +25,29 @@ public struct Member: Hashable, Sendable {
     public var voter: StoreHolder { StoreHolder(name: id.name, store: profile.disk) }
 }
 
-/// The primary and the backup replicas of one ledger.
+/// The primary and the secondaries of one ledger.
 public struct LedgerAssignment: Hashable, Sendable {
     public var id: LedgerID
     /// The ledger's term, which increases whenever the primary changes or restarts.
     public var term: Term
     public var primary: StoreHolder
     /// The replicas other than the primary, sorted by name.
-    public var backups: [StoreHolder]
+    public var secondaries: [StoreHolder]
     /// The member for which the ledger was created. Once that member leaves the view or loses its data, the ledger only
     /// finishes its remaining tasks.
     public var founder: StoreHolder
 
-    public init(id: LedgerID, term: Term, primary: StoreHolder, backups: [StoreHolder], founder: StoreHolder) {
+    public init(id: LedgerID, term: Term, primary: StoreHolder, secondaries: [StoreHolder], founder: StoreHolder) {
         self.id = id
         self.term = term
         self.primary = primary
-        self.backups = backups
+        self.secondaries = secondaries
         self.founder = founder
     }
 
-    /// The primary, followed by the backup replicas.
-    public var replicas: [StoreHolder] { [primary] + backups }
-    public func hasReplica(on node: NodeName) -> Bool { primary.name == node || backups.contains { $0.name == node } }
+    /// The primary, followed by the secondaries.
+    public var replicas: [StoreHolder] { [primary] + secondaries }
+    public func hasReplica(on node: NodeName) -> Bool { primary.name == node || secondaries.contains { $0.name == node } }
 }
 
 /// A ledger that a view removed because all of its replicas are known to be lost.
@@ -66,14 +66,14 @@ public struct LedgerLoss: Hashable, Sendable {
 }
 
 /// The numbered cluster configuration. Only a view defines the members, the voters, and each ledger's primary and
-/// backup replicas (rule R1).
+/// secondaries (rule R1).
 ///
 /// The voters of view n choose view n + 1 by single-decree Paxos, so each number identifies exactly one view. Every
 /// decision that must be unique derives from the view, while gossip only reports suspected failures. A forced view
 /// (`ForcedViews.swift`) follows view n without a majority, and has a much higher number.
 ///
 /// `validate` checks these invariants:
-/// - Members, voters and backup replicas are sorted by name, without duplicate names.
+/// - Members, voters and secondaries are sorted by name, without duplicate names.
 /// - There are 1 to `Limits.voters` voters, and each voter is a member with the same disk.
 /// - A tiebreak marker is present only if there are two voters.
 /// - Exits are sorted, and are not members.

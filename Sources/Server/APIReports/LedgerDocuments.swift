@@ -7,7 +7,7 @@ public struct LedgerDocument: ResponseDocument {
     @Field("id") public var id: UInt32
     @Field("term") public var term: UInt64
     @Field("primary") public var primary: String
-    @Field("backups") public var backups: [String]
+    @Field("backups") public var secondaries: [String]
     /// The node that the ledger was created for. The ledger stores the tasks that were submitted to that node.
     @Field("founder") public var founder: String
     /// Whether the ledger is available. If false, requests for its tasks fail with 503.
@@ -22,7 +22,7 @@ public struct LedgerDocument: ResponseDocument {
         id = ledger.id.rawValue
         term = ledger.term.rawValue
         primary = ledger.primary.rawValue
-        backups = ledger.backups.map(\.rawValue)
+        secondaries = ledger.secondaries.map(\.rawValue)
         founder = ledger.founder.rawValue
         isAvailable = ledger.isAvailable
         isFullyReplicated = ledger.isFullyReplicated

@@ -291,7 +291,7 @@ extension NodeCore {
         context.schedules.statuses(ofScheduleNamed: name).first?.problem
     }
 
-    /// The backup replicas on this node, sorted by ledger ID.
+    /// The secondaries on this node, sorted by ledger ID.
     package var copies: [LedgerCopy] { context.replicas.copies }
 
     /// Journal bytes that are buffered but not yet written.

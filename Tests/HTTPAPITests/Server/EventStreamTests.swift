@@ -195,7 +195,7 @@ import Testing
             // Large samples fill the socket buffers of the client that does not read.
             server.service.update { state in
                 state.liveStats.ledgers = (0..<20_000).map {
-                    ClusterLiveStats.Ledger(id: LedgerID($0), primary: Samples.node(1), backups: [Samples.node(2)])
+                    ClusterLiveStats.Ledger(id: LedgerID($0), primary: Samples.node(1), secondaries: [Samples.node(2)])
                 }
             }
             try await server.withConnection { slow in

@@ -172,7 +172,7 @@ enum Samples {
                     name: node($0), state: .alive, generation: Generation(7),
                     http: Address(host: "127.0.0.1", port: UInt16(8000 + $0)))
             }, viewNumber: 6, voters: [node(1)],
-            ledgers: [ClusterLiveStats.Ledger(id: LedgerID(1), primary: node(1), backups: [node(2)])], nodes: nodes,
+            ledgers: [ClusterLiveStats.Ledger(id: LedgerID(1), primary: node(1), secondaries: [node(2)])], nodes: nodes,
             pausedQueues: [])
     }()
 
@@ -182,7 +182,7 @@ enum Samples {
         voters: [node(1), node(2)], copies: 2, members: [member(1), member(2, .left)],
         ledgers: [
             .init(
-                id: LedgerID(1), term: Term(2), primary: node(1), backups: [node(2)], founder: node(1),
+                id: LedgerID(1), term: Term(2), primary: node(1), secondaries: [node(2)], founder: node(1),
                 isAvailable: true, isFullyReplicated: true, openTasks: 4)
         ],
         failovers: [

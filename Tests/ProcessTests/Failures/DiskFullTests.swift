@@ -120,16 +120,16 @@ extension ProcessTests {
                 let small = try await cluster.nodes[1].submit(100, "echo", "1")
                 let tasks = try await cluster.awaitOutcomes(of: small)
                 #expect(tasks.allSatisfy { $0.status == "completed" })
-                // The full node cannot serve as a backup replica either, so the other nodes must stop using it.
-                try await cluster.waitUntil("the full node is no longer a backup replica", within: .seconds(30)) {
-                    var isBackup = false
+                // The full node cannot serve as a secondary either, so the other nodes must stop using it.
+                try await cluster.waitUntil("the full node is no longer a secondary", within: .seconds(30)) {
+                    var isSecondary = false
                     for other in cluster.nodes.dropFirst() {
                         let accepted = try await other.send(.post, "/api/tasks", body: Self.largeTask)
                             .decodeSuccessBody(as: AcceptedDocument.self)
                         ids.append(accepted.id)
-                        isBackup = isBackup || accepted.durability.holders.contains(node.name)
+                        isSecondary = isSecondary || accepted.durability.holders.contains(node.name)
                     }
-                    return !isBackup
+                    return !isSecondary
                 }
                 try FileManager.default.removeItem(atPath: ballast)
                 try await cluster.awaitHealthy(within: .seconds(20))

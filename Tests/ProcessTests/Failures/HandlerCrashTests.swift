@@ -66,7 +66,7 @@ extension ProcessTests {
             options.environment = Self.environment
             try await LocalCluster.run(options) { cluster in
                 let (victim, others) = (cluster.nodes[0], Array(cluster.nodes[1...]))
-                // Completing a task ensures that the backup replica is in sync. Otherwise it would not learn that the
+                // Completing a task ensures that the secondary is in sync. Otherwise it would not learn that the
                 // next task has started.
                 _ = try await cluster.awaitOutcomes(of: [victim.submit("echo", "1").id])
                 // The node may crash before it responds.

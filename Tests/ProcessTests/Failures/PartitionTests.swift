@@ -174,7 +174,7 @@ extension ProcessTests {
             }
             reportMeasurement(
                 "\(label): the slowest task took \(formatDuration(worst)) from submission to outcome; \(waiting) wait")
-            // Two backup replicas may need to be replaced in sequence, and each replacement waits for a link timeout.
+            // Two secondaries may need to be replaced in sequence, and each replacement waits for a link timeout.
             #expect(worst < .seconds(8), "\(label)")
             #expect(waiting <= maxStalled, "\(label)")
         }
@@ -202,20 +202,20 @@ extension ProcessTests {
             }
         }
 
-        /// The third node reaches both, so the backup replica is replaced and all nodes remain members.
-        @Test func partitionBetweenOwnerAndBackupReplacesBackup() async throws {
+        /// The third node reaches both, so the secondary is replaced and all nodes remain members.
+        @Test func partitionBetweenOwnerAndSecondaryReplacesSecondary() async throws {
             try await LocalCluster.run(.init(hasNetwork: true)) { cluster in
                 let network = try network(of: cluster)
                 let owner = cluster.nodes[0]
                 let ledgers = try await owner.cluster().ledgers
                 let ledger = try #require(ledgers.first { $0.primary == owner.name })
-                let backup = try #require(cluster.nodes.firstIndex { $0.name == ledger.backups.first })
-                network.cut(0, backup)
-                // Submissions during the partition wait for the new backup replica.
+                let secondary = try #require(cluster.nodes.firstIndex { $0.name == ledger.secondaries.first })
+                network.cut(0, secondary)
+                // Submissions during the partition wait for the new secondary.
                 try await expectProgress(
-                    from: [owner], cluster, for: .seconds(5), maxStalled: 4, "owner and backup apart")
+                    from: [owner], cluster, for: .seconds(5), maxStalled: 4, "owner and secondary apart")
                 let now = try #require(try await owner.cluster().ledgers.first { $0.id == ledger.id })
-                #expect(now.isFullyReplicated && !now.backups.contains(cluster.nodes[backup].name), "\(now)")
+                #expect(now.isFullyReplicated && !now.secondaries.contains(cluster.nodes[secondary].name), "\(now)")
                 let document = try await owner.cluster()
                 #expect(document.failovers.isEmpty, "\(document.failovers)")
                 #expect(document.members.allSatisfy { $0.state == "alive" }, "\(summarize(document))")

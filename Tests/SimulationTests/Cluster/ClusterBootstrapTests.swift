@@ -83,9 +83,9 @@ import Testing
         #expect(view?.members.map(\.id.name) == [0, 1, 3].map { world.nodes[$0].name })
     }
 
-    /// A restarted backup replica remembers its last view. A former primary that was partitioned and replaced must not
+    /// A restarted secondary remembers its last view. A former primary that was partitioned and replaced must not
     /// commit through that replica, even before the replica has reached any other node.
-    @Test func restartedBackupReplicaRejectsAReplacedPrimary() throws {
+    @Test func restartedSecondaryRejectsAReplacedPrimary() throws {
         let cluster = ClusterFixture(WorldSettings(seed: 5, nodes: 3))
         #expect(cluster.waitUntilConverged())
         let nodes = cluster.world.nodes

@@ -24,13 +24,13 @@ final class ClusterFixture: @unchecked Sendable {
     deinit { world.shutDown() }
 
     /// Whether all running nodes have confirmed the same view, that view lists exactly those nodes, and every ledger
-    /// has a backup replica (unless only one node runs).
+    /// has a secondary (unless only one node runs).
     var isConverged: Bool {
         let running = world.runningNodes.filter { !$0.isPaused }
         let views = running.map { $0.inspect { $0.isConfirmed ? $0.view : nil } ?? nil }
         guard let view = views.first ?? nil, views.allSatisfy({ $0?.digest == view.digest }) else { return false }
         return Set(view.members.map(\.id)) == Set(running.compactMap(\.identity))
-            && (running.count < 2 || view.ledgers.allSatisfy { !$0.backups.isEmpty })
+            && (running.count < 2 || view.ledgers.allSatisfy { !$0.secondaries.isEmpty })
     }
 
     func waitUntilConverged(timeout: Duration = .seconds(30)) -> Bool {

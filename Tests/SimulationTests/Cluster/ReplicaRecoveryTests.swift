@@ -31,44 +31,44 @@ import Testing
         (nodes[other].inspect { $0.view } ?? nil)?.ledgers.first { $0.founder.name == nodes[node].name }
     }
 
-    /// Wipes the disk of node 0 while it is the only listed replica of its ledger. The previously released backup
-    /// replica still has all but the latest entries.
-    private func loseTheOnlyListedCopy() throws -> (owner: Int, backup: Int) {
+    /// Wipes the disk of node 0 while it is the only listed replica of its ledger. The previously released secondary
+    /// still has all but the latest entries.
+    private func loseTheOnlyListedCopy() throws -> (owner: Int, secondary: Int) {
         #expect(cluster.waitUntilConverged())
         submit(20, to: 0)
         #expect(cluster.accepted.count == 20)
-        let name = try #require(ledger(of: 0, at: 0)?.backups.first?.name)
-        let backup = try #require(nodes.first { $0.name == name }?.index)
-        nodes[backup].pause()
+        let name = try #require(ledger(of: 0, at: 0)?.secondaries.first?.name)
+        let secondary = try #require(nodes.first { $0.name == name }?.index)
+        nodes[secondary].pause()
         #expect(
-            cluster.world.run(until: { ledger(of: 0, at: 0)?.backups.isEmpty == true }, atMost: .seconds(20)),
+            cluster.world.run(until: { ledger(of: 0, at: 0)?.secondaries.isEmpty == true }, atMost: .seconds(20)),
             "the replica was never released")
         nodes[0].loseDisk()
-        nodes[backup].resume()
-        return (0, backup)
+        nodes[secondary].resume()
+        return (0, secondary)
     }
 
     @Test func releasedReplicaIsUsedWhenAllListedReplicasAreLost() throws {
-        let (owner, backup) = try loseTheOnlyListedCopy()
+        let (owner, secondary) = try loseTheOnlyListedCopy()
         cluster.world.run(for: .seconds(5))
-        #expect(cluster.statuses(at: backup).isEmpty, "the replica's node may return with its disk")
+        #expect(cluster.statuses(at: secondary).isEmpty, "the replica's node may return with its disk")
         nodes[owner].start()
         #expect(cluster.waitUntilConverged())
-        #expect(cluster.waitUntil(timeout: .seconds(10)) { cluster.statuses(at: backup).count == 20 })
+        #expect(cluster.waitUntil(timeout: .seconds(10)) { cluster.statuses(at: secondary).count == 20 })
     }
 
     @Test func operatorCanAbandonAReplicaDespiteAMajority() throws {
-        let (_, backup) = try loseTheOnlyListedCopy()
+        let (_, secondary) = try loseTheOnlyListedCopy()
         cluster.world.run(for: .seconds(5))
         let received = ResponseBox()
-        nodes[backup].callService({ await $0.admin.forceRecovery(abandoningLedgers: false) }) { received.outcome = $0 }
+        nodes[secondary].callService({ await $0.admin.forceRecovery(abandoningLedgers: false) }) { received.outcome = $0 }
         cluster.world.run(for: .seconds(1))
         #expect(received.isRejected, "\(String(describing: received.outcome))")
-        nodes[backup].callService({ await $0.admin.forceRecovery(abandoningLedgers: true) }) { received.outcome = $0 }
+        nodes[secondary].callService({ await $0.admin.forceRecovery(abandoningLedgers: true) }) { received.outcome = $0 }
         cluster.world.run(for: .seconds(12))
         #expect(received.isForced, "\(String(describing: received.outcome))")
-        #expect(cluster.waitUntil(timeout: .seconds(10)) { cluster.statuses(at: backup).count == 20 })
-        nodes[backup].callService({ await $0.admin.forceRecovery(abandoningLedgers: true) }) { received.outcome = $0 }
+        #expect(cluster.waitUntil(timeout: .seconds(10)) { cluster.statuses(at: secondary).count == 20 })
+        nodes[secondary].callService({ await $0.admin.forceRecovery(abandoningLedgers: true) }) { received.outcome = $0 }
         cluster.world.run(for: .seconds(1))
         #expect(received.isRejected, "\(String(describing: received.outcome))")
     }
@@ -85,7 +85,7 @@ import Testing
     private func forceRecoveryOnStaleNode(knownTasks: Int = 0) throws -> Int {
         #expect(cluster.waitUntilConverged())
         if knownTasks > 0 { submit(knownTasks, to: 0) }
-        let name = try #require(ledger(of: 0, at: 0)?.backups.first?.name)
+        let name = try #require(ledger(of: 0, at: 0)?.secondaries.first?.name)
         let staleNode = try #require(nodes.first { $0.name == name }?.index)
         nodes[staleNode].crash(.kill)
         #expect(cluster.waitUntilConverged())

@@ -134,14 +134,14 @@ import Testing
         func lookUpTask(_ id: TaskID, at node: Int) -> TaskLookup? {
             Self.call(cluster, at: node) { await $0.tasks.task(id, wait: nil) }
         }
-        // A stolen task's result is stored on the thief and the owner. The ledger's backup replica must survive them.
+        // A stolen task's result is stored on the thief and the owner. The ledger's secondary must survive them.
         let tasks = cluster.accepted.compactMap { accepted -> TaskSnapshot? in
             if case .found(let task)? = lookUpTask(accepted.id, at: 0) { task } else { nil }
         }
         let view = try #require(cluster.world.nodes[0].inspect(\.view) ?? nil)
-        let backups = view.ledgers.filter { $0.primary.name == cluster.world.nodes[0].name }.flatMap(\.backups)
+        let secondaries = view.ledgers.filter { $0.primary.name == cluster.world.nodes[0].name }.flatMap(\.secondaries)
         let stolen = tasks.filter { $0.stolenBy != nil && $0.result?.count == 5000 }
-        let task = try #require(stolen.first { $0.detached?.holders.contains(where: backups.contains) == false })
+        let task = try #require(stolen.first { $0.detached?.holders.contains(where: secondaries.contains) == false })
         let holders = try #require(task.detached?.holders.map(\.name))
         for node in cluster.world.nodes where holders.contains(node.name) { node.crash(.kill) }
         let survivor = try #require(cluster.world.nodes.firstIndex { !holders.contains($0.name) })

@@ -114,10 +114,10 @@ import Testing
     }
 
     @Test func keysAreNotShippedUntilEarlierEntriesAreCommitted() throws {
-        let backup = Sample.replica("b")
-        let harness = KeyedSubmissionTests.makeHarness(backups: [backup])
+        let secondary = Sample.replica("b")
+        let harness = KeyedSubmissionTests.makeHarness(secondaries: [secondary])
         _ = try harness.submitKeyed(KeyedSubmissionTests.makeSpec(key: "k"), id: Sample.task(1))
-        harness.install(view: 3, backups: [backup], shards: KeyedSubmissionTests.allShards, moves: Self.moves)
+        harness.install(view: 3, secondaries: [secondary], shards: KeyedSubmissionTests.allShards, moves: Self.moves)
         #expect(takeShipments(harness).isEmpty)
     }
 

@@ -103,13 +103,13 @@ extension LedgerSimulation {
             if copy.state.usage.unfinishedCount > 0 {
                 return "\(copy.state.usage.unfinishedCount) tasks of \(ledger.id) are open"
             }
-            for backup in ledger.backups {
-                guard let node = index(of: backup.name), let other = nodes[node].copy(of: ledger.id) else {
-                    return "\(backup) has no copy of \(ledger.id)"
+            for secondary in ledger.secondaries {
+                guard let node = index(of: secondary.name), let other = nodes[node].copy(of: ledger.id) else {
+                    return "\(secondary) has no copy of \(ledger.id)"
                 }
-                if other.last != copy.last { return "\(backup) has \(ledger.id) up to \(other.last) of \(copy.last)" }
+                if other.last != copy.last { return "\(secondary) has \(ledger.id) up to \(other.last) of \(copy.last)" }
                 if other.state.tasks != copy.state.tasks {
-                    recordViolation("\(backup) replays \(ledger.id) to a different state")
+                    recordViolation("\(secondary) replays \(ledger.id) to a different state")
                 }
             }
         }

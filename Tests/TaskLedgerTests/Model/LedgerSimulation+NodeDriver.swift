@@ -215,7 +215,7 @@ extension LedgerSimulation {
             ? []
             : view.ledgers.filter { $0.primary == me }.map {
                 LedgerRole(
-                    ledger: $0.id, term: $0.term, backups: $0.backups, isHome: $0.founder == me,
+                    ledger: $0.id, term: $0.term, secondaries: $0.secondaries, isHome: $0.founder == me,
                     fencedUntil: nodes[node].fencingDeadlines[$0.id])
             }
         var replicas = nodes[node].replicas
@@ -305,8 +305,8 @@ extension LedgerSimulation {
             authority.promotions.insert(.init(ledger: ledger, term: term, replica: learner, view: view))
         case .replicate(.promotionFailed(let ledger, let term, let learner, let view)):
             authority.failedPromotions.insert(.init(ledger: ledger, term: term, replica: learner, view: view))
-        case .replicate(.unreachable(let ledger, let term, let backup, let view)):
-            authority.unreachable.insert(.init(ledger: ledger, term: term, replica: backup, view: view))
+        case .replicate(.unreachable(let ledger, let term, let secondary, let view)):
+            authority.unreachable.insert(.init(ledger: ledger, term: term, replica: secondary, view: view))
         case .accepted(let request):
             nodes[node].adoptions.removeValue(forKey: request)?()
             oracle.accepted.formUnion(oracle.requests.removeValue(forKey: request) ?? [])
@@ -488,7 +488,7 @@ extension LedgerSimulation {
             var records: [JournalRecord] = []
             var replica = nodes[node].replicas[ledger] ?? Replica(id: ledger)
             // A newly created replica is also sealed with the term from the node's view. Otherwise an old primary, or
-            // the primary of a deleted ledger, could use it in place of a backup replica that has moved on.
+            // the primary of a deleted ledger, could use it in place of a secondary that has moved on.
             if let view = nodes[node].view {
                 let term = view.ledger(ledger)?.term ?? (ledger.rawValue < view.nextLedger ? Term(1 << 62) : Term(0))
                 replica.sealTerms(below: term, into: &records)

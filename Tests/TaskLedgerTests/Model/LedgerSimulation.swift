@@ -286,7 +286,7 @@ final class LedgerSimulation {
                 id: node.id, store: node.store, condition: condition, isDraining: node.isDraining)
         }
         if let view = authority.decideNextView(observations, copies: settings.copies, using: &random) {
-            log("view \(view.number): \(view.ledgers.map { "\($0.id)/\($0.term) \($0.primary) \($0.backups)" })")
+            log("view \(view.number): \(view.ledgers.map { "\($0.id)/\($0.term) \($0.primary) \($0.secondaries)" })")
             for node in nodes.indices where nodes[node].isUp {
                 let delay = nodes[node].isSuspected ? randomMilliseconds(5...1200) : randomMilliseconds(1...80)
                 schedule(.install(node, process: nodes[node].process, view), after: delay)

@@ -7,10 +7,10 @@ struct SimulatedView {
         var id: LedgerID
         var term: Term
         var primary: StoreHolder
-        var backups: [StoreHolder]
+        var secondaries: [StoreHolder]
         var founder: StoreHolder
 
-        var replicas: [StoreHolder] { [primary] + backups }
+        var replicas: [StoreHolder] { [primary] + secondaries }
     }
 
     var number: UInt64 = 0
@@ -81,9 +81,9 @@ struct SimulatedAuthority {
 
         next.ledgers = []
         for ledger in view.ledgers {
-            func isUnreachable(_ backup: StoreHolder) -> Bool {
+            func isUnreachable(_ secondary: StoreHolder) -> Bool {
                 unreachable.contains(
-                    LedgerReport(ledger: ledger.id, term: ledger.term, replica: backup, view: view.number))
+                    LedgerReport(ledger: ledger.id, term: ledger.term, replica: secondary, view: view.number))
             }
             var ledger = ledger
             let before = view.member(ledger.primary.name)
@@ -102,7 +102,7 @@ struct SimulatedAuthority {
                 if handsOver || !staying.isEmpty { candidates = staying }
                 // The protocol guarantees that any listed replica can become the primary.
                 if let primary = candidates.randomElement(using: &random) {
-                    ledger.backups = ledger.replicas.filter { $0 != primary && !isAbsent($0) }.sorted()
+                    ledger.secondaries = ledger.replicas.filter { $0 != primary && !isAbsent($0) }.sorted()
                     ledger.primary = primary
                     ledger.term = ledger.term.next
                 } else if !serves, ledger.replicas.allSatisfy(isLost) {
@@ -114,7 +114,7 @@ struct SimulatedAuthority {
                 }
             }
             if serves, ledger.term == view.ledger(ledger.id)?.term {
-                ledger.backups.removeAll { isAbsent($0) || isUnreachable($0) }
+                ledger.secondaries.removeAll { isAbsent($0) || isUnreachable($0) }
                 let (id, term, number) = (ledger.id, ledger.term, view.number)
                 let current = { (report: LedgerReport) in
                     report.ledger == id && report.term == term && report.view == number
@@ -126,15 +126,15 @@ struct SimulatedAuthority {
                 where !ledger.replicas.contains(report.replica) {
                     let isFree = !ledger.replicas.contains { $0.name == report.replica.name }
                     if isAlive(report.replica), !isDraining(report.replica.name), isFree {
-                        ledger.backups.append(report.replica)
+                        ledger.secondaries.append(report.replica)
                     } else {
                         isForced = true
                     }
                 }
-                ledger.backups.sort()
+                ledger.secondaries.sort()
             }
             if ledger.replicas.count(where: { !isDraining($0.name) }) >= copies {
-                ledger.backups.removeAll { isDraining($0.name) }
+                ledger.secondaries.removeAll { isDraining($0.name) }
             }
             next.ledgers.append(ledger)
         }
@@ -144,7 +144,7 @@ struct SimulatedAuthority {
             guard isAlive(holder), !next.ledgers.contains(where: { $0.founder == holder }) else { continue }
             next.ledgers.append(
                 SimulatedView.Ledger(
-                    id: LedgerID(next.nextLedger), term: .first, primary: holder, backups: [], founder: holder))
+                    id: LedgerID(next.nextLedger), term: .first, primary: holder, secondaries: [], founder: holder))
             next.nextLedger += 1
         }
         guard isForced || next.members != view.members || next.ledgers != view.ledgers else { return nil }

@@ -3,7 +3,7 @@ import Testing
 
 @testable import ApusTaskLedger
 
-/// Drives a `TaskOwner` with a manual clock and a journal that syncs instantly. Without backup replicas, every entry
+/// Drives a `TaskOwner` with a manual clock and a journal that syncs instantly. Without secondaries, every entry
 /// commits immediately.
 final class OwnerHarness {
     var owner: TaskOwner
@@ -11,19 +11,19 @@ final class OwnerHarness {
     var now = Sample.instant(1000)
 
     init(
-        slots: Int = 2, maxQueued: Int = 1000, maxQueuedBytes: Int = 1 << 30, backups: [StoreHolder] = [],
+        slots: Int = 2, maxQueued: Int = 1000, maxQueuedBytes: Int = 1 << 30, secondaries: [StoreHolder] = [],
         hasRegistry: Bool = true, tasksPerStep: Int = Limits.tasksPerStep
     ) {
         var settings = TaskOwner.Settings(
             slots: slots, maxQueued: maxQueued, maxQueuedBytes: maxQueuedBytes, hasRegistry: hasRegistry)
         settings.tasksPerStep = tasksPerStep
         owner = TaskOwner(me: Sample.me, settings: settings, seed: 1)
-        install(backups: backups)
+        install(secondaries: secondaries)
     }
 
     /// Installs a view and, by default, runs the first recovery scan step, as the next turn would.
     func install(
-        view: UInt64 = 1, term: UInt64 = 1, backups: [StoreHolder] = [], members: [NodeID] = [Sample.me, Sample.thief],
+        view: UInt64 = 1, term: UInt64 = 1, secondaries: [StoreHolder] = [], members: [NodeID] = [Sample.me, Sample.thief],
         isHome: Bool = true, retainsOutcomes: Bool = false, fencedUntil: Instant? = nil,
         leasesFencedUntil: Instant? = nil,
         formerHolderDeadline: @escaping @Sendable (NodeName) -> Instant? = { _ in nil }, copy: LedgerCopy? = nil,
@@ -34,7 +34,7 @@ final class OwnerHarness {
             viewNumber: view,
             roles: [
                 LedgerRole(
-                    ledger: Sample.ledger, term: Term(term), backups: backups, isHome: isHome,
+                    ledger: Sample.ledger, term: Term(term), secondaries: secondaries, isHome: isHome,
                     retainsOutcomes: retainsOutcomes, fencedUntil: fencedUntil, shards: shards, moves: moves,
                     incomingShards: incomingShards)
             ],
@@ -158,7 +158,7 @@ final class OwnerHarness {
     }
 
     @Test func submissionIsNotConfirmedUntilItIsReplicated() throws {
-        let harness = OwnerHarness(backups: [Sample.replica("b")])
+        let harness = OwnerHarness(secondaries: [Sample.replica("b")])
         _ = try harness.submit(Self.makeSpec())
         #expect(harness.runTurn().others.isEmpty)
         harness.stepDown()
@@ -193,7 +193,7 @@ final class OwnerHarness {
     }
 
     @Test func atMostOnceTaskStartsOnlyAfterItsLeaseIsCommitted() throws {
-        let harness = OwnerHarness(backups: [Sample.replica("b")])
+        let harness = OwnerHarness(secondaries: [Sample.replica("b")])
         let ids = try harness.submit(Self.makeSpec(10, delivery: .atMostOnce), Self.makeSpec(1))
         #expect(harness.runTurn().starts.map(\.id) == [ids[1]])
         #expect(harness.owner.slots.reserved == 1)
@@ -351,10 +351,10 @@ final class OwnerHarness {
 
     /// An inherited task may be what crashed the previous primary, so its lease must be committed before it starts.
     @Test func inheritedTaskStartsOnlyAfterItsLeaseIsCommitted() throws {
-        for backups in [[], [Sample.replica("b")]] {
+        for secondaries in [[], [Sample.replica("b")]] {
             let harness = OwnerHarness(slots: 2)
             let old = try harness.submit(Self.makeSpec(10))
-            harness.install(view: 2, term: 2, backups: backups)
+            harness.install(view: 2, term: 2, secondaries: secondaries)
             let new = try harness.submit(Self.makeSpec(5))
             harness.owner.setFreeSlots(2)
             harness.effects = []

@@ -51,14 +51,14 @@ import Testing
         _ = primary.handleReply(reply, from: holder.name, epoch: epoch, at: .zero, into: &effects)
     }
 
-    @Test mutating func entriesCommitImmediatelyWithoutBackups() {
+    @Test mutating func entriesCommitImmediatelyWithoutSecondaries() {
         appendEntries(2)
         #expect(primary.commitWithInstantSync() == [1, 2])
         #expect(primary.commitWithInstantSync() == [])
     }
 
-    @Test mutating func entryCommitsOnlyWhenEveryListedBackupHasIt() {
-        primary.install(viewNumber: 2, backups: [Self.a, Self.b])
+    @Test mutating func entryCommitsOnlyWhenEveryListedSecondaryHasIt() {
+        primary.install(viewNumber: 2, secondaries: [Self.a, Self.b])
         appendEntries(3)
         #expect(primary.commitWithInstantSync() == [])
         _ = exchangeMessages(with: [Self.a.name])
@@ -69,8 +69,8 @@ import Testing
         appendEntries()
         _ = exchangeMessages(with: [Self.a.name])
         #expect(primary.commitWithInstantSync() == [])
-        primary.install(viewNumber: 3, backups: [Self.a])
-        #expect(primary.commitWithInstantSync() == [4], "only a view releases a backup replica")
+        primary.install(viewNumber: 3, secondaries: [Self.a])
+        #expect(primary.commitWithInstantSync() == [4], "only a view releases a secondary")
     }
 
     @Test mutating func caughtUpLearnerIsProposedForPromotionAndRequiredForCommits() {
@@ -108,7 +108,7 @@ import Testing
         }
         // A learner that becomes unreachable before its promotion is requested does not block commits.
         var other = self
-        other.primary.install(viewNumber: 2, backups: [])
+        other.primary.install(viewNumber: 2, secondaries: [])
         other.primary.addLearner(Self.b)
         other.appendEntries()
         _ = other.primary.commitWithInstantSync()
@@ -122,7 +122,7 @@ import Testing
         _ = exchangeMessages(with: [Self.a.name])
         appendEntries()
         #expect(primary.commitWithInstantSync() == [])
-        primary.install(viewNumber: 2, backups: [])
+        primary.install(viewNumber: 2, secondaries: [])
         #expect(primary.commitWithInstantSync() == [1])
         #expect(primary.learner == nil, "the learner must be chosen again, or every view would request it")
     }
@@ -132,7 +132,7 @@ import Testing
         var copy = LedgerCopy(id: Sample.ledger)
         for sequence in 1...3 as ClosedRange<UInt64> { copy.apply(Sample.entry(1, sequence)) }
         primary = LedgerPrimary<Int>(copy, term: Term(2), viewNumber: 5)
-        primary.install(viewNumber: 5, backups: [Self.b])
+        primary.install(viewNumber: 5, secondaries: [Self.b])
         primary.addLearner(Self.a)
         flushPrimary { $0 == Self.a.name }
         _ = primary.handleReply(
@@ -150,7 +150,7 @@ import Testing
     }
 
     @Test mutating func replicationWindowLimitsRequestsInFlight() {
-        primary.install(viewNumber: 2, backups: [Self.a])
+        primary.install(viewNumber: 2, secondaries: [Self.a])
         _ = exchangeMessages(with: [Self.a.name])
         appendEntries(3 * Limits.replicationWindow, payload: Bound.append.bytes)
         flushPrimary()
@@ -161,11 +161,11 @@ import Testing
         #expect(primary.commitWithInstantSync().count == 3 * Limits.replicationWindow)
     }
 
-    @Test mutating func aLateReplyToARemovedBackupDoesNotCountForTheLearnerOnItsNode() {
-        primary.install(viewNumber: 2, backups: [Self.a])
+    @Test mutating func aLateReplyToARemovedSecondaryDoesNotCountForTheLearnerOnItsNode() {
+        primary.install(viewNumber: 2, secondaries: [Self.a])
         flushPrimary()
         let epoch = primary.followers[0].epoch
-        primary.install(viewNumber: 3, backups: [])
+        primary.install(viewNumber: 3, secondaries: [])
         primary.addLearner(Self.a)
         flushPrimary()
         _ = primary.handleReply(.held(.start), from: Self.a.name, epoch: epoch, at: .zero, into: &effects)
@@ -183,12 +183,12 @@ import Testing
             primary.handleRequestFailure(to: Self.a.name, epoch: primary.followers[0].epoch, at: .zero)
         }
         primary.enforceFollowerTimeouts(at: .zero, isConnected: { _ in true }, into: &effects)
-        #expect(primary.learner == nil && primary.slowBackups.isAvoided(Self.a.name, at: .zero))
-        #expect(!primary.slowBackups.isAvoided(Self.a.name, at: .zero + Limits.failedReplicaCooldown))
+        #expect(primary.learner == nil && primary.slowSecondaries.isAvoided(Self.a.name, at: .zero))
+        #expect(!primary.slowSecondaries.isAvoided(Self.a.name, at: .zero + Limits.failedReplicaCooldown))
     }
 
     @Test mutating func repliesFromABrokenLinkAreIgnored() {
-        primary.install(viewNumber: 2, backups: [Self.a])
+        primary.install(viewNumber: 2, secondaries: [Self.a])
         _ = exchangeMessages(with: [Self.a.name])
         appendEntries()
         flushPrimary()
@@ -206,7 +206,7 @@ import Testing
             test.appendEntries(20, payload: 100_000)
             test.replicas[Self.a.name] = Replica(LedgerCopyTests.makeCopy([Sample.entry(1, 1), Sample.entry(7, 2)]))
             test.primary = LedgerPrimary<Int>(test.primary.copy, term: Term(8), viewNumber: 1)
-            test.primary.install(viewNumber: 1, backups: [Self.a])
+            test.primary.install(viewNumber: 1, secondaries: [Self.a])
             test.flushPrimary()
             // Each new copy gets a higher number, which all of its chunks share.
             var number: UInt64 = 0
@@ -241,8 +241,8 @@ import Testing
         }
     }
 
-    @Test mutating func divergentEntriesOfABackupAreOfferedForAdoption() {
-        primary.install(viewNumber: 2, backups: [Self.a])
+    @Test mutating func divergentEntriesOfASecondaryAreOfferedForAdoption() {
+        primary.install(viewNumber: 2, secondaries: [Self.a])
         appendEntries(2)
         flushPrimary()
         let tail = [Sample.entry(7, 9)]
@@ -257,9 +257,9 @@ import Testing
         }
     }
 
-    /// A backup replica that is still the primary in an earlier view must not depose its successor.
+    /// A secondary that is still the primary in an earlier view must not depose its successor.
     @Test mutating func onlyAHigherTermDeposesThePrimary() {
-        primary.install(viewNumber: 2, backups: [Self.a])
+        primary.install(viewNumber: 2, secondaries: [Self.a])
         appendEntries()
         for (term, isSealed) in [(1, false), (2, true)] as [(UInt64, Bool)] {
             effects = []
@@ -274,8 +274,8 @@ import Testing
         }
     }
 
-    @Test mutating func aBackupThatNeverLearnsOfItsSuccessorIsReported() {
-        primary.install(viewNumber: 2, backups: [Self.a])
+    @Test mutating func aSecondaryThatNeverLearnsOfItsSuccessorIsReported() {
+        primary.install(viewNumber: 2, secondaries: [Self.a])
         appendEntries()
         let late = Instant.zero + Limits.replicaTimeout * 2
         for now in [.zero, late] {
@@ -290,8 +290,8 @@ import Testing
         #expect(effects.contains { if case .unreachable(_, _, Self.a, view: 2) = $0 { true } else { false } })
     }
 
-    @Test mutating func disconnectedBackupAndLearnerAreReportedAfterTheTimeout() {
-        primary.install(viewNumber: 2, backups: [Self.a])
+    @Test mutating func disconnectedSecondaryAndLearnerAreReportedAfterTheTimeout() {
+        primary.install(viewNumber: 2, secondaries: [Self.a])
         _ = exchangeMessages(with: [Self.a.name])
         primary.addLearner(Self.b)
         _ = exchangeMessages(with: [Self.a.name, Self.b.name])
@@ -311,8 +311,8 @@ import Testing
 
     /// The link is up but the replica does not respond, for example because its disk is full. A primary that was paused
     /// sees overdue requests just before their replies arrive, so it checks several times before reporting.
-    @Test mutating func unresponsiveBackupIsReportedOnlyAfterSeveralChecks() {
-        primary.install(viewNumber: 2, backups: [Self.a])
+    @Test mutating func unresponsiveSecondaryIsReportedOnlyAfterSeveralChecks() {
+        primary.install(viewNumber: 2, secondaries: [Self.a])
         _ = exchangeMessages(with: [Self.a.name])
         appendEntries()
         flushPrimary()
@@ -327,8 +327,8 @@ import Testing
         #expect(effects.contains { if case .unreachable(_, _, Self.a, view: 2) = $0 { true } else { false } })
     }
 
-    @Test mutating func silentBackupIsToleratedWhileThePrimarysOwnDiskIsStalledAndShortlyAfter() {
-        primary.install(viewNumber: 2, backups: [Self.a])
+    @Test mutating func silentSecondaryIsToleratedWhileThePrimarysOwnDiskIsStalledAndShortlyAfter() {
+        primary.install(viewNumber: 2, secondaries: [Self.a])
         _ = exchangeMessages(with: [Self.a.name])
         appendEntries()
         flushPrimary()
@@ -344,7 +344,7 @@ import Testing
     @Test mutating func primaryIsIdleOnlyWhenAllFollowersAreCaughtUp() {
         let isLinked: (NodeName) -> Bool = { $0 == Self.a.name }
         #expect(primary.isIdle(isConnected: isLinked))
-        primary.install(viewNumber: 2, backups: [Self.a])
+        primary.install(viewNumber: 2, secondaries: [Self.a])
         #expect(!primary.isIdle(isConnected: isLinked), "the replica's position is unknown")
         _ = exchangeMessages(with: [Self.a.name])
         _ = primary.commitWithInstantSync()
@@ -361,7 +361,7 @@ import Testing
     }
 
     @Test mutating func congestionClearsWhenEntriesCommit() {
-        primary.install(viewNumber: 2, backups: [Self.a])
+        primary.install(viewNumber: 2, secondaries: [Self.a])
         appendEntries(65, payload: 1 << 20)
         #expect(primary.isCongested)
         _ = exchangeMessages(with: [Self.a.name])
@@ -372,8 +372,8 @@ import Testing
 
 extension LedgerPrimaryTests {
     /// A replica loses acknowledged entries if its disk is rolled back, or if power fails before a sync.
-    @Test mutating func backupThatLostEntriesIsReportedAndRejoinsAsALearner() throws {
-        primary.install(viewNumber: 2, backups: [Self.a])
+    @Test mutating func secondaryThatLostEntriesIsReportedAndRejoinsAsALearner() throws {
+        primary.install(viewNumber: 2, secondaries: [Self.a])
         appendEntries(3)
         _ = exchangeMessages(with: [Self.a.name])
         #expect(primary.commitWithInstantSync() == [1, 2, 3])
@@ -391,21 +391,21 @@ extension LedgerPrimaryTests {
         }
         #expect(replicas[Self.a.name]?.copy.last.sequence == 3, "the replica still receives its missing entries")
         // Once removed and caught up, the replica is the preferred candidate, and is promoted like any other learner.
-        primary.install(viewNumber: 3, backups: [])
-        #expect(primary.removedBackups == [Self.a])
+        primary.install(viewNumber: 3, secondaries: [])
+        #expect(primary.removedSecondaries == [Self.a])
         primary.addLearner(Self.a)
         let promotions = exchangeMessages(with: [Self.a.name])
         guard case .requestPromotion(_, _, Self.a, view: 3)? = promotions.first else {
             Issue.record("\(promotions)")
             return
         }
-        primary.install(viewNumber: 4, backups: [Self.a])
-        #expect(primary.removedBackups.isEmpty)
+        primary.install(viewNumber: 4, secondaries: [Self.a])
+        #expect(primary.removedSecondaries.isEmpty)
     }
 
     /// The next view was decided before the report reached the voters, so it still lists the replica.
-    @Test mutating func backupThatLostEntriesIsReportedInEachViewUntilItCatchesUp() {
-        primary.install(viewNumber: 2, backups: [Self.a])
+    @Test mutating func secondaryThatLostEntriesIsReportedInEachViewUntilItCatchesUp() {
+        primary.install(viewNumber: 2, secondaries: [Self.a])
         appendEntries(3)
         _ = exchangeMessages(with: [Self.a.name])
         #expect(primary.commitWithInstantSync() == [1, 2, 3])
@@ -422,7 +422,7 @@ extension LedgerPrimaryTests {
             effects.count { if case .unreachable(_, _, Self.a, view: view) = $0 { true } else { false } }
         }
         #expect(unreachableReportCount(inView: 2) == 1)
-        primary.install(viewNumber: 3, backups: [Self.a])
+        primary.install(viewNumber: 3, secondaries: [Self.a])
         primary.enforceFollowerTimeouts(at: .zero, isConnected: { _ in true }, into: &effects)
         #expect(unreachableReportCount(inView: 3) == 1)
         effects = []

@@ -204,7 +204,7 @@ import Testing
         let harness = KeyedSubmissionTests.makeHarness()
         _ = try harness.submitKeyed(Self.keyedSpec("a"), id: Sample.task(1))
         harness.commitPendingEntries()
-        harness.install(view: 3, backups: [Sample.replica("b")], shards: KeyedSubmissionTests.allShards)
+        harness.install(view: 3, secondaries: [Sample.replica("b")], shards: KeyedSubmissionTests.allShards)
         _ = try harness.submitKeyed(Self.keyedSpec("b"), id: Sample.task(2))
         let acceptances = Self.makeWorkflow(10, key: "c")
         _ = try harness.owner.submit(
@@ -255,7 +255,7 @@ import Testing
         let harness = OwnerHarness()
         harness.stepDown()
         let role = LedgerRole(
-            ledger: ledger, term: Term(2), backups: [], isHome: true, shards: KeyedSubmissionTests.allShards)
+            ledger: ledger, term: Term(2), secondaries: [], isHome: true, shards: KeyedSubmissionTests.allShards)
         _ = harness.owner.install(
             viewNumber: 2, roles: [role], members: [Sample.me], at: harness.now, timestamp: Sample.timestamp,
             takeReplica: { LedgerCopy(id: $0) }, into: &harness.effects)

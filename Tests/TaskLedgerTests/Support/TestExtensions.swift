@@ -27,8 +27,8 @@ extension TaskOwner {
 extension LedgerPrimary {
     func firstPendingWork(copies: Int) -> String? {
         if committed != copy.last.sequence { return "committed up to \(committed) of \(copy.last.sequence)" }
-        if let follower = followers.first(where: { !$0.isBackup }) { return "\(follower.holder) is still learning" }
-        if followers.count + 1 < copies { return "\(followers.count) backups" }
+        if let follower = followers.first(where: { !$0.isSecondary }) { return "\(follower.holder) is still learning" }
+        if followers.count + 1 < copies { return "\(followers.count) secondaries" }
         if let follower = followers.first(where: { $0.acknowledged != copy.last.sequence }) {
             return "\(follower.holder) has acknowledged \(follower.acknowledged) of \(copy.last.sequence)"
         }

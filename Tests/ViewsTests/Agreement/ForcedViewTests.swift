@@ -78,7 +78,7 @@ import Testing
         ("a term that jumps further", { $0.ledgers[0].term = Term(1_000_005) }),
         ("a new ledger with an ID that other nodes may have used", { view in view.ledgers.append(ledger(100, "a")) }),
         ("no gap in the ledger IDs", { $0.nextLedger = LedgerID(1028) }),
-        ("a replica that was not listed", { $0.ledgers[1].backups = [member("b").replica] }),
+        ("a replica that was not listed", { $0.ledgers[1].secondaries = [member("b").replica] }),
     ]
 
     @Test(arguments: illegal.indices) func invalidForcedViewIsRejected(index: Int) throws {
@@ -87,7 +87,7 @@ import Testing
         view.members.append(member("d"))
         try view.validate(after: Self.view)
         Self.illegal[index].1(&view)
-        if index == 6 { view.ledgers[1].backups = [member("d").replica] }
+        if index == 6 { view.ledgers[1].secondaries = [member("d").replica] }
         #expect(throws: ViewError.self, "\(Self.illegal[index].0)") { try view.validate(after: Self.view) }
     }
 

@@ -102,8 +102,8 @@ extension [ViewAgreement.Effect] {
 /// A base view and two alternative successors.
 enum Example {
     static let view = makeView("abcd", voters: "abc", ledgers: [ledger(1, "a", "b"), ledger(2, "b", "c")])
-    static let next = viewFollowing(view) { $0.ledgers[0].backups = [] }
-    static let other = viewFollowing(view) { $0.ledgers[1].backups = [] }
+    static let next = viewFollowing(view) { $0.ledgers[0].secondaries = [] }
+    static let other = viewFollowing(view) { $0.ledgers[1].secondaries = [] }
 
     static func viewFollowing(_ view: View, _ change: (inout View) -> Void) -> View {
         var view = view
@@ -179,7 +179,7 @@ enum Example {
             body: .propose(
                 two,
                 Example.viewFollowing(Example.view) {
-                    $0.ledgers[0].primary = member("b").replica; $0.ledgers[0].backups = []
+                    $0.ledgers[0].primary = member("b").replica; $0.ledgers[0].secondaries = []
                 }),
             expectedSummary: "b invalid"),
         Case(title: "prepare with another node's ballot", body: .prepare(three), expectedSummary: ""),

@@ -222,7 +222,7 @@ extension FenceCluster {
         return true
     }
 
-    /// Chooses the ledger's primary and backup replicas. Every node holds a replica, because this simulation tests only
+    /// Chooses the ledger's primary and secondaries. Every node holds a replica, because this simulation tests only
     /// which node may start tasks.
     private mutating func chooseReplicas(_ next: inout View, after view: View, of eligible: [Member]) -> Bool {
         guard let position = next.ledgers.firstIndex(where: { $0.id == Self.ledger }) else { return false }
@@ -236,7 +236,7 @@ extension FenceCluster {
         if !serves || drains || !isQuiet && chance(20) {
             let candidates = eligible.map(\.replica).filter { ledger.replicas.contains($0) }
             if let primary = candidates.randomElement(using: &random) {
-                ledger.backups = ledger.replicas.filter { $0 != primary }.sorted()
+                ledger.secondaries = ledger.replicas.filter { $0 != primary }.sorted()
                 ledger.primary = primary
                 ledger.term = ledger.term.next
             } else if isHealed {
@@ -248,7 +248,7 @@ extension FenceCluster {
             let isFresh: (StoreHolder) -> Bool = { replica in
                 !eligible.contains { $0.id.name == replica.name && $0.replica != replica }
             }
-            ledger.backups = (ledger.backups.filter(isFresh) + new).sorted()
+            ledger.secondaries = (ledger.secondaries.filter(isFresh) + new).sorted()
         }
         next.ledgers[position] = ledger
         return true

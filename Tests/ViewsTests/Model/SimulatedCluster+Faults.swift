@@ -73,7 +73,7 @@ extension SimulatedCluster {
     }
 
     /// Adds a random report from a primary, for its own view and term: a learner promotion, a failed promotion, an
-    /// unreachable backup replica or a drained ledger.
+    /// unreachable secondary or a drained ledger.
     private mutating func addRandomLedgerReport(_ index: Int) {
         let node = nodes[index]
         guard let view = node.machine?.installed, view.member(node.name)?.id == node.id else { return }
@@ -92,9 +92,9 @@ extension SimulatedCluster {
         case 3:
             if let promotion = promotions.last { failedPromotions.append(promotion) }
         case 4:
-            guard let backup = ledger.backups.first else { return }
-            unreachableBackups.append(
-                UnreachableBackup(ledger: ledger.id, view: view.number, term: ledger.term, backup: backup))
+            guard let secondary = ledger.secondaries.first else { return }
+            unreachableSecondaries.append(
+                UnreachableSecondary(ledger: ledger.id, view: view.number, term: ledger.term, secondary: secondary))
         default:
             drained.append(DrainedLedger(ledger: ledger.id, view: view.number, term: ledger.term))
         }
@@ -130,9 +130,9 @@ extension SimulatedCluster {
         }
         if isContentious, !isHealed {
             for ledger in view.ledgers where chance(50) {
-                guard let backup = ledger.backups.randomElement(using: &random) else { continue }
-                observed.unreachableBackups.append(
-                    UnreachableBackup(ledger: ledger.id, view: view.number, term: ledger.term, backup: backup))
+                guard let secondary = ledger.secondaries.randomElement(using: &random) else { continue }
+                observed.unreachableSecondaries.append(
+                    UnreachableSecondary(ledger: ledger.id, view: view.number, term: ledger.term, secondary: secondary))
             }
         }
         if let planned = nodes[index].planned, planned.after == view.number, planned.from == observed {
@@ -160,7 +160,7 @@ extension SimulatedCluster {
         Observations(
             nodes: nodes[index].observedNodes, promotions: Array(promotions.suffix(20)),
             failedPromotions: Array(failedPromotions.suffix(5)),
-            unreachableBackups: Array(unreachableBackups.suffix(5)), drainedLedgers: Array(drained.suffix(5)),
+            unreachableSecondaries: Array(unreachableSecondaries.suffix(5)), drainedLedgers: Array(drained.suffix(5)),
             tieMarker: nodes[index].tieBreaker.availableMarker(at: now),
             isTieMarkerLost: nodes[index].tieBreaker.isMarkerLost)
     }
@@ -224,7 +224,7 @@ extension SimulatedCluster {
                 })
             {
                 planned.ledgers[position].primary = blank
-                planned.ledgers[position].backups.removeAll { $0.name == blank.name }
+                planned.ledgers[position].secondaries.removeAll { $0.name == blank.name }
             }
             if flaw == .environment(.resumedTerm), ledger.primary == before.primary {
                 planned.ledgers[position].term = before.term

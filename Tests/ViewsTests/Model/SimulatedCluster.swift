@@ -142,7 +142,7 @@ struct SimulatedCluster {
     var registry = SimulatedRegistry()
     var promotions: [LearnerPromotion] = []
     var failedPromotions: [LearnerPromotion] = []
-    var unreachableBackups: [UnreachableBackup] = []
+    var unreachableSecondaries: [UnreachableSecondary] = []
     var drained: [DrainedLedger] = []
     var lossPercent = 10
     /// Whether this run may wipe disks and leave nodes down permanently.

@@ -161,7 +161,7 @@ struct ViewOracle {
         for ledger in view.ledgers {
             guard let before = previous.ledgers.first(where: { $0.id == ledger.id }) else {
                 let first = view.number < Limits.forcedJump ? Term.first : Term(view.number)
-                guard primaries[ledger.id]?.count == 1, ledger.term == first, ledger.backups.isEmpty else {
+                guard primaries[ledger.id]?.count == 1, ledger.term == first, ledger.secondaries.isEmpty else {
                     throw makeViolation("the new ledger \(ledger.id) existed before")
                 }
                 continue
@@ -196,7 +196,7 @@ struct ViewOracle {
 
 extension View {
     var summary: String {
-        let ledgers = ledgers.map { "\($0.id).\($0.term) \($0.primary) +\($0.backups)" }.joined(separator: ", ")
+        let ledgers = ledgers.map { "\($0.id).\($0.term) \($0.primary) +\($0.secondaries)" }.joined(separator: ", ")
         return "view \(number): members \(members.map(\.id)), voters \(voters), \(ledgers)"
     }
 }

@@ -48,7 +48,7 @@ import Testing
         Case("b gets a higher term for its own ledger", fences: "b") { $0.ledgers[1].term = Term(4) },
         Case("d leaves", fences: "d") { $0.members.removeLast() },
         Case("d restarts", fences: "d") { $0.members[3] = member("d", generation: 2) },
-        Case("backups change", fences: "") { $0.ledgers[0].backups = [] },
+        Case("secondaries change", fences: "") { $0.ledgers[0].secondaries = [] },
         Case("a ledger is deleted", fences: "") { $0.ledgers.removeLast() },
         Case("a ledger is added", fences: "") { $0.ledgers.append(ledger(3, "d")) },
         Case("a node joins", fences: "") { $0.members.append(member("e")) },
@@ -85,7 +85,7 @@ import Testing
     /// Once a view is decided, that view determines who gets a permit, even if the voter had accepted a different view.
     @Test func failedBallotWithholdsPermitsOnlyUntilAViewIsDecided() {
         let accepted = Self.nextView { $0.members.removeLast() }
-        let decided = Self.nextView { $0.ledgers[0].backups = [] }
+        let decided = Self.nextView { $0.ledgers[0].secondaries = [] }
         #expect(Self.verdict(member("d").id, Self.makeRecord(Self.base, accepted: accepted)) == .withheld)
         #expect(Self.verdict(member("d").id, in: 6, Self.makeRecord(decided)) == .granted)
         #expect(Self.verdict(member("d").id, in: 6, Self.makeRecord(accepted)) == .withheld)

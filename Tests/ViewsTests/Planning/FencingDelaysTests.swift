@@ -9,15 +9,15 @@ import Testing
 
     private static func instant(_ milliseconds: Int64) -> Instant { Instant(nanoseconds: milliseconds * 1_000_000) }
 
-    /// Returns a view in which L1 has the given primary and term, and all other nodes are its backup replicas.
+    /// Returns a view in which L1 has the given primary and term, and all other nodes are its secondaries.
     private static func viewWithPrimary(
         _ number: UInt64, _ members: String, _ primary: String, term: UInt64, exits: [NodeID] = [],
         _ change: (inout View) -> Void = { _ in }
     ) -> View {
-        let backups = "abcd".filter { String($0) != primary }
+        let secondaries = "abcd".filter { String($0) != primary }
         var view = makeView(
             members, voters: String(members.prefix(1)),
-            ledgers: [ledger(1, primary, backups, term: term, founder: "a")],
+            ledgers: [ledger(1, primary, secondaries, term: term, founder: "a")],
             number: number)
         view.exits = exits
         change(&view)

@@ -34,7 +34,7 @@ import Testing
 
     static let failoverCases: [Case] = [
         Case(
-            title: "a backup replaces a dead primary", before: defaultLedgers,
+            title: "a secondary replaces a dead primary", before: defaultLedgers,
             observed: observations(alive: "bcd", observedNode(a, .gone)), expected: "L1.2 b L2.1 b+c L3.1 c+d L4.1 d"),
         Case(
             title: "a suspect keeps its ledger", before: defaultLedgers,
@@ -74,22 +74,22 @@ import Testing
             observed: modifying(
                 observations(alive: "cd", observedNode(a, draining: true), observedNode(b, draining: true))
             ) {
-                $0.unreachableBackups = [
-                    UnreachableBackup(ledger: LedgerID(2), view: 5, term: Term(1), backup: c.replica)
+                $0.unreachableSecondaries = [
+                    UnreachableSecondary(ledger: LedgerID(2), view: 5, term: Term(1), secondary: c.replica)
                 ]
             }, expected: "L1.1 a+b L2.1 b L3.1 c+d L4.1 d+a"),
         Case(
             title: "a primary with an unreadable replica hands over", before: defaultLedgers,
             observed: modifying(observations(alive: "abcd")) {
-                $0.unreachableBackups = [
-                    UnreachableBackup(ledger: LedgerID(1), view: 5, term: Term(1), backup: a.replica)
+                $0.unreachableSecondaries = [
+                    UnreachableSecondary(ledger: LedgerID(1), view: 5, term: Term(1), secondary: a.replica)
                 ]
             }, expected: "L1.2 b L2.1 b+c L3.1 c+d L4.1 d+a L5.1 a"),
         Case(
             title: "a primary with an unreadable replica stays if there is no other replica", before: defaultLedgers,
             observed: modifying(observations(alive: "acd", observedNode(b, .suspect))) {
-                $0.unreachableBackups = [
-                    UnreachableBackup(ledger: LedgerID(1), view: 5, term: Term(1), backup: a.replica)
+                $0.unreachableSecondaries = [
+                    UnreachableSecondary(ledger: LedgerID(1), view: 5, term: Term(1), secondary: a.replica)
                 ]
             }, expected: nil),
         Case(
@@ -109,7 +109,7 @@ import Testing
             expected: "L2.1 c L3.1 a L4.1 b L5.1 d"),
     ]
 
-    static let backupCases: [Case] = [
+    static let secondaryCases: [Case] = [
         Case(
             title: "a learner is added on request", before: [ledger(1, "a")] + defaultLedgers.dropFirst(),
             observed: modifying(observations(alive: "abcd")) { $0.promotions = [promotion("c")] },
@@ -150,30 +150,30 @@ import Testing
             observed: modifying(observations(alive: "abcd")) { $0.failedPromotions = [promotion("c", view: 4)] },
             expected: nil),
         Case(
-            title: "a dead backup leaves", before: defaultLedgers,
+            title: "a dead secondary leaves", before: defaultLedgers,
             observed: observations(alive: "acd", observedNode(b, .gone)),
             expected: "L1.1 a L2.2 c L3.1 c+d L4.1 d+a"),
         Case(
-            title: "a restarted backup with its store stays", before: defaultLedgers,
+            title: "a restarted secondary with its store stays", before: defaultLedgers,
             observed: observations(alive: "acd", observedNode(member("b", generation: 2))),
             expected: "L1.1 a+b L2.2 b+c L3.1 c+d L4.1 d+a"),
         Case(
-            title: "an unreachable backup leaves", before: defaultLedgers,
+            title: "an unreachable secondary leaves", before: defaultLedgers,
             observed: modifying(observations(alive: "abcd")) {
-                $0.unreachableBackups = [
-                    UnreachableBackup(ledger: LedgerID(1), view: 5, term: Term(1), backup: b.replica),
-                    UnreachableBackup(ledger: LedgerID(2), view: 4, term: Term(1), backup: c.replica),
+                $0.unreachableSecondaries = [
+                    UnreachableSecondary(ledger: LedgerID(1), view: 5, term: Term(1), secondary: b.replica),
+                    UnreachableSecondary(ledger: LedgerID(2), view: 4, term: Term(1), secondary: c.replica),
                 ]
             }, expected: "L1.1 a L2.1 b+c L3.1 c+d L4.1 d+a"),
         Case(
-            title: "a draining backup leaves once its successor is added", before: defaultLedgers,
+            title: "a draining secondary leaves once its successor is added", before: defaultLedgers,
             observed: modifying(observations(alive: "acd", observedNode(b, draining: true))) {
                 $0.promotions = [promotion("c")]
             },
             expected: "L1.1 a+c L2.2 c+b L3.1 c+d L4.1 d+a"),
     ]
 
-    @Test(arguments: failoverCases + backupCases) func plannerAssignsLedgersAccordingToObservations(example: Case)
+    @Test(arguments: failoverCases + secondaryCases) func plannerAssignsLedgersAccordingToObservations(example: Case)
         throws
     {
         let view = makeView("abcd", voters: "bcd", ledgers: example.before)

@@ -65,7 +65,7 @@ import Testing
         #expect(next?.ledgerSummary.hasPrefix("L1.2 b L2") == true)
     }
 
-    @Test func absentBackupStaysListedUntilThePrimaryHasAnswered() throws {
+    @Test func absentSecondaryStaysListedUntilThePrimaryHasAnswered() throws {
         let nodes = [observedNode(member("a")), observedNode(member("b"), .gone)]
         #expect(try Self.plan(nodes, [:])?.ledgerSummary.hasPrefix("L1.1 a+b ") == true)
         #expect(try Self.plan(nodes, ["a": 3], verified: "a")?.ledgerSummary.hasPrefix("L1.1 a L2") == true)

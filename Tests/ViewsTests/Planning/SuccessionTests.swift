@@ -104,7 +104,7 @@ import Testing
         #expect(
             isRejected {
                 $0.ledgers[0].term = Term(2); $0.ledgers[0].founder = member("b").replica
-            }, "to a backup")
+            }, "to a secondary")
         let taken = { (view: inout View) in
             view.ledgers[2] = ledger(3, "b", "a", term: 2)
         }

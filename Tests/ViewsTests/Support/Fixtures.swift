@@ -18,14 +18,14 @@ func member(_ letter: String, generation: UInt64 = 1, disk: UInt64? = nil, store
             store: StoreID(store ?? base + 1), slots: 4))
 }
 
-/// Returns a ledger assignment. `ledger(1, "a", "bc", term: 3)` is L1 in term 3, with primary a and backup replicas b
+/// Returns a ledger assignment. `ledger(1, "a", "bc", term: 3)` is L1 in term 3, with primary a and secondaries b
 /// and c.
-func ledger(_ id: UInt32, _ primary: String, _ backups: String = "", term: UInt64 = 1, founder: String? = nil)
+func ledger(_ id: UInt32, _ primary: String, _ secondaries: String = "", term: UInt64 = 1, founder: String? = nil)
     -> LedgerAssignment
 {
     LedgerAssignment(
         id: LedgerID(id), term: Term(term), primary: member(primary).replica,
-        backups: backups.map { member(String($0)).replica }, founder: member(founder ?? primary).replica)
+        secondaries: secondaries.map { member(String($0)).replica }, founder: member(founder ?? primary).replica)
 }
 
 /// Returns a view with one member per letter. The key shards are divided equally among the ledgers whose primary is
@@ -73,8 +73,8 @@ extension View {
     /// A compact description of the ledgers for comparison in tests, such as `L1.3 a+bc L2.1 b`.
     var ledgerSummary: String {
         ledgers.map { ledger in
-            let backups = ledger.backups.map(\.name.rawValue).joined()
-            return "\(ledger.id).\(ledger.term) \(ledger.primary.name)" + (backups.isEmpty ? "" : "+" + backups)
+            let secondaries = ledger.secondaries.map(\.name.rawValue).joined()
+            return "\(ledger.id).\(ledger.term) \(ledger.primary.name)" + (secondaries.isEmpty ? "" : "+" + secondaries)
         }.joined(separator: " ")
     }
     var memberSummary: String { members.map(\.id.name.rawValue).joined() }

@@ -39,7 +39,7 @@ struct LedgerShards: Sendable {
     /// Removes up to `limit` keys of the shards that the ledger neither has nor is receiving.
     ///
     /// One long-lived task keeps a ledger alive, and each restart of a node adds a ledger. If they all kept the keys that
-    /// they have handed over, every new replica would copy each key many times. No entry is logged: a backup replica does
+    /// they have handed over, every new replica would copy each key many times. No entry is logged: a secondary does
     /// the same once it is the primary.
     mutating func removeKeysOfOtherShards(from primary: inout LedgerPrimary<CommitAction>, upTo limit: Int) {
         var remaining = limit

@@ -132,7 +132,7 @@ extension TaskOwner {
         ledgers[index].primary.handleRequestFailure(to: name, epoch: epoch, at: now)
     }
 
-    /// Returns whether this node, as the ledger's primary, replicates it to `node` as a backup replica or a learner.
+    /// Returns whether this node, as the ledger's primary, replicates it to `node` as a secondary or a learner.
     public func isReplicating(_ ledger: LedgerID, to node: NodeName) -> Bool {
         ledgerIndex(of: ledger).map { ledgers[$0].primary.hasFollower(on: node) } ?? false
     }

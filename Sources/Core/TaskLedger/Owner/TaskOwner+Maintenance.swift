@@ -30,7 +30,7 @@ extension TaskOwner {
             ledgers[index].removeKeysOfOtherShards(upTo: settings.tasksPerStep)
             evictExcessOutcomes(inLedgerAt: index)
             ledgers[index].retention.resetUnwrittenCursor()
-            ledgers[index].adjustBackupReplicas(
+            ledgers[index].adjustSecondaries(
                 localNode: me.name, candidates: replicaCandidates, suspects: suspectedMembers,
                 incoming: incomingReplicas[ledgers[index].primary.id],
                 targetCopyCount: targetCopyCount, at: now, isLinked: isLinked, rank: rank, into: &replication)

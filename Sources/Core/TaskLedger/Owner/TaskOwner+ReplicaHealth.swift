@@ -12,10 +12,10 @@ extension TaskOwner {
 
     /// Returns whether the node was recently slow or failed as a replica of the ledger.
     public func isAvoided(_ name: NodeName, asReplicaOf ledger: LedgerID, at now: Instant) -> Bool {
-        ledgerIndex(of: ledger).map { ledgers[$0].primary.slowBackups.isAvoided(name, at: now) } ?? false
+        ledgerIndex(of: ledger).map { ledgers[$0].primary.slowSecondaries.isAvoided(name, at: now) } ?? false
     }
 
-    /// Stops copying the ledger to a node, unless that node is a backup replica or is about to become one.
+    /// Stops copying the ledger to a node, unless that node is a secondary or is about to become one.
     public mutating func cancelLearner(_ name: NodeName, of ledger: LedgerID) {
         if let index = ledgerIndex(of: ledger) { ledgers[index].primary.removeLearner(name) }
     }

@@ -17,9 +17,9 @@ struct Follower: Sendable {
     }
 
     let holder: StoreHolder
-    /// Whether the view lists the replica as a backup replica. If false, the replica is a learner that is still
+    /// Whether the view lists the replica as a secondary. If false, the replica is a learner that is still
     /// catching up.
-    var isBackup: Bool
+    var isSecondary: Bool
     var progress = Progress.probing(isProbeInFlight: false)
     /// The number that identifies the latest full copy sent to the replica, or 0 if none was sent.
     var copyNumber: UInt64 = 0
@@ -31,7 +31,7 @@ struct Follower: Sendable {
     var epoch: UInt32 = 0
     /// The number of times that the replica answered a probe, but not the entries or the full copy that followed.
     var failedTransfers = 0
-    /// When the last response arrived whose duration `SlowBackups` counted.
+    /// When the last response arrived whose duration `SlowSecondaries` counted.
     var lastSampledAt = Instant.zero
     /// When the link went down or a request first failed. Nil if the replica is healthy.
     var failingSince: Instant?
@@ -40,8 +40,8 @@ struct Follower: Sendable {
     var pendingResponse: (since: Instant, checks: Int)?
     /// The extra time that a response may take because of the network round trip.
     var roundTripAllowance = Duration.zero
-    /// Whether the replica has lost entries that it had acknowledged. A new view must then remove it from the backup
-    /// replicas until it has caught up again.
+    /// Whether the replica has lost entries that it had acknowledged. A new view must then remove it from the secondaries
+    /// until it has caught up again.
     var hasLostEntries = false
 
     /// Records one timeout check, and returns whether requests have been waiting for a response for longer than
@@ -71,7 +71,7 @@ struct Follower: Sendable {
     /// Returns whether requests have been failing for longer than `timeout`. Each answered probe restarts that time, so
     /// a learner also counts as failing after its second failed transfer.
     func isFailing(at now: Instant, longerThan timeout: Duration) -> Bool {
-        !isBackup && failedTransfers >= 2 || failingSince.map { now - $0 > timeout } ?? false
+        !isSecondary && failedTransfers >= 2 || failingSince.map { now - $0 > timeout } ?? false
     }
 
     mutating func resetProgress() {
@@ -83,7 +83,7 @@ struct Follower: Sendable {
 }
 
 extension Limits {
-    /// How long a backup replica may be disconnected or unresponsive before it is replaced.
+    /// How long a secondary may be disconnected or unresponsive before it is replaced.
     public static let replicaTimeout = Duration.seconds(1)
     /// The lag, in entries, below which a new replica (learner) counts as nearly caught up. Commits then wait for the
     /// learner, which delays them by a few milliseconds.

@@ -4,7 +4,7 @@ import DequeModule
 /// The primary's side of one ledger's replication, which decides when entries are committed (rules R2 and R5).
 ///
 /// An entry is committed when it is durable on this node (`markDurable`) and is acknowledged by:
-/// - every backup replica that the view lists;
+/// - every secondary that the view lists;
 /// - a learner that has nearly caught up (`nearlyCaughtUpLearner`);
 /// - a learner whose promotion was requested (`promotionCandidate`), until any later view is installed.
 ///
@@ -14,9 +14,9 @@ import DequeModule
 /// earlier terms, because the primary cannot know which of the latter are committed. One promotion is pending at a
 /// time, and the request is valid only in the view that it names.
 ///
-/// A backup replica that is disconnected or unresponsive for `Limits.replicaTimeout` is reported, so that a view
+/// A secondary that is disconnected or unresponsive for `Limits.replicaTimeout` is reported, so that a view
 /// removes it. A replica that lags far behind also appears unresponsive, because the send window is bounded. A replica
-/// that responds slowly is replaced if another node is available (see `SlowBackups`).
+/// that responds slowly is replaced if another node is available (see `SlowSecondaries`).
 ///
 /// Commits wait for a learner that has nearly caught up, because it would otherwise never finish under constant load.
 /// If a learner fails while its promotion is pending, a new view is created even if nothing else changes, because only
@@ -64,7 +64,7 @@ public struct LedgerPrimary<Action: Sendable>: Sendable {
         // The entries from earlier terms are already in the journal, so they count as written. They count as durable
         // only once the caller calls `markDurable`.
         written = copy.last.sequence
-        // Keep the existing commit index. Later entries from earlier terms commit once the current backup replicas have
+        // Keep the existing commit index. Later entries from earlier terms commit once the current secondaries have
         // them.
         committed = copy.committed
     }
@@ -81,12 +81,12 @@ public struct LedgerPrimary<Action: Sendable>: Sendable {
     /// would then trigger copy-on-write.
     public var state: LedgerState { _read { yield copy.state } }
 
-    /// The backup replicas that the view lists, which hold every committed entry.
-    public var backups: [StoreHolder] { followers.lazy.filter(\.isBackup).map(\.holder) }
+    /// The secondaries that the view lists, which hold every committed entry.
+    public var secondaries: [StoreHolder] { followers.lazy.filter(\.isSecondary).map(\.holder) }
 
     /// Returns whether commits need the follower's acknowledgement.
     private func isRequiredForCommit(_ follower: Follower) -> Bool {
-        follower.isBackup || follower.holder == promotionCandidate || follower.holder == nearlyCaughtUpLearner
+        follower.isSecondary || follower.holder == promotionCandidate || follower.holder == nearlyCaughtUpLearner
     }
 
     /// Whether the uncommitted entries exceed their count or size limit, so that new work must be rejected.
@@ -216,7 +216,7 @@ public struct LedgerPrimary<Action: Sendable>: Sendable {
             "ledger \(id) has committed \(committed), synced \(durable) and written \(written) of \(last) entries")
         invariant(
             committed == previousCommitIndex
-                || committed <= durable && followers.allSatisfy { !$0.isBackup || $0.acknowledged >= committed },
+                || committed <= durable && followers.allSatisfy { !$0.isSecondary || $0.acknowledged >= committed },
             "ledger \(id) committed entry \(committed) before all listed replicas had it")
         invariant(
             followers.allSatisfy { $0.acknowledged <= last }, "a follower of ledger \(id) is beyond entry \(last)")
@@ -234,53 +234,53 @@ public struct LedgerPrimary<Action: Sendable>: Sendable {
 
     /// Applies a new view in which this node remains the primary in the same term. Pending promotion and removal
     /// requests become invalid, because they name the previous view.
-    public mutating func install(viewNumber: UInt64, backups: [StoreHolder]) {
+    public mutating func install(viewNumber: UInt64, secondaries: [StoreHolder]) {
         self.viewNumber = viewNumber
-        // Stop replicating to backup replicas that the view removed. Also stop for a learner whose requested promotion
+        // Stop replicating to secondaries that the view removed. Also stop for a learner whose requested promotion
         // the view did not grant, for example because its node is draining. Otherwise this primary would request their
         // promotion again in every view.
         let previousCandidate = promotionCandidate
-        let removed = followers.filter { $0.isBackup && !backups.contains($0.holder) }.map(\.holder)
-        removedBackups = (removedBackups + removed).filter { !backups.contains($0) }.suffix(Limits.replicas)
-        followers.removeAll { ($0.isBackup || $0.holder == previousCandidate) && !backups.contains($0.holder) }
+        let removed = followers.filter { $0.isSecondary && !secondaries.contains($0.holder) }.map(\.holder)
+        removedSecondaries = (removedSecondaries + removed).filter { !secondaries.contains($0) }.suffix(Limits.replicas)
+        followers.removeAll { ($0.isSecondary || $0.holder == previousCandidate) && !secondaries.contains($0.holder) }
         promotionCandidate = nil
         hasPromotionFailed = false
         nearlyCaughtUpLearner = nil
-        for index in followers.indices { followers[index].isBackup = backups.contains(followers[index].holder) }
-        for backup in backups where !followers.contains(where: { $0.holder == backup }) {
-            addFollower(backup, isBackup: true)
+        for index in followers.indices { followers[index].isSecondary = secondaries.contains(followers[index].holder) }
+        for secondary in secondaries where !followers.contains(where: { $0.holder == secondary }) {
+            addFollower(secondary, isSecondary: true)
         }
-        failedLearners.removeAll { name in backups.contains { $0.name == name } }
+        failedLearners.removeAll { name in secondaries.contains { $0.name == name } }
     }
 
     /// Starts replicating to `learner`, unless that node is already a follower.
     public mutating func addLearner(_ learner: StoreHolder) {
         guard !followers.contains(where: { $0.holder.name == learner.name }) else { return }
-        addFollower(learner, isBackup: false)
+        addFollower(learner, isSecondary: false)
     }
 
     /// Gives each follower its own range of epochs, so that it ignores late replies to earlier followers on its node.
-    private mutating func addFollower(_ holder: StoreHolder, isBackup: Bool) {
+    private mutating func addFollower(_ holder: StoreHolder, isSecondary: Bool) {
         let epoch = UInt32(truncatingIfNeeded: (term.rawValue &- 1) << 24 &+ followersAdded << 12)
-        followers.append(Follower(holder: holder, isBackup: isBackup, epoch: epoch))
+        followers.append(Follower(holder: holder, isSecondary: isSecondary, epoch: epoch))
         followersAdded += 1
     }
 
     mutating func removeLearner(_ name: NodeName) {
         if nearlyCaughtUpLearner?.name == name { nearlyCaughtUpLearner = nil }
-        if promotionCandidate?.name != name { followers.removeAll { !$0.isBackup && $0.holder.name == name } }
+        if promotionCandidate?.name != name { followers.removeAll { !$0.isSecondary && $0.holder.name == name } }
     }
 
     func hasFollower(on node: NodeName) -> Bool { followers.contains { $0.holder.name == node } }
 
-    public var learner: StoreHolder? { followers.first { !$0.isBackup }?.holder }
+    public var learner: StoreHolder? { followers.first { !$0.isSecondary }?.holder }
 
     /// The nodes that failed while catching up as new replicas (learners), most recent last. Their disks may be full,
     /// so other nodes are preferred for the next new replica.
     private(set) var failedLearners: [NodeName] = []
-    var slowBackups = SlowBackups()
-    /// The former backup replicas: a view removed them during this term, and no later view has added them back.
-    var removedBackups: [StoreHolder] = []
+    var slowSecondaries = SlowSecondaries()
+    /// The former secondaries: a view removed them during this term, and no later view has added them back.
+    var removedSecondaries: [StoreHolder] = []
 
     /// Sends new entries to every connected follower, up to the limit on requests in flight.
     ///
@@ -442,13 +442,13 @@ public struct LedgerPrimary<Action: Sendable>: Sendable {
         }
     }
 
-    /// Passes a response time to `SlowBackups`. Overlapping requests wait for the same sync, so only the first counts.
+    /// Passes a response time to `SlowSecondaries`. Overlapping requests wait for the same sync, so only the first counts.
     mutating func recordResponseTime(of name: NodeName, sentAt: Instant, at now: Instant) {
-        for index in followers.indices where followers[index].isBackup && followers[index].holder.name == name {
+        for index in followers.indices where followers[index].isSecondary && followers[index].holder.name == name {
             guard sentAt >= followers[index].lastSampledAt else { return }
             followers[index].lastSampledAt = now
             let allowance = followers[index].roundTripAllowance
-            slowBackups.recordResponse(from: name, after: now - sentAt, roundTripAllowance: allowance, at: now)
+            slowSecondaries.recordResponse(from: name, after: now - sentAt, roundTripAllowance: allowance, at: now)
         }
     }
 
@@ -464,24 +464,24 @@ public struct LedgerPrimary<Action: Sendable>: Sendable {
     /// Detects whether a follower lacks entries that it had acknowledged, which happens if its disk was rolled back or
     /// lost unsynced writes.
     ///
-    /// If the follower is a backup replica, it is reported to the voters. The next view then removes it, so that it
+    /// If the follower is a secondary, it is reported to the voters. The next view then removes it, so that it
     /// cannot become the primary before it has caught up.
     private mutating func detectLostEntries(
         ofFollowerAt index: Int, reportedSequence reported: UInt64, into effects: inout [ReplicationEffect]
     ) {
         let follower = followers[index]
-        guard reported < follower.acknowledged || follower.isBackup && reported < committed else { return }
+        guard reported < follower.acknowledged || follower.isSecondary && reported < committed else { return }
         followers[index].acknowledged = reported
-        guard follower.isBackup else { return }
+        guard follower.isSecondary else { return }
         followers[index].hasLostEntries = true
         reportUnreachableFollower(at: index, into: &effects)
     }
 
-    /// Requests that a learner (a new replica) be promoted to a backup replica if it has caught up with the log. If the
+    /// Requests that a learner (a new replica) be promoted to a secondary if it has caught up with the log. If the
     /// learner has only nearly caught up, makes commits wait for it so that it can close the gap.
     private mutating func requestPromotionIfReady(ofLearnerAt index: Int, into effects: inout [ReplicationEffect]) {
         let follower = followers[index]
-        guard !follower.isBackup, promotionCandidate == nil, case .streaming = follower.progress else { return }
+        guard !follower.isSecondary, promotionCandidate == nil, case .streaming = follower.progress else { return }
         guard follower.acknowledged >= max(lastInheritedSequence, committed) else {
             if copy.last.sequence - follower.acknowledged <= Limits.learnerCatchUpEntries {
                 nearlyCaughtUpLearner = follower.holder
@@ -519,9 +519,9 @@ public struct LedgerPrimary<Action: Sendable>: Sendable {
         at now: Instant, isConnected: (NodeName) -> Bool, roundTripAllowance: (NodeName) -> Duration = { _ in .zero },
         into effects: inout [ReplicationEffect]
     ) {
-        slowBackups.pauseDetectionIfLocalDiskIsSlow(
+        slowSecondaries.pauseDetectionIfLocalDiskIsSlow(
             durableSequence: durable, hasUnsyncedEntries: awaitsDurability, at: now)
-        slowBackups.removeLateResponseCounts(exceptFor: followers.map(\.holder.name))
+        slowSecondaries.removeLateResponseCounts(exceptFor: followers.map(\.holder.name))
         for index in followers.indices.reversed() {
             followers[index].roundTripAllowance = roundTripAllowance(followers[index].holder.name)
             let timeout = Limits.replicaTimeout + followers[index].roundTripAllowance
@@ -536,10 +536,10 @@ public struct LedgerPrimary<Action: Sendable>: Sendable {
             let hasLostEntries = follower.hasLostEntries && follower.acknowledged < committed
             if isFailing || isUnresponsive && isRequiredForCommit(follower) || hasLostEntries {
                 if isConnected(follower.holder.name), !hasLostEntries {
-                    guard !slowBackups.mayShareLocalStall(at: now) else { continue }
-                    slowBackups.failed.recordFailure(of: follower.holder.name, at: now)
+                    guard !slowSecondaries.mayShareLocalStall(at: now) else { continue }
+                    slowSecondaries.failed.recordFailure(of: follower.holder.name, at: now)
                 }
-                if follower.isBackup {
+                if follower.isSecondary {
                     reportUnreachableFollower(at: index, into: &effects)
                 } else {
                     dropFailedLearner(at: index, into: &effects)
@@ -553,26 +553,26 @@ public struct LedgerPrimary<Action: Sendable>: Sendable {
                 : .requestPromotion(id, term, learner: promotionCandidate, view: viewNumber))
     }
 
-    /// Returns whether all entries are committed and every follower is a connected, up-to-date backup replica, so that
+    /// Returns whether all entries are committed and every follower is a connected, up-to-date secondary, so that
     /// `enforceFollowerTimeouts` has nothing to do.
     public func isIdle(isConnected: (NodeName) -> Bool) -> Bool {
         let last = copy.last.sequence
         return committed == last && written == last && actions.isEmpty && promotionCandidate == nil
             && followers.allSatisfy { follower in
                 guard case .streaming = follower.progress else { return false }
-                return follower.isBackup && follower.acknowledged == last && follower.requestsInFlight == 0
+                return follower.isSecondary && follower.acknowledged == last && follower.requestsInFlight == 0
                     && follower.failingSince == nil && isConnected(follower.holder.name)
             }
     }
 
-    /// Requests that the voters remove a slow backup replica. Call this only when the ledger has enough other replicas.
-    mutating func requestRemoval(ofBackup backup: StoreHolder, into effects: inout [ReplicationEffect]) {
-        guard let index = followers.firstIndex(where: { $0.holder == backup && $0.isBackup }) else { return }
+    /// Requests that the voters remove a slow secondary. Call this only when the ledger has enough other replicas.
+    mutating func requestRemoval(ofSecondary secondary: StoreHolder, into effects: inout [ReplicationEffect]) {
+        guard let index = followers.firstIndex(where: { $0.holder == secondary && $0.isSecondary }) else { return }
         reportUnreachableFollower(at: index, into: &effects)
     }
 
     private mutating func reportUnreachableFollower(at index: Int, into effects: inout [ReplicationEffect]) {
-        effects.append(.unreachable(id, term, backup: followers[index].holder, view: viewNumber))
+        effects.append(.unreachable(id, term, secondary: followers[index].holder, view: viewNumber))
     }
 
     /// Stops replicating to a learner (a replica that is catching up) that has failed. If the learner's promotion was

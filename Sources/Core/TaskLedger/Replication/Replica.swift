@@ -1,6 +1,6 @@
 public import ApusPrimitives
 
-/// The receiving side of one ledger's replication, on a backup replica or a learner (rule R2).
+/// The receiving side of one ledger's replication, on a secondary or a learner (rule R2).
 ///
 /// - If an append request has a current term and its `previous` position matches the log, its entries are appended, and
 ///   the reply is `held`. Entries that are resent after a broken link are skipped.

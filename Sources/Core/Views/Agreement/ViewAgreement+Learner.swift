@@ -12,7 +12,7 @@ extension ViewAgreement {
         // The other ledgers get a founder that no longer exists, so that they only finish their tasks.
         let ledgers = ([home] + storedLedgers.dropFirst()).sorted { $0.id < $1.id }.map { id, term in
             LedgerAssignment(
-                id: id, term: Term(term.rawValue &+ (jump?.jump ?? 1)), primary: myself.replica, backups: [],
+                id: id, term: Term(term.rawValue &+ (jump?.jump ?? 1)), primary: myself.replica, secondaries: [],
                 founder: id == home.id ? myself.replica : StoreHolder(name: myself.id.name, store: StoreID(0)))
         }
         adoptDecidedView(

@@ -78,12 +78,12 @@ struct MoveSearch {
         guard ledger.replicas.count >= min(placement.copies, placement.locations.count),
             ledger.replicas.allSatisfy({ placement.locations[$0] != nil })
         else { return [] }
-        let (id, owner, backups) = (ledger.id, ledger.replicas[0], ledger.replicas.dropFirst())
+        let (id, owner, secondaries) = (ledger.id, ledger.replicas[0], ledger.replicas.dropFirst())
         guard ledger.replicas.count <= placement.copies else {
-            return backups.map { LedgerMove(ledger: id, owner: owner, removed: $0) }
+            return secondaries.map { LedgerMove(ledger: id, owner: owner, removed: $0) }
         }
         let mayChangeOwner = !ledger.isHome && ledger.backlog > 0
-        var moves = backups.filter { mayChangeOwner && !ledger.excluded.contains($0) }.map {
+        var moves = secondaries.filter { mayChangeOwner && !ledger.excluded.contains($0) }.map {
             LedgerMove(ledger: id, owner: $0)
         }
         guard ledger.replicas.count < Limits.replicas else { return moves }

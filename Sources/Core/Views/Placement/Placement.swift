@@ -46,11 +46,11 @@ public struct Placement: Sendable {
     /// Returns the next move towards a better arrangement, or nil if none is worthwhile.
     public func nextMove() -> LedgerMove? { MoveSearch(self).bestMove() }
 
-    /// Returns whether the node could replace a backup replica that shares a zone or a machine with another replica.
+    /// Returns whether the node could replace a secondary that shares a zone or a machine with another replica.
     public func wouldSeparateReplicas(of ledger: Ledger, ifMovedTo name: NodeName) -> Bool {
-        ledger.replicas.dropFirst().contains { backup in
-            let kept = ledger.replicas.filter { $0 != backup }
-            return overlap(of: name, with: kept) < overlap(of: backup, with: kept)
+        ledger.replicas.dropFirst().contains { secondary in
+            let kept = ledger.replicas.filter { $0 != secondary }
+            return overlap(of: name, with: kept) < overlap(of: secondary, with: kept)
         }
     }
 

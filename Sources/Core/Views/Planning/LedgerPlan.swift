@@ -58,7 +58,7 @@ struct LedgerPlan {
             } else if let next = requestedMoves(of: ledger).compactMap({ assignment(of: ledger, after: $0) }).first {
                 ledgers.append(next)
             } else {
-                ledgers.append(assignmentWithRevisedBackups(ledger))
+                ledgers.append(assignmentWithRevisedSecondaries(ledger))
             }
         }
         createMissingLedgers()
@@ -70,7 +70,7 @@ struct LedgerPlan {
         ledger.replicas.count > 1
             && (!hasSamePrimaryProcess(ledger) || forcing != nil || situation.isOutOfService(ledger.primary.name)
                 || isReportedUnreachable(ledger.primary, in: ledger)
-                || ledger.backups.contains(where: situation.isAbsentFromNextView)
+                || ledger.secondaries.contains(where: situation.isAbsentFromNextView)
                 || !possibleSuccessors(of: ledger).isEmpty || !requestedMoves(of: ledger).isEmpty)
     }
 
@@ -141,9 +141,9 @@ struct LedgerPlan {
         next.term = nextTerm(after: ledger.term)
         next.primary = primary
         let others = ledger.replicas.filter { $0 != primary && !situation.isAbsentFromNextView($0) }
-        next.backups = others.filter { !(hasSamePrimaryProcess(ledger) && isReportedUnreachable($0, in: ledger)) }
+        next.secondaries = others.filter { !(hasSamePrimaryProcess(ledger) && isReportedUnreachable($0, in: ledger)) }
             .sorted()
-        removeOutOfServiceBackups(from: &next)
+        removeOutOfServiceSecondaries(from: &next)
         ledgers.append(next)
     }
 
@@ -165,9 +165,9 @@ struct LedgerPlan {
         var next = ledger
         next.term = ledger.term.next
         next.primary = owner
-        next.backups = ledger.replicas.filter { $0 != owner && !situation.isAbsentFromNextView($0) }.sorted()
+        next.secondaries = ledger.replicas.filter { $0 != owner && !situation.isAbsentFromNextView($0) }.sorted()
         if complete.count(where: { $0.name != move.removed }) >= Int(view.settings.copies) {
-            next.backups.removeAll { $0.name == move.removed }
+            next.secondaries.removeAll { $0.name == move.removed }
         }
         return next
     }
@@ -185,12 +185,12 @@ struct LedgerPlan {
         guard observed.successions == .supported, forcing == nil, view.canBeHandedToNewMember(ledger),
             hasSamePrimaryProcess(ledger), !isDrained(ledger)
         else { return [] }
-        return ledger.replicas.filter { backup in
-            guard let member = situation.member(named: backup.name), member.replica == backup, member.isInService,
-                situation.isAlive(backup), !isReportedUnreachable(backup, in: ledger)
+        return ledger.replicas.filter { secondary in
+            guard let member = situation.member(named: secondary.name), member.replica == secondary, member.isInService,
+                situation.isAlive(secondary), !isReportedUnreachable(secondary, in: ledger)
             else { return false }
-            return !view.hasLedgerFoundedAndServed(by: backup)
-                && !ledgers.contains { $0.founder == backup && $0.primary == backup }
+            return !view.hasLedgerFoundedAndServed(by: secondary)
+                && !ledgers.contains { $0.founder == secondary && $0.primary == secondary }
         }
     }
 
@@ -205,8 +205,8 @@ struct LedgerPlan {
         let others = ledger.replicas.filter {
             $0 != successor && !situation.isAbsentFromNextView($0) && !isReportedUnreachable($0, in: ledger)
         }
-        next.backups = others.prefix(max(0, Int(view.settings.copies) - 1)).sorted()
-        removeOutOfServiceBackups(from: &next)
+        next.secondaries = others.prefix(max(0, Int(view.settings.copies) - 1)).sorted()
+        removeOutOfServiceSecondaries(from: &next)
         ledgers.append(next)
     }
 
@@ -245,25 +245,25 @@ struct LedgerPlan {
         if !hasSamePrimaryProcess(ledger), !situation.isAbsentFromNextView(ledger.primary) {
             // The primary has restarted, and would serve the ledger as soon as a view admits it. Naming the awaited
             // replica as the primary keeps the ledger unavailable, and needs no new field in the view.
-            let awaited = ledger.backups.first {
+            let awaited = ledger.secondaries.first {
                 situation.isAbsentFromNextView($0) && !situation.isPermanentlyLost($0)
             }
             guard let awaited else { return awaitsPositions = true }
             next.term = nextTerm(after: ledger.term)
             next.primary = awaited
-            next.backups = ledger.replicas.filter { $0 != awaited }.sorted()
+            next.secondaries = ledger.replicas.filter { $0 != awaited }.sorted()
         }
         ledgers.append(next)
     }
 
-    // MARK: Backup replicas
+    // MARK: Secondaries
 
-    private mutating func assignmentWithRevisedBackups(_ ledger: LedgerAssignment) -> LedgerAssignment {
+    private mutating func assignmentWithRevisedSecondaries(_ ledger: LedgerAssignment) -> LedgerAssignment {
         var next = ledger
         // The primary may have crashed together with an absent replica, and may return with less data than that replica.
-        next.backups.removeAll { backup in
-            isReportedUnreachable(backup, in: ledger)
-                || situation.isAbsentFromNextView(backup)
+        next.secondaries.removeAll { secondary in
+            isReportedUnreachable(secondary, in: ledger)
+                || situation.isAbsentFromNextView(secondary)
                     && comparison(of: ledger).completeReplicas.contains(ledger.primary)
         }
         let failed = observed.failedPromotions.filter {
@@ -277,15 +277,15 @@ struct LedgerPlan {
         for learner in requests.map(\.learner).sorted() where !next.replicas.contains(learner) {
             let isFree = !next.replicas.contains { $0.name == learner.name } && next.replicas.count < Limits.replicas
             if situation.isAlive(learner), !situation.isOutOfService(learner.name), isFree {
-                next.backups.append(learner)
+                next.secondaries.append(learner)
             } else if situation.isAlive(learner) || situation.isAbsentFromNextView(learner) {
                 // The learner cannot be promoted, but the primary's commits wait for it until the next view, so a new
                 // view is needed.
                 requiresNewView = true
             }
         }
-        next.backups.sort()
-        removeOutOfServiceBackups(from: &next)
+        next.secondaries.sort()
+        removeOutOfServiceSecondaries(from: &next)
         return next
     }
 
@@ -295,18 +295,18 @@ struct LedgerPlan {
         id == ledger.id && number == view.number && term == ledger.term
     }
 
-    private func isReportedUnreachable(_ backup: StoreHolder, in ledger: LedgerAssignment) -> Bool {
-        observed.unreachableBackups.contains {
+    private func isReportedUnreachable(_ secondary: StoreHolder, in ledger: LedgerAssignment) -> Bool {
+        observed.unreachableSecondaries.contains {
             isReportCurrent(ledgerID: $0.ledger, viewNumber: $0.view, term: $0.term, for: ledger)
-                && $0.backup == backup
+                && $0.secondary == secondary
         }
     }
 
-    /// Removes draining and impaired backup replicas once the ledger has enough replicas without them.
-    private func removeOutOfServiceBackups(from ledger: inout LedgerAssignment) {
+    /// Removes draining and impaired secondaries once the ledger has enough replicas without them.
+    private func removeOutOfServiceSecondaries(from ledger: inout LedgerAssignment) {
         let staying = ledger.replicas.count { !situation.isOutOfService($0.name) }
         guard staying >= Int(view.settings.copies) else { return }
-        ledger.backups.removeAll { situation.isOutOfService($0.name) }
+        ledger.secondaries.removeAll { situation.isOutOfService($0.name) }
     }
 
     // MARK: Creation and deletion
@@ -331,7 +331,7 @@ struct LedgerPlan {
             }
             ledgers.append(
                 LedgerAssignment(
-                    id: nextLedger, term: foundingTerm, primary: member.replica, backups: [], founder: member.replica))
+                    id: nextLedger, term: foundingTerm, primary: member.replica, secondaries: [], founder: member.replica))
             nextLedger = LedgerID(nextLedger.rawValue + 1)
         }
     }

@@ -1,6 +1,6 @@
 public import ApusPrimitives
 
-/// A primary's request to promote a learner (a replica that was catching up) to a backup replica. The learner held all
+/// A primary's request to promote a learner (a replica that was catching up) to a secondary. The learner held all
 /// committed entries when the request was made.
 ///
 /// The request is valid only in the view that it names, because commits wait for the learner only until the primary
@@ -19,19 +19,19 @@ public struct LearnerPromotion: Hashable, Sendable {
     }
 }
 
-/// A primary's report that a backup replica is unusable: its link has been down for a second, it is full, or it lags
+/// A primary's report that a secondary is unusable: its link has been down for a second, it is full, or it lags
 /// too far behind.
-public struct UnreachableBackup: Hashable, Sendable {
+public struct UnreachableSecondary: Hashable, Sendable {
     public var ledger: LedgerID
     public var view: UInt64
     public var term: Term
-    public var backup: StoreHolder
+    public var secondary: StoreHolder
 
-    public init(ledger: LedgerID, view: UInt64, term: Term, backup: StoreHolder) {
+    public init(ledger: LedgerID, view: UInt64, term: Term, secondary: StoreHolder) {
         self.ledger = ledger
         self.view = view
         self.term = term
-        self.backup = backup
+        self.secondary = secondary
     }
 }
 
@@ -150,7 +150,7 @@ public struct Observations: Hashable, Sendable {
     /// alive. Each one requires a new view even without other changes, because the primary's commits would otherwise
     /// wait for the learner forever.
     public var failedPromotions: [LearnerPromotion]
-    public var unreachableBackups: [UnreachableBackup]
+    public var unreachableSecondaries: [UnreachableSecondary]
     public var drainedLedgers: [DrainedLedger]
     /// The requested settings changes.
     public var changes: [SettingsChange]
@@ -177,14 +177,14 @@ public struct Observations: Hashable, Sendable {
 
     public init(
         nodes: [ObservedNode] = [], promotions: [LearnerPromotion] = [], failedPromotions: [LearnerPromotion] = [],
-        unreachableBackups: [UnreachableBackup] = [], drainedLedgers: [DrainedLedger] = [],
+        unreachableSecondaries: [UnreachableSecondary] = [], drainedLedgers: [DrainedLedger] = [],
         changes: [SettingsChange] = [], shippedShards: [ShippedShards] = [], positions: [ReplicaPosition] = [],
         tieMarker: UInt64? = nil, isTieMarkerLost: Bool = false
     ) {
         self.nodes = nodes
         self.promotions = promotions
         self.failedPromotions = failedPromotions
-        self.unreachableBackups = unreachableBackups
+        self.unreachableSecondaries = unreachableSecondaries
         self.drainedLedgers = drainedLedgers
         self.changes = changes
         self.shippedShards = shippedShards

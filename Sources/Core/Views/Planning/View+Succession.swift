@@ -8,7 +8,7 @@ public import ApusPrimitives
 /// nodes start one at a time. No task moves to another ledger. The steps are:
 ///
 /// 1. A view lists the new member without a ledger.
-/// 2. The primary of the ledger that `successions` selects makes the member a learner, and has it listed as a backup
+/// 2. The primary of the ledger that `successions` selects makes the member a learner, and has it listed as a secondary
 ///    replica.
 /// 3. The next view makes the member the ledger's primary in a higher term, and names it as the founder.
 ///

@@ -14,7 +14,7 @@ public import ApusPrimitives
 /// - **Exits.** Removed members with a proven exit are recorded, but never cause a view by themselves.
 /// - **Missing members.** A member that died is recorded until it returns, is dismissed or has expired.
 /// - **Ledgers** (`LedgerPlan`). A ledger fails over if its primary is gone, is draining, has restarted or has another
-///   store. Otherwise, only its backup replicas change, and a learner is added only on a valid promotion request. Lost
+///   store. Otherwise, only its secondaries change, and a learner is added only on a valid promotion request. Lost
 ///   and drained ledgers are removed, and members without a ledger get one.
 /// - **Key shards** (`ShardPlan`). Each ledger whose founder is its primary gets an equal share, through handovers.
 /// - **Settings.** Only changes that were requested in the current view are applied.

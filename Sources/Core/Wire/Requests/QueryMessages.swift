@@ -110,7 +110,7 @@ public enum ForwardReply: Hashable, Sendable {
 public enum ViewChangeRequest: Hashable, Sendable {
     case promoteLearner(LearnerPromotion)
     case promotionFailed(LearnerPromotion)
-    case unreachable(UnreachableBackup)
+    case unreachable(UnreachableSecondary)
     case drained(DrainedLedger)
     case change(SettingsChange)
     case shardsShipped(ShippedShards)
@@ -190,7 +190,7 @@ extension ByteWriter {
             writeLedgerID(report.ledger)
             writeUInt64(report.view)
             writeUInt64(report.term.rawValue)
-            writeStoreHolder(report.backup)
+            writeStoreHolder(report.secondary)
         case .shardsShipped(let shipped):
             writeUInt8(6)
             writeLedgerID(shipped.ledger)
@@ -283,9 +283,9 @@ extension ByteReader {
         case 2: .promotionFailed(try readLearnerPromotion())
         case 3:
             .unreachable(
-                UnreachableBackup(
+                UnreachableSecondary(
                     ledger: try readLedgerID(), view: try readUInt64(), term: Term(try readUInt64()),
-                    backup: try readStoreHolder()))
+                    secondary: try readStoreHolder()))
         case 6:
             .shardsShipped(
                 ShippedShards(

@@ -28,7 +28,7 @@ extension ByteWriter {
             writer.writeLedgerID(ledger.id)
             writer.writeVarint(ledger.term.rawValue)
             writer.writeStoreHolder(ledger.primary)
-            writer.writeArray(ledger.backups) { $0.writeStoreHolder($1) }
+            writer.writeArray(ledger.secondaries) { $0.writeStoreHolder($1) }
             writer.writeStoreHolder(ledger.founder)
             writer.writeEndOfFields()
         }
@@ -170,7 +170,7 @@ extension ByteReader {
     private mutating func readLedgerAssignment() throws(WireError) -> LedgerAssignment {
         let ledger = LedgerAssignment(
             id: try readLedgerID(), term: Term(try readVarint()), primary: try readStoreHolder(),
-            backups: try readStoreHolders(upTo: Limits.replicas - 1, "backups"), founder: try readStoreHolder())
+            secondaries: try readStoreHolders(upTo: Limits.replicas - 1, "backups"), founder: try readStoreHolder())
         try skipFields()
         return ledger
     }

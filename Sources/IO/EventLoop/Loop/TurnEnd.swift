@@ -6,7 +6,7 @@ public enum TurnPhase: Int, CaseIterable, Sendable {
     /// Decisions are passed to the journal and the peer links.
     case dispatch
     /// Buffered bytes are written to sockets. This phase runs before the disk `write` phase, because data needs longer
-    /// to reach a backup replica's disk than the local disk.
+    /// to reach a secondary's disk than the local disk.
     case send
     /// Buffered bytes are written to disk.
     case write

@@ -103,7 +103,7 @@ private struct LedgerPlacement: JSONWritable {
         json.writeObject(keyedBy: CodingKeys.self) { object in
             object.writeMember(.id, ledger.id.rawValue)
             object.writeMember(.primary, ledger.primary.rawValue)
-            object.writeMember(.backups, ledger.backups.map(\.rawValue))
+            object.writeMember(.backups, ledger.secondaries.map(\.rawValue))
             object.writeMember(.open, open)
         }
     }

@@ -32,7 +32,7 @@ struct PlanningState {
             switch item {
             case .promoteLearner(let request): observed.promotions.append(request)
             case .promotionFailed(let request): observed.failedPromotions.append(request)
-            case .unreachable(let report): observed.unreachableBackups.append(report)
+            case .unreachable(let report): observed.unreachableSecondaries.append(report)
             case .drained(let ledger): observed.drainedLedgers.append(ledger)
             case .change(let change): observed.changes.append(change)
             case .shardsShipped(let shipped): observed.shippedShards.append(shipped)

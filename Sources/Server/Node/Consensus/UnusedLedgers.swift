@@ -7,13 +7,13 @@ import ApusViews
 /// Paxos may decide a proposal long after it was planned. A ledger for a node that has left by then would stay
 /// unavailable forever, because no primary can report that it is empty.
 struct UnusedLedgers {
-    /// For each ledger without a backup replica, the view that created it and the process that it was created for.
+    /// For each ledger without a secondary, the view that created it and the process that it was created for.
     private var origins: [LedgerID: (view: UInt64, founder: NodeID)] = [:]  // Bound: one entry per ledger of the view.
 
     mutating func install(_ view: View, after previous: View?) {
         // Any other process of the founder may have used the ledger.
         origins = origins.filter { id, origin in
-            view.ledger(id)?.backups.isEmpty == true
+            view.ledger(id)?.secondaries.isEmpty == true
                 && view.member(origin.founder.name)?.id ?? origin.founder == origin.founder
         }
         guard let previous, view.number == previous.number + 1 else { return }

@@ -120,12 +120,12 @@ final class ViewDriver: @unchecked Sendable {
         let isPrimary = view.ledgers.contains {
             $0.primary == StoreHolder(name: node.name, store: node.profile.store)
         }
-        let isBackup = view.ledgers.contains { $0.backups.contains { $0.name == node.name } }
+        let isSecondary = view.ledgers.contains { $0.secondaries.contains { $0.name == node.name } }
         let informed = view.voters.count { voter in
             members.contains { $0.id.name == voter.name && $0.state == .alive && $0.viewNumber >= view.number }
         }
         if others > 0, informed < view.majority { return true }
-        return others > 0 && isPrimary || others >= Int(view.settings.copies) && (isBackup || isPrimary)
+        return others > 0 && isPrimary || others >= Int(view.settings.copies) && (isSecondary || isPrimary)
     }
 
     /// Returns this voter's reply to a permit request.

@@ -13,7 +13,7 @@ import Synchronization
 /// start each.
 ///
 /// A task may crash its node before its lease commits. Before a node calls a handler, it therefore sends the lease to
-/// the backup replicas, or a start notification to the task's owner. When a connection breaks unexpectedly, every node
+/// the secondaries, or a start notification to the task's owner. When a connection breaks unexpectedly, every node
 /// with a replica reports which tasks were running on the lost node. Those tasks, and others with the same type and
 /// payload, become suspects. Until all reports have arrived, for at most 2 s, every task is a suspect (see
 /// `CrashInvestigations`).

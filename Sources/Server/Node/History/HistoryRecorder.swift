@@ -11,7 +11,7 @@ import Synchronization
 /// Data derived from ledger entries is buffered until the entries commit, and is discarded if the replica is replaced
 /// first.
 /// - The history counts an entry only in the process that created it, so a failover counts nothing twice.
-/// - The owner and each backup replica archive a finished task. Queries remove the duplicates.
+/// - The owner and each secondary archive a finished task. Queries remove the duplicates.
 ///
 /// Files are read and written in lanes off the event loop. I/O errors lose history rows and archive entries, but never
 /// stop the node.
@@ -92,7 +92,7 @@ final class HistoryRecorder: @unchecked Sendable {
     /// Buffers the history events and archive entries of a journal record until the record commits.
     ///
     /// - Parameters:
-    ///   - events: The events that the ledger's primary counted for the record. Empty on a backup replica.
+    ///   - events: The events that the ledger's primary counted for the record. Empty on a secondary.
     ///   - lookUpTask: Returns a task's state after the record.
     func bufferUntilCommitted(_ record: JournalRecord, events: [HistoryEvent] = [], lookUpTask: (TaskID) -> TaskRecord?)
     {
@@ -140,8 +140,8 @@ final class HistoryRecorder: @unchecked Sendable {
             for event in pending.events { countEvent(event) }
             if !pending.archiveBatch.isEmpty { addToArchive(pending.archiveBatch) }
             // Notify all peers of purged tasks, so that they hide those tasks in their archives. The ledger entry is
-            // not enough: a backup replica cannot distinguish a purge from an ordinary eviction, and a former backup
-            // replica may also have archived the task.
+            // not enough: a secondary cannot distinguish a purge from an ordinary eviction, and a former secondary
+            // may also have archived the task.
             let purged = pending.archiveBatch.hidden.entries.filter { $0.run == .max }
             if !purged.isEmpty { broadcastPurge(HiddenRuns(purged)) }
         }

@@ -21,7 +21,7 @@ final class NodeMeters: Sendable {
         var lostLedgers: UInt64 = 0
         var dataRepairs: UInt64 = 0
         var suspicions: UInt64 = 0
-        /// The time from sending entries to a backup replica until they are durable there.
+        /// The time from sending entries to a secondary until they are durable there.
         var replication = Histogram(bounds: Limits.diskLatencyBuckets)
         /// The event loop lag, measured by how late a timer fires.
         var delays = Histogram(bounds: [0.001, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1])

@@ -96,7 +96,7 @@ struct NodeMonitoringService: MonitoringService {
             viewNumber: view?.number ?? 0,
             voters: view?.voters.map(\.name) ?? [],
             ledgers: (view?.ledgers ?? []).map {
-                ClusterLiveStats.Ledger(id: $0.id, primary: $0.primary.name, backups: $0.backups.map(\.name))
+                ClusterLiveStats.Ledger(id: $0.id, primary: $0.primary.name, secondaries: $0.secondaries.map(\.name))
             }, nodes: responses, pausedQueues: Set((view?.settings.queues ?? []).lazy.filter(\.isPaused).map(\.name)))
     }
 

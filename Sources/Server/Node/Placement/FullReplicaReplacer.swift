@@ -3,7 +3,7 @@ import ApusTaskLedger
 import ApusViews
 import ApusWire
 
-/// Moves the backup replicas of this node's ledgers away from full disks. Such a replica keeps responding, so no
+/// Moves the secondaries of this node's ledgers away from full disks. Such a replica keeps responding, so no
 /// timeout removes it, but its primary has to reject submissions (`CapacityMonitor`).
 ///
 /// This is a repair, which does not wait for `Rebalancer`.
@@ -28,7 +28,7 @@ final class FullReplicaReplacer {
         nextSurvey = node.now + Limits.blockedMoveCheckInterval
         for owned in reports[node.name]?.ledgers ?? [] {
             guard let ledger = view.ledger(owned.id),
-                let full = ledger.backups.first(where: { reports[$0.name]?.disk == .full })
+                let full = ledger.secondaries.first(where: { reports[$0.name]?.disk == .full })
             else { continue }
             let candidates = view.members.map(\.replica).filter { candidate in
                 guard let report = reports[candidate.name] else { return false }

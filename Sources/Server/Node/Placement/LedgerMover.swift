@@ -126,12 +126,12 @@ final class LedgerMover {
         of ledger: LedgerAssignment, for move: LedgerMove, in view: View, on queue: isolated OwnedQueue
     ) {
         // A replica that is slow or failing is about to be removed anyway, and the ledger cannot spare two.
-        let unusable = ledger.backups.first { !canMove(ledger.id, to: $0.name, on: queue) }
+        let unusable = ledger.secondaries.first { !canMove(ledger.id, to: $0.name, on: queue) }
         guard ledger.replicas.count > Int(view.settings.copies),
-            let old = unusable ?? ledger.backups.first(where: { $0.name == move.removed })
+            let old = unusable ?? ledger.secondaries.first(where: { $0.name == move.removed })
         else { return finish(move, hasSucceeded: true) }
         queue.notifyVoters(
-            .unreachable(UnreachableBackup(ledger: ledger.id, view: view.number, term: ledger.term, backup: old)))
+            .unreachable(UnreachableSecondary(ledger: ledger.id, view: view.number, term: ledger.term, secondary: old)))
     }
 
     private func stepDownIfAtRest(from ledger: LedgerID, quiescingSince since: Instant, on queue: isolated OwnedQueue) {

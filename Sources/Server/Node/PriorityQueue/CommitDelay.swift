@@ -2,7 +2,7 @@ import ApusPrimitives
 
 /// Holds back ledger entries that are not urgent, so that they share the commit of a later entry.
 ///
-/// A commit costs far more than an entry: a disk sync on each replica, and two messages per backup replica. Entries are
+/// A commit costs far more than an entry: a disk sync on each replica, and two messages per secondary. Entries are
 /// held back only while *all* unwritten entries may wait, and no other request waits for a commit. Their effects still
 /// follow their commit (rule R5).
 ///

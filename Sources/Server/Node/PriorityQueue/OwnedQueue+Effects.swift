@@ -62,7 +62,7 @@ extension OwnedQueue {
         }
     }
 
-    /// Keeps the data of each ledger that this node no longer owns as a backup replica. This is done immediately
+    /// Keeps the data of each ledger that this node no longer owns as a secondary. This is done immediately
     /// instead of with the other effects at the end of the event loop turn, because the very next view may assign the
     /// ledger to this node again.
     func convertDeposedLedgersToReplicas() {
@@ -76,10 +76,10 @@ extension OwnedQueue {
     /// another replica becomes the primary. Such an assignment can occur after a restart of the whole cluster.
     func reportUnreadableLedgers(in view: View) {
         let me = StoreHolder(name: node.name, store: node.profile.store)
-        for ledger in view.ledgers where ledger.primary == me && !ledger.backups.isEmpty {
+        for ledger in view.ledgers where ledger.primary == me && !ledger.secondaries.isEmpty {
             guard node.replicas.isReplicaUnreadable(ledger.id) else { continue }
             notifyVoters(
-                .unreachable(UnreachableBackup(ledger: ledger.id, view: view.number, term: ledger.term, backup: me)))
+                .unreachable(UnreachableSecondary(ledger: ledger.id, view: view.number, term: ledger.term, secondary: me)))
         }
     }
 

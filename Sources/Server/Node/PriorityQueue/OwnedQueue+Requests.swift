@@ -207,7 +207,7 @@ extension Limits {
     static let acceptedPerTurn = 250
     /// How long a read waits for a task's uncommitted outcome to commit.
     static let outcomeCommitTimeout = Duration.seconds(2)
-    /// How long a request waits for its commit. The timeout rarely expires, because an unresponsive backup replica is
+    /// How long a request waits for its commit. The timeout rarely expires, because an unresponsive secondary is
     /// replaced much sooner.
     static let commitDeadline = Duration.seconds(10)
     /// The longest time that a draining node delays its handover for uncommitted requests. It allows for the replacement

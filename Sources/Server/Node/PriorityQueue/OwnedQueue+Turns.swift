@@ -7,11 +7,11 @@ import ApusViews
 ///
 /// 1. *Decide:* collects the outcomes of local slots and leases ready tasks. Inline tasks run immediately and trigger
 ///    another decide phase.
-/// 2. *Dispatch:* sends new entries to the journal and the backup replicas, and performs the effects of committed
+/// 2. *Dispatch:* sends new entries to the journal and the secondaries, and performs the effects of committed
 ///    entries.
 ///
 /// An inline task is therefore accepted, leased and finished in one journal record. Of the acknowledgements from the
-/// disk and the backup replicas, only the last one causes work.
+/// disk and the secondaries, only the last one causes work.
 extension OwnedQueue {
     /// Schedules a pass that leases and starts ready tasks (the decide phase) at the end of the current event loop
     /// turn. Call this after any state change.
@@ -22,7 +22,7 @@ extension OwnedQueue {
     }
 
     /// Schedules the dispatch phase, which sends new ledger entries and performs the effects of committed ones, if
-    /// there is any such work. Called after an acknowledgement from the disk or a backup replica.
+    /// there is any such work. Called after an acknowledgement from the disk or a secondary.
     func scheduleDispatchIfWorkIsPending() {
         if !effects.isEmpty || owner.hasPendingWork { scheduleDispatchPhase() }
     }
@@ -54,7 +54,7 @@ extension OwnedQueue {
         for case .start(let assignment) in starts
         where !assignment.spec.hasUsablePayload || !slots.runsInline(assignment.spec) {
             // This task does not run inline and might crash the process. Run the dispatch phase now, which sends the
-            // task's lease to the backup replicas before starting the task.
+            // task's lease to the secondaries before starting the task.
             effects += starts
             return runDispatchPhase()
         }
@@ -81,7 +81,7 @@ extension OwnedQueue {
         sendCreditRequests(startCapacity: startCapacity)
         let ready = owner.readyCount
         flushNewEntries(includingFullCopies: true)
-        // Performing effects can append new entries. In a ledger without backup replicas, those entries can commit
+        // Performing effects can append new entries. In a ledger without secondaries, those entries can commit
         // immediately and produce further effects, so repeat until none remain.
         while !effects.isEmpty {
             perform(exchange(&effects, with: []))
@@ -104,7 +104,7 @@ extension OwnedQueue {
             || owner.hasSignalLookups || owner.isRecovering || owner.hasMoreToCopy
     }
 
-    /// Sends new entries to the journal and the backup replicas in parallel, and collects the effects of committed
+    /// Sends new entries to the journal and the secondaries in parallel, and collects the effects of committed
     /// entries.
     private func flushNewEntries(includingFullCopies: Bool) {
         if !workers.commitDelay.shouldHoldEntries(on: self) {

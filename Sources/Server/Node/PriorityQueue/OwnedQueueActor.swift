@@ -138,7 +138,7 @@ actor OwnedQueue {
                     && !mover.hasSteppedDown(from: ledger.id) && !impairment.isSuperseded(ledger.id, term: ledger.term)
             }.map {
                 LedgerRole(
-                    ledger: $0.id, term: $0.term, backups: $0.backups, isHome: homes[me] == $0.id,
+                    ledger: $0.id, term: $0.term, secondaries: $0.secondaries, isHome: homes[me] == $0.id,
                     retainsOutcomes: remembered.contains($0.id),
                     fencedUntil: node.fence.fencingDeadline(ofLedger: $0.id),
                     shards: view.shards(of: $0.id), moves: view.shardMoves(from: $0.id),
@@ -197,8 +197,7 @@ actor OwnedQueue {
         scheduleTurn()
     }
 
-    /// Stops accepting work. Gossip announces the drain, and a new view then moves the ledgers to their backup
-    /// replicas.
+    /// Stops accepting work. Gossip announces the drain, and a new view then moves the ledgers to their secondaries.
     func drain() {
         let wasDraining = isDraining
         isDraining = true

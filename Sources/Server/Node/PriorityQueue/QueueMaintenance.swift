@@ -42,7 +42,7 @@ final class QueueMaintenance: @unchecked Sendable {
             queue.owner.performMaintenance(
                 replicaCandidates: replicas.alive, suspectedMembers: replicas.suspect,
                 incomingReplicas: incoming,
-                // A draining or stalled node hands its ledgers over to backup replicas, so it needs one even if the
+                // A draining or stalled node hands its ledgers over to secondaries, so it needs one even if the
                 // configured replica count is 1.
                 targetCopyCount: max(Int(view.settings.copies), queue.isDraining || queue.disk.isStalled ? 2 : 1),
                 at: node.now,

@@ -6,7 +6,7 @@ import ApusWire
 /// no TCP connection for 1 s, for example because of a firewall. Without relaying, a task that one of the two nodes
 /// runs for the other would stay `processing` until the connection returns.
 ///
-/// Replication messages are never relayed. Instead, a new view assigns another backup replica.
+/// Replication messages are never relayed. Instead, a new view assigns another secondary.
 struct RelayedMessage: Hashable, Sendable {
     var origin: NodeID
     var target: NodeID
@@ -58,7 +58,7 @@ extension Codec {
 // MARK: - Sending
 
 extension RPCClient {
-    /// The messages that are never relayed. For replication, a new view assigns a directly connected backup replica
+    /// The messages that are never relayed. For replication, a new view assigns a directly connected secondary
     /// instead. Capabilities are sent only once per connection, so they must not be lost unless that connection fails.
     private static let neverRelayedTags: Set<UInt16> = [
         MessageTag.append.rawValue, MessageTag.copy.rawValue, MessageTag.relay.rawValue, MessageTag.serves.rawValue,

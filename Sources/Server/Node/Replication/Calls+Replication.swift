@@ -3,7 +3,7 @@ import ApusTaskLedger
 import ApusViews
 import ApusWire
 
-// RPCs for ledger replication, mainly from primaries to their backup replicas and to learners (new replicas that are
+// RPCs for ledger replication, mainly from primaries to their secondaries and to learners (new replicas that are
 // catching up).
 extension Call {
     static var copyLedger: Call<CopyRequest, ReplicaReply> {

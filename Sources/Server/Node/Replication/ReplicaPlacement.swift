@@ -28,7 +28,7 @@ final class ReplicaPlacement: @unchecked Sendable {
     /// For each ledger of a departed node, the new node that the view has chosen to take it over.
     private(set) var successors: [LedgerID: StoreHolder] = [:]  // Bound: at most one entry per ledger of the view.
     /// The deadline until which a newly started node delays submission responses while its ledger is still getting its
-    /// first backup replicas. Nil once this wait is over.
+    /// first secondaries. Nil once this wait is over.
     private var startupDeadline: Instant?
 
     init(_ node: NodeContext) { self.node = node }
@@ -117,7 +117,7 @@ final class ReplicaPlacement: @unchecked Sendable {
         }
     }
 
-    /// A response to a submission that a newly started node delays until its ledger has its first backup replicas.
+    /// A response to a submission that a newly started node delays until its ledger has its first secondaries.
     ///
     /// `@unchecked`: accessed only on the event loop.
     private struct HeldResponse: @unchecked Sendable {

@@ -3,7 +3,7 @@ import ApusTaskLedger
 import ApusViews
 import ApusWire
 
-/// Deletes the replicas that the view does not list, such as a replaced backup replica or an abandoned learner.
+/// Deletes the replicas that the view does not list, such as a replaced secondary or an abandoned learner.
 ///
 /// The view alone cannot tell such a replica from a learner, or show that the primary has lost entries. The node
 /// therefore asks the primary first, and repeats the question until the replica is deleted or listed.

@@ -4,7 +4,7 @@ import ApusTaskLedger
 import ApusViews
 import ApusWire
 
-/// Manages the backup replicas of ledgers that this node stores. These include the local copies of ledgers for which
+/// Manages the secondaries of ledgers that this node stores. These include the local copies of ledgers for which
 /// this node used to be the primary.
 ///
 /// `@unchecked`: accessed only on the event loop.
@@ -35,7 +35,7 @@ final class Replicas: @unchecked Sendable {
     /// For each ledger whose full copy is being received, the arrival time of the latest part.
     private var receivedAt: [LedgerID: Instant] = [:]  // Bound: at most one entry per key of `replicas`.
 
-    /// Creates this node's set of backup replicas.
+    /// Creates this node's set of secondaries.
     ///
     /// - Parameter recovered: The replicas recovered from the journal. This node may have been the primary of some of
     ///   these ledgers before it restarted, so it sends their uncommitted entries to the current primaries.
@@ -139,7 +139,7 @@ final class Replicas: @unchecked Sendable {
 
     /// Returns whether this node should process a replication request from a ledger's primary. Returns false if the
     /// disk is congested, if the ledger does not fit, or if the tasks in the local replica must be recovered first. The request then gets no
-    /// response, so the primary picks another backup replica.
+    /// response, so the primary picks another secondary.
     private func mayAcceptPrimaryRequest(_ id: LedgerID, in term: Term) -> Bool {
         guard orphans[id] == nil, !mustAwaitView(forLedger: id, beforeFollowing: term) else { return false }
         guard !node.components.queue.onLoop({ $0.capacity.refusesLedger(id) }) else { return false }
@@ -260,7 +260,7 @@ final class Replicas: @unchecked Sendable {
         return replicas.removeValue(forKey: id)?.copy ?? LedgerCopy(id: id)
     }
 
-    /// Keeps a ledger that this node no longer owns as a backup replica, and sends its uncommitted entries to the new
+    /// Keeps a ledger that this node no longer owns as a secondary, and sends its uncommitted entries to the new
     /// primary.
     func keepDeposedLedgerAsReplica(_ copy: LedgerCopy) {
         replicas[copy.id] = Replica(copy)
@@ -276,7 +276,7 @@ final class Replicas: @unchecked Sendable {
             ledger.primary.name != node.name
         else { return }
         if ledger.hasReplica(on: node.name) {
-            // The view lists this node as a backup replica, so there is no need to send the entries. During normal
+            // The view lists this node as a secondary, so there is no need to send the entries. During normal
             // replication, the primary notices any entries that it lacks and fetches them.
             pendingOffers.remove(id)
             return

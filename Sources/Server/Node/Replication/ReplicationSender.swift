@@ -6,7 +6,7 @@ import ApusViews
 import ApusWire
 import DequeModule
 
-/// Sends the entries of owned ledgers to their backup replicas, passes the replies to `TaskOwner`, and tracks the errors
+/// Sends the entries of owned ledgers to their secondaries, passes the replies to `TaskOwner`, and tracks the errors
 /// of each replica for logs and warnings.
 ///
 /// `@unchecked`: accessed only on the event loop.
@@ -17,7 +17,7 @@ final class ReplicationSender: @unchecked Sendable {
         "refusing_replicas", limit: Limits.members, age: Limits.replicaRejectionRetention, whenFull: .dropOldest)
     /// The error of the latest request to each replica, if that request failed.
     private var errors: [NodeName: PeerError] = [:]  // Bound: at most `Limits.members` entries.
-    /// For each backup replica, the number of the view in which this node last requested its replacement.
+    /// For each secondary, the number of the view in which this node last requested its replacement.
     private var replacedReplicas: [NodeName: UInt64] = [:]  // Bound: at most one entry per member.
 
     /// The requests that wait for their payloads, or behind such a request. A replica must receive them in order.
@@ -53,12 +53,12 @@ final class ReplicationSender: @unchecked Sendable {
         case .promotionFailed(let ledger, let term, let learner, let view):
             queue.notifyVoters(
                 .promotionFailed(LearnerPromotion(ledger: ledger, view: view, term: term, learner: learner)))
-        case .unreachable(let ledger, let term, let backup, let view):
+        case .unreachable(let ledger, let term, let secondary, let view):
             // An isolated node cannot create another replica, and needs this one to hand the ledger over. The primary
             // repeats its report.
             guard !queue.linkProber.mayBeIsolated(on: queue) else { return }
-            logReplicaReplacement(backup.name, of: ledger, inView: view)
-            queue.notifyVoters(.unreachable(UnreachableBackup(ledger: ledger, view: view, term: term, backup: backup)))
+            logReplicaReplacement(secondary.name, of: ledger, inView: view)
+            queue.notifyVoters(.unreachable(UnreachableSecondary(ledger: ledger, view: view, term: term, secondary: secondary)))
         }
     }
 
@@ -144,7 +144,7 @@ final class ReplicationSender: @unchecked Sendable {
 
     // MARK: Errors
 
-    /// Logs why a backup replica is being replaced, because the next view does not record the reason.
+    /// Logs why a secondary is being replaced, because the next view does not record the reason.
     private func logReplicaReplacement(_ name: NodeName, of ledger: LedgerID, inView view: UInt64) {
         // The replacement is requested repeatedly until the view changes, so log it once per view.
         guard replacedReplicas[name] != view else { return }

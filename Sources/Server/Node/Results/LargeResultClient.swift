@@ -19,7 +19,7 @@ struct LargeResultClient: Sendable {
         let id = ResultID(task: attempt.id, token: attempt.token)
         let (members, copies) = await components.queue.resultPlacement
         let ledger = node.view?.ledger(attempt.ledger)
-        let preferred = [node.name] + (ledger.map { [$0.primary.name] + $0.backups.map(\.name) } ?? [])
+        let preferred = [node.name] + (ledger.map { [$0.primary.name] + $0.secondaries.map(\.name) } ?? [])
         func preferenceRank(of holder: StoreHolder) -> Int { preferred.firstIndex(of: holder.name) ?? preferred.count }
         let candidates = members.alive.sorted { (preferenceRank(of: $0), $0) < (preferenceRank(of: $1), $1) }
         var holders = await addReplicas(of: bytes, id: id, to: [], from: candidates, among: members, upTo: copies)

@@ -6,7 +6,7 @@ import ApusWire
 
 /// Writes the records of this node's ledgers to the journal, and reports when they are durable.
 ///
-/// One journal holds all ledgers of the node, both owned ledgers and backup replicas, so they share each disk sync. The
+/// One journal holds all ledgers of the node, both owned ledgers and secondaries, so they share each disk sync. The
 /// writer periodically writes a snapshot, in parts and while the ledgers change, so that old segments can be deleted.
 /// Disk usage therefore follows the live tasks, not the history.
 ///

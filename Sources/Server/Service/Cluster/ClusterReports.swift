@@ -127,7 +127,7 @@ public struct ClusterReport: Sendable, Hashable {
         public var id: LedgerID
         public var term: Term
         public var primary: NodeName
-        public var backups: [NodeName]
+        public var secondaries: [NodeName]
         /// The node for which the ledger was created.
         public var founder: NodeName
         /// Whether the ledger's primary is a live member. If not, requests for its tasks get HTTP 503.
@@ -138,13 +138,13 @@ public struct ClusterReport: Sendable, Hashable {
         public var openTasks: UInt64?
 
         public init(
-            id: LedgerID, term: Term, primary: NodeName, backups: [NodeName], founder: NodeName, isAvailable: Bool,
+            id: LedgerID, term: Term, primary: NodeName, secondaries: [NodeName], founder: NodeName, isAvailable: Bool,
             isFullyReplicated: Bool, openTasks: UInt64?
         ) {
             self.id = id
             self.term = term
             self.primary = primary
-            self.backups = backups
+            self.secondaries = secondaries
             self.founder = founder
             self.isAvailable = isAvailable
             self.isFullyReplicated = isFullyReplicated

@@ -21,12 +21,12 @@ public struct ClusterLiveStats: Sendable, Hashable {
     public struct Ledger: Sendable, Hashable {
         public var id: LedgerID
         public var primary: NodeName
-        public var backups: [NodeName]
+        public var secondaries: [NodeName]
 
-        public init(id: LedgerID, primary: NodeName, backups: [NodeName]) {
+        public init(id: LedgerID, primary: NodeName, secondaries: [NodeName]) {
             self.id = id
             self.primary = primary
-            self.backups = backups
+            self.secondaries = secondaries
         }
     }
 

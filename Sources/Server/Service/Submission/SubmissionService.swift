@@ -4,7 +4,7 @@ public import ApusTaskLedger
 /// Accepts tasks and workflows. A node that cannot store a submission itself forwards it to another node.
 public protocol SubmissionService: Sendable {
     /// Submits tasks, each of which is accepted or rejected independently. Returns once every task is either rejected,
-    /// or durable on its owner and on all backup replicas in the view.
+    /// or durable on its owner and on all secondaries in the view.
     ///
     /// - Returns: one outcome per spec, in the same order.
     func submit(_ specs: [TaskSpec]) async -> [SubmissionOutcome]

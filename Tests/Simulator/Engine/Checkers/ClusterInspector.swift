@@ -65,7 +65,7 @@ final class ClusterInspector: @unchecked Sendable {
                     world.now,
                     "node \(node.index) is in view \(view.number): members \(view.members.map(\.id.name)), voters "
                         + "\(view.voters.map(\.name)), ledgers "
-                        + view.ledgers.map { "\($0.id)/\($0.term): \($0.primary.name) \($0.backups.map(\.name))" }
+                        + view.ledgers.map { "\($0.id)/\($0.term): \($0.primary.name) \($0.secondaries.map(\.name))" }
                         .joined(separator: ", "))
                 if let violation = groundTruth.recordView(view, installedOnNode: node.index) { return violation }
             }
@@ -89,7 +89,7 @@ final class ClusterInspector: @unchecked Sendable {
             }
         }
         for node in world.nodes {
-            if let violation = node.inspect({ [self] in inspectBackupReplicas(of: $0, onNode: node.index) }) ?? nil {
+            if let violation = node.inspect({ [self] in inspectSecondaries(of: $0, onNode: node.index) }) ?? nil {
                 return violation
             }
         }
@@ -182,7 +182,7 @@ final class ClusterInspector: @unchecked Sendable {
     /// workflow ends, because all the workflow's steps become evictable at once.
     private static let archivedSlack = 50
 
-    private func inspectBackupReplicas(of core: NodeCore, onNode node: Int) -> Violation? {
+    private func inspectSecondaries(of core: NodeCore, onNode node: Int) -> Violation? {
         for copy in core.copies {
             if let violation = checkReplicaIsComplete(copy, onNode: node, core: core, isPrimary: false) {
                 return violation
@@ -338,7 +338,7 @@ final class ClusterInspector: @unchecked Sendable {
         return outcome
     }
 
-    /// Returns the task's record and the node that has it, preferring the ledger's primary over a backup replica.
+    /// Returns the task's record and the node that has it, preferring the ledger's primary over a secondary.
     /// `isServed` is true for the primary. Returns nil if no running node has the task.
     func findTaskRecord(of id: TaskID) -> (record: TaskRecord, node: Int, isServed: Bool)? {
         for node in world.nodes {

@@ -96,7 +96,7 @@ struct ImpairmentDrills {
         // Only a secondary of a ledger with new tasks is certain to receive large packets.
         let view = cluster.groundTruth.view
         let isSecondary = view?.homeLedgers.values.contains {
-            view?.ledger($0)?.backups.contains { $0.name == victim.name } == true
+            view?.ledger($0)?.secondaries.contains { $0.name == victim.name } == true
         }
         let direction = Int.random(in: 0..<3, using: &cluster.random)
         let (outbound, inbound) = (direction != 2 || isSecondary != true, direction != 1)

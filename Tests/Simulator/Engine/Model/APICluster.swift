@@ -59,8 +59,7 @@ package final class APICluster: @unchecked Sendable {
         }
     }
 
-    /// Waits until all running nodes have the same view, in which each ledger has a running primary and a backup
-    /// replica.
+    /// Waits until all running nodes have the same view, in which each ledger has a running primary and a secondary.
     package func waitUntilReplicated() throws {
         try wait(for: "a replicated cluster") {
             let views = world.runningNodes.map { $0.inspect { $0.mayStart ? $0.view : nil } ?? nil }
@@ -70,7 +69,7 @@ package final class APICluster: @unchecked Sendable {
                     view.ledgers.contains { $0.founder.name == node.name && $0.primary == $0.founder }
                 }
                 && (world.runningNodes.count < 2 || world.settings.copies < 2
-                    || view.ledgers.allSatisfy { !$0.backups.isEmpty })
+                    || view.ledgers.allSatisfy { !$0.secondaries.isEmpty })
         }
     }
 

@@ -249,7 +249,7 @@ struct DependencyTests {
     }
 
     @Test func unblockedTaskDoesNotStartBeforeTheParentOutcomeIsCommitted() throws {
-        let harness = OwnerHarness(slots: 1, backups: [Sample.replica("b")])
+        let harness = OwnerHarness(slots: 1, secondaries: [Sample.replica("b")])
         let child = try harness.submit(Self.childSpec(of: Sample.task(9)))[0]
         harness.owner.recordOutcomeInChildren(
             ofParent: Sample.task(9), outcome: Self.completed, timestamp: Sample.timestamp)

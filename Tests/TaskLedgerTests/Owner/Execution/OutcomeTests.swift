@@ -64,7 +64,7 @@ import Testing
 
     @Test func outcomeIsSettledOnlyOnceItIsCommitted() throws {
         let (harness, current) = try Self.makeHarness()
-        harness.install(view: 2, backups: [Sample.replica("b")])
+        harness.install(view: 2, secondaries: [Sample.replica("b")])
         for outcome in [AttemptOutcome.failed(Sample.failure), .failed(Sample.failure), .completed([1]), .stopped] {
             harness.reportOutcome(current, outcome, from: Sample.thief)
             harness.commitPendingEntries()

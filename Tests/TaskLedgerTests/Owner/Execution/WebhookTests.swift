@@ -211,13 +211,13 @@ import Testing
     }
 
     @Test func deliveryStartsOnlyAfterItsEntryIsCommitted() throws {
-        let harness = OwnerHarness(slots: 8, backups: [Sample.replica("b")])
+        let harness = OwnerHarness(slots: 8, secondaries: [Sample.replica("b")])
         harness.install(view: 2)
         _ = try harness.submit(Self.makeSpec())
         harness.reportOutcome(try #require(harness.runTurn().starts.first).attempt, .completed([0x31]))
         harness.commitPendingEntries()
-        harness.install(view: 3, backups: [Sample.replica("b")])
-        #expect(Self.runTurn(harness).isEmpty, "the backup replica has not acknowledged")
+        harness.install(view: 3, secondaries: [Sample.replica("b")])
+        #expect(Self.runTurn(harness).isEmpty, "the secondary has not acknowledged")
         #expect(Self.deliveries(harness).first?.status == .processing)
         harness.install(view: 4)
         #expect(harness.runTurn().starts.map(\.spec.type) == [TaskSpec.deliveryType])

@@ -159,9 +159,9 @@ import Testing
         _ = harness.owner.install(
             viewNumber: 2,
             roles: [
-                LedgerRole(ledger: Sample.ledger, term: Term(1), backups: [], isHome: true),
+                LedgerRole(ledger: Sample.ledger, term: Term(1), secondaries: [], isHome: true),
                 LedgerRole(
-                    ledger: other, term: Term(2), backups: [], isHome: false,
+                    ledger: other, term: Term(2), secondaries: [], isHome: false,
                     fencedUntil: harness.now + Self.fencingDelay),
             ], members: [Sample.me], at: harness.now, timestamp: Sample.timestamp, takeReplica: { _ in copy },
             into: &harness.effects)
@@ -332,9 +332,9 @@ import Testing
         _ = harness.owner.install(
             viewNumber: 2,
             roles: [
-                LedgerRole(ledger: Sample.ledger, term: Term(1), backups: [], isHome: true),
+                LedgerRole(ledger: Sample.ledger, term: Term(1), secondaries: [], isHome: true),
                 LedgerRole(
-                    ledger: LedgerID(2), term: Term(2), backups: [], isHome: false,
+                    ledger: LedgerID(2), term: Term(2), secondaries: [], isHome: false,
                     fencedUntil: harness.now + Self.fencingDelay),
             ], members: [Sample.me], at: harness.now, timestamp: Sample.timestamp, takeReplica: { _ in copy },
             into: &harness.effects)

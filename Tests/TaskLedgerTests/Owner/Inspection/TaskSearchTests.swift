@@ -25,7 +25,7 @@ import Testing
         }
         _ = harness.owner.install(
             viewNumber: 2,
-            roles: ledgers.map { LedgerRole(ledger: $0, term: Term(2), backups: [], isHome: $0 == ledgers[0]) },
+            roles: ledgers.map { LedgerRole(ledger: $0, term: Term(2), secondaries: [], isHome: $0 == ledgers[0]) },
             members: [Sample.me], removedHolderDeadline: { _ in nil }, formerHolderDeadline: { _ in nil },
             at: harness.now,
             timestamp: Sample.timestamp, takeReplica: { [copies] id in copies[Int(id.rawValue) - 1] },

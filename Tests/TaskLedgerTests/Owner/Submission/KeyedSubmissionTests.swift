@@ -7,9 +7,9 @@ import Testing
 @Suite struct KeyedSubmissionTests {
     static let allShards = Set((0...255).map { KeyShard(rawValue: $0) })
 
-    static func makeHarness(slots: Int = 4, backups: [StoreHolder] = []) -> OwnerHarness {
-        let harness = OwnerHarness(slots: slots, backups: backups)
-        harness.install(view: 2, backups: backups, shards: allShards)
+    static func makeHarness(slots: Int = 4, secondaries: [StoreHolder] = []) -> OwnerHarness {
+        let harness = OwnerHarness(slots: slots, secondaries: secondaries)
+        harness.install(view: 2, secondaries: secondaries, shards: allShards)
         return harness
     }
 
@@ -136,8 +136,8 @@ import Testing
     }
 
     @Test func submissionIsNotConfirmedBeforeItsKeyBindingIsCommitted() throws {
-        let backup = Sample.replica("b")
-        let harness = Self.makeHarness(backups: [backup])
+        let secondary = Sample.replica("b")
+        let harness = Self.makeHarness(secondaries: [secondary])
         _ = try harness.submitKeyed(Self.makeSpec(key: "k"), id: Sample.task(1))
         _ = try harness.submitKeyed(Self.makeSpec(key: "k"), id: Sample.task(2))
         harness.commitPendingEntries()

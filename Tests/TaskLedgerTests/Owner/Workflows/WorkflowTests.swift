@@ -5,7 +5,7 @@ import Testing
 
 /// Tests how a workflow reacts to the outcomes of its tasks.
 struct WorkflowTests {
-    /// Runs a workflow on one node without backup replicas, so every entry commits in the turn that creates it.
+    /// Runs a workflow on one node without secondaries, so every entry commits in the turn that creates it.
     struct Harness {
         var node: OwnerHarness
         let root: TaskID

@@ -136,7 +136,7 @@ struct UpCommand<Validator: NodeSettingsValidator>: AsyncParsableCommand {
             using: ClusterClient(nodes: state.nodes.map(\.url)), localCluster: state)
     }
 
-    /// Waits briefly until the cluster is healthy, which requires that new nodes have their backup replicas. Returns
+    /// Waits briefly until the cluster is healthy, which requires that new nodes have their secondaries. Returns
     /// after the timeout even if the cluster is still degraded.
     private func waitUntilHealthy(_ state: LocalClusterState) async throws {
         let running = state.nodes.filter { $0.processStatus == .running }

@@ -4,7 +4,7 @@ public import ApusPrimitives
 public struct LedgerRole: Hashable, Sendable {
     public var ledger: LedgerID
     public var term: Term
-    public var backups: [StoreHolder]
+    public var secondaries: [StoreHolder]
     /// Whether the ledger was created for this node, as opposed to taken over from another node.
     public var isHome: Bool
     /// Whether the ledger keeps its finished tasks even though this node took the ledger over from another node. The
@@ -22,7 +22,7 @@ public struct LedgerRole: Hashable, Sendable {
     public var mayLackEntries: Bool
 
     public init(
-        ledger: LedgerID, term: Term, backups: [StoreHolder], isHome: Bool, retainsOutcomes: Bool = false,
+        ledger: LedgerID, term: Term, secondaries: [StoreHolder], isHome: Bool, retainsOutcomes: Bool = false,
         fencedUntil: Instant? = nil,
         shards: Set<KeyShard> = [], moves: [ShardMove] = [], incomingShards: Set<KeyShard> = [],
         mayLackEntries: Bool = false
@@ -30,7 +30,7 @@ public struct LedgerRole: Hashable, Sendable {
         self.mayLackEntries = mayLackEntries
         self.ledger = ledger
         self.term = term
-        self.backups = backups
+        self.secondaries = secondaries
         self.isHome = isHome
         self.retainsOutcomes = retainsOutcomes
         self.fencedUntil = fencedUntil

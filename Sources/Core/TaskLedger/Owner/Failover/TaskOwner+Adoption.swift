@@ -6,7 +6,7 @@ public import ApusPrimitives
 /// A replica is *stale* if it belongs to a former primary or to a node that returns to the cluster. That node sends the
 /// current primary the entries that may be uncommitted. The primary adopts the tasks that it never had, and the
 /// outcomes of tasks that are still unfinished. The stale replica is then deleted, unless it can be brought up to date
-/// as the ledger's next backup replica.
+/// as the ledger's next secondary.
 ///
 /// A replica is *orphaned* if its ledger was lost or now has a different history. See `OrphanedCopy`.
 ///

@@ -4,7 +4,7 @@ public import ApusPrimitives
 ///
 /// A view names this node as the primary, in a term above all earlier terms. Then:
 /// 1. This node's replica becomes the ledger, without copying or querying anything. The voters have checked that
-///    the replica holds every committed entry. Any further entries commit once the current backup replicas have
+///    the replica holds every committed entry. Any further entries commit once the current secondaries have
 ///    them.
 /// 2. Tasks without a lease become ready with their original priority and submission time, once no earlier primary can
 ///    start them (see `TaskOwner+FencingDelay.swift`).

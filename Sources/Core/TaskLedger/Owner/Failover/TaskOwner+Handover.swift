@@ -18,7 +18,7 @@ extension TaskOwner {
         ledgerIndex(of: ledger).map { ledgers[$0].primary.isIdle(isConnected: isLinked) } ?? false
     }
 
-    /// Revokes the leases of nodes whose attempts still wait for a commit. The backup replicas receive these leases even
+    /// Revokes the leases of nodes whose attempts still wait for a commit. The secondaries receive these leases even
     /// while this node's disk is stalled, and a new owner would have to assume that an at-most-once task had started.
     public mutating func revokeUncommittedLeases(timestamp: Timestamp) {
         for index in ledgers.indices {

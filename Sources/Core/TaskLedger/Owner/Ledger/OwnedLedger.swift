@@ -51,7 +51,7 @@ struct OwnedLedger: Sendable {
         formerHolderDeadline: @escaping @Sendable (NodeName) -> Instant?
     ) {
         primary = LedgerPrimary(copy, term: role.term, viewNumber: viewNumber, tasksPerPart: settings.tasksPerStep)
-        primary.install(viewNumber: viewNumber, backups: role.backups)
+        primary.install(viewNumber: viewNumber, secondaries: role.secondaries)
         primary.whenCommitted(.inherited)
         recovery = LedgerRecovery(upTo: primary.state.tasks.newest, at: now, formerHolderDeadline: formerHolderDeadline)
         shards = LedgerShards(role)
@@ -66,7 +66,7 @@ struct OwnedLedger: Sendable {
     /// Applies a later view in which the ledger keeps its term.
     mutating func install(_ role: LedgerRole, viewNumber: UInt64) {
         shards.install(role, isNextView: viewNumber == primary.viewNumber + 1)
-        primary.install(viewNumber: viewNumber, backups: role.backups)
+        primary.install(viewNumber: viewNumber, secondaries: role.secondaries)
         isHome = role.isHome
         retainsOutcomes = role.retainsOutcomes
     }

@@ -103,7 +103,7 @@ extension TaskOwner {
     /// Returns the nodes that hold replicas of one of this node's ledgers, starting with this node.
     public func replicaNodes(of ledger: LedgerID) -> [NodeName] {
         guard let index = ledgerIndex(of: ledger) else { return [] }
-        return [me.name] + ledgers[index].primary.backups.map(\.name)
+        return [me.name] + ledgers[index].primary.secondaries.map(\.name)
     }
 
     /// Returns the nodes that hold replicas of the ledger into which this node accepts new tasks. Empty if this node

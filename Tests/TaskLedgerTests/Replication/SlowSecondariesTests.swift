@@ -3,7 +3,7 @@ import Testing
 
 @testable import ApusTaskLedger
 
-@Suite struct SlowBackupsTests {
+@Suite struct SlowSecondariesTests {
     private let name = Sample.replica("b").name
 
     /// Columns: response times in milliseconds, the round-trip allowance, and whether the replica is then considered
@@ -14,8 +14,8 @@ import Testing
             ([800, 1, 800, 1, 800, 1, 800, 1, 800, 1], 0, false),
             ([800, 800, 800, 1, 800, 800, 800], 0, true), ([800, 800, 800, 800, 800], 600, false),
         ])
-    func backupIsSlowWhenMostRecentResponsesAreSlow(latencies: [Int64], roundTripMilliseconds: Int64, isSlow: Bool) {
-        var slow = SlowBackups()
+    func secondaryIsSlowWhenMostRecentResponsesAreSlow(latencies: [Int64], roundTripMilliseconds: Int64, isSlow: Bool) {
+        var slow = SlowSecondaries()
         var now = Instant.zero
         for latency in latencies {
             now += .seconds(1)
@@ -24,11 +24,11 @@ import Testing
                 at: now)
         }
         #expect(slow.isMarkedSlow(name, at: now) == isSlow)
-        #expect(!slow.isMarkedSlow(name, at: now + Limits.slowBackupCooldown))
+        #expect(!slow.isMarkedSlow(name, at: now + Limits.slowSecondaryCooldown))
     }
 
-    @Test func backupsAreNotMarkedSlowWhileTheLocalDiskIsSlow() {
-        var slow = SlowBackups()
+    @Test func secondariesAreNotMarkedSlowWhileTheLocalDiskIsSlow() {
+        var slow = SlowSecondaries()
         slow.pauseDetectionIfLocalDiskIsSlow(durableSequence: 7, hasUnsyncedEntries: true, at: .zero)
         slow.pauseDetectionIfLocalDiskIsSlow(
             durableSequence: 7, hasUnsyncedEntries: true,
@@ -43,11 +43,11 @@ import Testing
         #expect(isSlowAfterSlowResponses(at: Instant.zero + .seconds(20)))
     }
 
-    @Test func slowBackupIsReplacedByAnotherNode() throws {
+    @Test func slowSecondaryIsReplacedByAnotherNode() throws {
         let candidates = ["b", "c", "d"].map { Sample.replica($0) }
-        let harness = OwnerHarness(backups: [candidates[0]])
+        let harness = OwnerHarness(secondaries: [candidates[0]])
         for _ in 0..<Limits.slowResponseCount {
-            harness.owner.ledgers[0].primary.slowBackups.recordResponse(
+            harness.owner.ledgers[0].primary.slowSecondaries.recordResponse(
                 from: candidates[0].name, after: .seconds(1), roundTripAllowance: .zero, at: harness.now)
         }
         func runMaintenance() -> [ReplicationEffect] {
@@ -59,9 +59,9 @@ import Testing
         }
         #expect(runMaintenance().isEmpty)
         #expect(harness.owner.ledgers[0].primary.learner == candidates[1])
-        harness.owner.ledgers[0].primary.install(viewNumber: 2, backups: Array(candidates.prefix(2)))
+        harness.owner.ledgers[0].primary.install(viewNumber: 2, secondaries: Array(candidates.prefix(2)))
         let released = runMaintenance().contains {
-            if case .unreachable(_, _, backup: candidates[0], view: 2) = $0 { true } else { false }
+            if case .unreachable(_, _, secondary: candidates[0], view: 2) = $0 { true } else { false }
         }
         #expect(released)
     }

@@ -1,12 +1,12 @@
 public import ApusPrimitives
 
-/// Detects backup replicas whose slow disks delay every commit while the primary's disk is fast, so that they can be
+/// Detects secondaries whose slow disks delay every commit while the primary's disk is fast, so that they can be
 /// replaced.
 ///
 /// A replica is slow if most of its recent responses took longer than `Limits.slowResponseThreshold` plus the network
 /// round trip. A slow replica is not chosen again for a while, so the placement stops changing if the replacement is no
 /// better.
-struct SlowBackups: Sendable {
+struct SlowSecondaries: Sendable {
     private var counts: [NodeName: Int] = [:]  // Bound: one entry per follower.
     private var slowReplicas: [(name: NodeName, until: Instant)] = []
     /// The progress of this node's own journal: the last synced sequence number, and since when that number has been
@@ -30,7 +30,7 @@ struct SlowBackups: Sendable {
         guard count >= Limits.slowResponseCount, now >= localDiskSlowUntil else { return }
         counts[name] = nil
         slowReplicas.removeAll { $0.name == name || $0.until <= now }
-        slowReplicas.append((name, now + Limits.slowBackupCooldown))
+        slowReplicas.append((name, now + Limits.slowSecondaryCooldown))
         if slowReplicas.count > Limits.replicas { slowReplicas.removeFirst() }
     }
 
@@ -74,7 +74,7 @@ extension Limits {
     /// The number by which a replica's late responses must outnumber its timely responses before it is considered slow.
     static let slowResponseCount = 5
     /// How long a node whose replica was slow is avoided when nodes are chosen for new replicas.
-    static let slowBackupCooldown = Duration.seconds(600)
+    static let slowSecondaryCooldown = Duration.seconds(600)
     /// How long the detection of slow replicas is paused after the primary's own disk was slow.
     static let slowLocalDiskCooldown = Duration.seconds(10)
 }
