@@ -8,7 +8,7 @@ import Testing
 extension APICluster {
     convenience init(nodes: Int = 1, _ configure: (inout WorldSettings) -> Void = { _ in }) throws {
         var settings = WorldSettings(seed: 1, nodes: nodes)
-        (settings.drift, settings.tasksPerStep) = (0, 200)
+        (settings.drift, settings.tasksPerSlice) = (0, 200)
         configure(&settings)
         try self.init(settings)
     }

@@ -53,7 +53,7 @@ import Testing
     }
 
     @Test func aSearchOnASlowDiskEndsItsPageInTimeAndContinues() throws {
-        let cluster = try APICluster { ($0.diskPayloads, $0.tasksPerStep) = ((100, 0), 5) }
+        let cluster = try APICluster { ($0.diskPayloads, $0.tasksPerSlice) = ((100, 0), 5) }
         let needle = try cluster.submit(field("needle"))
         for _ in 0..<8 { try cluster.submit(field("other", bytes: 2000)) }
         cluster.world.nodes[0].disk.settings.syncLatency = .seconds(3)

@@ -142,7 +142,7 @@ import Testing
     }
 
     @Test(arguments: [false, true]) func backupHasFilesThatWereUploadedAfterItBegan(isStep: Bool) throws {
-        let cluster = try APICluster { $0.tasksPerStep = 4 }
+        let cluster = try APICluster { $0.tasksPerSlice = 4 }
         if isStep { try cluster.submitWorkflow(["a": ""]) } else { try cluster.submit() }
         let lease = try #require(try cluster.leaseReadyTasks().first).lease
         var files: [String] = []

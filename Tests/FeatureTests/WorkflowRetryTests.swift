@@ -79,7 +79,7 @@ import Testing
     }
 
     @Test(arguments: [false, true]) func noStepOfAGroupRunsWithAResultThatWasUndone(hasFailover: Bool) throws {
-        let cluster = try APICluster { $0.tasksPerStep = 8 }
+        let cluster = try APICluster { $0.tasksPerSlice = 8 }
         let members = (0..<30).map {
             #"{"ref": "g\#($0)", "task_type": "work", "group": "g", "depends_on": ["session", "check"]}"#
         }
@@ -212,7 +212,7 @@ import Testing
     }
 
     @Test func fullWorkflowRejectsMoreStepsAndNeverFinishesInTheFuture() throws {
-        let cluster = try APICluster { $0.tasksPerStep = Limits.tasksPerStep }
+        let cluster = try APICluster { $0.tasksPerSlice = Limits.tasksPerSlice }
         let steps = (0..<Limits.workflowTasks).map { #"{"ref": "s\#($0)", "task_type": "work"}"# }
         let id = try cluster.post("/api/workflows", #"{"tasks": [\#(steps.joined(separator: ","))]}"#)
         let more = try cluster.request(

@@ -18,7 +18,7 @@ struct HistorySamples {
     }
 
     mutating func randomRow(at time: Timestamp) -> HistoryRow {
-        var row = HistoryRow(at: HistoryStep.minute.start(of: time))
+        var row = HistoryRow(at: HistoryResolution.minute.start(of: time))
         row.markWaitingTasksSampled()
         for _ in 0..<randomInt(below: 4) {
             let subject = HistoryRow.Subject(taskType: randomWord(), queue: "q\(randomInt(below: 2))")

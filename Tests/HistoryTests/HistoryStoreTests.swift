@@ -15,8 +15,8 @@ import Testing
         return row
     }
 
-    private func query(_ step: HistoryStep, hours: Int = 24) -> HistoryQuery {
-        HistoryQuery(from: HistorySamples.start, until: time(minute: 60 * hours), step: step, by: .taskType)
+    private func query(_ resolution: HistoryResolution, hours: Int = 24) -> HistoryQuery {
+        HistoryQuery(from: HistorySamples.start, until: time(minute: 60 * hours), resolution: resolution, by: .taskType)
     }
 
     /// Aggregates the history of all nodes in the same way as a cluster-wide query.

@@ -10,7 +10,7 @@ import Testing
     private static let id = TaskID(high: 0x0102_0304_0506_0708, low: 0x090A_0B0C_0D0E_0F10)
     private static let key = ArchiveEntry.Key(finishedAt: start + .seconds(2), id: id)
     private static let query = HistoryQuery(
-        from: start, until: start + .seconds(3600), step: .quarter, taskType: "mail", by: .taskType)
+        from: start, until: start + .seconds(3600), resolution: .quarter, taskType: "mail", by: .taskType)
 
     private static var row: HistoryRow {
         let subject = HistoryRow.Subject(taskType: "mail", queue: "größe")

@@ -24,7 +24,7 @@ struct MessageSampler {
         }
         guard let node = NodeName("n") else { return [:] }
         let (start, end) = (Timestamp(milliseconds: 3_600_000), Timestamp(milliseconds: 7_200_000))
-        let query = HistoryQuery(from: start, until: end, step: .quarter, taskType: "t", queue: "q", by: .queue)
+        let query = HistoryQuery(from: start, until: end, resolution: .quarter, taskType: "t", queue: "q", by: .queue)
         let file = HistorySegmentFile(HistorySegment(at: start, node: node, process: 7), isDownsampled: true, size: 9)
         var search = ArchiveQuery(text: "x", limit: 5)
         (search.statuses, search.taskType, search.queue) = (6, "t", "q")

@@ -105,8 +105,8 @@ import Testing
         record.startedAt = time(2000)
         let event = LedgerEvent.interrupted(record.id, Self.token, isBlamed: true, at: time(1900))
         for begin in [nil, time(1000)] {
-            record.history = TaskHistory(steps: [
-                TaskHistory.Step(
+            record.history = TaskHistory(entries: [
+                TaskHistory.Entry(
                     kind: .interrupted(isBlamed: true), at: time(1900), run: 1, token: Self.token, startedAt: begin)
             ])
             #expect(

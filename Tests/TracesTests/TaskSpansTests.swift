@@ -29,7 +29,7 @@ import Testing
         if let context { spec.metadata = [.init(key: "traceparent", value: context)] }
         let id = TaskID(high: 1_800_000_000_000 << 16 | 0x7000, low: 1 << 63 | number)
         var record = TaskRecord(id: id, spec: spec, status: status, enqueuedAt: .zero)
-        record.history = TaskHistory(steps: [
+        record.history = TaskHistory(entries: [
             .init(
                 kind: .interrupted(isBlamed: true), at: at(500), run: 1, token: token(1), node: name("node-2"),
                 leasedAt: at(100), startedAt: at(110))
@@ -84,7 +84,7 @@ import Testing
         let before = Self.spans(of: record)
         record.run = 2
         record.history = TaskHistory(
-            steps: record.history.steps + [
+            entries: record.history.entries + [
                 .init(
                     kind: .ended(.failed, nil), at: Self.at(900), run: 1, token: Self.token(2),
                     node: Self.name("node-3"),
@@ -102,7 +102,7 @@ import Testing
 
     @Test func taskThatNeverStartedHasNoProcessSpan() {
         var record = Self.task(status: .expired)
-        record.history = TaskHistory(steps: [
+        record.history = TaskHistory(entries: [
             // A draining node released the lease before the attempt started.
             .init(
                 kind: .interrupted(isBlamed: false), at: Self.at(200), run: 1, token: Self.token(1),

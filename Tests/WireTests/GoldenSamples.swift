@@ -187,7 +187,7 @@ enum GoldenSamples {
         waiting.isRestartingSteps = true
         waiting.stepCount = 300
         waiting.groups = [GroupCounts(name: "g")]
-        waiting.history = TaskHistory(steps: [historyStep(.suspended(isBlocked: true))])
+        waiting.history = TaskHistory(entries: [historyEntry(.suspended(isBlocked: true))])
         return [("copy-records-seldom", .copyRecords(LedgerID(1), .snapshot, [waiting]))]
             + laterEvents.map { name, event in
                 (
@@ -229,11 +229,11 @@ enum GoldenSamples {
         record.ordinal = 300
         record.isBlockedByOrderingKey = true
         record.history = TaskHistory(
-            steps: [
-                historyStep(.attemptFailed(failure)), historyStep(.interrupted(isBlamed: true)),
-                historyStep(.ended(.failed, failure)),
-                historyStep(.retried), historyStep(.changed(.low, from: .high)), historyStep(.cancelRequested),
-                historyStep(.released),
+            entries: [
+                historyEntry(.attemptFailed(failure)), historyEntry(.interrupted(isBlamed: true)),
+                historyEntry(.ended(.failed, failure)),
+                historyEntry(.retried), historyEntry(.changed(.low, from: .high)), historyEntry(.cancelRequested),
+                historyEntry(.released),
             ], truncatedCount: 2)
         return record
     }()
@@ -244,8 +244,8 @@ enum GoldenSamples {
         return record
     }()
 
-    private static func historyStep(_ kind: TaskHistory.Step.Kind) -> TaskHistory.Step {
-        TaskHistory.Step(
+    private static func historyEntry(_ kind: TaskHistory.Entry.Kind) -> TaskHistory.Entry {
+        TaskHistory.Entry(
             kind: kind, at: at, run: 1, token: token, node: node.name, leasedAt: at, startedAt: at,
             due: Instant(nanoseconds: 3))
     }

@@ -248,11 +248,11 @@ extension SeededGenerator {
     }
 
     mutating func randomHistory() -> TaskHistory {
-        TaskHistory(steps: randomArray { $0.randomHistoryStep() }, truncatedCount: randomCount())
+        TaskHistory(entries: randomArray { $0.randomHistoryEntry() }, truncatedCount: randomCount())
     }
 
-    mutating func randomHistoryStep() -> TaskHistory.Step {
-        let kind: TaskHistory.Step.Kind =
+    mutating func randomHistoryEntry() -> TaskHistory.Entry {
+        let kind: TaskHistory.Entry.Kind =
             switch Int.random(in: 1...7, using: &self) {
             case 1: .attemptFailed(randomFailure())
             case 2: .interrupted(isBlamed: .random(using: &self))
@@ -265,7 +265,7 @@ extension SeededGenerator {
             case 6: .released
             default: .cancelRequested
             }
-        return TaskHistory.Step(
+        return TaskHistory.Entry(
             kind: kind, at: randomTimestamp(), run: randomCount(), token: randomOptional { $0.randomToken() },
             node: randomOptional { $0.randomNodeName() },
             leasedAt: randomOptional { $0.randomTimestamp() }, startedAt: randomOptional { $0.randomTimestamp() },

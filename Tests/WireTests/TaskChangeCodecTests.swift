@@ -122,8 +122,8 @@ import Testing
     }
 
     @Test func overlongHistoryIsRejected() {
-        let step = TaskHistory.Step(kind: .retried, at: Timestamp(milliseconds: 1), run: 2)
-        let history = TaskHistory(steps: Array(repeating: step, count: Limits.historySteps + 1))
+        let entry = TaskHistory.Entry(kind: .retried, at: Timestamp(milliseconds: 1), run: 2)
+        let history = TaskHistory(entries: Array(repeating: entry, count: Limits.historyEntries + 1))
         #expect(throws: WireError.self) {
             try Self.decode(Self.encode { $0.writeTaskHistory(history) }) { reader throws(WireError) in
                 try reader.readTaskHistory()

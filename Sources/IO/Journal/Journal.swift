@@ -7,7 +7,7 @@ public import ApusPrimitives
 /// `always`, synced. A group contains the records appended during one turn of the loop or during the previous write, up
 /// to `Limits.journalGroupBytes`.
 ///
-/// **One step at a time.** The journal performs one step, waits for the volume to complete it, and chooses the next, in
+/// **One action at a time.** The journal performs one action, waits for the volume to complete it, and chooses the next, in
 /// this order of priority:
 /// 1. *Truncate* the partial data of a group that did not fit on the disk.
 /// 2. *Remove* one superseded segment. Removals alternate with pending groups.
@@ -42,7 +42,7 @@ public import ApusPrimitives
 /// All methods must be called on the loop. Callbacks run on the loop, and never from within a call to this type.
 ///
 /// Group commit, segment preparation, snapshots and disk-full recovery form one state machine. They share the
-/// buffer and the active segment, and durability depends on the order of their steps.
+/// buffer and the active segment, and durability depends on the order of their actions.
 ///
 /// `@unchecked`: after `init`, accessed only on the loop.
 public final class Journal: @unchecked Sendable {
@@ -72,12 +72,12 @@ public final class Journal: @unchecked Sendable {
     var bufferedBytes = 0
     var waiters = 0
 
-    /// When the step in progress started. Nil while the journal waits for no disk operation.
-    var stepStartedAt: Instant?
-    var isBusy: Bool { stepStartedAt != nil }
+    /// When the action in progress started. Nil while the journal waits for no action.
+    var actionStartedAt: Instant?
+    var isBusy: Bool { actionStartedAt != nil }
     var isFlushScheduled = false
-    var wasLastStepRemoval = false
-    var deferredSteps: DeferredSteps = []
+    var wasLastActionRemoval = false
+    var deferredActions: DeferredActions = []
     var retryTimer: (any ScheduledAction)?
     var syncTimer: (any ScheduledAction)?
     var isSyncDue = false
@@ -98,12 +98,12 @@ public final class Journal: @unchecked Sendable {
         case closed
     }
 
-    /// The kinds of disk operation that are postponed until the next retry.
-    struct DeferredSteps: OptionSet {
+    /// The kinds of action that are postponed until the next retry.
+    struct DeferredActions: OptionSet {
         let rawValue: UInt8
-        static let write = DeferredSteps(rawValue: 1)
-        static let reserve = DeferredSteps(rawValue: 2)
-        static let remove = DeferredSteps(rawValue: 4)
+        static let write = DeferredActions(rawValue: 1)
+        static let reserve = DeferredActions(rawValue: 2)
+        static let remove = DeferredActions(rawValue: 4)
     }
 
     /// Opens the journal that `recover` returned, and schedules the preparation of the next segment. Must be called on
@@ -129,7 +129,7 @@ public final class Journal: @unchecked Sendable {
         clockCorrections = recovered.clockCorrections
         clock = JournalClock(boottime: scheduler.boottime, microseconds: scheduler.microsecondsSince1970)
         snapshots = SnapshotState(recovered)
-        scheduleNextStep()
+        scheduleNextAction()
     }
 
     // MARK: - Records
@@ -149,7 +149,7 @@ public final class Journal: @unchecked Sendable {
         queue[index].append(record)
         if let onWritten { queue[index].recordObservers.append((queue[index].bytes.count - record.count, onWritten)) }
         bufferedBytes += queue[index].bytes.count
-        scheduleNextStep()
+        scheduleNextAction()
         return true
     }
 
@@ -242,7 +242,7 @@ public final class Journal: @unchecked Sendable {
             bytesWritten: counters.bytes, groups: counters.groups, records: counters.records, syncs: counters.syncs,
             snapshots: counters.snapshots, outOfSpaceErrors: counters.outOfSpaceErrors, lastSync: counters.lastSync,
             maxSyncTime: counters.maxSyncTime, averageSyncTime: counters.averageSyncTime, isFull: isFull,
-            isSnapshotOpen: isSnapshotOpen, failure: failure, pendingSince: stepStartedAt)
+            isSnapshotOpen: isSnapshotOpen, failure: failure, pendingSince: actionStartedAt)
     }
 
     /// The number of additional bytes that the journal is guaranteed to be able to write, because disk space is already
@@ -265,7 +265,7 @@ public final class Journal: @unchecked Sendable {
         }
         closeCompletions.append(completion)
         lifecycle = .closing
-        deferredSteps = []  // Retry the deferred steps one last time.
-        scheduleNextStep()
+        deferredActions = []  // Retry the deferred actions one last time.
+        scheduleNextAction()
     }
 }

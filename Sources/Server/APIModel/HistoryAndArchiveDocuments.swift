@@ -33,7 +33,7 @@ public struct MetricsHistoryDocument: JSONWritable, Sendable {
             return OrderedObject([("name", name)] + stats + [("worst_at", total.worstAt)])
         }
         OrderedObject([
-            ("from", query.from), ("until", query.until), ("step", query.step.rawValue),
+            ("from", query.from), ("until", query.until), ("step", query.resolution.rawValue),
             ("known_since", report.availableSince), ("rows", rows), ("totals", totals),
             ("marks", report.annotations.map(Self.jsonObject)), ("errors", showsErrors ? errors : []),
             ("grafana", grafanaLink),

@@ -23,7 +23,7 @@ final class NodeComponents: Sendable {
     let lender: CreditLender
     let schedules: ScheduleRunner
     let health: HealthMonitor
-    let steps: StepRunner
+    let slices: SliceRunner
     let node: NodeCore
 
     init(
@@ -49,7 +49,7 @@ final class NodeComponents: Sendable {
         lender = CreditLender(node.context)
         schedules = ScheduleRunner(node.context)
         health = HealthMonitor(node.context)
-        steps = StepRunner(on: node.context.scheduler)
+        slices = SliceRunner(on: node.context.scheduler)
         self.node = node
     }
 }
@@ -68,7 +68,7 @@ extension NodeContext {
     var lender: CreditLender { componentsOnLoop.lender }
     var schedules: ScheduleRunner { componentsOnLoop.schedules }
     var health: HealthMonitor { componentsOnLoop.health }
-    var steps: StepRunner { componentsOnLoop.steps }
+    var slices: SliceRunner { componentsOnLoop.slices }
 
     private var componentsOnLoop: NodeComponents {
         #if DEBUG

@@ -45,35 +45,35 @@ struct TaskSpans {
     // MARK: Building spans
 
     private mutating func buildSpans(until end: Timestamp) {
-        let steps = record.history.steps.filter { $0.run == record.run }
+        let entries = record.history.entries.filter { $0.run == record.run }
         var since = record.id.createdAt
         if record.run == 1 {
             addSpan(
                 named: "submit", kind: .producer, id: spanID(for: .submission), parent: submitterSpan, start: since,
                 end: since, operation: "send")
-        } else if let begin = steps.first(where: { $0.kind == .retried }) {
+        } else if let begin = entries.first(where: { $0.kind == .retried }) {
             since = begin.at
-        } else if let first = steps.first {
+        } else if let first = entries.first {
             // The retry event that began this run has been dropped from the task's history. Use the time of the run's
             // oldest remaining event as the start of the run.
             since = first.leasedAt ?? first.at
         }
-        for step in steps where step.token != nil && step.token != record.finalToken {
+        for entry in entries where entry.token != nil && entry.token != record.finalToken {
             let problem: TaskFailure?
-            switch step.kind {
+            switch entry.kind {
             case .suspended: problem = nil
             case .attemptFailed(let failure): problem = failure
             case .interrupted(let isBlamed):
                 // Skip a lease that was released before its attempt started.
-                guard isBlamed || step.startedAt != nil else { continue }
+                guard isBlamed || entry.startedAt != nil else { continue }
                 problem = TaskFailure(
-                    type: "interrupted", message: "\(step.node?.rawValue ?? "the node") failed or released the task",
+                    type: "interrupted", message: "\(entry.node?.rawValue ?? "the node") failed or released the task",
                     isRetryable: true)
             case .ended, .retried, .changed, .cancelRequested, .released: continue
             }
             addAttemptSpan(
-                token: step.token, node: step.node, from: step.startedAt ?? step.leasedAt, waitingSince: &since,
-                until: step.at, failure: problem)
+                token: entry.token, node: entry.node, from: entry.startedAt ?? entry.leasedAt, waitingSince: &since,
+                until: entry.at, failure: problem)
         }
         guard let token = record.finalToken, token.run == record.run else {
             return addWaitSpan(from: since, until: end, id: spanID(for: .end), errorType: record.status.name)
@@ -86,7 +86,7 @@ struct TaskSpans {
         }
         // Find the attempt in the task's history, as a fallback for its start time. The task record lacks that time if
         // the attempt completed after its lease was revoked.
-        let former = steps.first { $0.token == token }
+        let former = entries.first { $0.token == token }
         addAttemptSpan(
             token: token, node: record.worker, from: start ?? former?.startedAt ?? former?.leasedAt,
             waitingSince: &since, until: end,

@@ -69,7 +69,7 @@ public final class TraceExporter: Sendable {
         guard TaskSpans.isSampled(record, by: settings.sampler), let end = record.finishedAt,
             now.milliseconds - end.milliseconds < Self.maxAgeMilliseconds
         else { return }
-        let spans = 3 + 2 * record.history.steps.count
+        let spans = 3 + 2 * record.history.entries.count
         let outline = record.summaryWithHistory.withoutLogs
         mailbox.withLock { box in
             let run = Run(task: record.id, number: record.run)
@@ -94,12 +94,12 @@ public final class TraceExporter: Sendable {
             else { return [] }
             var sum = 0
             let count = box.tasks.prefix { record in
-                sum += 3 + 2 * record.history.steps.count
+                sum += 3 + 2 * record.history.entries.count
                 return sum <= Self.spansPerRequest
             }.count
             let taken = Array(box.tasks.prefix(max(1, count)))
             box.tasks.removeFirst(taken.count)
-            box.spans -= taken.reduce(0) { $0 + 3 + 2 * $1.history.steps.count }
+            box.spans -= taken.reduce(0) { $0 + 3 + 2 * $1.history.entries.count }
             if box.tasks.isEmpty { box.oldest = nil }
             return taken
         }

@@ -69,7 +69,7 @@ import Testing
         restore(entries, into: harness)
         let parts = try exportedParts(of: harness)
         #expect(parts.flatMap(\.self) == entries)
-        #expect(parts.allSatisfy { $0.count <= Limits.tasksPerStep })
+        #expect(parts.allSatisfy { $0.count <= Limits.tasksPerSlice })
     }
 
     @Test func exportOmitsTasksAndKeysCreatedAfterTheBackupStarted() throws {

@@ -56,7 +56,7 @@ final class SimulatedNode {
         isDraining = false
         var settings = TaskOwner.Settings(slots: Self.slots)
         // A tiny step size makes a few tasks exercise the same incremental code as a million tasks.
-        settings.tasksPerStep = Int(seed % 5) + 1
+        settings.tasksPerSlice = Int(seed % 5) + 1
         owner = TaskOwner(me: id, settings: settings, seed: seed)
         holder = LeaseHolder(slots: Self.slots)
         replicas = [:]

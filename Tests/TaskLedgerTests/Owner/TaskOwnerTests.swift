@@ -12,23 +12,23 @@ final class OwnerHarness {
 
     init(
         slots: Int = 2, maxQueued: Int = 1000, maxQueuedBytes: Int = 1 << 30, secondaries: [StoreHolder] = [],
-        hasRegistry: Bool = true, tasksPerStep: Int = Limits.tasksPerStep
+        hasRegistry: Bool = true, tasksPerSlice: Int = Limits.tasksPerSlice
     ) {
         var settings = TaskOwner.Settings(
             slots: slots, maxQueued: maxQueued, maxQueuedBytes: maxQueuedBytes, hasRegistry: hasRegistry)
-        settings.tasksPerStep = tasksPerStep
+        settings.tasksPerSlice = tasksPerSlice
         owner = TaskOwner(me: Sample.me, settings: settings, seed: 1)
         install(secondaries: secondaries)
     }
 
-    /// Installs a view and, by default, runs the first recovery scan step, as the next turn would.
+    /// Installs a view and, by default, runs the first recovery scan slice, as the next turn would.
     func install(
         view: UInt64 = 1, term: UInt64 = 1, secondaries: [StoreHolder] = [], members: [NodeID] = [Sample.me, Sample.thief],
         isHome: Bool = true, retainsOutcomes: Bool = false, fencedUntil: Instant? = nil,
         leasesFencedUntil: Instant? = nil,
         formerHolderDeadline: @escaping @Sendable (NodeName) -> Instant? = { _ in nil }, copy: LedgerCopy? = nil,
         shards: Set<KeyShard> = [], moves: [ShardMove] = [], incomingShards: Set<KeyShard> = [],
-        runsFirstScanStep: Bool = true
+        runsFirstScanSlice: Bool = true
     ) {
         _ = owner.install(
             viewNumber: view,
@@ -42,12 +42,12 @@ final class OwnerHarness {
             formerHolderDeadline: formerHolderDeadline, at: now,
             timestamp: Sample.timestamp,
             takeReplica: { copy ?? LedgerCopy(id: $0) }, into: &effects)
-        if runsFirstScanStep { owner.continueRecoveryScan(at: now) }
+        if runsFirstScanSlice { owner.continueRecoveryScan(at: now) }
     }
 
     func fireDueTimers() { owner.fireDueTimers(at: now, timestamp: Sample.timestamp) }
 
-    /// Runs all remaining recovery scan steps. A real node runs one step per turn.
+    /// Runs all remaining recovery scan slices. A real node runs one slice per turn.
     func finishRecoveryScan() { while owner.isRecovering { owner.continueRecoveryScan(at: now) } }
 
     func submit(_ specs: TaskSpec...) throws -> [TaskID] {

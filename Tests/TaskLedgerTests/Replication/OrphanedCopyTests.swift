@@ -48,10 +48,10 @@ import Testing
         return tails
     }
 
-    @Test(arguments: [1, 3, 100]) func everyTaskIsAdoptedOnceWithItsStatus(perStep: Int) {
+    @Test(arguments: [1, 3, 100]) func everyTaskIsAdoptedOnceWithItsStatus(perSlice: Int) {
         let harness = OwnerHarness()
         for _ in 0..<2 {
-            for tail in Self.adoptionBatches(of: Self.makeCopyWithMixedTasks(), tasks: perStep) {
+            for tail in Self.adoptionBatches(of: Self.makeCopyWithMixedTasks(), tasks: perSlice) {
                 harness.owner.adoptDivergedEntries(
                     tail, into: Sample.ledger, orphanOrigin: Self.origin, at: harness.now, effects: &harness.effects)
                 harness.commitPendingEntries()
@@ -200,7 +200,7 @@ import Testing
     }
 
     /// The client got an error and may have retried, so the key may already be bound to another task.
-    @Test(arguments: [1, 100]) func uncommittedTaskWithAnIdempotencyKeyIsNotOffered(perStep: Int) throws {
+    @Test(arguments: [1, 100]) func uncommittedTaskWithAnIdempotencyKeyIsNotOffered(perSlice: Int) throws {
         let harness = KeyedSubmissionTests.makeHarness()
         _ = try harness.submitKeyed(Self.keyedSpec("a"), id: Sample.task(1))
         harness.commitPendingEntries()
@@ -217,7 +217,7 @@ import Testing
         let copy = try #require(deposedCopy)
         #expect(copy.state.tasks.count == 6)
         func offeredTaskIDs(_ copy: LedgerCopy) -> Set<TaskID> {
-            Set(Self.adoptionBatches(of: copy, tasks: perStep).flatMap(\.self).compactMap(\.event.task))
+            Set(Self.adoptionBatches(of: copy, tasks: perSlice).flatMap(\.self).compactMap(\.event.task))
         }
         #expect(offeredTaskIDs(copy) == [Sample.task(1), other])
         // A later primary that continued this log may have confirmed the tasks to their clients.

@@ -85,18 +85,18 @@ import Testing
             ])
     }
 
-    @Test func historyKeepsTheNewestStepsAndCountsTruncatedSteps() {
+    @Test func historyKeepsTheNewestEntriesAndCountsTruncatedEntries() {
         var record = TaskRecord(Sample.acceptance(1))
-        for attempt in 1...UInt32(Limits.historySteps + 5) {
+        for attempt in 1...UInt32(Limits.historyEntries + 5) {
             record.apply(Self.leaseEvent(attempt, at: Int64(attempt), isStarted: true))
             record.apply(
                 .rescheduled(
                     Self.id, Sample.token(attempt), Sample.failure, due: .zero, at: Self.timestamp(Int64(attempt))))
             record.markPendingIfScheduled()
         }
-        #expect(record.history.steps.count == Limits.historySteps)
+        #expect(record.history.entries.count == Limits.historyEntries)
         #expect(record.history.truncatedCount == 5)
-        #expect(record.history.steps.first?.token?.attempt == 6)
+        #expect(record.history.entries.first?.token?.attempt == 6)
     }
 
     @Test func longErrorsAreTruncatedAtACharacterBoundary() {

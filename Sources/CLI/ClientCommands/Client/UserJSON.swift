@@ -41,8 +41,8 @@ extension ClusterClient.Response {
 extension JSONPullParser {
     /// Reads the next value, and returns the byte ranges of the non-null values at `paths`, in ascending order.
     fileprivate mutating func valueRanges(at paths: [[String]]) throws(JSONError) -> [Range<Int>] {
-        func remainingPaths(afterKey step: String) -> [[String]] {
-            paths.filter { $0.first == step }.map { Array($0.dropFirst()) }
+        func remainingPaths(afterKey component: String) -> [[String]] {
+            paths.filter { $0.first == component }.map { Array($0.dropFirst()) }
         }
         let kind = try peekValueKind()
         let isMatch = paths.contains(where: \.isEmpty)

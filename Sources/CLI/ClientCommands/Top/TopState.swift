@@ -182,8 +182,8 @@ struct TopState {
         return nil
     }
 
-    private mutating func moveSortColumn(by steps: Int) {
-        layer.sorting = Sorting(column: (sorting.column + steps + columnCount) % columnCount)
+    private mutating func moveSortColumn(by distance: Int) {
+        layer.sorting = Sorting(column: (sorting.column + distance + columnCount) % columnCount)
     }
 
     private mutating func openSelectedRow() -> Effect? {
@@ -201,16 +201,16 @@ struct TopState {
     }
 
     private mutating func scrollTextPage(for key: KeyPress) {
-        let steps: Int
+        let distance: Int
         switch key {
-        case .down, .character("j"), .enter: steps = 1
-        case .up, .character("k"): steps = -1
-        case .pageDown, .character(" "): steps = height
-        case .pageUp: steps = -height
-        case .home, .character("g"): steps = -layer.scroll
+        case .down, .character("j"), .enter: distance = 1
+        case .up, .character("k"): distance = -1
+        case .pageDown, .character(" "): distance = height
+        case .pageUp: distance = -height
+        case .home, .character("g"): distance = -layer.scroll
         default: return
         }
-        layer.scroll = max(0, layer.scroll + steps)
+        layer.scroll = max(0, layer.scroll + distance)
     }
 
     // MARK: Actions

@@ -2,7 +2,7 @@ public import ApusPrimitives
 
 /// The result of a `HistoryQuery`. The cluster's result is the sum of its nodes' results.
 public struct HistoryAggregate: Hashable, Sendable {
-    private struct Step: Hashable {
+    private struct Interval: Hashable {
         var sampled: UInt64 = 0
         var stats = HistoryStats()
     }
@@ -20,18 +20,18 @@ public struct HistoryAggregate: Hashable, Sendable {
         }
     }
 
-    private var steps: [Timestamp: Step] = [:]  // Bound: at most `Limits.historyQuerySteps` entries.
+    private var intervals: [Timestamp: Interval] = [:]  // Bound: at most `Limits.historyQueryIntervals` entries.
     /// The totals, keyed by task type or by queue name.
     public private(set) var totals: [String: Total] = [:]  // Bound: at most `Limits.historyTotals` + 1 entries.
     public private(set) var errors = HistoryErrorCounts()
 
     public init() {}
 
-    /// One row per time step, in time order. `waiting` is the mean number of waiting tasks over the sampled minutes, or
+    /// One row per time interval, in time order. `waiting` is the mean number of waiting tasks over the sampled minutes, or
     /// nil if no minute was sampled.
     public var rows: [(at: Timestamp, stats: HistoryStats, waiting: Double?)] {
-        steps.sorted { $0.key < $1.key }.map { at, step in
-            (at, step.stats, Self.meanWaitingTaskCount(step.stats, sampledMinutes: step.sampled.nonzeroBitCount))
+        intervals.sorted { $0.key < $1.key }.map { at, interval in
+            (at, interval.stats, Self.meanWaitingTaskCount(interval.stats, sampledMinutes: interval.sampled.nonzeroBitCount))
         }
     }
 
@@ -39,7 +39,7 @@ public struct HistoryAggregate: Hashable, Sendable {
     /// number of waiting tasks was never sampled.
     public func meanWaitingTaskCount(of total: Total) -> Double? {
         Self.meanWaitingTaskCount(
-            total.stats, sampledMinutes: steps.values.reduce(0) { $0 + $1.sampled.nonzeroBitCount })
+            total.stats, sampledMinutes: intervals.values.reduce(0) { $0 + $1.sampled.nonzeroBitCount })
     }
 
     private static func meanWaitingTaskCount(_ stats: HistoryStats, sampledMinutes: Int) -> Double? {
@@ -53,11 +53,11 @@ public struct HistoryAggregate: Hashable, Sendable {
     mutating func add(_ rows: [HistoryRow], for query: HistoryQuery) {
         var runs: [String: [Timestamp: DurationSketch]] = [:]
         for row in rows where row.at >= query.from && row.at < query.until {
-            let at = query.step.start(of: row.at)
-            var step = steps.removeValue(forKey: at) ?? Step()
-            step.sampled |= row.sampled
+            let at = query.resolution.start(of: row.at)
+            var interval = intervals.removeValue(forKey: at) ?? Interval()
+            interval.sampled |= row.sampled
             for (subject, stats) in row.stats where query.covers(subject) {
-                step.stats.add(stats)
+                interval.stats.add(stats)
                 guard let by = query.by else { continue }
                 let name = by == .queue ? subject.queue : subject.taskType
                 if name.isEmpty { continue }
@@ -65,7 +65,7 @@ public struct HistoryAggregate: Hashable, Sendable {
                 totals[key, default: Total()].stats.add(stats)
                 runs[key, default: [:]][at, default: DurationSketch()].add(stats.runs)
             }
-            steps[at] = step
+            intervals[at] = interval
             for error in row.errors.all where query.covers(error.subject) { errors.add(error) }
         }
         for (name, sketches) in runs {
@@ -76,9 +76,9 @@ public struct HistoryAggregate: Hashable, Sendable {
     }
 
     public mutating func add(_ other: HistoryAggregate) {
-        for (at, step) in other.steps {
-            steps[at, default: Step()].sampled |= step.sampled
-            steps[at]?.stats.add(step.stats)
+        for (at, interval) in other.intervals {
+            intervals[at, default: Interval()].sampled |= interval.sampled
+            intervals[at]?.stats.add(interval.stats)
         }
         for (name, total) in other.totals.sorted(by: { $0.key < $1.key }) {
             let key = keyInTotals(forTypeOrQueue: name)
@@ -95,10 +95,10 @@ public struct HistoryAggregate: Hashable, Sendable {
 
 extension HistoryAggregate: Packable {
     public func pack(into writer: inout ByteWriter) {
-        writer.writeArrayOfSections(steps.sorted { $0.key < $1.key }) { writer, step in
-            writer.writeTimestamp(step.key)
-            writer.writeVarint(step.value.sampled)
-            step.value.stats.pack(into: &writer)
+        writer.writeArrayOfSections(intervals.sorted { $0.key < $1.key }) { writer, interval in
+            writer.writeTimestamp(interval.key)
+            writer.writeVarint(interval.value.sampled)
+            interval.value.stats.pack(into: &writer)
         }
         writer.writeArrayOfSections(totals.sorted { $0.key < $1.key }) { writer, total in
             writer.writePackedText(total.key)
@@ -110,9 +110,9 @@ extension HistoryAggregate: Packable {
     }
 
     public init(from reader: inout ByteReader) throws(WireError) {
-        let found = try reader.readArrayOfSections(upTo: Limits.historyQuerySteps, fieldName: "steps") {
+        let found = try reader.readArrayOfSections(upTo: Limits.historyQueryIntervals, fieldName: "steps") {
             reader throws(WireError) in
-            (try reader.readTimestamp(), Step(sampled: try reader.readVarint(), stats: try HistoryStats(from: &reader)))
+            (try reader.readTimestamp(), Interval(sampled: try reader.readVarint(), stats: try HistoryStats(from: &reader)))
         }
         let named = try reader.readArrayOfSections(upTo: Limits.historyTotals + 1, fieldName: "totals") {
             reader throws(WireError) in
@@ -123,7 +123,7 @@ extension HistoryAggregate: Packable {
             total.stats = try HistoryStats(from: &reader)
             return (name, total)
         }
-        steps = Dictionary(found) { first, _ in first }
+        intervals = Dictionary(found) { first, _ in first }
         totals = Dictionary(named) { first, _ in first }
         errors = try HistoryErrorCounts(from: &reader)
     }

@@ -28,7 +28,7 @@ public struct HistoryAnnotation: Hashable, Sendable {
         self.key = key
         self.text = text
         self.at = at
-        seenAt = HistoryStep.hour.start(of: at)
+        seenAt = HistoryResolution.hour.start(of: at)
         addTaskTypes(taskTypes)
     }
 

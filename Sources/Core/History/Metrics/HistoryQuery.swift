@@ -7,29 +7,29 @@ public struct HistoryQuery: Hashable, Sendable {
         case queue
     }
 
-    /// The start of the time range. `from` and `until` are aligned to `step`, and `until` is exclusive.
+    /// The start of the time range. `from` and `until` are aligned to `resolution`, and `until` is exclusive.
     public private(set) var from: Timestamp
     public private(set) var until: Timestamp
-    public let step: HistoryStep
+    public let resolution: HistoryResolution
     public var taskType: String?
     public var queue: String?
     /// The dimension by which totals are grouped. Nil if no totals are needed.
     public var by: Dimension?
 
-    /// Creates a query whose time range is widened to whole steps.
+    /// Creates a query whose time range is widened to whole intervals.
     public init(
-        from: Timestamp, until: Timestamp, step: HistoryStep, taskType: String? = nil, queue: String? = nil,
+        from: Timestamp, until: Timestamp, resolution: HistoryResolution, taskType: String? = nil, queue: String? = nil,
         by: Dimension? = nil
     ) {
-        self.from = step.start(of: from)
-        self.until = step.start(of: min(until + .milliseconds(step.milliseconds - 1), .last))
-        self.step = step
+        self.from = resolution.start(of: from)
+        self.until = resolution.start(of: min(until + .milliseconds(resolution.milliseconds - 1), .last))
+        self.resolution = resolution
         self.taskType = taskType
         self.queue = queue
         self.by = by
     }
 
-    public var steps: Int { Int((until.milliseconds - from.milliseconds) / step.milliseconds) }
+    public var intervalCount: Int { Int((until.milliseconds - from.milliseconds) / resolution.milliseconds) }
 
     func covers(_ segment: HistorySegment) -> Bool { segment.start < until && segment.start + .seconds(3600) > from }
 
@@ -46,18 +46,18 @@ extension HistoryQuery: Packable {
     public func pack(into writer: inout ByteWriter) {
         writer.writeTimestamp(from)
         writer.writeTimestamp(until)
-        writer.writeVarint(UInt64(step.rawValue))
+        writer.writeVarint(UInt64(resolution.rawValue))
         for text in [taskType, queue, by?.rawValue] { writer.writeOptional(text) { $0.writePackedText($1) } }
     }
 
     public init(from reader: inout ByteReader) throws(WireError) {
         let (from, until) = (try reader.readTimestamp(), try reader.readTimestamp())
-        guard let step = HistoryStep(rawValue: Int64(try reader.readSize())) else { throw .invalid("step") }
-        self.init(from: from, until: until, step: step)
+        guard let resolution = HistoryResolution(rawValue: Int64(try reader.readSize())) else { throw .invalid("step") }
+        self.init(from: from, until: until, resolution: resolution)
         taskType = try reader.readOptionalPackedText()
         queue = try reader.readOptionalPackedText()
         by = try reader.readOptionalPackedText().flatMap { Dimension(rawValue: $0) }
-        guard steps <= Limits.historyQuerySteps else { throw .tooLarge("steps") }
+        guard intervalCount <= Limits.historyQueryIntervals else { throw .tooLarge("steps") }
     }
 }
 
@@ -84,6 +84,6 @@ public struct HistoryAggregateRequest: Hashable, Packable {
 }
 
 extension Limits {
-    /// The maximum number of steps (rows) in one query result.
-    public static let historyQuerySteps = 2000
+    /// The maximum number of intervals (rows) in one query result.
+    public static let historyQueryIntervals = 2000
 }

@@ -1,14 +1,14 @@
 public import ApusPrimitives
 
-/// The time resolution of history rows, in seconds. Every step divides an hour evenly.
-public enum HistoryStep: Int64, CaseIterable, Sendable {
+/// The time resolution of history rows, in seconds. Every resolution divides an hour evenly.
+public enum HistoryResolution: Int64, CaseIterable, Sendable {
     case minute = 60
     case quarter = 900
     case hour = 3600
 
     public var milliseconds: Int64 { rawValue * 1000 }
 
-    /// Returns the start of the step that contains `time`.
+    /// Returns the start of the interval that contains `time`.
     public func start(of time: Timestamp) -> Timestamp {
         Timestamp(milliseconds: max(0, time.milliseconds) / milliseconds * milliseconds)
     }

@@ -13,12 +13,12 @@ public struct HistorySegment: Hashable, Comparable, Sendable {
     public var process: UInt64
 
     public init(at time: Timestamp, node: NodeName, process: UInt64) {
-        hour = Int(max(0, min(time, .last).milliseconds) / HistoryStep.hour.milliseconds)
+        hour = Int(max(0, min(time, .last).milliseconds) / HistoryResolution.hour.milliseconds)
         self.node = node
         self.process = process
     }
 
-    public var start: Timestamp { Timestamp(milliseconds: Int64(hour) * HistoryStep.hour.milliseconds) }
+    public var start: Timestamp { Timestamp(milliseconds: Int64(hour) * HistoryResolution.hour.milliseconds) }
 
     public static func < (a: HistorySegment, b: HistorySegment) -> Bool {
         (a.hour, a.node, a.process) < (b.hour, b.node, b.process)
@@ -48,7 +48,7 @@ public struct HistorySegmentFile: Hashable, Sendable {
         guard parts.count >= 4, let hour = UInt32(parts[0]), let process = UInt64(parts[parts.count - 2], radix: 16),
             let node = NodeName(parts.dropFirst().dropLast(2).joined(separator: "."))
         else { return nil }
-        let start = Timestamp(milliseconds: Int64(hour) * HistoryStep.hour.milliseconds)
+        let start = Timestamp(milliseconds: Int64(hour) * HistoryResolution.hour.milliseconds)
         self.init(
             HistorySegment(at: start, node: node, process: process), isDownsampled: parts.last == "quarters", size: size
         )

@@ -83,7 +83,7 @@ public struct HistoryStore: Sendable {
     private func downsample(_ file: HistorySegmentFile) throws -> HistorySegmentFile {
         var quarters: [Timestamp: HistoryRow] = [:]
         for row in try readRows(of: file) ?? [] {
-            let at = HistoryStep.quarter.start(of: row.at)
+            let at = HistoryResolution.quarter.start(of: row.at)
             quarters[at, default: HistoryRow(at: at)].add(row)
         }
         let bytes = quarters.sorted { $0.key < $1.key }.flatMap { Blocks.makeBlock(containing: $0.value.packed) }
@@ -168,7 +168,7 @@ public struct HistoryStore: Sendable {
         var sums = HistoryAggregate()
         for segment in Set(request.files.map(\.segment) + own + [current]).sorted() where query.covers(segment) {
             var rows = try readRows(of: HistorySegmentFile(segment), only: query.covers)
-            if rows == nil, query.step != .minute {
+            if rows == nil, query.resolution != .minute {
                 rows = try self.readRows(of: HistorySegmentFile(segment, isDownsampled: true), only: query.covers)
             }
             sums.add((rows ?? []) + (segment == current ? [currentRow] : []), for: query)

@@ -186,19 +186,19 @@ public struct JSONPullParser: Sendable {
             ? json[parser.skipValue()] : nil
     }
 
-    /// Advances into the next value, to the object member or array element that `step` names. Returns false if there is
+    /// Advances into the next value, to the object member or array element that `component` names. Returns false if there is
     /// no such member or element.
-    private mutating func advanceToChildIfPresent(pathComponent step: Substring) throws(JSONError) -> Bool {
+    private mutating func advanceToChildIfPresent(pathComponent component: Substring) throws(JSONError) -> Bool {
         var isFirst = true
         switch try peekValueKind() {
         case .object:
             try beginObject()
             while let key = try scanKey(isFirst: &isFirst) {
-                if bytes[key.range].elementsEqual(step.utf8) { return true }
+                if bytes[key.range].elementsEqual(component.utf8) { return true }
                 try skipValue()
             }
         case .array:
-            guard var remaining = Int(step), remaining >= 0 else { return false }
+            guard var remaining = Int(component), remaining >= 0 else { return false }
             try beginArray()
             while try advanceToNextElement(isFirst: &isFirst) {
                 if remaining == 0 { return true }

@@ -14,7 +14,7 @@ extension Timestamp {
                     text[count] = UInt8(ascii: "0") + UInt8(rest % 10)
                     (count, rest) = (count + 1, rest / 10)
                 }
-                for step in 0..<(count - start) / 2 { text.swapAt(start + step, count - 1 - step) }
+                for distance in 0..<(count - start) / 2 { text.swapAt(start + distance, count - 1 - distance) }
                 text[count] = UInt8(ascii: separator)
                 count += 1
             }

@@ -87,5 +87,5 @@ public enum BackupPosition: Hashable, Sendable {
 
 extension Bound {
     /// The limit on backup entries in one message between nodes.
-    public static let backupPart = Bound(count: Limits.tasksPerStep, bytes: 1 << 20)
+    public static let backupPart = Bound(count: Limits.tasksPerSlice, bytes: 1 << 20)
 }

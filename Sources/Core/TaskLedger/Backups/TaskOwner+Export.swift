@@ -65,7 +65,7 @@ extension TaskOwner {
         // upper bound, because a newer task may have been evicted while its idempotency key still exists.
         let clock = TaskID(high: UInt64(clamping: timestamp.milliseconds) << 16 | 0xFFFF, low: .max)
         var builder = ExportPartBuilder(
-            request: request, budget: Bound.backupPart.limited(toCount: settings.tasksPerStep).budget,
+            request: request, budget: Bound.backupPart.limited(toCount: settings.tasksPerSlice).budget,
             part: ExportPart(newest: max(clock, ledgers[index].primary.state.tasks.newest ?? clock)),
             position: request.after)
         if builder.addKeysWhileTheyFit(of: ledgers[index], at: now) { builder.addTasks(of: ledgers[index]) }

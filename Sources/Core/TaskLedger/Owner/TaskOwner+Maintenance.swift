@@ -26,8 +26,8 @@ extension TaskOwner {
                 at: now, isConnected: isLinked, roundTripAllowance: roundTripAllowance, into: &replication)
             ledgers[index].advanceShardHandover(into: &effects)
             adoptPostponedDivergedEntries(inLedgerAt: index, at: now, into: &effects)
-            ledgers[index].primary.pruneExpiredKeys(at: now, limit: settings.tasksPerStep)
-            ledgers[index].removeKeysOfOtherShards(upTo: settings.tasksPerStep)
+            ledgers[index].primary.pruneExpiredKeys(at: now, limit: settings.tasksPerSlice)
+            ledgers[index].removeKeysOfOtherShards(upTo: settings.tasksPerSlice)
             evictExcessOutcomes(inLedgerAt: index)
             ledgers[index].retention.resetUnwrittenCursor()
             ledgers[index].adjustSecondaries(

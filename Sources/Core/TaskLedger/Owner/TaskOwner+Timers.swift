@@ -28,12 +28,12 @@ extension TaskOwner {
     /// Handles the timers that are due. A task becomes ready when its delay has passed, or when the holder of its
     /// revoked lease can no longer start it. A task that did not start in time expires.
     ///
-    /// Handles at most `tasksPerStep` timers. If more are due, `nextTimerDeadline` stays in the past.
+    /// Handles at most `tasksPerSlice` timers. If more are due, `nextTimerDeadline` stays in the past.
     public mutating func fireDueTimers(at now: Instant, timestamp: Timestamp) {
         endElapsedFencingDelays(at: now)
         scheduler.endExpiredBreakerCooldowns(at: now)
         refillKeyBuckets(at: now)
-        var remaining = settings.tasksPerStep
+        var remaining = settings.tasksPerSlice
         for index in ledgers.indices {
             while remaining > 0, let timer = ledgers[index].popDueTimer(at: now) {
                 remaining -= 1

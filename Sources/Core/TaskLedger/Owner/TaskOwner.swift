@@ -54,7 +54,7 @@ public struct TaskOwner: ~Copyable, Sendable {
         public var retention = Retention()
         /// The maximum number of tasks that a long-running operation processes at a time, so that the event loop stays
         /// responsive.
-        public var tasksPerStep = Limits.tasksPerStep
+        public var tasksPerSlice = Limits.tasksPerSlice
         /// The task types that this node can run. Nil means all.
         public var taskTypes: Set<String>?  // Bound: one entry per handler.
         /// The queues whose tasks this node runs. Empty means all.

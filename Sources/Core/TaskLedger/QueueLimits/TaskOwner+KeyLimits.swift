@@ -60,9 +60,9 @@ extension TaskOwner {
             ? nil : ledgers.indices.compactMap { ledgers[$0].keyLimiter.nextRefill }.min()
     }
 
-    /// Refills at most `tasksPerStep` token buckets. If more are due, `nextKeyRefill` stays in the past.
+    /// Refills at most `tasksPerSlice` token buckets. If more are due, `nextKeyRefill` stays in the past.
     mutating func refillKeyBuckets(at now: Instant) {
-        var remaining = settings.tasksPerStep
+        var remaining = settings.tasksPerSlice
         let limits = scheduler.limits.keyLimits
         for index in ledgers.indices {
             while remaining > 0, let key = ledgers[index].keyLimiter.refillNextBucket(at: now, limits: limits) {

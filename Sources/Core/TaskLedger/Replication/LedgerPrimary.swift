@@ -53,7 +53,7 @@ public struct LedgerPrimary<Action: Sendable>: Sendable {
 
     /// Creates the primary for the ledger `copy`. The view with number `viewNumber` made this node the primary for
     /// `term`.
-    public init(_ copy: LedgerCopy, term: Term, viewNumber: UInt64, tasksPerPart: Int = Limits.tasksPerStep) {
+    public init(_ copy: LedgerCopy, term: Term, viewNumber: UInt64, tasksPerPart: Int = Limits.tasksPerSlice) {
         precondition(term > copy.last.term, "a term is served once")
         self.copy = copy
         self.copy.raiseHighestTerm(to: term)

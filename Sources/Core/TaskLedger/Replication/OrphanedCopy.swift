@@ -203,7 +203,7 @@ public struct OrphanedCopy: Sendable {
     /// Returns an event that tells the receiver when the run of the following outcome began, or none for the first run.
     /// Run numbers are not comparable, because an adopted task starts again at run 1. No receiver applies this event.
     private static func retryAnnouncement(of record: TaskRecord) -> [LedgerEvent] {
-        guard record.run > 1, let time = record.lastRetryTime ?? record.history.steps.first?.at else { return [] }
+        guard record.run > 1, let time = record.lastRetryTime ?? record.history.entries.first?.at else { return [] }
         return [.retried(record.id, run: record.run, enqueuedAt: record.enqueuedAt, at: time)]
     }
 
@@ -372,7 +372,7 @@ extension Acceptance {
 
 extension TaskRecord {
     /// When the task was last retried by hand. Nil in its first run, or if its history no longer reaches back that far.
-    fileprivate var lastRetryTime: Timestamp? { history.steps.last { $0.kind == .retried }?.at }
+    fileprivate var lastRetryTime: Timestamp? { history.entries.last { $0.kind == .retried }?.at }
 
     /// Returns whether a retry has replaced the run of an orphaned replica, which is nil for the first run.
     func wasRetried(after other: (run: UInt32, startedAt: Timestamp)?) -> Bool {

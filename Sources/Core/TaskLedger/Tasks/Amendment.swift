@@ -45,7 +45,7 @@ public struct Amendment: Hashable, Sendable {
     public var resultTTL: UInt64?
     /// The signals that the task depends on, each with the task that now represents the signal.
     public var signalParents: [SignalParent] = []
-    /// Whether all but the newest `Limits.shortHistorySteps` steps of the history are dropped.
+    /// Whether all but the newest `Limits.shortHistoryEntries` entries of the history are dropped.
     public var shortensHistory = false
 
     public init(
@@ -70,7 +70,7 @@ extension TaskRecord {
     func expiry(afterMilliseconds milliseconds: UInt64, from now: Instant) -> Amendment.Expiry {
         // Compute the task's age since its original submission, because clients see the expiry relative to that time. A
         // retry resets `enqueuedAt`, so add the time between the submission and the last retry.
-        let retriedAt = history.steps.last { $0.kind == .retried }?.at ?? id.createdAt
+        let retriedAt = history.entries.last { $0.kind == .retried }?.at ?? id.createdAt
         let age = UInt64(clamping: (now - enqueuedAt).milliseconds + (retriedAt - id.createdAt).milliseconds)
         return Amendment.Expiry(
             at: now + .milliseconds(Int64(milliseconds)),

@@ -16,7 +16,7 @@ extension TaskRecord {
 
     func returnedLeases(before token: FencingToken?) -> UInt32 {
         guard let token else { return 0 }
-        return history.steps.last { $0.token == token }?.returnedLeases ?? returnedLeases
+        return history.entries.last { $0.token == token }?.returnedLeases ?? returnedLeases
     }
 }
 

@@ -34,10 +34,10 @@ public struct HistoricalTaskState: Hashable, Sendable {
     fileprivate enum Change {
         case leased(NodeName?)
         case started(at: Timestamp)
-        case step(TaskHistory.Step)
+        case entry(TaskHistory.Entry)
 
         /// Whether the change is a cancellation request, which can occur at any point during an attempt.
-        var isCancelRequest: Bool { if case .step(let step) = self { step.kind == .cancelRequested } else { false } }
+        var isCancelRequest: Bool { if case .entry(let entry) = self { entry.kind == .cancelRequested } else { false } }
     }
 }
 
@@ -51,12 +51,12 @@ extension TaskRecord {
         if history.truncatedCount > 0, let first = events.first?.at, time < first { return .notRetained(since: first) }
         var state = HistoricalTaskState(status: .pending, priority: spec.priority)
         // The task's original priority is the `from` value of its first priority change.
-        for case .changed(_, from: let before) in history.steps.lazy.map(\.kind) {
+        for case .changed(_, from: let before) in history.entries.lazy.map(\.kind) {
             state.priority = before
             break
         }
         if !spec.dependencies.isEmpty || spec.startsBlocked {
-            state.blockedRuns = Set(history.steps.filter { $0.kind == .released }.map(\.run)).union([1])
+            state.blockedRuns = Set(history.entries.filter { $0.kind == .released }.map(\.run)).union([1])
             if status == .blocked { state.blockedRuns.insert(run) }
         }
         if history.truncatedCount > 0 {
@@ -91,9 +91,9 @@ extension TaskRecord {
             all += segment.enumerated().sorted { ($0.element.at, $0.offset) < ($1.element.at, $1.offset) }
                 .map(\.element)
         }
-        for step in history.steps {
-            addAttemptToTimeline(on: step.node, leasedAt: step.leasedAt, startedAt: step.startedAt)
-            all.append((step.at, .step(step)))
+        for entry in history.entries {
+            addAttemptToTimeline(on: entry.node, leasedAt: entry.leasedAt, startedAt: entry.startedAt)
+            all.append((entry.at, .entry(entry)))
         }
         if status.isFinal {
             addAttemptToTimeline(on: worker, leasedAt: leasedAt, startedAt: startedAt)
@@ -101,7 +101,7 @@ extension TaskRecord {
             all.append(
                 (
                     at,
-                    .step(TaskHistory.Step(kind: .ended(status, failure), at: at, run: run, token: finalToken))
+                    .entry(TaskHistory.Entry(kind: .ended(status, failure), at: at, run: run, token: finalToken))
                 ))
         } else if let lease {
             addAttemptToTimeline(
@@ -114,17 +114,17 @@ extension TaskRecord {
     /// Sets the run number and counters of `state` to the values that they had at the start of the retained history.
     /// The values are computed by subtracting the retained events from the task's current totals.
     private func restoreCountersFromTruncatedHistory(into state: inout HistoricalTaskState) {
-        guard let first = history.steps.first else { return }
+        guard let first = history.entries.first else { return }
         state.run = first.run
         if case .retried = first.kind { state.run = first.run - 1 }
         guard state.run == run else { return }
-        let blamed = history.steps.count { $0.run == run && $0.kind == .interrupted(isBlamed: true) }
+        let blamed = history.entries.count { $0.run == run && $0.kind == .interrupted(isBlamed: true) }
         state.interruptions = interruptions >= blamed ? interruptions - UInt32(blamed) : 0
-        let retried = UInt32(history.steps.count { $0.run == run && $0.isFailedAttempt })
+        let retried = UInt32(history.entries.count { $0.run == run && $0.isFailedAttempt })
         state.retriesUsed = retriesUsed >= retried ? retriesUsed - retried : 0
-        let startedCount = history.steps.count { step in
-            guard step.run == run, step.leasedAt != nil else { return false }
-            if case .interrupted = step.kind { return step.startedAt != nil }
+        let startedCount = history.entries.count { entry in
+            guard entry.run == run, entry.leasedAt != nil else { return false }
+            if case .interrupted = entry.kind { return entry.startedAt != nil }
             return true
         }
         let hasCurrentAttemptStarted = leasedAt != nil && (startedAt != nil || status.isFinal)
@@ -144,18 +144,18 @@ extension HistoricalTaskState {
         case .started(let at):
             attempt += 1
             startedAt = at
-        case .step(let step):
-            apply(step, toWallClock: wallClock)
+        case .entry(let entry):
+            apply(entry, toWallClock: wallClock)
         }
     }
 
-    private mutating func apply(_ step: TaskHistory.Step, toWallClock wallClock: (Instant) -> Timestamp) {
-        switch step.kind {
+    private mutating func apply(_ entry: TaskHistory.Entry, toWallClock wallClock: (Instant) -> Timestamp) {
+        switch entry.kind {
         case .attemptFailed(let failure):
             retriesUsed += 1
             countAttemptIfStartWasUnreported()
             self.failure = failure
-            markPendingOrScheduled(due: step.due.map(wallClock))
+            markPendingOrScheduled(due: entry.due.map(wallClock))
         case .interrupted(let isBlamed):
             if isBlamed { interruptions += 1 }
             markPendingOrScheduled(due: nil)
@@ -164,23 +164,23 @@ extension HistoricalTaskState {
             self.status = status
             self.failure = failure
             due = nil
-            finishedAt = step.at
+            finishedAt = entry.at
         case .retried:
-            let isBlocked = blockedRuns.contains(step.run)
+            let isBlocked = blockedRuns.contains(entry.run)
             self = HistoricalTaskState(
-                status: isBlocked ? .blocked : .pending, priority: priority, run: step.run, blockedRuns: blockedRuns)
-            if !isBlocked { markPendingOrScheduled(due: step.due.map(wallClock)) }
+                status: isBlocked ? .blocked : .pending, priority: priority, run: entry.run, blockedRuns: blockedRuns)
+            if !isBlocked { markPendingOrScheduled(due: entry.due.map(wallClock)) }
         case .changed(let priority, from: _):
             self.priority = priority
-            if status != .blocked { markPendingOrScheduled(due: step.due.map(wallClock)) }
+            if status != .blocked { markPendingOrScheduled(due: entry.due.map(wallClock)) }
         case .cancelRequested:
             isCancelRequested = true
         case .released:
-            markPendingOrScheduled(due: step.due.map(wallClock))
+            markPendingOrScheduled(due: entry.due.map(wallClock))
         case .suspended(let isBlocked):
             countAttemptIfStartWasUnreported()
             failure = nil
-            markPendingOrScheduled(due: step.due.map(wallClock))
+            markPendingOrScheduled(due: entry.due.map(wallClock))
             if isBlocked { status = .blocked }
         }
     }

@@ -38,9 +38,9 @@ extension TaskRecord {
     /// The start time that a client last requested, at submission or in a later change. Nil means an immediate start.
     /// The value is read from the history, because `due` is cleared when a task ends.
     private var requestedStart: Instant? {
-        for step in history.steps.reversed() {
-            if case .changed = step.kind { return step.due }
-            if step.kind == .retried { return step.due }
+        for entry in history.entries.reversed() {
+            if case .changed = entry.kind { return entry.due }
+            if entry.kind == .retried { return entry.due }
         }
         return run == 1 && spec.delay > 0 ? enqueuedAt + .milliseconds(Int64(clamping: spec.delay)) : nil
     }

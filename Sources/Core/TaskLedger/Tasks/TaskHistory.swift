@@ -3,9 +3,9 @@ public import ApusPrimitives
 /// The events of a task before its current attempt: the outcomes of earlier attempts and runs, and changes by clients.
 ///
 /// The latest attempt is stored in the record itself, so a task that completes on its first attempt has an empty
-/// history. Only the newest `Limits.historySteps` steps are kept, and older steps are counted.
+/// history. Only the newest `Limits.historyEntries` entries are kept, and older entries are counted.
 public struct TaskHistory: Hashable, Sendable {
-    public struct Step: Hashable, Sendable {
+    public struct Entry: Hashable, Sendable {
         public enum Kind: Hashable, Sendable {
             /// The attempt failed, and another one is due later.
             case attemptFailed(TaskFailure)
@@ -32,7 +32,7 @@ public struct TaskHistory: Hashable, Sendable {
         /// The fencing token of the attempt that this history event belongs to, or nil if the event belongs to no
         /// attempt.
         public var token: FencingToken?
-        /// The node or worker that ran the attempt, or nil if the step belongs to no attempt.
+        /// The node or worker that ran the attempt, or nil if the entry belongs to no attempt.
         public var node: NodeName?
         public var leasedAt: Timestamp?
         public var startedAt: Timestamp?
@@ -56,7 +56,7 @@ public struct TaskHistory: Hashable, Sendable {
             self.returnedLeases = returnedLeases
         }
 
-        /// Setting it has no effect on a step that did not fail.
+        /// Setting it has no effect on an entry that did not fail.
         fileprivate(set) var failure: TaskFailure? {
             get {
                 switch kind {
@@ -74,7 +74,7 @@ public struct TaskHistory: Hashable, Sendable {
             }
         }
 
-        /// Whether `failure` is the step's own. A cancelled or expired run keeps the error of an earlier attempt.
+        /// Whether `failure` is the entry's own. A cancelled or expired run keeps the error of an earlier attempt.
         var isFailedAttempt: Bool {
             switch kind {
             case .attemptFailed, .ended(.failed, _?): true
@@ -83,39 +83,39 @@ public struct TaskHistory: Hashable, Sendable {
         }
     }
 
-    /// The retained steps, oldest first.
-    public private(set) var steps: [Step]
-    /// The number of older events that were dropped.
+    /// The retained entries, oldest first.
+    public private(set) var entries: [Entry]
+    /// The number of older entries that were dropped.
     public private(set) var truncatedCount: UInt32
 
-    public init(steps: [Step] = [], truncatedCount: UInt32 = 0) {
-        self.steps = steps
+    public init(entries: [Entry] = [], truncatedCount: UInt32 = 0) {
+        self.entries = entries
         self.truncatedCount = truncatedCount
     }
 
-    var cost: Int { steps.reduce(0) { $0 + 96 + ($1.failure?.cost ?? 0) } }
+    var cost: Int { entries.reduce(0) { $0 + 96 + ($1.failure?.cost ?? 0) } }
 
-    mutating func append(_ step: Step) {
-        if steps.count >= Limits.historySteps {
-            steps.removeFirst(steps.count - Limits.historySteps + 1)
+    mutating func append(_ entry: Entry) {
+        if entries.count >= Limits.historyEntries {
+            entries.removeFirst(entries.count - Limits.historyEntries + 1)
             truncatedCount &+= 1
         }
-        steps.append(step)
-        guard let failure = step.failure else { return }
-        steps[steps.count - 1].failure = failure.truncated
-        if step.isFailedAttempt, !failure.logs.isEmpty { setLogs(failure.logs, ofStepAt: steps.count - 1) }
+        entries.append(entry)
+        guard let failure = entry.failure else { return }
+        entries[entries.count - 1].failure = failure.truncated
+        if entry.isFailedAttempt, !failure.logs.isEmpty { setLogs(failure.logs, ofEntryAt: entries.count - 1) }
     }
 
     mutating func shorten() {
-        truncatedCount &+= UInt32(max(0, steps.count - Limits.shortHistorySteps))
-        steps = Array(steps.suffix(Limits.shortHistorySteps))
+        truncatedCount &+= UInt32(max(0, entries.count - Limits.shortHistoryEntries))
+        entries = Array(entries.suffix(Limits.shortHistoryEntries))
     }
 
     /// Sets the logs of a failed attempt, and drops all but the newest `Limits.historyLogs` logs.
-    mutating func setLogs(_ logs: [UInt8], ofStepAt index: Int) {
-        steps[index].failure?.logs = logs
-        for older in steps.indices.filter({ steps[$0].failure?.logs.isEmpty == false }).dropLast(Limits.historyLogs) {
-            steps[older].failure?.logs = []
+    mutating func setLogs(_ logs: [UInt8], ofEntryAt index: Int) {
+        entries[index].failure?.logs = logs
+        for older in entries.indices.filter({ entries[$0].failure?.logs.isEmpty == false }).dropLast(Limits.historyLogs) {
+            entries[older].failure?.logs = []
         }
     }
 }
@@ -180,7 +180,7 @@ public struct TaskTransition: Hashable, Sendable {
 
 extension TaskRecord {
     /// When the oldest attempt of this run that the history still has was leased. Nil if there is no such attempt.
-    var firstLeasedAt: Timestamp? { history.steps.first { $0.run == run && $0.startedAt != nil }?.leasedAt }
+    var firstLeasedAt: Timestamp? { history.entries.first { $0.run == run && $0.startedAt != nil }?.leasedAt }
 
     /// Returns all known events of the task, in order.
     ///
@@ -188,9 +188,9 @@ extension TaskRecord {
     ///   if unknown.
     public func transitions(acceptedBy accepter: NodeName?) -> [TaskTransition] {
         var all = [TaskTransition(kind: .accepted, at: id.createdAt, node: accepter, run: 1)]
-        for step in history.steps { all += transitions(of: step) }
+        for entry in history.entries { all += transitions(of: entry) }
         if status.isFinal {
-            let end = TaskHistory.Step(
+            let end = TaskHistory.Entry(
                 kind: .ended(status, failure), at: finishedAt ?? id.createdAt, run: run,
                 token: spec.isExternalWait ? nil : finalToken,
                 node: finalToken == nil ? nil : worker, leasedAt: leasedAt, startedAt: startedAt)
@@ -214,14 +214,14 @@ extension TaskRecord {
         }
     }
 
-    private func transitions(of step: TaskHistory.Step) -> [TaskTransition] {
+    private func transitions(of entry: TaskHistory.Entry) -> [TaskTransition] {
         var all = attemptTransitions(
-            token: step.token, node: step.node, run: step.run, leasedAt: step.leasedAt,
-            startedAt: step.leasedAt == nil ? nil : step.startedAt)
+            token: entry.token, node: entry.node, run: entry.run, leasedAt: entry.leasedAt,
+            startedAt: entry.leasedAt == nil ? nil : entry.startedAt)
         var last = TaskTransition(
-            kind: .retried, at: step.at, node: step.node, run: step.run, attempt: step.token.map(attemptNumber),
-            token: step.token)
-        switch step.kind {
+            kind: .retried, at: entry.at, node: entry.node, run: entry.run, attempt: entry.token.map(attemptNumber),
+            token: entry.token)
+        switch entry.kind {
         case .attemptFailed(let failure):
             last.kind = .attemptFailed
             last.failure = failure
@@ -251,10 +251,10 @@ extension TaskRecord {
 }
 
 extension Limits {
-    /// The maximum number of events (steps) that a task's history keeps. A whole attempt counts as one event.
-    public static let historySteps = 32
-    /// The number of steps that a history keeps while memory is critical.
-    public static let shortHistorySteps = 1
+    /// The maximum number of entries that a task's history keeps. A whole attempt counts as one entry.
+    public static let historyEntries = 32
+    /// The number of entries that a history keeps while memory is critical.
+    public static let shortHistoryEntries = 1
     /// The maximum bytes of an error message in a history. Longer messages are truncated.
     public static let historyErrorBytes = 1024
     /// The maximum number of attempts whose logs a history keeps.

@@ -60,7 +60,7 @@ extension TaskRecord {
         case .satisfied where isBlockedByOrderingKey || staysBlocked: break
         case .satisfied:
             status = due == nil ? .pending : .scheduled
-            history.append(TaskHistory.Step(kind: .released, at: at, run: run, due: due))
+            history.append(TaskHistory.Entry(kind: .released, at: at, run: run, due: due))
         case .unsatisfiable(let status, let failure):
             self.failure = failure
             finish(as: status, token: nil, at: at)
@@ -112,7 +112,7 @@ extension TaskRecord {
         hasGroupWaitEnded = true
         guard dependencyState == .satisfied, !staysBlocked else { return }
         status = due == nil ? .pending : .scheduled
-        history.append(TaskHistory.Step(kind: .released, at: at, run: run, due: due))
+        history.append(TaskHistory.Entry(kind: .released, at: at, run: run, due: due))
     }
 
     // MARK: External completion

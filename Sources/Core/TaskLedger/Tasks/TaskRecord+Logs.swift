@@ -7,21 +7,21 @@ extension TaskRecord {
     public var withoutLogs: TaskRecord {
         var copy = self
         if failure?.logs.isEmpty == false { copy.failure?.logs = [] }
-        for index in history.steps.indices where history.steps[index].failure?.logs.isEmpty == false {
-            copy.history.setLogs([], ofStepAt: index)
+        for index in history.entries.indices where history.entries[index].failure?.logs.isEmpty == false {
+            copy.history.setLogs([], ofEntryAt: index)
         }
         return copy
     }
 
     /// Returns nil if the attempt has not failed, or is no longer in the history.
     func failure(ofAttempt token: FencingToken) -> TaskFailure? {
-        isFinalFailure(token) ? failure : history.steps.first { $0.isFailedAttempt && $0.token == token }?.failure
+        isFinalFailure(token) ? failure : history.entries.first { $0.isFailedAttempt && $0.token == token }?.failure
     }
 
     /// Returns whether the attempt has failed on `executor`, and has no logs yet.
     func lacksLogs(ofAttempt token: FencingToken, on executor: NodeName) -> Bool {
         if isFinalFailure(token) { return worker == executor && failure?.logs.isEmpty == true }
-        return history.steps.contains {
+        return history.entries.contains {
             $0.isFailedAttempt && $0.token == token && $0.node == executor && $0.failure?.logs.isEmpty == true
         }
     }
@@ -29,10 +29,10 @@ extension TaskRecord {
     mutating func attachLogs(_ logs: [UInt8], toAttempt token: FencingToken) {
         if isFinalFailure(token) {
             failure?.logs = logs
-        } else if let index = history.steps.firstIndex(where: { $0.isFailedAttempt && $0.token == token }) {
-            history.setLogs(logs, ofStepAt: index)
+        } else if let index = history.entries.firstIndex(where: { $0.isFailedAttempt && $0.token == token }) {
+            history.setLogs(logs, ofEntryAt: index)
             // The record repeats the run's latest error.
-            if status != .failed, token.run == run, index == history.steps.lastIndex(where: \.isFailedAttempt) {
+            if status != .failed, token.run == run, index == history.entries.lastIndex(where: \.isFailedAttempt) {
                 failure?.logs = logs
             }
         }

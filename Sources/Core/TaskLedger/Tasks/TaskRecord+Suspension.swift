@@ -9,7 +9,7 @@ extension TaskRecord {
     /// Whether the task is suspended and waits only for a time. It is false for a record without its history.
     public var isSleeping: Bool {
         status == .scheduled
-            && history.steps.last { $0.token != nil && $0.run == run }?.kind == .suspended(isBlocked: false)
+            && history.entries.last { $0.token != nil && $0.run == run }?.kind == .suspended(isBlocked: false)
     }
 
     /// Whether the task is blocked for a reason other than its dependencies or its ordering key. Such a task waits for
@@ -71,6 +71,6 @@ extension TaskRecord {
         awaitsAny = false
         due = nil
         status = .pending
-        history.append(TaskHistory.Step(kind: .released, at: at, run: run))
+        history.append(TaskHistory.Entry(kind: .released, at: at, run: run))
     }
 }

@@ -162,9 +162,9 @@ public struct TaskRecord: Hashable, Sendable {
     /// its executor.
     var lastRevokedHolder: NodeName? {
         if status == .cancelled || status == .failed, finalToken != nil { return worker }
-        guard lease == nil, let step = history.steps.last(where: { $0.token != nil }) else { return nil }
-        switch step.kind {
-        case .interrupted, .ended(.cancelled, _), .ended(.failed, _): return step.node
+        guard lease == nil, let entry = history.entries.last(where: { $0.token != nil }) else { return nil }
+        switch entry.kind {
+        case .interrupted, .ended(.cancelled, _), .ended(.failed, _): return entry.node
         case .attemptFailed, .ended, .retried, .changed, .cancelRequested, .released, .suspended: return nil
         }
     }
@@ -230,7 +230,7 @@ public struct TaskRecord: Hashable, Sendable {
         case .retried(_, let run, _, let at, _):
             guard spec.isWorkflow, run == self.run &+ 1 else { return }
             self.run = run
-            history.append(TaskHistory.Step(kind: .retried, at: at, run: run))
+            history.append(TaskHistory.Entry(kind: .retried, at: at, run: run))
             isRestartingSteps = true
         case .amended(_, let change):
             applyAmendment(change)
@@ -313,16 +313,16 @@ public struct TaskRecord: Hashable, Sendable {
             status = .pending
         case .cancelRequested(_, let at):
             isCancelRequested = true
-            history.append(TaskHistory.Step(kind: .cancelRequested, at: at, run: run))
+            history.append(TaskHistory.Entry(kind: .cancelRequested, at: at, run: run))
         case .changed(_, let priority, let due, let at):
             guard status != .processing else { return }
-            let step = TaskHistory.Step(
+            let entry = TaskHistory.Entry(
                 kind: .changed(priority, from: spec.priority), at: at, run: run, due: due)
             spec.priority = priority
             changes &+= 1
             self.due = due
             if status != .blocked { status = due == nil ? .pending : .scheduled }
-            history.append(step)
+            history.append(entry)
         case .cancelled(_, let at):
             finish(as: .cancelled, token: lease?.token, at: at)
         case .expired(_, let at):
@@ -349,10 +349,10 @@ public struct TaskRecord: Hashable, Sendable {
 
     /// Appends the current attempt to the history.
     private mutating func moveAttemptToHistory(
-        as kind: TaskHistory.Step.Kind, token: FencingToken?, at: Timestamp, nextStart: Instant? = nil
+        as kind: TaskHistory.Entry.Kind, token: FencingToken?, at: Timestamp, nextStart: Instant? = nil
     ) {
         history.append(
-            TaskHistory.Step(
+            TaskHistory.Entry(
                 kind: kind, at: at, run: run, token: token, node: token == nil ? nil : worker, leasedAt: leasedAt,
                 startedAt: leasedAt == nil ? nil : startedAt, due: nextStart,
                 returnedLeases: returnedLeases(before: token)))
@@ -373,7 +373,7 @@ public struct TaskRecord: Hashable, Sendable {
         moveAttemptToHistory(
             as: .ended(status, failure), token: finalToken?.run == self.run ? finalToken : nil, at: finishedAt ?? at)
         self.run = run
-        history.append(TaskHistory.Step(kind: .retried, at: at, run: run, due: timing.due))
+        history.append(TaskHistory.Entry(kind: .retried, at: at, run: run, due: timing.due))
         self.enqueuedAt = enqueuedAt
         status = timing.due == nil ? .pending : .scheduled
         due = timing.due

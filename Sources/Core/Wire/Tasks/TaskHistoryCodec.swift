@@ -6,11 +6,11 @@ public import ApusTaskLedger
 
 extension ByteWriter {
     public mutating func writeTaskHistory(_ value: TaskHistory) {
-        writeArray(value.steps) { $0.writeHistoryStep($1) }
+        writeArray(value.entries) { $0.writeHistoryEntry($1) }
         writeVarint(UInt64(value.truncatedCount))
     }
 
-    private mutating func writeHistoryStep(_ value: TaskHistory.Step) {
+    private mutating func writeHistoryEntry(_ value: TaskHistory.Entry) {
         switch value.kind {
         case .attemptFailed(let failure):
             writeUInt8(1)
@@ -51,13 +51,13 @@ extension ByteWriter {
 extension ByteReader {
     public mutating func readTaskHistory() throws(WireError) -> TaskHistory {
         TaskHistory(
-            steps: try readArray(upTo: Limits.historySteps, "history") { reader throws(WireError) in
-                try reader.readHistoryStep()
+            entries: try readArray(upTo: Limits.historyEntries, "history") { reader throws(WireError) in
+                try reader.readHistoryEntry()
             }, truncatedCount: try readCounter("dropped history steps"))
     }
 
-    private mutating func readHistoryStep() throws(WireError) -> TaskHistory.Step {
-        let kind: TaskHistory.Step.Kind
+    private mutating func readHistoryEntry() throws(WireError) -> TaskHistory.Entry {
+        let kind: TaskHistory.Entry.Kind
         switch try readUInt8() {
         case 1: kind = .attemptFailed(try readTaskFailure())
         case 2: kind = .interrupted(isBlamed: try readBool())
@@ -73,7 +73,7 @@ extension ByteReader {
         case 8: kind = .suspended(isBlocked: try readBool())
         default: throw .invalid("kind of a step")
         }
-        var step = TaskHistory.Step(
+        var entry = TaskHistory.Entry(
             kind: kind, at: try readTimestamp(), run: try readCounter("run"),
             token: try readOptionalBoundedFencingToken(),
             node: try readOptionalNodeName(),
@@ -81,9 +81,9 @@ extension ByteReader {
             due: try readOptionalInstant())
         try readFields { (reader, number) throws(WireError) in
             guard number == 1 else { return false }
-            step.returnedLeases = try reader.readCounter("returned leases")
+            entry.returnedLeases = try reader.readCounter("returned leases")
             return true
         }
-        return step
+        return entry
     }
 }

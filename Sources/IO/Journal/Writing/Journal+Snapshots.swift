@@ -40,7 +40,7 @@ extension Journal {
         snapshots.last += 1
         snapshots.current = SnapshotState.Current(number: snapshots.last)
         enqueue(PendingGroup(.snapshotBegin, begunAt: scheduler.now, snapshot: snapshots.last))
-        scheduleNextStep()
+        scheduleNextAction()
         return true
     }
 
@@ -54,7 +54,7 @@ extension Journal {
         }
         snapshots.current?.isEnding = true
         enqueue(PendingGroup(.snapshotEnd, begunAt: scheduler.now, snapshot: current.number))
-        scheduleNextStep()
+        scheduleNextAction()
     }
 
     /// Abandons the open snapshot, if any. Its records stay in the journal, without an end marker, until a later

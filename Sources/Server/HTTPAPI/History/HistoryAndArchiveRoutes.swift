@@ -55,7 +55,7 @@ extension Operation.Parameter {
         .query("from", Schemas.time, "Start of the time range. Defaults to one hour before `until`."),
         .query("until", Schemas.time, "End of the time range, exclusive. Defaults to now."),
         .query(
-            "step", ["type": "integer", "enum": .array(HistoryStep.allCases.map { .integer($0.rawValue) })],
+            "step", ["type": "integer", "enum": .array(HistoryResolution.allCases.map { .integer($0.rawValue) })],
             "Seconds per row. Defaults to 60 for ranges up to 25 hours, otherwise "
                 + "900. One-minute rows are kept for a day, and longer rows for a week."),
         .query("task_type", ["type": "string"], "Only tasks of this type."),
@@ -91,24 +91,24 @@ extension API {
         let until = try parseTimestampParameter(named: "until", in: parameters) ?? clock() + .milliseconds(1)
         let from = try parseTimestampParameter(named: "from", in: parameters) ?? until - .seconds(3600)
         guard from < until else { throw Problem.invalid(at: "?from", "must be earlier than until (\(until.rfc3339))") }
-        var step: HistoryStep = until - from <= .seconds(25 * 3600) ? .minute : .quarter
+        var resolution: HistoryResolution = until - from <= .seconds(25 * 3600) ? .minute : .quarter
         if let text = parameters["step"] {
-            guard let requestedStep = Int64(text).flatMap({ HistoryStep(rawValue: $0) }) else {
+            guard let requestedResolution = Int64(text).flatMap({ HistoryResolution(rawValue: $0) }) else {
                 throw Problem.invalid(at: "?step", "must be 60, 900 or 3600 seconds, got \(quoted(text))")
             }
-            step = requestedStep
+            resolution = requestedResolution
         }
         var query = HistoryQuery(
-            from: from, until: until, step: step, taskType: try parseNameFilter(named: "task_type", in: parameters),
+            from: from, until: until, resolution: resolution, taskType: try parseNameFilter(named: "task_type", in: parameters),
             queue: try parseNameFilter(named: "queue", in: parameters))
         if let text = parameters["by"] {
             query.by = HistoryQuery.Dimension(rawValue: text)
             if query.by == nil { throw Problem.invalid(at: "?by", "must be task_type or queue, got \(quoted(text))") }
         }
-        guard query.steps <= Limits.historyQuerySteps else {
+        guard query.intervalCount <= Limits.historyQueryIntervals else {
             throw Problem.invalid(
                 at: "?from",
-                "would produce \(query.steps) rows, but the limit is \(Limits.historyQuerySteps); use a shorter range or a larger step"
+                "would produce \(query.intervalCount) rows, but the limit is \(Limits.historyQueryIntervals); use a shorter range or a larger step"
             )
         }
         return query

@@ -63,7 +63,7 @@ extension NodeBackupService {
         report.backupSchedules = Set(settings.flatMap(\.schedules).filter(\.makesBackups).map(\.name)).sorted()
         // Limit each batch to half of `Limits.partCount` entries. All IDs of a batch must fit in one request, and an
         // entry can contribute two IDs: its own and its workflow's. A message can likewise add an entry for its key.
-        let bound = Bound.backupPart.limited(toCount: min(node.configuration.tasksPerStep, Limits.partCount / 2))
+        let bound = Bound.backupPart.limited(toCount: min(node.configuration.tasksPerSlice, Limits.partCount / 2))
         for part in lines.items.splitIntoBatches(within: bound, byteSize: { $0.entry.cost }) {
             try await withLatestViewRetrying { (view) async throws(BackupFailure) in
                 try await restoreEntries(part, in: view, isFromOtherCluster: options.isForeign, updating: &report)

@@ -2,7 +2,7 @@ import ApusPrimitives
 import ApusTaskLedger
 import ApusWire
 
-/// One request to retry or purge all matching dead letters. Runs in steps, and yields to the event loop between steps.
+/// One request to retry or purge all matching dead letters. Runs in slices, and yields to the event loop between slices.
 ///
 /// `@unchecked`: accessed only on the event loop.
 final class BulkDeadLetterChange: @unchecked Sendable {
@@ -27,10 +27,10 @@ final class BulkDeadLetterChange: @unchecked Sendable {
         _ reply: @escaping @Sendable (DeadLetterChangeReply) -> Void
     ) {
         let tally = CommitTally(startedAt: queue.node.timestamp, terms: queue.owner.terms)
-        BulkDeadLetterChange(request, tally, reply).runStep(on: queue)
+        BulkDeadLetterChange(request, tally, reply).runSlice(on: queue)
     }
 
-    private func runStep(on queue: isolated OwnedQueue) {
+    private func runSlice(on queue: isolated OwnedQueue) {
         guard !queue.isStopped else {
             return reply(
                 DeadLetterChangeReply(
@@ -57,7 +57,7 @@ final class BulkDeadLetterChange: @unchecked Sendable {
         }
         if progress.done > before { queue.scheduleTurn() }
         guard progress.isComplete else {
-            return node.scheduler.execute { [self] in queue.onLoop { runStep(on: $0) } }
+            return node.scheduler.execute { [self] in queue.onLoop { runSlice(on: $0) } }
         }
         let covered = queue.ledgersStillOwned(inTerms: tally.terms)
         tally.whenAllCommitsFinish { [progress, reply] isCommitted in
@@ -72,7 +72,7 @@ final class BulkDeadLetterChange: @unchecked Sendable {
 
 /// One request to cancel all matching tasks, newest first. Tasks submitted during the operation are not affected.
 ///
-/// Each step either searches for tasks or cancels some of the tasks that were found.
+/// Each slice either searches for tasks or cancels some of the tasks that were found.
 final class BulkCancellation {
     private let isDryRun: Bool
     private let filter: TaskFilter
@@ -107,17 +107,17 @@ final class BulkCancellation {
     ) {
         let tally = CommitTally(startedAt: queue.node.timestamp, terms: queue.owner.terms)
         let cancellation = BulkCancellation(request, tally, at: queue.node.now, reply)
-        queue.runSearchSteps(with: cancellation.filter) { isPreview in
+        queue.runSearchSlices(with: cancellation.filter) { isPreview in
             if isPreview {
-                cancellation.filter.previewNextStep(of: cancellation.search, at: tally.startedAt, on: queue)
+                cancellation.filter.previewNextSlice(of: cancellation.search, at: tally.startedAt, on: queue)
                 return false
             }
-            return cancellation.runStep(on: queue)
+            return cancellation.runSlice(on: queue)
         }
     }
 
     /// Searches for or cancels one batch of tasks. Returns true if the operation has finished.
-    private func runStep(on queue: isolated OwnedQueue) -> Bool {
+    private func runSlice(on queue: isolated OwnedQueue) -> Bool {
         if found.isEmpty { searchForMatchingTasks(on: queue) } else { cancelFoundTasks(on: queue) }
         guard found.isEmpty else { return false }
         // Stop early if the journal cannot keep up with writes or the time limit has passed. The reply contains the
@@ -153,7 +153,7 @@ final class BulkCancellation {
     }
 
     private func cancelFoundTasks(on queue: isolated OwnedQueue) {
-        for id in found.prefix(Limits.cancelledPerStep) {
+        for id in found.prefix(Limits.cancelledPerSlice) {
             let number = queue.commits.nextRequestNumber()
             let decision = queue.owner.cancel(
                 id, requestID: number, timestamp: queue.node.timestamp, into: &queue.effects)
@@ -162,7 +162,7 @@ final class BulkCancellation {
             }
             result.countCancelDecision(decision)
         }
-        found = found.dropFirst(Limits.cancelledPerStep)
+        found = found.dropFirst(Limits.cancelledPerSlice)
         queue.scheduleTurn()
     }
 }
@@ -215,9 +215,9 @@ extension CancelAllReply {
 }
 
 extension Limits {
-    /// The number of tasks cancelled in one event loop step. Cancelling one task takes about as long as scanning 100
+    /// The number of tasks cancelled in one slice. Cancelling one task takes about as long as scanning 100
     /// tasks.
-    fileprivate static let cancelledPerStep = 100
+    fileprivate static let cancelledPerSlice = 100
     /// How long one bulk cancellation request may keep cancelling tasks. The caller additionally waits for the commits.
     fileprivate static let bulkCancelTimeLimit = Duration.seconds(2)
 }

@@ -53,7 +53,7 @@ extension HistoryRecorder {
     private func fetchMissingSegments(from peer: NodeID, then completion: @escaping @Sendable () -> Void) {
         let now = node.timestamp
         let week = HistoryQuery(
-            from: now - .seconds(3600 * (Limits.quarterRetentionHours - 1)), until: now, step: .hour)
+            from: now - .seconds(3600 * (Limits.quarterRetentionHours - 1)), until: now, resolution: .hour)
         node.rpc.call(.historySegments, week, at: peer, within: Limits.historyRequestTimeout) { [self] result in
             // Dropped: the RPC error. Replication retries in a minute, and other components report an absent node.
             guard case .success(let inventory) = result else { return completion() }

@@ -62,7 +62,7 @@ final class HistoryRecorder: @unchecked Sendable {
         store = Mutex(HistoryStore(in: platform.directory, node: node.name, process: process))
         search = ArchiveSearch(in: platform.directory)
         writer = Mutex(ArchiveWriter(in: platform.directory, capacity: node.configuration.archiveBytes))
-        row = HistoryRow(at: HistoryStep.minute.start(of: node.timestamp))
+        row = HistoryRow(at: HistoryResolution.minute.start(of: node.timestamp))
         for copy in recovered {
             bufferUntilCommitted(.entries(copy.id, .held, copy.uncommitted, committed: copy.committed)) {
                 copy.state[$0]
@@ -169,10 +169,10 @@ final class HistoryRecorder: @unchecked Sendable {
 
     private func setMinuteTimer() {
         let remaining =
-            HistoryStep.minute.milliseconds - max(0, node.timestamp.milliseconds) % HistoryStep.minute.milliseconds
+            HistoryResolution.minute.milliseconds - max(0, node.timestamp.milliseconds) % HistoryResolution.minute.milliseconds
         minuteTimer = node.scheduler.schedule(after: .milliseconds(remaining)) { [self] in
             // Check that the minute is really over, because the timer may fire slightly early.
-            if HistoryStep.minute.start(of: node.timestamp) != row.at {
+            if HistoryResolution.minute.start(of: node.timestamp) != row.at {
                 writeRowAndStartNext(completedRow: currentRow())
                 versions.withLock { $0 = [] }
                 scheduleReplication()
@@ -190,7 +190,7 @@ final class HistoryRecorder: @unchecked Sendable {
     ///   written as it is so far, without queue depths.
     func writeRowAndStartNext(completedRow: HistoryRow? = nil) {
         let written = completedRow ?? row
-        row = HistoryRow(at: HistoryStep.minute.start(of: node.timestamp))
+        row = HistoryRow(at: HistoryResolution.minute.start(of: node.timestamp))
         guard completedRow != nil || !written.stats.isEmpty else { return }
         runWriteJob(in: .history, failureEffect: "one minute of metrics is missing from the history") { [self] in
             try store.withLock { try $0.write(written) }

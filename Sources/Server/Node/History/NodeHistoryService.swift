@@ -22,7 +22,7 @@ struct NodeHistoryService: HistoryService {
         // Report the history as available from the start of the current minute at the latest. During a cluster's first
         // minute, no node has stored any history yet.
         report.availableSince =
-            (inventories.compactMap(\.1.knownSince) + [HistoryStep.minute.start(of: node.timestamp)]).min()
+            (inventories.compactMap(\.1.knownSince) + [HistoryResolution.minute.start(of: node.timestamp)]).min()
         report.grafana = node.configuration.grafana
         report.missing = Set(names).subtracting(responses.map(\.0)).sorted()
         return report

@@ -5,7 +5,7 @@ import ApusService
 import ApusTaskLedger
 import ApusViews
 
-/// A consistent snapshot of the values behind a node's metrics, taken in one event loop step.
+/// A consistent snapshot of the values behind a node's metrics, taken in one event loop job.
 struct NodeStats: Sendable {
     /// The current state of one queue, which complements the counters in `TaskMeter`.
     struct Queue: Sendable {

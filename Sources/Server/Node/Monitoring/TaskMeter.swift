@@ -225,7 +225,7 @@ struct TaskMeter: Sendable {
     private static func attemptStartTime(token: FencingToken, in record: TaskRecord) -> Timestamp? {
         if token.run == record.run, token.attempt == record.attempts { return record.startedAt }
         // The requested attempt is not the task's latest one, so its start time is in the task's attempt history.
-        return record.history.steps.last { $0.token == token }?.startedAt
+        return record.history.entries.last { $0.token == token }?.startedAt
     }
 }
 

@@ -84,7 +84,7 @@ actor OwnedQueue {
         var settings = TaskOwner.Settings(
             slots: node.configuration.slots, maxQueued: node.configuration.maxQueued,
             maxQueuedBytes: node.configuration.maxQueuedBytes, hasRegistry: node.registry.storesResults)
-        settings.tasksPerStep = node.configuration.tasksPerStep
+        settings.tasksPerSlice = node.configuration.tasksPerSlice
         settings.maxKeyBytes = node.configuration.maxKeyBytes ?? settings.maxKeyBytes
         settings.retention = node.configuration.retention
         settings.taskTypes = taskTypes

@@ -62,7 +62,7 @@ final class SubmissionBatches: @unchecked Sendable {
         }
     }
 
-    /// Builds the per-task receipts of a committed batch over several event loop steps, and then passes them to the
+    /// Builds the per-task receipts of a committed batch over several slices, and then passes them to the
     /// batch's completion.
     private func buildAndSendReceipts(
         for batch: Batch, accumulatingIn receipts: Receipts, on queue: isolated OwnedQueue
@@ -82,7 +82,7 @@ private final class Receipts: @unchecked Sendable {
     var tasks: [AcceptedTask] = []
 }
 
-/// A submission that is too large for one step and is accepted in parts. Accessed only on the event loop.
+/// A submission that is too large for one slice and is accepted in parts. Accessed only on the event loop.
 private struct Batch: @unchecked Sendable {
     /// The ledger that must accept all parts of the batch: this node's own ledger when the batch arrived, or nil if it
     /// had none.

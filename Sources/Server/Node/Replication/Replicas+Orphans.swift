@@ -37,7 +37,7 @@ extension Replicas {
             "recovering tasks from a local replica that the cluster no longer tracks",
             metadata: ["ledger": "\(id)", "tasks": "\(replicas[id]?.copy.state.tasks.count ?? 0)"])
         orphans[id] = OrphanedCopy()
-        // Start each recovery in its own event loop step, because there may be many replicas to recover.
+        // Start each recovery in its own event loop job, because there may be many replicas to recover.
         node.scheduler.execute { [self] in sendNextPart(ofOrphanedReplica: id) }
     }
 
@@ -105,7 +105,7 @@ extension Replicas {
         let parts: [LedgerID: [LedgerEvent]]?
         if !orphan.isDone {
             let items = orphan.nextItemsToOffer(
-                from: copy, scanningAtMost: node.configuration.tasksPerStep, at: node.timestamp)
+                from: copy, scanningAtMost: node.configuration.tasksPerSlice, at: node.timestamp)
             parts =
                 orphan.offersOnlyOutcomes
                 ? eventsByLedger(offeringOutcomesOf: items, in: view)
@@ -172,7 +172,7 @@ extension Replicas {
         pendingResponses.remaining -= 1
         guard pendingResponses.remaining == 0 else { return }
         orphans[id] = nextState
-        // Send the next part in a later step to avoid recursion, because the response is synchronous if this node owns
+        // Send the next part in a later slice to avoid recursion, because the response is synchronous if this node owns
         // the target ledger.
         node.scheduler.execute { [self] in sendNextPart(ofOrphanedReplica: id) }
     }

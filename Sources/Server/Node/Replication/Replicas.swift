@@ -87,7 +87,7 @@ final class Replicas: @unchecked Sendable {
     func freeMemory(keepingRecentBytes bytes: Int) {
         for id in ledgers {
             replicas[id]?.limitRecentEntries(toBytes: bytes)
-            replicas[id]?.removeExpiredKeys(at: node.now, upTo: node.configuration.tasksPerStep)
+            replicas[id]?.removeExpiredKeys(at: node.now, upTo: node.configuration.tasksPerSlice)
         }
     }
 

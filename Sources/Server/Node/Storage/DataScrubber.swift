@@ -62,7 +62,7 @@ actor DataScrubber {
         }
     }
 
-    /// Performs the next step of scrubbing. Must be called once per second.
+    /// Performs the next slice of scrubbing. Must be called once per second.
     func continueScrubbing() {
         let journal = node.ledgerWriter.journal
         if let startedAt = passStartedAt, !journal.isScrubbing {

@@ -251,7 +251,7 @@ final class LedgerWriter: @unchecked Sendable {
         }
         // The snapshot reflects all entries so far, so those entries must precede it in the journal.
         node.components.queue.onLoop { $0.writePendingRecordsToJournal() }
-        let bound = Bound.journal.limited(toCount: node.configuration.tasksPerStep)
+        let bound = Bound.journal.limited(toCount: node.configuration.tasksPerSlice)
         var advanced = snapshot
         let part = advanced?.nextRecords(ledgers: ledgers, within: bound, replicaOfLedger: { ledgerCopy(of: $0) })
         guard let part else {

@@ -2,7 +2,7 @@ import ApusPrimitives
 import ApusTaskLedger
 import ApusWire
 
-/// Lists, searches and groups tasks in steps, yielding to the event loop between steps.
+/// Lists, searches and groups tasks in slices, yielding to the event loop between slices.
 extension OwnedQueue {
     func listTasks(_ request: ListRequest, _ reply: @escaping @Sendable (ListReply) -> Void) {
         let limit = min(Int(request.limit), Limits.pageTasks + 1)
@@ -24,7 +24,7 @@ extension OwnedQueue {
             let ids = request.ids.filter { id in
                 request.before.map { id < $0 } ?? true && request.since.map { id.createdAt >= $0 } ?? true
             }
-            return runSearchSteps(with: filter) { [self] isPreview in
+            return runSearchSlices(with: filter) { [self] isPreview in
                 if isPreview {
                     for id in ids { _ = owner.task(id).flatMap(visibleRecordIfMatching) }
                     return false
@@ -39,7 +39,7 @@ extension OwnedQueue {
         // incomplete until that scan ends.
         if request.isDeadLetterQuery, !owner.isRecovering {
             var search = DeadLetterSearch(before: request.before, since: request.since, limit: limit)
-            return node.steps.runUntilTrue { [self] in
+            return node.slices.runUntilTrue { [self] in
                 let isOver = owner.inspector.advanceDeadLetterSearch(&search) {
                     filter.matches($0, at: node.timestamp, on: self)
                 }
@@ -52,9 +52,9 @@ extension OwnedQueue {
         search.scope = request.reading
         let deadline =
             request.readsPayloads && request.budget != nil ? node.now + Limits.payloadSearchTime : .distantFuture
-        runSearchSteps(with: filter) { [self] isPreview in
+        runSearchSlices(with: filter) { [self] isPreview in
             if isPreview {
-                filter.previewNextStep(of: search, at: node.timestamp, on: self)
+                filter.previewNextSlice(of: search, at: node.timestamp, on: self)
                 return false
             }
             var isOver = owner.inspector.advanceTaskSearch(&search, select: visibleRecordIfMatching)
@@ -73,7 +73,7 @@ extension OwnedQueue {
         var walk = DeadLetterGroupScan()
         let terms = owner.terms
         let (now, filter) = (node.timestamp, makeFilter(for: request))
-        runSearchSteps(with: filter) { [self] isPreview in
+        runSearchSlices(with: filter) { [self] isPreview in
             if isPreview {
                 var preview = walk
                 owner.inspector.advanceDeadLetterGroupScan(&preview) { filter.matches($0, at: now, on: self) }
@@ -92,27 +92,27 @@ extension OwnedQueue {
     /// Creates a filter that is isolated to this actor, so that several closures may share it.
     private func makeFilter(for request: ListRequest) -> TaskFilter { TaskFilter(request) }
 
-    /// Runs the steps of a search until one returns true. Before each step, loads the payloads that it will examine.
+    /// Runs the slices of a search until one returns true. Before each slice, loads the payloads that it will examine.
     ///
-    /// - Parameter step: In a preview, it must pass its tasks to the filter without advancing the search.
-    func runSearchSteps(with filter: TaskFilter, step: @escaping (_ isPreview: Bool) -> Bool) {
-        guard filter.readsPayloads else { return node.steps.runUntilTrue { step(false) } }
-        node.steps.runUntilTrue { self.loadPayloadsOrRunStep(with: filter, step: step) }
+    /// - Parameter slice: In a preview, it must pass its tasks to the filter without advancing the search.
+    func runSearchSlices(with filter: TaskFilter, slice: @escaping (_ isPreview: Bool) -> Bool) {
+        guard filter.readsPayloads else { return node.slices.runUntilTrue { slice(false) } }
+        node.slices.runUntilTrue { self.loadPayloadsOrRunSlice(with: filter, slice: slice) }
     }
 
     /// Returns true if the search is over, or will continue after a disk read.
-    private func loadPayloadsOrRunStep(
-        with filter: TaskFilter, step: @escaping (_ isPreview: Bool) -> Bool
+    private func loadPayloadsOrRunSlice(
+        with filter: TaskFilter, slice: @escaping (_ isPreview: Bool) -> Bool
     ) -> Bool {
-        let references = filter.payloadsNeeded { _ = step(true) }
+        let references = filter.payloadsNeeded { _ = slice(true) }
         guard !references.isEmpty else {
-            let isOver = step(false)
+            let isOver = slice(false)
             filter.forgetSearchedPayloads()
             return isOver
         }
         payloads.load(references, for: .task, on: self) { loaded in
             filter.search(references, in: loaded)
-            self.runSearchSteps(with: filter, step: step)
+            self.runSearchSlices(with: filter, slice: slice)
         }
         return true
     }
@@ -126,7 +126,7 @@ extension OwnedQueue {
     func collectErrorGroups(matching request: ListRequest, reply: @escaping @Sendable (ErrorsReply) -> Void) {
         var scan = ErrorGroupScan()
         let (terms, now) = (owner.terms, node.timestamp)
-        node.steps.runUntilTrue { [self] in
+        node.slices.runUntilTrue { [self] in
             guard owner.inspector.advanceErrorGroupScan(&scan, where: { request.matches($0, at: now) }) else {
                 return false
             }
@@ -143,7 +143,7 @@ extension OwnedQueue {
 
     func findStalledOrderingKeys(reply: @escaping @Sendable (StalledKeys) -> Void) {
         var scan = StalledKeyScan()
-        node.steps.runUntilTrue { [self] in
+        node.slices.runUntilTrue { [self] in
             let isFinished = owner.inspector.advanceStalledKeyScan(&scan, at: node.now, timestamp: node.timestamp)
             if isFinished { reply(scan.found) }
             return isFinished

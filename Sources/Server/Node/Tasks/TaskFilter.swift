@@ -11,7 +11,7 @@ final class TaskFilter {
     /// One cached entry suffices, because the steps of a workflow are scanned consecutively.
     private var lastWorkflow: (workflow: TaskID, isMatch: Bool)?
     /// Whether each payload on disk contains the text.
-    private var payloadMatches: [PayloadReference: Bool] = [:]  // Bound: the tasks of one search step.
+    private var payloadMatches: [PayloadReference: Bool] = [:]  // Bound: the tasks of one search slice.
     private var unsearchedPayloads: [PayloadReference] = []
     /// Whether a payload could not be loaded, so that the search may have missed its task.
     private(set) var isIncomplete = false
@@ -37,7 +37,7 @@ final class TaskFilter {
 
     func forgetSearchedPayloads() { payloadMatches = [:] }
 
-    func previewNextStep(of search: TaskSearch, at now: Timestamp, on queue: isolated OwnedQueue) {
+    func previewNextSlice(of search: TaskSearch, at now: Timestamp, on queue: isolated OwnedQueue) {
         var search = search
         _ = queue.owner.inspector.advanceTaskSearch(&search) { record in
             _ = matches(queue.recordVisibleToClients(record), at: now, on: queue)

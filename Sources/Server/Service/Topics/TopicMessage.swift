@@ -98,11 +98,11 @@ extension TopicMessage {
     /// Renders a subscription's payload template. Returns nil if the result exceeds the payload size limit.
     private func renderedPayload(from template: [UInt8]) -> [UInt8]? {
         PayloadTemplate(template).rendered(maxBytes: Limits.payloadBytes) { path in
-            let steps = path.split(separator: ".")
-            switch steps.first {
-            case "payload": return JSONPullParser.rawValue(atPath: steps.dropFirst(), in: payload)
+            let components = path.split(separator: ".")
+            switch components.first {
+            case "payload": return JSONPullParser.rawValue(atPath: components.dropFirst(), in: payload)
             // A topic name contains no characters that need JSON escaping.
-            case "topic" where steps.count == 1: return Array("\"\(topic)\"".utf8)[...]
+            case "topic" where components.count == 1: return Array("\"\(topic)\"".utf8)[...]
             default: return nil
             }
         }

@@ -31,10 +31,10 @@ enum ResultPlaceholders {
             filled += OrderedJSON.string(name).bytes + [UInt8(ascii: ":")]
             let limit = Limits.resultBytes - filled.count
             let part = try PayloadTemplate(Array(value)).rendered(maxBytes: limit) { path throws(HandlerError) in
-                let steps = path.split(separator: ".").dropFirst(path.hasPrefix("results") ? 2 : 1)
+                let components = path.split(separator: ".").dropFirst(path.hasPrefix("results") ? 2 : 1)
                 guard let number = dependencyIndex(inPlaceholderPath: path, dependencyCount: attempt.parents.count),
                     let result = results[number],
-                    let value = JSONPullParser.rawValue(atPath: steps, in: result)
+                    let value = JSONPullParser.rawValue(atPath: components, in: result)
                 else {
                     throw .invalidPayload(
                         "the payload refers to {{\(path)}}, which does not exist in the dependency's result")
@@ -57,9 +57,9 @@ enum ResultPlaceholders {
 
     /// Returns the index of the dependency that a placeholder refers to, or nil if there is no such dependency.
     private static func dependencyIndex(inPlaceholderPath path: String, dependencyCount count: Int) -> Int? {
-        let steps = path.split(separator: ".")
-        if steps.first == "result" { return count == 1 ? 0 : nil }
-        guard steps.first == "results", steps.count > 1, let number = Int(steps[1]) else { return nil }
+        let components = path.split(separator: ".")
+        if components.first == "result" { return count == 1 ? 0 : nil }
+        guard components.first == "results", components.count > 1, let number = Int(components[1]) else { return nil }
         return (0..<count).contains(number) ? number : nil
     }
 

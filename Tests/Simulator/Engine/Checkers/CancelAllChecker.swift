@@ -17,7 +17,7 @@ struct CancelAllChecker {
         guard outcome.missing.isEmpty, submissions.lastBulkRetry == nil
         else { return nil }
         for node in world.nodes where node.isUp && !groundTruth.wasAffectedByFault(node.index, since: requestedAt) {
-            let open = StepMeter.withoutCounting {
+            let open = SliceMeter.withoutCounting {
                 node.inspect { core in
                     core.servedLedgers.flatMap { served in served.copy.state.tasks.filter(shouldHaveBeenCancelled) }
                 }

@@ -100,7 +100,7 @@ final class ClusterInspector: @unchecked Sendable {
     /// differs from the node's current state. This check is slower than `inspectAllNodes`, so it runs less often.
     func checkDerivedStateMatchesTasks() -> Violation? {
         for node in world.nodes {
-            guard let fault = StepMeter.withoutCounting({ node.inspect(\.derivedFault) ?? nil }) else { continue }
+            guard let fault = SliceMeter.withoutCounting({ node.inspect(\.derivedFault) ?? nil }) else { continue }
             return Violation(.falseDerivedState, "node \(node.index): \(fault)", at: world.now)
         }
         return nil

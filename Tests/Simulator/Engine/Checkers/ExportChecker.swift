@@ -33,7 +33,7 @@ final class ExportChecker: @unchecked Sendable {
         self.groundTruth = groundTruth
         self.submissions = submissions
         began = groundTruth.world.now
-        StepMeter.withoutCounting {
+        SliceMeter.withoutCounting {
             for node in groundTruth.world.nodes {
                 for served in node.inspect({ $0.servedLedgers }) ?? []
                 where served.committed == served.copy.last.sequence {
@@ -92,7 +92,7 @@ final class ExportChecker: @unchecked Sendable {
             where newest.ledger(served.copy.id)?.term == served.term {
                 let state = served.copy.state
                 guard
-                    let missing = StepMeter.withoutCounting({
+                    let missing = SliceMeter.withoutCounting({
                         state.tasks.first { isMissingFromBackup($0, ledgerState: state) }
                     })
                 else {

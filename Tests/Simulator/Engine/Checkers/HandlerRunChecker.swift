@@ -457,8 +457,8 @@ final class HandlerRunChecker: @unchecked Sendable {
         guard task.changes > 0, task.enqueuedAt - Limits.agingWeight * Int(priority.rawValue - 1) <= key else {
             return false
         }
-        return task.history.steps.contains { step in
-            if case .changed(_, from: priority) = step.kind { true } else { false }
+        return task.history.entries.contains { entry in
+            if case .changed(_, from: priority) = entry.kind { true } else { false }
         }
     }
 

@@ -24,7 +24,7 @@ final class MemoryChecker {
     }
 
     private static func records(on node: SimulatedNode) -> [TaskRecord] {
-        StepMeter.withoutCounting { node.inspect { $0.allCopies.flatMap(\.state.tasks) } ?? [] }
+        SliceMeter.withoutCounting { node.inspect { $0.allCopies.flatMap(\.state.tasks) } ?? [] }
     }
 
     /// Returns whether some node may be too full for a batch. A node charges a small task up to four times its size, and

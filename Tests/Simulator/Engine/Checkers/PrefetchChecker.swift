@@ -78,9 +78,9 @@ final class PrefetchChecker: @unchecked Sendable {
         unstarted.removeAll { attempt in
             guard let (record, _, _) = inspector.findTaskRecord(of: attempt.id) else { return agreedView != nil }
             guard record.lease?.token != attempt.token else { return false }
-            let isCharged = record.history.steps.contains { step in
-                switch step.kind {
-                case .attemptFailed, .interrupted(isBlamed: true): step.token == attempt.token
+            let isCharged = record.history.entries.contains { entry in
+                switch entry.kind {
+                case .attemptFailed, .interrupted(isBlamed: true): entry.token == attempt.token
                 default: false
                 }
             }

@@ -16,7 +16,7 @@ struct TaskArchiveChecker: Sendable {
     init(querying service: any ClusterService, around time: Timestamp) async {
         let span = Duration.seconds(3600 * 900)
         sums = await service.history.metricsHistory(
-            matching: HistoryQuery(from: time - span, until: time + span, step: .hour)
+            matching: HistoryQuery(from: time - span, until: time + span, resolution: .hour)
         )
         .sums
         var query = ArchiveQuery(limit: 300)

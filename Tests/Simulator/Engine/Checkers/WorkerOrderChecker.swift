@@ -51,7 +51,7 @@ final class WorkerOrderChecker: @unchecked Sendable {
                 return core.servedLedgers.lazy.flatMap(\.copy.state.tasks).first { record in
                     guard record.status == .pending, record.spec.type == SimulatedWorkers.taskType,
                         record.attempts == 0,
-                        record.run == 1, record.interruptions == 0, record.history.steps.isEmpty,
+                        record.run == 1, record.interruptions == 0, record.history.entries.isEmpty,
                         record.spec.priority == known.task.spec.priority, record.spec.queue == known.task.spec.queue,
                         record.spec.fairnessKey == known.task.spec.fairnessKey, let other = submissions[record.id],
                         isReadySinceAcceptance(other), let readyAt = other.acceptedAt

@@ -58,7 +58,7 @@ package final class ModelRun {
         var settings = WorldSettings(seed: seed, nodes: seed % 4 == 0 ? 3 : 1)
         settings.drift = 0
         settings.hasRedis = seed % 3 != 0
-        settings.tasksPerStep = seed % 2 == 0 ? 20 : 8
+        settings.tasksPerSlice = seed % 2 == 0 ? 20 : 8
         settings.drawDiskPayloads()
         cluster = try APICluster(settings)
         comparison = ModelComparison(cluster, model)

@@ -129,7 +129,7 @@ package struct PlanOption: Sendable {
         PlanOption(
             "tasks-per-step",
             "tasks that a node processes per step; 2000: the production value, with bursts of thousands",
-            [(5, 98), (Limits.tasksPerStep, 2)], in: 1...Limits.tasksPerStep),
+            [(5, 98), (Limits.tasksPerSlice, 2)], in: 1...Limits.tasksPerSlice),
         PlanOption("redis", "1: Redis registry, 0: static seeds", [(0, 35), (1, 65)], in: 0...1),
         PlanOption(
             "cluster-key", "1: nodes have a cluster key, which is rotated, and receive forged datagrams",

@@ -148,7 +148,7 @@ extension SimulationPlan {
     /// Adds batches with more tasks, dead letters and idempotency keys than fit in one record or message. Returns the
     /// total time for which these tasks occupy slots, in seconds.
     private mutating func addLargeBatchesReturningWorkSeconds() -> Double {
-        guard options["tasks-per-step"] == Limits.tasksPerStep else { return 0 }
+        guard options["tasks-per-step"] == Limits.tasksPerSlice else { return 0 }
         var random = SeededGenerator(seed: seed, for: "crowds of the run")
         let count = Limits.partCount + 200
         for (style, hasKeys) in [(TaskStyle.failsPermanently, false), (.quick, true)] {

@@ -18,7 +18,7 @@ extension WorldSettings {
         retention.cachedOutcomes = options["cached-outcomes"]
         retention.retryableWorkflowTasks = options["retryable-tasks"]
         spareLedgers = options["spare-ledgers"]
-        tasksPerStep = options["tasks-per-step"]
+        tasksPerSlice = options["tasks-per-step"]
         copies = UInt8(options["copies"])
         hasRedis = options["redis"] == 1
         // A memory limit evicts outcomes early, and the checkers can then find them only in Redis.
@@ -41,9 +41,9 @@ extension WorldSettings {
         usesSeparateMachines = options["separate-machines"] == 1
         network.topology = Topology(options.topologyKind, nodes: nodes, domainCount: options["domains"], seed: seed)
         hasClusterKey = options["cluster-key"] == 1
-        // `stepCost` is the virtual time that a node spends per task, so a high value lets a few tasks simulate the
+        // `visitCost` is the virtual time that a node spends per task, so a high value lets a few tasks simulate the
         // load of thousands. A simulation that really has thousands of tasks uses zero.
-        stepCost = options["tasks-per-step"] == Limits.tasksPerStep ? .zero : .microseconds(Int64(options["step-cost"]))
+        visitCost = options["tasks-per-step"] == Limits.tasksPerSlice ? .zero : .microseconds(Int64(options["step-cost"]))
         busyNodes = Set((0..<nodes).filter { seed >> UInt64($0 % 8) & 1 == 1 })
         nodeWithoutRareType = options["rare"] > 0 && nodes > 1 ? Int(seed % UInt64(nodes)) : nil
     }

@@ -44,9 +44,9 @@ package final class SimulationRun: @unchecked Sendable {
     private var hasCompleteView = false
     private var gaps = AcceptanceGaps()
     private var archiveChecker: TaskArchiveChecker?
-    /// The factor by which the number of tasks visited in one event loop step may exceed `tasksPerStep`. One step can
-    /// run several jobs, and each job may visit `tasksPerStep` tasks.
-    private static let stepFactor = 8
+    /// The factor by which the number of tasks visited in one slice may exceed `tasksPerSlice`. One slice can
+    /// run several jobs, and each job may visit `tasksPerSlice` tasks.
+    private static let sliceFactor = 8
 
     /// Creates the world and the checkers for a plan.
     /// - Parameter isTraced: Whether to write every event to standard error.
@@ -224,7 +224,7 @@ package final class SimulationRun: @unchecked Sendable {
             checkers.prefetch.checkUnstartedLeases()
             recordViolation(checkers.prefetch.firstViolation)
             recordViolation(checkers.messages.firstViolation)
-            recordViolation(checkTasksPerStepLimit())
+            recordViolation(checkTasksPerSliceLimit())
         }
         repeatEvery(.seconds(2)) { [self] in
             recordViolation(checkers.inspector.checkDerivedStateMatchesTasks())
@@ -243,13 +243,13 @@ package final class SimulationRun: @unchecked Sendable {
         hasCompleteView = true
     }
 
-    private func checkTasksPerStepLimit() -> Violation? {
-        let longest = world.timeline.longestStep
-        let limit = world.settings.tasksPerStep * Self.stepFactor
+    private func checkTasksPerSliceLimit() -> Violation? {
+        let longest = world.timeline.longestSlice
+        let limit = world.settings.tasksPerSlice * Self.sliceFactor
         guard longest.tasks > limit else { return nil }
         return Violation(
-            .longStep,
-            "node \(longest.node) processed \(longest.tasks) tasks in one step, but the target is \(world.settings.tasksPerStep)",
+            .longSlice,
+            "node \(longest.node) processed \(longest.tasks) tasks in one step, but the target is \(world.settings.tasksPerSlice)",
             at: world.now)
     }
 

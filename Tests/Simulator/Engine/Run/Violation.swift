@@ -86,7 +86,7 @@ package enum Invariant: String, CaseIterable, Sendable {
     case refusedToStart = "refused-to-start"
     case unbounded
     case falseDerivedState = "false-derived-state"
-    case longStep = "long-step"
+    case longSlice = "long-step"
     case memberResurrected = "member-resurrected"
     case falseForeignNode = "false-foreign-node"
     case forgeryAccepted = "forgery-accepted"
@@ -192,7 +192,7 @@ package enum Invariant: String, CaseIterable, Sendable {
         case .memberResurrected: "a member is alive again on a node that had marked its generation dead or departed"
         case .falseForeignNode: "a node of this cluster was treated as a node of another cluster"
         case .forgeryAccepted: "a node with a cluster key accepted an unauthenticated message"
-        case .longStep: "a node processed so many tasks in one step that, at scale, it would be declared dead"
+        case .longSlice: "a node processed so many tasks in one step that, at scale, it would be declared dead"
         case .falseDerivedState: "an owner's queues, timers or counts do not match its tasks"
         case .unbounded: "a collection grew beyond its limit"
         case .falsePayload: "a payload differs from the one that was submitted"

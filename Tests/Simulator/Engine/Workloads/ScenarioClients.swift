@@ -290,7 +290,7 @@ final class ScenarioClients: @unchecked Sendable {
     /// Completes or cancels the tasks that wait only for a client's action. All other tasks must finish by themselves.
     func finishWaitingTasks() {
         let records = world.nodes.flatMap { node in
-            StepMeter.withoutCounting {
+            SliceMeter.withoutCounting {
                 node.inspect { $0.servedLedgers.flatMap { $0.copy.state.tasks.filter(\.spec.isScenarioTask) } } ?? []
             }
         }

@@ -170,7 +170,7 @@ package final class SimulatedNode: @unchecked Sendable {
         diskCountersAtStart = disk.counters
         world.timeline.trace.recordEvent(.start, node: index, at: world.now, detail: UInt64(startCount))
         let process = VirtualProcess(
-            timeline: world.timeline, clock: clock, index: index, stepCost: world.settings.stepCost, seed: random.next()
+            timeline: world.timeline, clock: clock, index: index, visitCost: world.settings.visitCost, seed: random.next()
         )
         process.load = world.settings.busyNodes.contains(index) ? 1 : 0
         let volume = VirtualVolume(disk, process: process)
@@ -216,7 +216,7 @@ package final class SimulatedNode: @unchecked Sendable {
         configuration.scrubInterval = settings.scrubInterval
         configuration.signsCallbacks = true
         configuration.keys = keys
-        configuration.tasksPerStep = settings.tasksPerStep
+        configuration.tasksPerSlice = settings.tasksPerSlice
         configuration.verifiesEncoding = settings.verifiesEncoding
         configuration.maxKeyBytes = settings.maxKeyBytes
         configuration.retention = settings.retention
@@ -386,7 +386,7 @@ package final class SimulatedNode: @unchecked Sendable {
     package func repairDataDirectory(onJournalLoss: () -> Void = {}) throws -> Bool {
         precondition(!isUp, "the node must be stopped")
         let process = VirtualProcess(
-            timeline: world.timeline, clock: clock, index: index, stepCost: .zero, seed: random.next())
+            timeline: world.timeline, clock: clock, index: index, visitCost: .zero, seed: random.next())
         defer {
             process.markDying()
             process.markDead()

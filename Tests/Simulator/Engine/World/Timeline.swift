@@ -33,7 +33,7 @@ package final class Timeline: @unchecked Sendable {
         self.trace = Trace(trace)
         yieldThreshold = yieldChance >= 1 ? .max : UInt64(max(0, yieldChance) * 0x1p64)
         GlobalPoolGuard.install()
-        StepMeter.install()
+        SliceMeter.install()
     }
 
     func assertOnSimulationThread() {
@@ -117,11 +117,11 @@ package final class Timeline: @unchecked Sendable {
         return try body()
     }
 
-    /// The greatest number of ledger tasks that any event loop visited in one step, and the index of that node.
-    private(set) var longestStep = (tasks: 0, node: 0)
+    /// The greatest number of ledger tasks that any event loop visited in one slice, and the index of that node.
+    private(set) var longestSlice = (tasks: 0, node: 0)
 
-    func recordStepLength(taskCount count: Int, onNode node: Int) {
-        if count > longestStep.tasks { longestStep = (count, node) }
+    func recordSliceLength(taskCount count: Int, onNode node: Int) {
+        if count > longestSlice.tasks { longestSlice = (count, node) }
     }
 
     func shouldYield() -> Bool { random.next() < yieldThreshold }

@@ -20,7 +20,7 @@ package enum PauseKind: Equatable, Sendable {
 /// the queue. Determinism requires this: the optimizer removes hops to an executor on which the task does nothing, so
 /// queued hops would make release and debug builds behave differently.
 ///
-/// Work takes virtual time: each ledger task that a job visits (`IterationCounter`) costs `stepCost`. The loop is
+/// Work takes virtual time: each ledger task that a job visits (`IterationCounter`) costs `visitCost`. The loop is
 /// blocked for that time, like a real loop, so events queue up and timers fire late.
 ///
 /// - alive -> paused -> alive: events are parked during the pause. On resume, the pause observer is notified first.
@@ -63,19 +63,19 @@ final class VirtualProcess: Scheduler, @unchecked Sendable {
 
     /// Tracks the virtual time for which work blocks the event loop.
     private struct LoopLoad {
-        private let stepCost: Duration
+        private let visitCost: Duration
         /// The true time until which the loop is blocked.
         private(set) var busyUntil = Instant.zero
         private var overrun: Duration?
 
-        init(stepCost: Duration) { self.stepCost = stepCost }
+        init(visitCost: Duration) { self.visitCost = visitCost }
 
-        /// Blocks the loop for `stepCost` per visited task, and records an overrun if that time exceeds
-        /// `overrunThreshold`. Returns false without blocking if `stepCost` is zero.
+        /// Blocks the loop for `visitCost` per visited task, and records an overrun if that time exceeds
+        /// `overrunThreshold`. Returns false without blocking if `visitCost` is zero.
         mutating func blockIfWorkTakesTime(visitedTaskCount: Int, at now: Instant, overrunThreshold: Duration?) -> Bool
         {
-            guard stepCost > .zero else { return false }
-            let length = stepCost * visitedTaskCount
+            guard visitCost > .zero else { return false }
+            let length = visitCost * visitedTaskCount
             busyUntil = max(busyUntil, now) + length
             if let overrunThreshold, length > overrunThreshold { overrun = length }
             return true
@@ -120,9 +120,9 @@ final class VirtualProcess: Scheduler, @unchecked Sendable {
     let sleepers = SleeperTable()
     private let executors = Executors()
 
-    init(timeline: Timeline, clock: VirtualClock, index: Int, stepCost: Duration = .zero, seed: UInt64) {
+    init(timeline: Timeline, clock: VirtualClock, index: Int, visitCost: Duration = .zero, seed: UInt64) {
         self.timeline = timeline
-        blocking = LoopLoad(stepCost: stepCost)
+        blocking = LoopLoad(visitCost: visitCost)
         self.clock = clock
         self.index = index
         random = SeededGenerator(seed: seed)
@@ -300,12 +300,12 @@ final class VirtualProcess: Scheduler, @unchecked Sendable {
             if isBusy { return yield(forNanoseconds: (blocking.busyUntil - timeline.now).nanoseconds) }
             reportLoopStall()
         case .timer:
-            runAndChargeStepCost { timeline.runInProcess(self, isOnLoop: true, action) }
+            runAndChargeVisitCost { timeline.runInProcess(self, isOnLoop: true, action) }
         default:
             if isYielding {
                 queue.append(.action(action))
             } else {
-                runAndChargeStepCost { timeline.runInProcess(self, isOnLoop: true, action) }
+                runAndChargeVisitCost { timeline.runInProcess(self, isOnLoop: true, action) }
             }
         }
         if !isYielding { runTurn() }
@@ -313,16 +313,16 @@ final class VirtualProcess: Scheduler, @unchecked Sendable {
 
     private var isBusy: Bool { blocking.busyUntil > timeline.now }
 
-    /// Runs `work` on the loop, and then blocks the loop for `stepCost` per ledger task that the work visited.
-    private func runAndChargeStepCost(_ work: () -> Void) {
-        _ = StepMeter.takeVisitedTaskCount()
+    /// Runs `work` on the loop, and then blocks the loop for `visitCost` per ledger task that the work visited.
+    private func runAndChargeVisitCost(_ work: () -> Void) {
+        _ = SliceMeter.takeVisitedTaskCount()
         work()
-        let steps = StepMeter.takeVisitedTaskCount()
-        guard steps > 0, isAlive else { return }
-        timeline.recordStepLength(taskCount: steps, onNode: index)
+        let visits = SliceMeter.takeVisitedTaskCount()
+        guard visits > 0, isAlive else { return }
+        timeline.recordSliceLength(taskCount: visits, onNode: index)
         guard
             blocking.blockIfWorkTakesTime(
-                visitedTaskCount: steps, at: timeline.now, overrunThreshold: pauseObserver?.threshold)
+                visitedTaskCount: visits, at: timeline.now, overrunThreshold: pauseObserver?.threshold)
         else { return }
         yield(forNanoseconds: (blocking.busyUntil - timeline.now).nanoseconds)
     }
@@ -340,7 +340,7 @@ final class VirtualProcess: Scheduler, @unchecked Sendable {
         timeline.runInProcess(self, isOnLoop: true) {
             while let job = queue.takeNext() {
                 jobCount += 1
-                runAndChargeStepCost { run(job) }
+                runAndChargeVisitCost { run(job) }
                 if isYielding { break }
                 queue.enqueueDueTurnEndPhases(at: timeline.now)
                 precondition(

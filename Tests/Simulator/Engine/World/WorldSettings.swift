@@ -28,12 +28,12 @@ package struct WorldSettings: Sendable {
     /// The maximum number of ledgers that departed nodes may leave behind. Once there are more, a joining node takes
     /// over the oldest of them instead of creating a new ledger.
     package var spareLedgers = Limits.spareLedgers
-    /// The number of tasks that a node processes in one event loop step. The default is very small, so that a failover
-    /// takes many steps, as it would with a million tasks.
-    package var tasksPerStep = 5
+    /// The number of tasks that a node processes in one slice. The default is very small, so that a failover
+    /// takes many slices, as it would with a million tasks.
+    package var tasksPerSlice = 5
     /// Virtual time that the event loop spends on each task it visits. A high cost makes a thousand tasks as slow as a
     /// million.
-    package var stepCost = Duration.zero
+    package var visitCost = Duration.zero
     /// The indices of the nodes whose event loops report full load, so that they batch leases and delay submissions.
     package var busyNodes: Set<Int> = []
     /// Whether each host address is a separate machine. If true, a connection error alone does not prove to a node that

@@ -140,7 +140,7 @@ struct DependencyTests {
 
     /// Polling a million parents at once would stall the node on every view change.
     @Test func viewChangePollsAllParentsIncrementally() throws {
-        let harness = OwnerHarness(tasksPerStep: 3)
+        let harness = OwnerHarness(tasksPerSlice: 3)
         let parents = (0..<10).map { Sample.task(500 + $0) }
         for parent in parents { _ = try harness.submit(Self.childSpec(of: parent)) }
         #expect(takeParentsToPoll(harness).sorted() == parents)
@@ -148,13 +148,13 @@ struct DependencyTests {
         harness.now = harness.now + .milliseconds(10)
         #expect(harness.owner.hasDueParentPolls(at: harness.now) == false)
         harness.install(view: 2)
-        var steps: [[TaskID]] = []
-        while harness.owner.hasDueParentPolls(at: harness.now), steps.count < 100 {
-            steps.append(takeParentsToPoll(harness))
+        var slices: [[TaskID]] = []
+        while harness.owner.hasDueParentPolls(at: harness.now), slices.count < 100 {
+            slices.append(takeParentsToPoll(harness))
         }
-        #expect(steps.allSatisfy { $0.count <= 3 } && steps.count < 10)
+        #expect(slices.allSatisfy { $0.count <= 3 } && slices.count < 10)
         #expect(
-            steps.flatMap(\.self).sorted() == Array(parents.dropFirst()), "the unknown dependency has its own timeout")
+            slices.flatMap(\.self).sorted() == Array(parents.dropFirst()), "the unknown dependency has its own timeout")
         #expect(!harness.owner.parents.isRescanning)
         harness.now = harness.now + Limits.parentNotFoundRetryInterval
         #expect(takeParentsToPoll(harness) == [parents[0]])
@@ -174,21 +174,21 @@ struct DependencyTests {
             harness.reportOutcome(attempt, .completed(.inline(outcome.result ?? [])))
         }
         _ = harness.runTurn()
-        var steps = 0
+        var slices = 0
         var last = 0
-        while harness.owner.hasDueParentPolls(at: harness.now), steps < 100 {
+        while harness.owner.hasDueParentPolls(at: harness.now), slices < 100 {
             let polled = takeParentsToPoll(harness)
             if isElsewhere, !polled.isEmpty {
                 #expect(polled == [parent])
                 harness.owner.recordOutcomeInChildren(ofParent: parent, outcome: outcome, timestamp: Sample.timestamp)
             }
             let unblocked = children.count { harness.owner.task($0)?.status != .blocked }
-            #expect((unblocked - last) * Limits.parentResultBytes <= 4 << 20, "one step")
+            #expect((unblocked - last) * Limits.parentResultBytes <= 4 << 20, "one slice")
             last = unblocked
-            steps += 1
+            slices += 1
             _ = harness.runTurn()
         }
-        #expect(last == children.count && steps >= 33)
+        #expect(last == children.count && slices >= 33)
         #expect(harness.owner.firstInvariantViolation() == nil)
     }
 

@@ -339,7 +339,7 @@ import Testing
             ], members: [Sample.me], at: harness.now, timestamp: Sample.timestamp, takeReplica: { _ in copy },
             into: &harness.effects)
         harness.owner.continueRecoveryScan(at: harness.now)
-        #expect(harness.owner.fencedTaskCount == Limits.tasksPerStep, "no step visits more tasks")
+        #expect(harness.owner.fencedTaskCount == Limits.tasksPerSlice, "no slice visits more tasks")
         harness.finishRecoveryScan()
         #expect(harness.owner.fencedTaskCount == 20_000)
         #expect(harness.owner.scheduler.ready.head == nil, "none of these tasks is scheduled")

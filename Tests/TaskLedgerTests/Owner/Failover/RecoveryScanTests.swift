@@ -3,11 +3,11 @@ import Testing
 
 @testable import ApusTaskLedger
 
-/// Tests the incremental scan of a ledger after failover, including events that occur between scan steps.
+/// Tests the incremental scan of a ledger after failover, including events that occur between scan slices.
 @Suite struct RecoveryScanTests {
     /// Returns a harness that has just inherited 10 tasks: task 2 is delayed, 3 is cancelled, 8 and 9 are urgent, and
     /// the others are ready.
-    private static func makeHarnessAfterFailover(perStep count: Int, fencedUntil: Instant? = nil) -> OwnerHarness {
+    private static func makeHarnessAfterFailover(perSlice count: Int, fencedUntil: Instant? = nil) -> OwnerHarness {
         var copy = LedgerCopy(id: Sample.ledger)
         for number in 1...10 as ClosedRange<UInt64> {
             var acceptance = Sample.acceptance(number)
@@ -17,7 +17,7 @@ import Testing
             _ = copy.append(.accepted(acceptance), in: Term(1))
         }
         _ = copy.append(.cancelled(Sample.task(3), at: Sample.timestamp), in: Term(1))
-        let harness = OwnerHarness(slots: 1, tasksPerStep: count)
+        let harness = OwnerHarness(slots: 1, tasksPerSlice: count)
         harness.stepDown()
         harness.effects = []
         harness.install(view: 2, term: 2, fencedUntil: fencedUntil, copy: copy)
@@ -25,7 +25,7 @@ import Testing
     }
 
     @Test func urgentTasksAreRecoveredFirst() {
-        let harness = Self.makeHarnessAfterFailover(perStep: 1)
+        let harness = Self.makeHarnessAfterFailover(perSlice: 1)
         var order: [TaskID] = []
         while harness.owner.isRecovering {
             for start in harness.runTurn().starts {
@@ -41,7 +41,7 @@ import Testing
 
     /// The result must be the same whether the scan or the change reaches a task first.
     @Test(arguments: 1...10) func changesDuringTheScanAreAppliedOnce(count: Int) throws {
-        let harness = Self.makeHarnessAfterFailover(perStep: count)
+        let harness = Self.makeHarnessAfterFailover(perSlice: count)
         #expect(harness.cancel(Sample.task(7)) == .cancelled)
         #expect(harness.applyChange(.change(priority: .critical, delay: nil), for: Sample.task(6)) == .done)
         #expect(harness.applyChange(.change(priority: .low, delay: nil), for: Sample.task(9)) == .done)
@@ -57,7 +57,7 @@ import Testing
     }
 
     @Test func outcomeIsNotVisibleUntilTheScanReachesIt() throws {
-        let harness = Self.makeHarnessAfterFailover(perStep: 1)
+        let harness = Self.makeHarnessAfterFailover(perSlice: 1)
         let record = try #require(harness.task(Sample.task(3)))
         #expect(record.status == .cancelled && !harness.owner.isVisible(record))
         harness.finishRecoveryScan()
@@ -66,10 +66,10 @@ import Testing
     }
 
     @Test func steppingDownDuringTheScanLeavesNoState() {
-        for steps in 0...10 {
+        for slices in 0...10 {
             let harness = Self.makeHarnessAfterFailover(
-                perStep: 1, fencedUntil: steps % 2 == 0 ? nil : Sample.instant(3000))
-            for _ in 0..<steps { harness.owner.continueRecoveryScan(at: harness.now) }
+                perSlice: 1, fencedUntil: slices % 2 == 0 ? nil : Sample.instant(3000))
+            for _ in 0..<slices { harness.owner.continueRecoveryScan(at: harness.now) }
             harness.stepDown()
             #expect(
                 harness.owner.readyCount == 0 && harness.owner.scheduler.ready.count == 0
@@ -78,24 +78,24 @@ import Testing
         }
     }
 
-    /// Urgent tasks are visited first and again in the full scan. Both visits count toward the step limit, because
+    /// Urgent tasks are visited first and again in the full scan. Both visits count toward the slice limit, because
     /// there may be a million urgent tasks.
-    @Test func eachScanStepProcessesALimitedNumberOfTasks() {
+    @Test func eachScanSliceProcessesALimitedNumberOfTasks() {
         var copy = LedgerCopy(id: Sample.ledger)
         for number in 1...100 as ClosedRange<UInt64> {
             var acceptance = Sample.acceptance(number)
             acceptance.spec.priority = .high
             _ = copy.append(.accepted(acceptance), in: Term(1))
         }
-        let harness = OwnerHarness(slots: 1, tasksPerStep: 10)
+        let harness = OwnerHarness(slots: 1, tasksPerSlice: 10)
         harness.stepDown()
         harness.install(view: 2, term: 2, copy: copy)
-        var steps = 1
+        var slices = 1
         while harness.owner.isRecovering {
             harness.owner.continueRecoveryScan(at: harness.now)
-            steps += 1
+            slices += 1
         }
-        #expect(harness.owner.readyCount == 100 && steps >= 20)
+        #expect(harness.owner.readyCount == 100 && slices >= 20)
     }
 
     /// After a disk stall, a node installs many views in one event loop turn, and that turn must stay short.
@@ -104,10 +104,10 @@ import Testing
         for number in 1...20 as ClosedRange<UInt64> {
             _ = copy.append(.accepted(Sample.acceptance(number)), in: Term(1))
         }
-        let harness = OwnerHarness(tasksPerStep: 5)
+        let harness = OwnerHarness(tasksPerSlice: 5)
         harness.stepDown()
         for view in 2...9 as ClosedRange<UInt64> {
-            harness.install(view: view, term: 2, copy: copy, runsFirstScanStep: false)
+            harness.install(view: view, term: 2, copy: copy, runsFirstScanSlice: false)
         }
         #expect(harness.owner.isRecovering && harness.owner.readyCount == 0)
         harness.owner.continueRecoveryScan(at: harness.now)
@@ -126,7 +126,7 @@ import Testing
             return acceptance
         }
         _ = copy.append(.acceptedTogether(acceptances), in: Term(1))
-        let harness = OwnerHarness(slots: 1, tasksPerStep: 1)
+        let harness = OwnerHarness(slots: 1, tasksPerSlice: 1)
         harness.stepDown()
         harness.install(view: 2, term: 2, copy: copy)
         let end = LedgerEvent.completed(

@@ -11,8 +11,8 @@ import Testing
 
     /// Returns a harness with tasks 1 to 40 in two ledgers. Tasks 1 to 20 form one block per ledger, and the others
     /// alternate.
-    private static func makeHarness(tasksPerStep: Int) -> OwnerHarness {
-        let harness = OwnerHarness(tasksPerStep: tasksPerStep)
+    private static func makeHarness(tasksPerSlice: Int) -> OwnerHarness {
+        let harness = OwnerHarness(tasksPerSlice: tasksPerSlice)
         harness.stepDown()
         let ledgers = [LedgerID(1), LedgerID(2)]
         var copies = ledgers.map { LedgerCopy(id: $0) }
@@ -44,8 +44,8 @@ import Testing
         return (search, search.tasks.map(\.id.low))
     }
 
-    @Test(arguments: [1, 3, 100]) func searchReturnsTheNewestTasksAcrossLedgers(tasksPerStep: Int) {
-        let harness = Self.makeHarness(tasksPerStep: tasksPerStep)
+    @Test(arguments: [1, 3, 100]) func searchReturnsTheNewestTasksAcrossLedgers(tasksPerSlice: Int) {
+        let harness = Self.makeHarness(tasksPerSlice: tasksPerSlice)
         #expect(harness.owner.ownedLedgers.count == 2)
         let all = Self.runSearch(TaskSearch(before: nil, limit: 100), in: harness)
         #expect(all.found == (1...40).reversed())
@@ -58,7 +58,7 @@ import Testing
 
     /// Each page resumes where the previous page stopped, without gaps or duplicates.
     @Test(arguments: [1, 2, 7, 10, 39, 40, 41]) func searchResumesOnTheNextPageWhenItsBudgetRunsOut(budget: Int) {
-        let harness = Self.makeHarness(tasksPerStep: 4)
+        let harness = Self.makeHarness(tasksPerSlice: 4)
         var found: [UInt64] = []
         var cursor: TaskID?
         var pages = 0
@@ -74,7 +74,7 @@ import Testing
 
     @Test func searchThatFillsItsPageIsNotMarkedAsStopped() {
         let page = Self.runSearch(
-            TaskSearch(before: nil, limit: 2, budget: 11), in: Self.makeHarness(tasksPerStep: 4), type: "rare")
+            TaskSearch(before: nil, limit: 2, budget: 11), in: Self.makeHarness(tasksPerSlice: 4), type: "rare")
         #expect(page.found == [40, 30])
         #expect(page.search.stoppedAt == nil)
     }
@@ -119,8 +119,8 @@ import Testing
     // MARK: Dead letter search
 
     /// Tasks that are not dead letters are never returned.
-    @Test(arguments: [1, 3, 100]) func deadLetterSearchReturnsTheNewestMatches(tasksPerStep: Int) throws {
-        let harness = OwnerHarness(slots: 1, tasksPerStep: tasksPerStep)
+    @Test(arguments: [1, 3, 100]) func deadLetterSearchReturnsTheNewestMatches(tasksPerSlice: Int) throws {
+        let harness = OwnerHarness(slots: 1, tasksPerSlice: tasksPerSlice)
         let ids = try Self.makeDeadLetters(harness, (0..<12).map { ("e", $0 % 3 == 0 ? "rare" : "usual") })
         _ = try harness.submit(TaskOwnerTests.makeSpec(), TaskOwnerTests.makeSpec())
         func runSearch(_ search: DeadLetterSearch, _ message: String? = nil) -> [TaskID] {
@@ -161,8 +161,8 @@ import Testing
         return scan.groups
     }
 
-    @Test(arguments: [1, 2, 100]) func deadLettersWithSimilarErrorsAreGrouped(tasksPerStep: Int) throws {
-        let harness = OwnerHarness(slots: 1, tasksPerStep: tasksPerStep)
+    @Test(arguments: [1, 2, 100]) func deadLettersWithSimilarErrorsAreGrouped(tasksPerSlice: Int) throws {
+        let harness = OwnerHarness(slots: 1, tasksPerSlice: tasksPerSlice)
         let ids = try Self.makeDeadLetters(
             harness, [("e", "no account 1"), ("e", "no account 22"), ("other", "no account 3"), ("e", "refused")])
         let groups = Self.groupDeadLetters(harness)

@@ -35,7 +35,7 @@ import Testing
     }
 
     @Test(arguments: [true, false]) func incrementalBulkChangeVisitsEachDeadLetterOnce(isPurge: Bool) throws {
-        let harness = OwnerHarness(slots: 1, tasksPerStep: 1)
+        let harness = OwnerHarness(slots: 1, tasksPerSlice: 1)
         _ = try Self.makeDeadLetters(harness, 5)
         let counts = Self.runBulkChange(harness, isPurge: isPurge)
         #expect(counts == (5, 0))
@@ -150,8 +150,8 @@ import Testing
         #expect(harness.owner.inspector.deadLetterSummary.count == 1)
         #expect(harness.owner.unwrittenCount == 1)
         let record = try #require(harness.task(id))
-        #expect(record.history.steps.count == Limits.historySteps)
-        #expect(Int(record.history.truncatedCount) == 2 * 199 - Limits.historySteps)
+        #expect(record.history.entries.count == Limits.historyEntries)
+        #expect(Int(record.history.truncatedCount) == 2 * 199 - Limits.historyEntries)
         let counts = Self.runBulkChange(harness, isPurge: true)
         #expect(counts == (1, 0))
     }

@@ -11,7 +11,7 @@ import Testing
         isFailing: Bool = false, isArchived: Bool = true
     ) throws -> (bench: WorkflowTests.Harness, last: Assignment) {
         let steps = ["a", "b", "c", "d"].map { ($0, [String](), false) } + [("last", [], false)]
-        let harness = try WorkflowTests.Harness(steps, plan: WorkflowPlan(stopsOnFailure: false), tasksPerStep: 2)
+        let harness = try WorkflowTests.Harness(steps, plan: WorkflowPlan(stopsOnFailure: false), tasksPerSlice: 2)
         let starts = harness.startReadySteps()
         for ref in ["a", "b", "c", "d"] {
             if isFailing { try harness.fail(starts[ref]) } else { try harness.complete(starts[ref]) }

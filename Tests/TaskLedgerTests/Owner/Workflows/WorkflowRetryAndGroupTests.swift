@@ -134,7 +134,7 @@ import Testing
     }
 
     @Test func groupIsCancelledAndRetriedIncrementally() throws {
-        let harness = try Harness([("a", [], false)], tasksPerStep: 16)
+        let harness = try Harness([("a", [], false)], tasksPerSlice: 16)
         addGroup(0..<40, to: harness)
         let ran = try runUntilIdle(harness, failing: ["g0"])
         let counts = try #require(harness.node.workflowRecords(harness.root)?.first?.groups.first)

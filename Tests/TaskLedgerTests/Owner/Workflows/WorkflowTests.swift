@@ -19,9 +19,9 @@ struct WorkflowTests {
         /// - Parameter steps: For each step, its ref, the refs of its parents, and whether it has a compensation.
         init(
             _ steps: [(String, [String], Bool)], plan: WorkflowPlan = WorkflowPlan(), needed: UInt16? = nil,
-            hasRegistry: Bool = true, tasksPerStep: Int = Limits.tasksPerStep
+            hasRegistry: Bool = true, tasksPerSlice: Int = Limits.tasksPerSlice
         ) throws {
-            node = OwnerHarness(slots: 8, hasRegistry: hasRegistry, tasksPerStep: tasksPerStep)
+            node = OwnerHarness(slots: 8, hasRegistry: hasRegistry, tasksPerSlice: tasksPerSlice)
             let ids = node.owner.makeTaskIDs(for: Sample.ledger, count: steps.count + 1, microsecondsSinceEpoch: 1)
             root = ids[0]
             var specs = [TaskSpec(type: "workflow", resultTTL: 7 * 86_400_000)]

@@ -40,7 +40,7 @@ extension TaskOwner {
     /// their next poll.
     public mutating func takeParentsToPoll(at now: Instant, timestamp: Timestamp) -> [TaskID] {
         guard hasDueParentPolls(at: now) else { return [] }
-        parents.continueRescan(at: now, upTo: settings.tasksPerStep)
+        parents.continueRescan(at: now, upTo: settings.tasksPerSlice)
         var remoteParents: [TaskID] = []
         var budget = parentOutcomeBudget
         while !isCongested, !budget.isFull, remoteParents.count < Limits.parentsPerPoll,
@@ -124,7 +124,7 @@ extension TaskOwner {
     }
 
     private var parentOutcomeBudget: Bound.Budget {
-        Bound(count: settings.tasksPerStep, bytes: Limits.parentOutcomeBytesPerStep).budget
+        Bound(count: settings.tasksPerSlice, bytes: Limits.parentOutcomeBytesPerSlice).budget
     }
 
     /// Handles a lookup in which no node knew the parent task. After several such lookups in a row, records the parent
@@ -147,7 +147,7 @@ extension Limits {
     /// The maximum number of parents in one poll request.
     public static let parentsPerPoll = 1000
     /// The maximum bytes of parent outcomes that are written to child tasks in one turn of the event loop.
-    static let parentOutcomeBytesPerStep = 4 << 20
+    static let parentOutcomeBytesPerSlice = 4 << 20
     /// The number of consecutive unsuccessful lookups after which a parent task is considered lost. One lookup is not
     /// enough, because the parent may be moving between owners.
     public static let parentNotFoundLimit = 3

@@ -44,7 +44,7 @@ extension TaskOwner {
     /// caller must send the request.
     public mutating func takeResultsToKeep(at now: Instant, timestamp: Timestamp) -> [TaskID] {
         var needed: [TaskID] = []
-        for _ in 0..<min(settings.tasksPerStep, Limits.parentsPerPoll) {
+        for _ in 0..<min(settings.tasksPerSlice, Limits.parentsPerPoll) {
             guard let (parent, children) = resultsToFetch.takeNextDuePoll(at: now) else { break }
             guard children.contains(where: { needsResult(of: parent, child: $0) }) else {
                 resultsToFetch.removeParentReturningChildren(parent)

@@ -447,9 +447,9 @@ extension TaskOwner {
     public func hasRecordedOutcome(_ attempt: AttemptID) -> Bool {
         guard let record = task(attempt.id) else { return false }
         if record.finalToken == attempt.token { return true }
-        return record.history.steps.contains { step in
-            guard step.token == attempt.token else { return false }
-            if case .interrupted = step.kind { return false }
+        return record.history.entries.contains { entry in
+            guard entry.token == attempt.token else { return false }
+            if case .interrupted = entry.kind { return false }
             return true
         }
     }

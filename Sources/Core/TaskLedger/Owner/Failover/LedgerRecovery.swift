@@ -19,7 +19,7 @@ struct LedgerRecovery: Sendable {
 
     var isScanning: Bool { scan != nil }
     var hasPostponedTails: Bool { !postponedTails.isEmpty }
-    /// The time of the most recent scan step, or zero once the scan is complete.
+    /// The time of the most recent scan slice, or zero once the scan is complete.
     var scanTime: Instant { scan?.now ?? .zero }
 
     /// Returns whether the task already existed when this node became the primary. Such a task starts only after its
@@ -40,10 +40,10 @@ struct LedgerRecovery: Sendable {
     mutating func advanceScanTime(to now: Instant) { if let last = scan?.now { scan?.now = max(last, now) } }
 
     /// Scans the next inherited task and returns the result. Ends the recovery scan when no task remains.
-    mutating func advanceScan(in state: LedgerState) -> RecoveryScan.Step {
-        let step = scan?.scanNextTask(in: state) ?? .end
-        if case .end = step { scan = nil }
-        return step
+    mutating func advanceScan(in state: LedgerState) -> RecoveryScan.Progress {
+        let progress = scan?.scanNextTask(in: state) ?? .end
+        if case .end = progress { scan = nil }
+        return progress
     }
 
     /// Records that a task was recovered early, so that the recovery scan skips it.

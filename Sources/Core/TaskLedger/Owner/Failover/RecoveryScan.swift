@@ -17,7 +17,7 @@ struct RecoveryScan: Sendable {
     let end: TaskID
     /// Returns the time until which the named node may still start a task whose lease was revoked before the failover.
     let formerHolderDeadline: @Sendable (NodeName) -> Instant?
-    /// The time of the most recent scan step.
+    /// The time of the most recent scan slice.
     var now: Instant
     /// The last high-priority task that was scanned, or nil if none has been scanned yet.
     private var urgent: UrgentTaskKey?
@@ -41,7 +41,7 @@ struct RecoveryScan: Sendable {
 
     mutating func markRecovered(_ id: TaskID) { if id <= end { recoveredEarly.insert(id) } }
 
-    enum Step {
+    enum Progress {
         case task(TaskID)
         /// The task needs no recovery, for example because it was recovered earlier. It still counts toward the batch
         /// size of the scan.
@@ -50,7 +50,7 @@ struct RecoveryScan: Sendable {
     }
 
     /// Advances the scan by one task.
-    mutating func scanNextTask(in state: LedgerState) -> Step {
+    mutating func scanNextTask(in state: LedgerState) -> Progress {
         if !isUrgentDone {
             if let mark = state.nextHighPriorityTask(after: urgent) {
                 urgent = mark
@@ -84,5 +84,5 @@ struct UrgentTaskKey: Ordered, Comparable {
 extension Limits {
     /// The maximum number of tasks that a long-running operation processes in one turn of the event loop. Such a batch
     /// takes a few milliseconds.
-    public static let tasksPerStep = 2000
+    public static let tasksPerSlice = 2000
 }

@@ -178,9 +178,9 @@ extension TaskOwner {
     /// Whether any ledger has inherited tasks that are not scanned yet.
     public var isRecovering: Bool { ledgers.isRecovering }
 
-    /// Scans up to `tasksPerStep` inherited tasks. Call this in each turn while `isRecovering` is true.
+    /// Scans up to `tasksPerSlice` inherited tasks. Call this in each turn while `isRecovering` is true.
     public mutating func continueRecoveryScan(at now: Instant) {
-        var remaining = settings.tasksPerStep
+        var remaining = settings.tasksPerSlice
         for index in ledgers.indices {
             ledgers[index].recovery.advanceScanTime(to: now)
             while remaining > 0, ledgers[index].recovery.isScanning {

@@ -56,7 +56,7 @@ extension LedgerInspector {
     /// Calls `visit` for the next batch of dead letters, skipping those whose failure is not committed yet. Returns
     /// whether the scan is complete.
     func visitNextDeadLetters(from cursor: inout DeadLetterCursor, _ visit: (TaskRecord) -> Void) -> Bool {
-        var remaining = min(settings.tasksPerStep, Limits.deadLettersPerStep)
+        var remaining = min(settings.tasksPerSlice, Limits.deadLettersPerSlice)
         for owned in ledgers where cursor.ledger.map({ $0 <= owned.primary.id }) ?? true {
             if cursor.ledger != owned.primary.id { cursor = DeadLetterCursor(ledger: owned.primary.id) }
             while let next = owned.retention.deadLetters.position(before: cursor.last) {
@@ -74,5 +74,5 @@ extension LedgerInspector {
 extension Limits {
     /// The maximum number of dead letters whose error messages are read in one turn of the event loop. The limit is
     /// low, because messages may be long.
-    static let deadLettersPerStep = 100
+    static let deadLettersPerSlice = 100
 }

@@ -115,7 +115,7 @@ extension LedgerInspector {
     public func advanceErrorGroupScan(_ scan: inout ErrorGroupScan, where matches: (TaskRecord) -> Bool) -> Bool {
         func addFailure(of record: TaskRecord, to groups: inout ErrorGroups) {
             guard let failure = record.failure, matches(record) else { return }
-            let time = record.finishedAt ?? record.history.steps.last?.at ?? record.id.createdAt
+            let time = record.finishedAt ?? record.history.entries.last?.at ?? record.id.createdAt
             var group = ErrorGroup(failure, of: record, at: time)
             if record.isDeadLetter { group.failed = 1 } else { group.retrying = 1 }
             groups.add(group)
@@ -126,7 +126,7 @@ extension LedgerInspector {
             (scan.deadLetterCursor, scan.hasScannedDeadLetters) = (position, isComplete)
             return false
         }
-        var remaining = min(settings.tasksPerStep, Limits.deadLettersPerStep)
+        var remaining = min(settings.tasksPerSlice, Limits.deadLettersPerSlice)
         for owned in ledgers {
             let retrying = owned.primary.state.queues.retrying
             while let position = retrying.position(before: scan.retryCursors[owned.primary.id]) {

@@ -42,7 +42,7 @@ extension LedgerInspector {
     /// Scans the next batch of ordering keys for stalls, and returns whether the scan is complete.
     public func advanceStalledKeyScan(_ scan: inout StalledKeyScan, at now: Instant, timestamp: Timestamp) -> Bool {
         var examined = 0
-        while scan.nextShard < Limits.keyShards, examined < Limits.searchedPerStep {
+        while scan.nextShard < Limits.keyShards, examined < Limits.searchedPerSlice {
             for owned in ledgers {
                 examined += owned.primary.state.forEachKeyWithWaitingTasks(inShard: scan.nextShard) {
                     key, first, count in
@@ -79,9 +79,9 @@ extension LedgerInspector {
         else { return nil }
         // The ledger does not record when a task reached the front of its ordering key. Use the time of the task's
         // first attempt instead, because only the front task can run.
-        let steps = head.history.steps
-        let isTruncated = head.history.truncatedCount > 0 && steps.first?.run == head.run
-        guard !isTruncated, let firstAttempt = steps.first(where: { $0.run == head.run && $0.token != nil }) else {
+        let entries = head.history.entries
+        let isTruncated = head.history.truncatedCount > 0 && entries.first?.run == head.run
+        guard !isTruncated, let firstAttempt = entries.first(where: { $0.run == head.run && $0.token != nil }) else {
             return now - waitingSince
         }
         return min(now - waitingSince, timestamp - (firstAttempt.leasedAt ?? firstAttempt.at))

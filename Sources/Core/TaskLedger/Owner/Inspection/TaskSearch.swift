@@ -76,7 +76,7 @@ extension LedgerInspector {
     ///
     /// - Parameter select: Returns the record to include in the results, or nil if the task does not match.
     public func advanceTaskSearch(_ search: inout TaskSearch, select: (TaskRecord) -> TaskRecord?) -> Bool {
-        var remaining = min(settings.tasksPerStep, Limits.searchedPerStep)
+        var remaining = min(settings.tasksPerSlice, Limits.searchedPerSlice)
         var isComplete = false
         // For each ledger, the newest task that the search has not examined yet.
         var heads = ledgers.map { $0.primary.state.tasks.newestTaskID(before: search.cursor) }
@@ -104,7 +104,7 @@ extension LedgerInspector {
 extension Limits {
     /// The maximum number of tasks that a search examines in one turn of the event loop. The limit is low, because
     /// clients may search continuously.
-    static let searchedPerStep = 500
+    static let searchedPerSlice = 500
     /// The number of searched bytes that count as one examined task against a search's budget. With this value, a
     /// search for one page of results reads at most 16 MB on each owner.
     static let searchBytesPerTask = 320

@@ -50,7 +50,7 @@ struct OwnedLedger: Sendable {
         _ copy: LedgerCopy, role: LedgerRole, viewNumber: UInt64, settings: TaskOwner.Settings, at now: Instant,
         formerHolderDeadline: @escaping @Sendable (NodeName) -> Instant?
     ) {
-        primary = LedgerPrimary(copy, term: role.term, viewNumber: viewNumber, tasksPerPart: settings.tasksPerStep)
+        primary = LedgerPrimary(copy, term: role.term, viewNumber: viewNumber, tasksPerPart: settings.tasksPerSlice)
         primary.install(viewNumber: viewNumber, secondaries: role.secondaries)
         primary.whenCommitted(.inherited)
         recovery = LedgerRecovery(upTo: primary.state.tasks.newest, at: now, formerHolderDeadline: formerHolderDeadline)
@@ -71,7 +71,7 @@ struct OwnedLedger: Sendable {
         retainsOutcomes = role.retainsOutcomes
     }
 
-    mutating func advanceRecoveryScan() -> RecoveryScan.Step { recovery.advanceScan(in: primary.state) }
+    mutating func advanceRecoveryScan() -> RecoveryScan.Progress { recovery.advanceScan(in: primary.state) }
 
     /// Whether the ledger was reported as empty in the current view. The next view may then delete the ledger, so it
     /// must accept nothing more.

@@ -11,11 +11,11 @@ public import ApusPrimitives
 ///
 /// A ledger that has failed over does not drain while it has dead letters.
 extension TaskOwner {
-    /// Evicts the oldest dead letters that exceed the limits on number, size or age, at most `tasksPerStep` per ledger.
+    /// Evicts the oldest dead letters that exceed the limits on number, size or age, at most `tasksPerSlice` per ledger.
     /// Call this periodically.
     public mutating func evictExcessDeadLetters(wallClock: Timestamp) {
         for index in ledgers.indices {
-            var remaining = settings.tasksPerStep
+            var remaining = settings.tasksPerSlice
             while remaining > 0, let deadLetter = ledgers[index].retention.oldestEvictableDeadLetter {
                 let age = wallClock.milliseconds - deadLetter.failedAt.milliseconds
                 // Stop at a dead letter whose webhook delivery task has not been created yet. A later call evicts that
@@ -79,7 +79,7 @@ extension TaskOwner {
         where matches: (TaskRecord) -> Bool
     ) {
         var remaining =
-            progress.readsErrors ? min(settings.tasksPerStep, Limits.deadLettersPerStep) : settings.tasksPerStep
+            progress.readsErrors ? min(settings.tasksPerSlice, Limits.deadLettersPerSlice) : settings.tasksPerSlice
         progress.restarted = []
         for index in ledgers.indices where progress.ledger.map({ $0 <= ledgers[index].primary.id }) ?? true {
             if progress.ledger != ledgers[index].primary.id {

@@ -67,7 +67,7 @@ extension TaskOwner {
         self.appendEvent(.evicted(record.id), inLedgerAt: index)
     }
 
-    /// Evicts up to `tasksPerStep` outcomes that exceed the limits on their number, bytes or files.
+    /// Evicts up to `tasksPerSlice` outcomes that exceed the limits on their number, bytes or files.
     mutating func evictExcessOutcomes(inLedgerAt index: Int) {
         let isHome = ledgers[index].isHome
         let retention = retentionLimits(ofLedgerAt: index)
@@ -80,7 +80,7 @@ extension TaskOwner {
             ? min(retention.outcomeBytes, settings.retention.outcomeBytes / Limits.rememberedLedgers)
             : retention.outcomeBytes
         var held: [TaskID] = []
-        var remaining = settings.tasksPerStep
+        var remaining = settings.tasksPerSlice
         let retryableTaskCount = ledgers[index].retention.retryableTaskCount
         ledgers[index].stopRetainingExcessFailedWorkflows(limits: retention, workflowBudget: &remaining)
         if ledgers[index].primary.state.usage.outcomeCost > retention.outcomeBytes {
@@ -172,13 +172,13 @@ extension TaskOwner {
 
     // MARK: Expiry
 
-    /// Evicts up to `tasksPerStep` outcomes per ledger whose `resultTTL` has expired. Call this periodically.
+    /// Evicts up to `tasksPerSlice` outcomes per ledger whose `resultTTL` has expired. Call this periodically.
     public mutating func evictExpiredOutcomes(wallClock: Timestamp) {
         for index in ledgers.indices where !ledgers[index].recovery.isScanning {
-            var remaining = settings.tasksPerStep
+            var remaining = settings.tasksPerSlice
             var postponed: [TaskID] = []
             defer { for id in postponed { ledgers[index].retention.expirations.add(id, expiringAt: wallClock) } }
-            ledgers[index].releaseKeptResults(by: wallClock, upTo: settings.tasksPerStep)
+            ledgers[index].releaseKeptResults(by: wallClock, upTo: settings.tasksPerSlice)
             while remaining > 0, let id = ledgers[index].retention.expirations.popExpiredTask(by: wallClock) {
                 remaining -= 1
                 // Check the expiry again, because a task whose eviction was postponed may have been retried or evicted

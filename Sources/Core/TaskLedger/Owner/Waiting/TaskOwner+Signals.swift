@@ -46,7 +46,7 @@ extension TaskOwner {
     public mutating func takeSignalLookups(at now: Instant) -> [SignalLookup] {
         guard hasSignalLookups else { return [] }
         var lookups: [SignalLookup] = []
-        var remaining = entriesPerStep
+        var remaining = entriesPerSlice
         while remaining > 0, let id = signals.unresolved.popFirst() {
             remaining -= 1
             guard let record = task(id), case let names = record.unresolvedSignals, !names.isEmpty else { continue }
@@ -105,7 +105,7 @@ extension TaskOwner {
             signals.nextSweep = now + Limits.signalSweepInterval
             return
         }
-        for _ in 0..<(due <= now ? entriesPerStep : 0) {
+        for _ in 0..<(due <= now ? entriesPerSlice : 0) {
             guard let id = signals.open.position(after: signals.cursor).map({ signals.open[$0] }) else {
                 (signals.cursor, signals.nextSweep) = (nil, now + Limits.signalSweepInterval)
                 return

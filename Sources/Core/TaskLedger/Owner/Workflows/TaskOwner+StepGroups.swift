@@ -85,7 +85,7 @@ extension TaskOwner {
     /// Cancels a batch of the workflow's grouped steps that are waiting to start. If more remain, the workflow is
     /// evaluated again after the commit.
     mutating func cancelWaitingGroupedSteps(ofWorkflow root: TaskID, inLedgerAt index: Int, timestamp: Timestamp) {
-        var remaining = entriesPerStep
+        var remaining = entriesPerSlice
         while let id = ledgers[index].workflows[root]?.groups.lazy.compactMap(\.waiting.first).first,
             let step = ledgers[index].primary.state[id]
         {
@@ -99,8 +99,8 @@ extension TaskOwner {
     }
 
     /// The maximum number of ledger entries that a long-running operation writes in one turn of the event loop. Lower
-    /// than `tasksPerStep`, because writing an entry costs more than reading a record.
-    var entriesPerStep: Int { max(1, settings.tasksPerStep / 4) }
+    /// than `tasksPerSlice`, because writing an entry costs more than reading a record.
+    var entriesPerSlice: Int { max(1, settings.tasksPerSlice / 4) }
 
     /// Looks up steps of the workflow's groups by name. Returns one element per name in `refs`: the step's task ID, or
     /// nil if no group has such a step.

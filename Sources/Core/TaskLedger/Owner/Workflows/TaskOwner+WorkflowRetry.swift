@@ -142,7 +142,7 @@ extension TaskOwner {
                 })
         // Limit the work in this event loop turn. The budget counts record reads, and writing a ledger entry counts as
         // four reads.
-        var budget = settings.tasksPerStep
+        var budget = settings.tasksPerSlice
         while budget > 0, !ledgers[index].primary.isCongested {
             guard let id = retry.nextTaskToVisit(groups: ledgers[index].workflows[root]?.groups ?? []) else {
                 if retry.phase == .restartingCompensated { return true }

@@ -115,8 +115,8 @@ extension SubmissionParser {
         // placeholder would otherwise render as the payload value itself, which may have any JSON type.
         let json = PayloadTemplate(JSONWriter.encodedBytes(of: " " + key)).rendered(maxBytes: 8 * Limits.keyBytes) {
             path in
-            let steps = path.split(separator: ".")
-            let value = steps.first == "payload" ? JSONPullParser.rawValue(atPath: steps.dropFirst(), in: payload) : nil
+            let components = path.split(separator: ".")
+            let value = components.first == "payload" ? JSONPullParser.rawValue(atPath: components.dropFirst(), in: payload) : nil
             if value == nil { missing = missing ?? path }
             return value
         }

@@ -2,10 +2,10 @@ import ApusEventLoop
 import ApusPrimitives
 import Glibc
 
-/// Handles the success or failure of each disk operation (step) that the journal performs.
+/// Handles the success or failure of each disk action that the journal performs.
 extension Journal {
-    func recordSuccess(of step: Step, duration: Duration) {
-        switch step {
+    func recordSuccess(of action: Action, duration: Duration) {
+        switch action {
         case .truncate:
             disk.needsTruncation = false
             disk.isPadded = false
@@ -20,7 +20,7 @@ extension Journal {
             }
         case .remove:
             disk.obsolete.removeFirst()
-            deferredSteps = []  // Space was freed, so retry the deferred steps now.
+            deferredActions = []  // Space was freed, so retry the deferred actions now.
         case .discard: disk.isNextDirty = false
         case .prepare(let number):
             disk.prepared = number
@@ -71,20 +71,20 @@ extension Journal {
         counters.syncTimes.add(duration)
     }
 
-    func retryOrFailJournal(after step: Step, failure: FileFailure) {
+    func retryOrFailJournal(after action: Action, failure: FileFailure) {
         let error = failure.error
         let isOutOfSpace = error.code == ENOSPC || error.code == EDQUOT
         // A failed sync leaves all unsynced data in an unknown state. The journal can retry only if it still holds all
         // of that data in memory.
         let isRecoverable = isOutOfSpace && (failure.index == 0 || !disk.isUnsynced)
-        switch step {
+        switch action {
         case .truncate:
             guard isRecoverable else { return failAndClose(with: error) }
             scheduleRetry(of: .write)
         case .remove, .discard:
-            if failure.index == 0, error.code == ENOENT { return recordSuccess(of: step, duration: .zero) }
+            if failure.index == 0, error.code == ENOENT { return recordSuccess(of: action, duration: .zero) }
             guard isOutOfSpace else { return failAndClose(with: error) }
-            scheduleRetry(of: step.isRemoval ? .remove : .reserve)
+            scheduleRetry(of: action.isRemoval ? .remove : .reserve)
         case .prepare:
             let alreadyExists = failure.index == 0 && error.code == EEXIST
             guard isOutOfSpace || alreadyExists else { return failAndClose(with: error) }
@@ -129,6 +129,6 @@ extension Journal {
     }
 }
 
-extension Journal.Step {
+extension Journal.Action {
     fileprivate var isRemoval: Bool { if case .remove = self { true } else { false } }
 }

@@ -2,7 +2,7 @@ import ApusPrimitives
 import Glibc
 
 /// Counts the ledger tasks that the current thread visits, as reported by `IterationCounter`.
-enum StepMeter {
+enum SliceMeter {
     private static let key: pthread_key_t = {
         var key = pthread_key_t()
         precondition(pthread_key_create(&key, nil) == 0, "Cannot create a thread-specific key.")
@@ -11,7 +11,7 @@ enum StepMeter {
 
     private static let isInstalled: Bool = {
         _ = key
-        IterationCounter.listener = { count in StepMeter.setVisitedTaskCount(StepMeter.count + count) }
+        IterationCounter.listener = { count in SliceMeter.setVisitedTaskCount(SliceMeter.count + count) }
         return true
     }()
 

@@ -1,9 +1,9 @@
 import ApusEventLoop
 import ApusPrimitives
 
-/// Chooses and performs the journal's next disk operation (step). `Journal+StepResults.swift` handles the results.
+/// Chooses and performs the journal's next disk action. `Journal+ActionResults.swift` handles the results.
 extension Journal {
-    enum Step: Equatable {
+    enum Action: Equatable {
         case truncate
         case remove(UInt64, isLast: Bool)
         /// Removes the file left by a failed attempt to prepare a segment.
@@ -18,19 +18,19 @@ extension Journal {
         bufferedBytes += group.bytes.count
     }
 
-    /// Schedules the next disk operation for the end of this event loop turn, so that all records appended during the
+    /// Schedules the next action for the end of this event loop turn, so that all records appended during the
     /// turn are written as one group.
-    func scheduleNextStep() {
+    func scheduleNextAction() {
         guard !isFlushScheduled, !isBusy else { return }
         isFlushScheduled = true
-        scheduler.execute(in: .write) { [self] in performNextStepIfIdle() }
+        scheduler.execute(in: .write) { [self] in performNextActionIfIdle() }
     }
 
-    func performNextStepIfIdle() {
+    func performNextActionIfIdle() {
         isFlushScheduled = false
         guard !isBusy, failure == nil, lifecycle != .closed else { return }
-        if let step = nextStep() {
-            perform(step)
+        if let action = nextAction() {
+            perform(action)
         } else if queue.isEmpty {
             writeWatermarkOrFinishClosing()
         } else if lifecycle == .closing {
@@ -38,17 +38,17 @@ extension Journal {
         }
     }
 
-    // MARK: - Choosing the next step
+    // MARK: - Choosing the next action
 
-    private func nextStep() -> Step? {
-        if disk.needsTruncation, !deferredSteps.contains(.write) { return .truncate }
-        if !wasLastStepRemoval || queue.isEmpty, let step = nextRemovalStep() { return step }
-        if isPreparationDue, !deferredSteps.contains(.reserve) {
+    private func nextAction() -> Action? {
+        if disk.needsTruncation, !deferredActions.contains(.write) { return .truncate }
+        if !wasLastActionRemoval || queue.isEmpty, let action = nextRemovalAction() { return action }
+        if isPreparationDue, !deferredActions.contains(.reserve) {
             return disk.isNextDirty ? .discard(disk.nextNumber) : .prepare(disk.nextNumber)
         }
         guard !disk.needsTruncation else { return nil }
         if let group = queue.first {
-            guard !deferredSteps.contains(.write) else { return nil }
+            guard !deferredActions.contains(.write) else { return nil }
             if needsNextSegment(for: group) {
                 guard disk.prepared != nil else { return nil }
                 if disk.isUnsynced { return .sync }
@@ -61,8 +61,8 @@ extension Journal {
         return nil
     }
 
-    private func nextRemovalStep() -> Step? {
-        guard let oldest = disk.obsolete.first, !deferredSteps.contains(.remove) else { return nil }
+    private func nextRemovalAction() -> Action? {
+        guard let oldest = disk.obsolete.first, !deferredActions.contains(.remove) else { return nil }
         return .remove(oldest.number, isLast: disk.obsolete.count == 1)
     }
 
@@ -85,24 +85,24 @@ extension Journal {
         settings.sync == .always || isSyncDue || lifecycle == .closing || group.kind == .snapshotEnd
     }
 
-    // MARK: - Performing a step
+    // MARK: - Performing an action
 
-    private func perform(_ step: Step) {
-        if case .remove = step { wasLastStepRemoval = true } else { wasLastStepRemoval = false }
+    private func perform(_ action: Action) {
+        if case .remove = action { wasLastActionRemoval = true } else { wasLastActionRemoval = false }
         let startedAt = scheduler.now
-        stepStartedAt = startedAt
-        volume.perform(prepareFileOperations(for: step)) { [self] result in
-            stepStartedAt = nil
+        actionStartedAt = startedAt
+        volume.perform(prepareFileOperations(for: action)) { [self] result in
+            actionStartedAt = nil
             switch result {
-            case .success: recordSuccess(of: step, duration: scheduler.now - startedAt)
-            case .failure(let failure): retryOrFailJournal(after: step, failure: failure)
+            case .success: recordSuccess(of: action, duration: scheduler.now - startedAt)
+            case .failure(let failure): retryOrFailJournal(after: action, failure: failure)
             }
-            scheduleNextStep()
+            scheduleNextAction()
         }
     }
 
-    private func prepareFileOperations(for step: Step) -> [FileOperation] {
-        switch step {
+    private func prepareFileOperations(for action: Action) -> [FileOperation] {
+        switch action {
         case .truncate: return [.truncate(disk.activeSegmentName, to: disk.end.offset), .sync(disk.activeSegmentName)]
         case .remove(let number, let isLast):
             return [.remove(SegmentName.fileName(for: number))] + (isLast ? [.syncDirectory] : [])
@@ -142,28 +142,28 @@ extension Journal {
         if lifecycle == .closing {
             guard !needsWatermark else {
                 enqueue(PendingGroup(.watermark, begunAt: scheduler.now))
-                return performNextStepIfIdle()
+                return performNextActionIfIdle()
             }
-            if disk.isPadded, !deferredSteps.contains(.write) { perform(.truncate) } else { transitionToClosed() }
+            if disk.isPadded, !deferredActions.contains(.write) { perform(.truncate) } else { transitionToClosed() }
         } else if needsWatermark, watermarkTimer == nil {
             watermarkTimer = scheduler.schedule(after: Self.watermarkDelay) { [self] in
                 watermarkTimer = nil
-                guard queue.isEmpty, !isBusy, needsWatermark else { return performNextStepIfIdle() }
+                guard queue.isEmpty, !isBusy, needsWatermark else { return performNextActionIfIdle() }
                 enqueue(PendingGroup(.watermark, begunAt: scheduler.now))
-                performNextStepIfIdle()
+                performNextActionIfIdle()
             }
         }
     }
 
     // MARK: - Timers
 
-    func scheduleRetry(of steps: DeferredSteps) {
-        deferredSteps.insert(steps)
+    func scheduleRetry(of actions: DeferredActions) {
+        deferredActions.insert(actions)
         guard retryTimer == nil else { return }
         retryTimer = scheduler.schedule(after: Self.retryDelay) { [self] in
             retryTimer = nil
-            deferredSteps = []
-            performNextStepIfIdle()
+            deferredActions = []
+            performNextActionIfIdle()
         }
     }
 
@@ -172,7 +172,7 @@ extension Journal {
         syncTimer = scheduler.schedule(after: interval) { [self] in
             syncTimer = nil
             isSyncDue = disk.isUnsynced
-            performNextStepIfIdle()
+            performNextActionIfIdle()
         }
     }
 }
