@@ -18,7 +18,7 @@ import Testing
     }
 
     @Test func lineBreakInCellDoesNotBreakTableLayout() {
-        let table = Table(columns: [.init(title: "a"), .init(title: "b")], rows: [["x\r\ny", "1"], ["z", "2"]])
+        let table = TextTable(columns: [.init(title: "a"), .init(title: "b")], rows: [["x\r\ny", "1"], ["z", "2"]])
         #expect(table.renderLines(width: nil, terminal: terminal).dropFirst() == [#"x\u{d}\ny  1"#, "z          2"])
     }
 

@@ -87,7 +87,7 @@ import Testing
 
     /// Covers both the requests that clients send and the responses that they receive.
     @Test func submissionsMatchGoldenFiles() async throws {
-        var document = SubmissionDocument(taskType: "echo", payload: RawJSON(Array("[1.50]".utf8)))
+        var document = SubmissionDocument(taskType: "echo", payload: VerbatimJSON(Array("[1.50]".utf8)))
         document.priority = 7
         document.queue = "mail"
         document.maxRetries = 1

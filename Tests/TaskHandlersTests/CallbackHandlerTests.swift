@@ -65,7 +65,7 @@ import Testing
         let id = "\(try work.attempt([]).id)"
         let timestamp = try #require(request.headers["webhook-timestamp"].flatMap { Int64($0) })
         #expect(request.headers["webhook-id"] == id)
-        #expect(abs(timestamp - RetryAfter.now.milliseconds / 1000) < 60)
+        #expect(abs(timestamp - RetryAfterHeader.now.milliseconds / 1000) < 60)
         #expect(
             request.headers["webhook-signature"]
                 == secrets.signatureHeader(messageID: id, unixSeconds: timestamp, body: request.body))

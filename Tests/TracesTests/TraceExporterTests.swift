@@ -133,7 +133,7 @@ import Testing
     }
 
     @Test func retryAfterOnlyLengthensTheBackoff() async throws {
-        let inAMinute = (RetryAfter.now + .seconds(60)).httpDate
+        let inAMinute = (RetryAfterHeader.now + .seconds(60)).httpDate
         let headers = ["0", "0", "10", "soon", "100000", inAMinute]
         let receiver = Receiver(headers.map { .success(makeResponse(503, retryAfter: $0)) })
         try await Self.send([TaskSpansTests.task()], to: receiver)

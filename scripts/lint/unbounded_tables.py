@@ -1,6 +1,6 @@
 """Reports dictionaries and sets in a node that have no size limit. `scripts/format --check` runs it.
 
-A collection keyed by name grows for as long as clients send new names. Every stored dictionary or set must therefore be a `Table`, or
+A collection keyed by name grows for as long as clients send new names. Every stored dictionary or set must therefore be a `BoundedTable`, or
 have a "// Bound: WHAT BOUNDS IT" comment at the end of its line, or as the last line of its doc comment.
 """
 
@@ -22,7 +22,7 @@ struct Example {
     private(set) var found1: [String: Int] = [:]
     let constant: [String: Int]
     let found2 = Mutex<[NodeName: Int]>([:])
-    var bounded = Table<String, Set<String>>("names", limit: 1, age: .zero, whenFull: .refuse)
+    var bounded = BoundedTable<String, Set<String>>("names", limit: 1, age: .zero, whenFull: .refuse)
     var computed: Set<String> { [] }
     var list: [String] = []
 
@@ -46,7 +46,7 @@ def stored_tables(text: str) -> Iterator[tuple[int, str]]:
         while blocks and blocks[-1][0] >= indentation:
             blocks.pop()
         is_stored = bool(blocks) and blocks[-1][1] and not COMPUTED.search(code)
-        if is_stored and "Table<" not in code and TABLE.search(code):
+        if is_stored and "BoundedTable<" not in code and TABLE.search(code):
             yield number, code
         blocks.append((indentation, bool(TYPE.search(code))))
 
@@ -62,7 +62,7 @@ def main() -> int:
         text = path.read_text()
         for number, line in stored_tables(text):
             if "  // Bound: " not in line and not text.splitlines()[number - 2].lstrip().startswith("/// Bound: "):
-                print(f'{path}:{number}: make this a Table, or end the line with "// Bound: WHAT BOUNDS IT": {line}')
+                print(f'{path}:{number}: make this a BoundedTable, or end the line with "// Bound: WHAT BOUNDS IT": {line}')
                 code = 1
     return code
 

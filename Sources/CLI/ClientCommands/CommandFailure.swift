@@ -33,7 +33,7 @@ extension CommandFailure {
     var json: [UInt8] {
         var error = JSONFields("message", substituteProgramName(in: message))
         error.add("exit_code", Int(code))
-        error.add("problem", problem.map { RawJSON($0) })
+        error.add("problem", problem.map { VerbatimJSON($0) })
         return JSONFields("error", error).bytes
     }
 }

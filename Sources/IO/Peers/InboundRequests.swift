@@ -6,7 +6,7 @@ import ApusPrimitives
 /// requests never get a response, so entries expire once no caller can still be waiting.
 struct InboundRequests {
     /// Maps the wire number of each pending request to its unique sequence number.
-    private var pending = Table<UInt32, UInt64>(
+    private var pending = BoundedTable<UInt32, UInt64>(
         "link_requests", limit: Limits.requestsInFlight, age: Limits.requestTimeout, whenFull: .reject)
     /// The sequence number of the most recent request.
     private(set) var lastSequence: UInt64 = 0

@@ -43,7 +43,7 @@ public enum AttemptLogs: Hashable, FieldValue {
     }
 
     public init(from decoder: any Decoder) throws {
-        guard let logs = Self(json: try RawJSON(from: decoder).bytes) else {
+        guard let logs = Self(json: try VerbatimJSON(from: decoder).bytes) else {
             throw DecodingError.dataCorrupted(.init(codingPath: decoder.codingPath, debugDescription: "not log lines"))
         }
         self = logs

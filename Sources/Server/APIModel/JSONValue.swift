@@ -1,7 +1,7 @@
 public import ApusPrimitives
 
 /// An arbitrary JSON value, for tools that decode and display JSON. Decoding loses the formatting of numbers and the
-/// order of object keys, so the server keeps payloads as `RawJSON` instead.
+/// order of object keys, so the server keeps payloads as `VerbatimJSON` instead.
 public enum JSONValue: Hashable, Sendable, Decodable, JSONWritable {
     case null
     case bool(Bool)
@@ -46,7 +46,7 @@ public enum JSONValue: Hashable, Sendable, Decodable, JSONWritable {
 
 /// JSON that is kept byte for byte as the client sent it, such as a payload or a result. The bytes must already be
 /// validated.
-public struct RawJSON: Hashable, Sendable, Decodable, JSONWritable {
+public struct VerbatimJSON: Hashable, Sendable, Decodable, JSONWritable {
     public let bytes: [UInt8]
 
     public init(_ bytes: [UInt8]) { self.bytes = bytes }

@@ -62,7 +62,7 @@ private struct LeasedTaskDocument: JSONWritable {
             object.writeMember(.taskType, spec.type)
             object.writeMember(.queue, spec.queue)
             object.writeMember(.priority, Int(spec.priority.rawValue))
-            object.writeMember(.payload, RawJSON(spec.payload))
+            object.writeMember(.payload, VerbatimJSON(spec.payload))
             object.writeMember(.run, attempt.token.run)
             object.writeMember(.attempt, task.attemptNumber)
             object.writeMember(.token, attempt.token.description)
@@ -73,7 +73,7 @@ private struct LeasedTaskDocument: JSONWritable {
             object.writeMember(
                 .parents, TaskDocument.Parent.makeDependencyList(ids: spec.dependencies.parents, outcomes: task.parents)
             )
-            object.writeMember(.checkpoint, task.checkpoint.isEmpty ? nil : RawJSON(task.checkpoint))
+            object.writeMember(.checkpoint, task.checkpoint.isEmpty ? nil : VerbatimJSON(task.checkpoint))
             if !task.awaited.isEmpty { object.writeMember(.awaited, task.awaited.map { TaskDocument.Parent($0) }) }
             if spec.hasPagedParents { object.writeMember(.hasPagedParents, true) }
             object.writeMember(.isLastAttempt, task.isLastAttempt)

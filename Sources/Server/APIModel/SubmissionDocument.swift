@@ -6,7 +6,7 @@ package import ApusViews
 public struct SubmissionDocument: Hashable, Sendable, Decodable {
     public var taskType: String
     /// The task's input. The bytes must be valid JSON, which this type does not check.
-    public var payload: RawJSON?
+    public var payload: VerbatimJSON?
     /// The priority, from 1 (lowest) to 10 (highest).
     public var priority: Int?
     public var queue: String?
@@ -38,7 +38,7 @@ public struct SubmissionDocument: Hashable, Sendable, Decodable {
         case submittedBy = "submitted_by"
     }
 
-    public init(taskType: String, payload: RawJSON? = nil) {
+    public init(taskType: String, payload: VerbatimJSON? = nil) {
         self.taskType = taskType
         self.payload = payload
     }
@@ -46,7 +46,7 @@ public struct SubmissionDocument: Hashable, Sendable, Decodable {
     /// Creates the document for the task that a schedule submits. The fields listed in `inherited` are nil, because
     /// they take the queue's defaults each time the schedule runs.
     package init(_ spec: TaskSpec, inherited: ScheduleSettings.Inherited) {
-        self.init(taskType: spec.type, payload: RawJSON(spec.payload))
+        self.init(taskType: spec.type, payload: VerbatimJSON(spec.payload))
         priority = Int(spec.priority.rawValue)
         queue = spec.queue
         maxRetries = inherited.contains(.maxRetries) ? nil : Int(spec.retry.maxRetries)

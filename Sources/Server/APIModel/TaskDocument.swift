@@ -47,7 +47,7 @@ public struct TaskDocument: Hashable, Sendable, Decodable {
         public var status: String?
         public var resultBytes: UInt32
         /// The dependency's result. Omitted in task lists, and if the result is too large to pass inline.
-        public var result: RawJSON?
+        public var result: VerbatimJSON?
         public var error: Failure?
         /// The signal's name, if this entry describes a signal that an attempt waited for. Nil if the entry describes a
         /// task.
@@ -154,15 +154,15 @@ public struct TaskDocument: Hashable, Sendable, Decodable {
     public var awaited: [Parent]?
     public var group: String?
     public var afterGroup: String?
-    public var payload: RawJSON?
+    public var payload: VerbatimJSON?
     /// The state that an attempt saved for the next attempt. Nil if none was saved, and in task lists.
-    public var checkpoint: RawJSON?
+    public var checkpoint: VerbatimJSON?
     /// The result of a completed task.
     ///
     /// If this value is nil but `resultBytes` is set, the task has a large result that could not be fetched. Either the
     /// nodes in `resultHolders` are unreachable, or that list is empty because the result was lost with the disks that
     /// stored it.
-    public var result: RawJSON?
+    public var result: VerbatimJSON?
     public var resultBytes: UInt32?
     /// The nodes that store a large result. Empty if the result is stored with the task or was lost. Nil in task lists.
     public var resultHolders: [String]?
@@ -258,9 +258,9 @@ public struct TaskDocument: Hashable, Sendable, Decodable {
         awaited = task.awaited.isEmpty ? nil : task.awaited.map { Parent($0) }
         group = spec.group
         afterGroup = spec.join?.group
-        payload = isSummary ? nil : RawJSON(spec.payload)
-        checkpoint = isSummary || task.checkpoint.isEmpty ? nil : RawJSON(task.checkpoint)
-        result = isSummary ? nil : task.result.map { RawJSON($0) }
+        payload = isSummary ? nil : VerbatimJSON(spec.payload)
+        checkpoint = isSummary || task.checkpoint.isEmpty ? nil : VerbatimJSON(task.checkpoint)
+        result = isSummary ? nil : task.result.map { VerbatimJSON($0) }
         resultBytes = isSummary ? nil : task.detached?.byteCount ?? task.result.map { UInt32(clamping: $0.count) }
         resultHolders = isSummary ? nil : task.detached?.holders.map(\.name.rawValue) ?? []
     }
@@ -363,7 +363,7 @@ extension TaskDocument.Parent: JSONWritable {
     init(_ id: TaskID, _ outcome: ParentOutcome?) {
         self.init(
             id: id, status: outcome?.end.name, resultBytes: outcome?.resultBytes ?? 0,
-            result: outcome?.result.map { RawJSON($0) }, error: outcome?.failure.map { TaskDocument.Failure($0) })
+            result: outcome?.result.map { VerbatimJSON($0) }, error: outcome?.failure.map { TaskDocument.Failure($0) })
     }
 
     init(_ awaited: Awaited) {

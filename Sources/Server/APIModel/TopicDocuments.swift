@@ -9,14 +9,14 @@ public struct SubscriptionDocument: Hashable, Sendable, Decodable, JSONWritable 
     /// The topic pattern.
     public var topic: String
     /// The task definition, exactly as the client sent it.
-    public var task: RawJSON
+    public var task: VerbatimJSON
 
     enum CodingKeys: String, CodingKey { case name, topic, task }
 
     public init(_ subscription: Subscription) {
         name = subscription.name
         topic = subscription.pattern.text
-        task = RawJSON(subscription.task)
+        task = VerbatimJSON(subscription.task)
     }
 
     public func write(to json: inout JSONWriter) {

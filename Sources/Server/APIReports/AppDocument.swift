@@ -15,7 +15,7 @@ public struct AppDocument: Sendable, JSONWritable {
         json.writeObject(keyedBy: CodingKeys.self) { object in
             object.writeMember(.name, app.name)
             object.writeMember(.types) { json in
-                json.writeObject(app.types.map { (key: $0.name, value: RawJSON($0.defaults)) })
+                json.writeObject(app.types.map { (key: $0.name, value: VerbatimJSON($0.defaults)) })
             }
             object.writeMember(.queues) { json in
                 json.writeObject(

@@ -38,7 +38,7 @@ final class NodeContext: Sendable {
     private struct Shared {
         var identity: NodeID
         /// Dead processes that an operator has declared permanently gone.
-        var dismissed = Table<NodeID, Void>(
+        var dismissed = BoundedTable<NodeID, Void>(
             "dismissed_nodes", limit: Limits.members, age: .seconds(86_400), whenFull: .dropOldest)
         var view: View?
         var decidedView: View?

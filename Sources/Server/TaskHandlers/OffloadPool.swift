@@ -15,13 +15,13 @@ import Synchronization
 final class OffloadPool: Sendable {
     static let shared = OffloadPool(width: Processors.available)
 
-    private let queue: JobQueue
+    private let queue: OffloadQueue
     private let width: Int
     /// The number of queued and running jobs.
     private let jobs = Atomic(0)
 
     init(width: Int) {
-        let queue = JobQueue()
+        let queue = OffloadQueue()
         self.queue = queue
         self.width = width
         for number in 1...width {
@@ -75,7 +75,7 @@ final class CancellationFlag: Sendable {
 }
 
 /// A thread-safe FIFO queue of jobs. The caller bounds its length.
-private final class JobQueue: Sendable {
+private final class OffloadQueue: Sendable {
     typealias Job = @Sendable () -> Void
 
     private let waiting = Mutex<[Job]>([])

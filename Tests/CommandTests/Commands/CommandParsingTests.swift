@@ -78,7 +78,7 @@ import Testing
     @Test func plusSignInQueryIsPercentEncoded() throws {
         var parts = URLComponents()
         parts.path = "/api/tasks"
-        parts.queryItems = try TaskFilter.parse(["--metadata", "phone=+49 30"]).query
+        parts.queryItems = try TaskFilterOptions.parse(["--metadata", "phone=+49 30"]).query
         #expect(parts.requestTarget == "/api/tasks?metadata.phone=%2B49%2030")
     }
 }

@@ -237,7 +237,7 @@ struct StatusReportTests {
     }
 
     @Test func columnsThatDoNotFitAreDroppedByRank() {
-        var table = Table(columns: [
+        var table = TextTable(columns: [
             .init(title: "a"), .init(title: "bb", isRightAligned: true, dropPriority: 1),
             .init(title: "ccc", dropPriority: 2),
         ])

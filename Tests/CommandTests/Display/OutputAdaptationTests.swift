@@ -5,7 +5,7 @@ import Testing
 /// Output adapts to a narrow terminal, and to the name by which the program was invoked.
 struct OutputAdaptationTests {
     @Test(arguments: 34...70) func narrowTableShrinksWidestColumnAndKeepsProtectedColumn(width: Int) {
-        var table = Table(columns: [
+        var table = TextTable(columns: [
             .init(title: "name"), .init(title: "when"), .init(title: "next", isNeverTruncated: true),
         ])
         table.rows = [["a-long-name-of-a-schedule-of-ours", "every 5 s", "2030-01-31 08:30"]]

@@ -19,7 +19,7 @@ import Testing
 
     private func lines(_ width: Int) throws -> [String] {
         let workers = try JSONDecoder().decode([WorkerDocument].self, from: Data(Self.workers.utf8))
-        return Table(workers, at: 720).renderLines(
+        return TextTable(workers, at: 720).renderLines(
             width: width, terminal: Terminal(usesColor: false, isInteractive: false))
     }
 

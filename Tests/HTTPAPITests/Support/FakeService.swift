@@ -53,7 +53,7 @@ final class FakeService: ClusterService, SubmissionService, TaskService, DeadLet
         var isLive = true
         var notReadyReason: String?
         var rollingRestartBlocker: String?
-        var recovery: ApusService.RecoveryReport? = Samples.recovery
+        var recovery: RecoveryReport? = Samples.recovery
         var recoveryOutcome = RecoveryOutcome.forced(viewNumber: 1_500_000, Samples.recovery)
         var abandonsLedgers: Bool?
         var settings: ClusterSettings? = ClusterSettings()
@@ -441,7 +441,7 @@ final class FakeService: ClusterService, SubmissionService, TaskService, DeadLet
     func waitForStartup(untilUptime limit: Duration) async {}
     func recordReadinessProbe(isReady: Bool) {}
     func rollingRestartBlocker() async -> String? { update { $0.rollingRestartBlocker } }
-    func recoveryReport() async -> ApusService.RecoveryReport? { update { $0.recovery } }
+    func recoveryReport() async -> RecoveryReport? { update { $0.recovery } }
     func forceRecovery(abandoningLedgers: Bool) async -> RecoveryOutcome {
         update { state in
             state.abandonsLedgers = abandoningLedgers

@@ -8,12 +8,12 @@ import Testing
 extension ProcessTests {
     /// A cluster keeps working during a rolling upgrade.
     @Suite struct Upgrade {
-        private static let tasksPerSlice = 50
+        private static let tasksPerPhase = 50
 
         /// Returns tasks with the `submitted_by` field. Some are delayed across later upgrade steps, so they pass
         /// through nodes that do not know the field.
         private static func tasksWithSubmitter(_ step: Int) -> [String] {
-            (0..<tasksPerSlice).map { number in
+            (0..<tasksPerPhase).map { number in
                 #"{"task_type": "echo", "payload": \#(number), "delay": \#(number % 5 * 2), "submitted_by": "step \#(step)"}"#
             }
         }

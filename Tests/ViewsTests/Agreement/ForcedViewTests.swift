@@ -132,7 +132,7 @@ import Testing
 
     @Test func recoveryReportListsMissingVotersAndLostLedgers() {
         let wiped = observedNode(member("b", generation: 2, disk: 1, store: 2))
-        let report = RecoveryReport(Self.view, observations(alive: "a", wiped, observedNode(member("c"), .suspect)))
+        let report = RecoveryPreview(Self.view, observations(alive: "a", wiped, observedNode(member("c"), .suspect)))
         #expect(report.viewNumber == 5 && report.voters == 3 && report.majority == 2 && report.livingVoters == 1)
         #expect(report.missingVoters.map(\.name) == [name("b"), name("c")])
         #expect(report.missingVoters.map(\.hasOtherDisk) == [true, false])
@@ -140,6 +140,6 @@ import Testing
         #expect(report.lostLedgers.map(\.founder) == [name("b"), name("c")])
         #expect(report.keptLedgers.map(\.id) == [LedgerID(1), LedgerID(4)])
         #expect(report.keptLedgers.allSatisfy { $0.living == [name("a")] } && report.isNeeded)
-        #expect(!RecoveryReport(Self.view, observations(alive: "ac")).isNeeded)
+        #expect(!RecoveryPreview(Self.view, observations(alive: "ac")).isNeeded)
     }
 }

@@ -289,7 +289,7 @@ extension SimulatedCluster {
     private mutating func runOperatorRecovery(_ newest: View) throws(Violation) {
         guard let index = nodes.indices.first(where: { nodes[$0].machine?.installed == newest }) else { return }
         let observed = accurateObservations(for: index)
-        let report = RecoveryReport(newest, observed)
+        let report = RecoveryPreview(newest, observed)
         guard report.isNeeded else { return }
         oracle.isRecovered = true
         guard let view = ViewPlanner.recoveryView(after: newest, given: observed, randomSalt: nodes[index].salt) else {

@@ -5,11 +5,11 @@ import Foundation
 /// Reads a JSON argument: inline JSON, `@FILE`, or `-` for standard input. The value is not reformatted.
 ///
 /// - Parameter subject: The name of the argument in error messages, such as `the payload`.
-func readJSONArgument(_ text: String, describedAs subject: String) throws -> RawJSON {
-    if text == "-" { return RawJSON(try TextFile.readJSON(at: "-")) }
-    if text.hasPrefix("@") { return RawJSON(try TextFile.readJSON(at: String(text.dropFirst()))) }
+func readJSONArgument(_ text: String, describedAs subject: String) throws -> VerbatimJSON {
+    if text == "-" { return VerbatimJSON(try TextFile.readJSON(at: "-")) }
+    if text.hasPrefix("@") { return VerbatimJSON(try TextFile.readJSON(at: String(text.dropFirst()))) }
     do throws(JSONError) {
-        return RawJSON(try TextFile.validatedJSON(in: Array(text.utf8)))
+        return VerbatimJSON(try TextFile.validatedJSON(in: Array(text.utf8)))
     } catch {
         let hint =
             if text.hasPrefix("{") || text.hasPrefix("[") {
@@ -38,7 +38,7 @@ func removingTrailingCommas(_ text: String) -> String {
 /// A JSON object under construction. It keeps its fields in insertion order and omits nil values, so that the node
 /// applies its defaults for them.
 struct JSONFields: JSONWritable {
-    private var fields: [(key: String, value: RawJSON)] = []
+    private var fields: [(key: String, value: VerbatimJSON)] = []
 
     init() {}
 
@@ -50,7 +50,7 @@ struct JSONFields: JSONWritable {
     var bytes: [UInt8] { JSONWriter.encodedBytes(of: self) }
 
     mutating func add<Value: JSONWritable>(_ name: String, _ value: Value?) {
-        if let value { fields.append((name, RawJSON(JSONWriter.encodedBytes(of: value)))) }
+        if let value { fields.append((name, VerbatimJSON(JSONWriter.encodedBytes(of: value)))) }
     }
 
     func write(to json: inout JSONWriter) { json.writeObject(fields) }

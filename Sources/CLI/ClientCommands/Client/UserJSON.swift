@@ -10,7 +10,7 @@ private protocol ContainsUserJSON {
     /// The paths of the user-supplied values in the document. `*` matches every element of an array.
     static var userJSONPaths: [[String]] { get }
 
-    mutating func restoreUserJSON(using originalForPlaceholder: (RawJSON) -> RawJSON)
+    mutating func restoreUserJSON(using originalForPlaceholder: (VerbatimJSON) -> VerbatimJSON)
 }
 
 extension ClusterClient.Response {
@@ -32,7 +32,7 @@ extension ClusterClient.Response {
         let decoded = try masked.decodeSuccessBody(as: type)
         guard var restored = decoded as? any ContainsUserJSON else { return decoded }
         restored.restoreUserJSON { placeholder in
-            Int(placeholder.text).map { RawJSON(Array(body[ranges[$0]])) } ?? placeholder
+            Int(placeholder.text).map { VerbatimJSON(Array(body[ranges[$0]])) } ?? placeholder
         }
         return restored as? Document ?? decoded
     }
@@ -72,7 +72,7 @@ extension TaskDocument: ContainsUserJSON {
         [["payload"], ["result"], ["checkpoint"], ["parents", "*", "result"], ["awaited", "*", "result"]]
     }
 
-    fileprivate mutating func restoreUserJSON(using originalForPlaceholder: (RawJSON) -> RawJSON) {
+    fileprivate mutating func restoreUserJSON(using originalForPlaceholder: (VerbatimJSON) -> VerbatimJSON) {
         func withOriginalResults(_ parents: [Parent]) -> [Parent] {
             parents.map { parent in
                 var parent = parent
@@ -91,7 +91,7 @@ extension TaskDocument: ContainsUserJSON {
 extension ScheduleDocument: ContainsUserJSON {
     fileprivate static var userJSONPaths: [[String]] { [["task", "payload"]] }
 
-    fileprivate mutating func restoreUserJSON(using originalForPlaceholder: (RawJSON) -> RawJSON) {
+    fileprivate mutating func restoreUserJSON(using originalForPlaceholder: (VerbatimJSON) -> VerbatimJSON) {
         task.payload = task.payload.map(originalForPlaceholder)
     }
 }
@@ -99,7 +99,7 @@ extension ScheduleDocument: ContainsUserJSON {
 extension SchedulesDocument: ContainsUserJSON {
     fileprivate static var userJSONPaths: [[String]] { [["schedules", "*", "task", "payload"]] }
 
-    fileprivate mutating func restoreUserJSON(using originalForPlaceholder: (RawJSON) -> RawJSON) {
+    fileprivate mutating func restoreUserJSON(using originalForPlaceholder: (VerbatimJSON) -> VerbatimJSON) {
         for index in schedules.indices { schedules[index].restoreUserJSON(using: originalForPlaceholder) }
     }
 }
@@ -107,7 +107,7 @@ extension SchedulesDocument: ContainsUserJSON {
 extension SubscriptionDocument: ContainsUserJSON {
     fileprivate static var userJSONPaths: [[String]] { [["task"]] }
 
-    fileprivate mutating func restoreUserJSON(using originalForPlaceholder: (RawJSON) -> RawJSON) {
+    fileprivate mutating func restoreUserJSON(using originalForPlaceholder: (VerbatimJSON) -> VerbatimJSON) {
         task = originalForPlaceholder(task)
     }
 }
@@ -115,7 +115,7 @@ extension SubscriptionDocument: ContainsUserJSON {
 extension SubscriptionsDocument: ContainsUserJSON {
     fileprivate static var userJSONPaths: [[String]] { [["subscriptions", "*", "task"]] }
 
-    fileprivate mutating func restoreUserJSON(using originalForPlaceholder: (RawJSON) -> RawJSON) {
+    fileprivate mutating func restoreUserJSON(using originalForPlaceholder: (VerbatimJSON) -> VerbatimJSON) {
         for index in subscriptions.indices { subscriptions[index].restoreUserJSON(using: originalForPlaceholder) }
     }
 }

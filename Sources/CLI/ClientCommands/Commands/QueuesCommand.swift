@@ -108,7 +108,7 @@ extension QueuesCommand {
 
         static func renderLines(of queues: QueuesDocument, terminal: Terminal) -> [String] {
             guard !queues.queues.isEmpty else { return ["No queues found. A queue appears with its first task."] }
-            var table = Table(columns: [.init(title: "queue")])
+            var table = TextTable(columns: [.init(title: "queue")])
             table.columns += Self.statusColumns.enumerated().map {
                 .init(title: statusDisplayText($1), isRightAligned: true, dropPriority: $0 < 2 ? 0 : $0)
             }
@@ -122,16 +122,16 @@ extension QueuesCommand {
             table.columns.append(.init(title: "settings"))
             for queue in queues.queues {
                 var cells = [
-                    Table.Cell(
+                    TextTable.Cell(
                         truncateText(queue.displayName, to: 24) + (queue.settings.sqsName == nil ? "" : " (SQS)"))
                 ]
-                for status in Self.statusColumns { cells.append(Table.Cell(queue.depth[status] ?? 0)) }
-                cells.append(Table.Cell(queue.oldestAgeSeconds.map(formatAge) ?? "-"))
-                cells.append(Table.Cell(Self.formatRounded(queue.recent.arrivalRate)))
-                cells.append(Table.Cell(Self.formatRounded(queue.recent.completionRate)))
-                cells.append(Table.Cell(queue.recent.wait.p95.map { Self.formatRounded($0) + "s" } ?? "-"))
-                cells.append(Table.Cell(queue.recent.run.p95.map { Self.formatRounded($0) + "s" } ?? "-"))
-                cells.append(Table.Cell(truncateText(QueuesCommand.formatSettings(queue.settings), to: 40)))
+                for status in Self.statusColumns { cells.append(TextTable.Cell(queue.depth[status] ?? 0)) }
+                cells.append(TextTable.Cell(queue.oldestAgeSeconds.map(formatAge) ?? "-"))
+                cells.append(TextTable.Cell(Self.formatRounded(queue.recent.arrivalRate)))
+                cells.append(TextTable.Cell(Self.formatRounded(queue.recent.completionRate)))
+                cells.append(TextTable.Cell(queue.recent.wait.p95.map { Self.formatRounded($0) + "s" } ?? "-"))
+                cells.append(TextTable.Cell(queue.recent.run.p95.map { Self.formatRounded($0) + "s" } ?? "-"))
+                cells.append(TextTable.Cell(truncateText(QueuesCommand.formatSettings(queue.settings), to: 40)))
                 table.rows.append(cells)
             }
             var lines = table.renderLines(width: terminal.columns ?? 120, terminal: terminal)

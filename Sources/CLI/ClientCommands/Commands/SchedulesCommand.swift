@@ -62,7 +62,7 @@ extension SchedulesCommand {
         }
 
         static func renderLines(of schedules: SchedulesDocument, terminal: Terminal) -> [String] {
-            var table = Table(columns: [
+            var table = TextTable(columns: [
                 .init(title: "schedule"), .init(title: "when"), .init(title: "type"),
                 .init(title: "overlap", dropPriority: 2),
                 .init(title: "next run", isNeverTruncated: true), .init(title: "last run", dropPriority: 1),
@@ -71,9 +71,9 @@ extension SchedulesCommand {
             table.rows = schedules.schedules.map { schedule in
                 let text = ScheduleText(schedule: schedule)
                 return [
-                    Table.Cell(truncateText(schedule.name, to: 24)), Table.Cell(truncateText(text.timing, to: 34)),
-                    Table.Cell(truncateText(schedule.task.taskType, to: 16)), Table.Cell(schedule.overlap),
-                    Table.Cell(text.nextRun), Table.Cell(text.lastRun), Table.Cell(schedule.home ?? "-"),
+                    TextTable.Cell(truncateText(schedule.name, to: 24)), TextTable.Cell(truncateText(text.timing, to: 34)),
+                    TextTable.Cell(truncateText(schedule.task.taskType, to: 16)), TextTable.Cell(schedule.overlap),
+                    TextTable.Cell(text.nextRun), TextTable.Cell(text.lastRun), TextTable.Cell(schedule.home ?? "-"),
                 ]
             }
             return table.rows.isEmpty
@@ -148,7 +148,7 @@ extension SchedulesCommand {
         @Flag(help: "Keep the schedule paused until `apus schedules resume`.")
         var paused = false
 
-        @OptionGroup(title: "Task options") var taskOptions: TaskOptions
+        @OptionGroup(title: "Task options") var taskOptions: TaskFieldOptions
 
         @OptionGroup var options: CommonOptions
 

@@ -121,7 +121,7 @@ extension TokensCommand {
             let titles = [
                 "name", "scopes", "queues", "types", "rate", LocalTime.columnTitle("expires", withZoneOf: nil),
             ]
-            var table = Table(columns: titles.map { .init(title: $0) })
+            var table = TextTable(columns: titles.map { .init(title: $0) })
             for token in document.tokens {
                 let lists = [token.scopes, token.queues, token.types].map {
                     $0.isEmpty ? "*" : $0.joined(separator: ",")
@@ -131,7 +131,7 @@ extension TokensCommand {
                 }
                 let name = token.name + (token.isAccessKey == true ? " (aws)" : "")
                 let cells = [name] + lists + [token.rate.map { "\($0)/s" } ?? "-", end ?? "never"]
-                table.rows.append(cells.map { Table.Cell(truncateText($0, to: 63)) })
+                table.rows.append(cells.map { TextTable.Cell(truncateText($0, to: 63)) })
             }
             let lines = table.renderLines(width: Terminal.output.columns ?? 120, terminal: .output)
             printOutput(document.tokens.isEmpty ? ["No API tokens found."] : lines)

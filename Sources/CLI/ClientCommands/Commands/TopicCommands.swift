@@ -70,12 +70,12 @@ extension SubscriptionsCommand {
                 .get, "/api/subscriptions", as: SubscriptionsDocument.self)
             if options.json { return printJSON(response.body) }
             guard !document.subscriptions.isEmpty else { return printOutput("No subscriptions found.") }
-            var table = Table(columns: [.init(title: "subscription"), .init(title: "topic"), .init(title: "task")])
+            var table = TextTable(columns: [.init(title: "subscription"), .init(title: "topic"), .init(title: "task")])
             for subscription in document.subscriptions {
                 table.rows.append([
-                    Table.Cell(truncateText(subscription.name, to: 30)),
-                    Table.Cell(truncateText(subscription.topic, to: 40)),
-                    Table.Cell(truncateText(subscription.task.oneLine, to: 60)),
+                    TextTable.Cell(truncateText(subscription.name, to: 30)),
+                    TextTable.Cell(truncateText(subscription.topic, to: 40)),
+                    TextTable.Cell(truncateText(subscription.task.oneLine, to: 60)),
                 ])
             }
             printOutput(table.renderLines(width: Terminal.output.columns ?? 120, terminal: .output))
@@ -125,7 +125,7 @@ extension SubscriptionsCommand {
                 default: "the message"))
         var payload: String?
 
-        @OptionGroup(title: "Task options") var taskOptions: TaskOptions
+        @OptionGroup(title: "Task options") var taskOptions: TaskFieldOptions
 
         @Option(
             help: .durationHelp("Start each task this long after its message is published."),
@@ -167,7 +167,7 @@ extension SubscriptionsCommand {
     }
 }
 
-extension RawJSON {
+extension VerbatimJSON {
     /// The JSON on a single line. Removing line breaks and indentation is safe, because valid JSON has them only
     /// between values.
     var oneLine: String { text.split { $0 == "\n" || $0 == "\r\n" }.map { $0.trimmed }.joined(separator: " ") }

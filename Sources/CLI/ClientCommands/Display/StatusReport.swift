@@ -43,7 +43,7 @@ struct StatusReport {
         if let cluster {
             sections = [
                 summaryFields(for: cluster, terminal: terminal).flatMap { Self.renderField($0, width: width) },
-                MemberTable(members: cluster.members, isWide: isWide, now: now).renderLines(
+                NodeTable(members: cluster.members, isWide: isWide, now: now).renderLines(
                     width: width, terminal: terminal)
                     + (TaskCountText.completionsOutsideTable(of: cluster).map { wordWrap($0, width: width) } ?? []),
                 warningMessages(for: cluster).flatMap {

@@ -1,7 +1,7 @@
 import ApusAPIModel
 import ApusAPIReports
 
-extension Table {
+extension TextTable {
     /// Creates a table with one row per worker.
     ///
     /// - Parameter now: The current time in seconds since 1970.
@@ -46,18 +46,18 @@ extension WorkerDocument {
         running.map { "\($0.taskType) \(formatAge(seconds: now - Double($0.since.milliseconds) / 1000))" }
     }
 
-    fileprivate var slotsCell: Table.Cell {
+    fileprivate var slotsCell: TextTable.Cell {
         let text = "\(busy)/\(slots.map { "\($0)" } ?? "?")"
-        return stuck > 0 ? Table.Cell("\(text), \(stuck) stuck", .red) : Table.Cell(text)
+        return stuck > 0 ? TextTable.Cell("\(text), \(stuck) stuck", .red) : TextTable.Cell(text)
     }
 
-    fileprivate var lastSeenCell: Table.Cell {
+    fileprivate var lastSeenCell: TextTable.Cell {
         guard state != "silent" else {
-            return Table.Cell(
+            return TextTable.Cell(
                 lastHeardAgeSeconds.map { "\(formatAge(seconds: $0)) ago (unresponsive)" } ?? "unresponsive", .yellow)
         }
-        if isShared { return Table.Cell("duplicate name", .red) }
-        if state == "stopping" { return Table.Cell("stopping") }
-        return Table.Cell(lastHeardAgeSeconds.map { $0 < 1 ? "now" : "\(formatAge(seconds: $0)) ago" } ?? "-")
+        if isShared { return TextTable.Cell("duplicate name", .red) }
+        if state == "stopping" { return TextTable.Cell("stopping") }
+        return TextTable.Cell(lastHeardAgeSeconds.map { $0 < 1 ? "now" : "\(formatAge(seconds: $0)) ago" } ?? "-")
     }
 }

@@ -143,7 +143,7 @@ actor DrillRunner {
 
     private var ordinaryTask: SubmissionDocument {
         let payload = #"{"milliseconds":\#(settings.taskDuration.milliseconds),"count_file":"\#(executionLogName)"}"#
-        return SubmissionDocument(taskType: "sleep", payload: RawJSON(Array(payload.utf8)))
+        return SubmissionDocument(taskType: "sleep", payload: VerbatimJSON(Array(payload.utf8)))
     }
 
     /// Highest-priority tasks that are submitted just before a node is killed, to measure the failover time. The exact

@@ -121,17 +121,17 @@ struct TopTable {
     }
 
     /// The table as plain text for scripts, with numbers in place of bars.
-    var plainTable: Table {
+    var plainTable: TextTable {
         let shown = columns.indices.filter { columns[$0].title != "SLOTS" }
-        var table = Table(columns: shown.map { Table.Column(title: columns[$0].title, isRightAligned: $0 > 0) })
+        var table = TextTable(columns: shown.map { TextTable.Column(title: columns[$0].title, isRightAligned: $0 > 0) })
         let rows = Dictionary(rows.map { ($0.name, $0) }) { first, _ in first }
         table.rows = sortedRowNames(byColumn: defaultSortColumn, isReversed: false).compactMap { rows[$0] }.map { row in
             shown.map { column in
                 let cell = row.cells[column]
                 if case .bar(let fraction) = cell.content {
-                    return Table.Cell(String(format: "%.1f%%", fraction * 100))
+                    return TextTable.Cell(String(format: "%.1f%%", fraction * 100))
                 }
-                return Table.Cell(escapeControlCharacters(cell.content.text, newlineReplacement: " "), cell.color)
+                return TextTable.Cell(escapeControlCharacters(cell.content.text, newlineReplacement: " "), cell.color)
             }
         }
         return table

@@ -106,9 +106,9 @@ struct NodeCommand: AsyncParsableCommand {
             for row in rows { document[row.key] = ["value": row.value == "-" ? nil : row.value, "source": row.source] }
             return try printJSON(encoding: document)
         }
-        let table = Table(
+        let table = TextTable(
             columns: [.init(title: "setting"), .init(title: "value"), .init(title: "source")],
-            rows: rows.map { [Table.Cell($0.key), Table.Cell($0.value), Table.Cell($0.source)] })
+            rows: rows.map { [TextTable.Cell($0.key), TextTable.Cell($0.value), TextTable.Cell($0.source)] })
         printOutput(table.renderLines(width: nil, terminal: .output))
     }
 }

@@ -35,7 +35,7 @@ struct HandlerAdapter: TaskHandler {
 
     func run(_ attempt: TaskAttempt) async throws -> [UInt8] {
         guard let lease = attempt.lease else { preconditionFailure("an embedded node runs no handler in a subprocess") }
-        let task = LeasedTask(
+        let task = ReceivedTask(
             lease: lease, spec: attempt.spec, parents: attempt.parents.map(\.outcome), checkpoint: attempt.checkpoint,
             awaited: attempt.awaited, isLastAttempt: attempt.isLastAttempt)
         let response = JSONWriter.encodedBytes(of: LeasesDocument([task], stopped: []))

@@ -75,9 +75,9 @@ public final class PeerAuthPolicy {
     public var requiresKey = false
 
     private let cipher: DatagramCipher?
-    private var peers = Table<Address, PeerKeyState>(
+    private var peers = BoundedTable<Address, PeerKeyState>(
         "keys_of_others", limit: 4 * Limits.members, age: .seconds(3600), whenFull: .dropOldest)
-    private var rejectedPeers = Table<Address, RejectedPeer>(
+    private var rejectedPeers = BoundedTable<Address, RejectedPeer>(
         "key_mismatches", limit: 16, age: .seconds(30), whenFull: .dropOldest)
     private var failures = (count: 0, since: Instant.zero)
 

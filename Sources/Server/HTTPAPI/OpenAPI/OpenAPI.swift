@@ -122,6 +122,6 @@ extension API {
     private static let openAPIBytes = JSONWriter.encodedBytes(of: OpenAPI.document, reserving: 64 << 10)
 
     func handleGetOpenAPI() -> Response {
-        jsonResponse(RawJSON(Self.openAPIBytes), reservingBytes: Self.openAPIBytes.count)
+        jsonResponse(VerbatimJSON(Self.openAPIBytes), reservingBytes: Self.openAPIBytes.count)
     }
 }

@@ -207,7 +207,7 @@ extension API {
                 "task record in Redis is not valid JSON", metadata: ["task": "\(id)", "offset": "\(error.offset)"])
             throw Problem(.internalError, "the record of task \(id) in Redis is corrupt", id: id)
         }
-        return jsonResponse(RawJSON(document), headers: headers, reservingBytes: document.count)
+        return jsonResponse(VerbatimJSON(document), headers: headers, reservingBytes: document.count)
     }
 
     /// Returns the approximate size of the task's JSON document, in bytes.

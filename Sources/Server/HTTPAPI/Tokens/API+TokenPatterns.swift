@@ -83,7 +83,7 @@ extension API {
             throw taskNotFoundProblem(for: id)
         }
         var outcome = document
-        outcome.payload = RawJSON(Array("null".utf8))
+        outcome.payload = VerbatimJSON(Array("null".utf8))
         (outcome.checkpoint, outcome.callback, outcome.unique, outcome.awaited) = (nil, nil, nil, nil)
         (outcome.metadata, outcome.parents, outcome.idempotencyKey, outcome.orderingKey) = ([:], [], nil, nil)
         return outcome

@@ -14,7 +14,7 @@ final class ClusterCapabilities: Sendable {
     private struct State {
         /// The task types and queues that each peer runs. An entry is kept for a day after the peer goes down, so that
         /// tasks of its types are still accepted while it is expected to return.
-        var peers = Table<NodeName, [Announcement]>(
+        var peers = BoundedTable<NodeName, [Announcement]>(
             "task_types_of_nodes", limit: 4 * Limits.members, age: .seconds(86_400), whenFull: .dropOldest)
         var announcementCount = 0
         /// The union of all types in `peers`.

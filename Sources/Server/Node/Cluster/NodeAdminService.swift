@@ -49,17 +49,17 @@ struct NodeAdminService: AdminService {
         }
     }
 
-    func recoveryReport() async -> ApusService.RecoveryReport? {
-        guard let report = await node.loop.run({ node.views.recoveryReport() }) else { return nil }
-        func ledgerReport(_ ledger: ApusViews.RecoveryReport.Ledger) -> ApusService.RecoveryReport.Ledger {
-            ApusService.RecoveryReport.Ledger(
+    func recoveryReport() async -> RecoveryReport? {
+        guard let report = await node.loop.run({ node.views.recoveryPreview() }) else { return nil }
+        func ledgerReport(_ ledger: RecoveryPreview.Ledger) -> RecoveryReport.Ledger {
+            RecoveryReport.Ledger(
                 id: ledger.id, founder: ledger.founder, primary: ledger.primary, replicas: ledger.replicas,
                 liveReplicas: ledger.living)
         }
-        return ApusService.RecoveryReport(
+        return RecoveryReport(
             respondingNode: node.name, viewNumber: report.viewNumber, voters: report.voters, majority: report.majority,
             missingVoters: report.missingVoters.map {
-                ApusService.RecoveryReport.MissingVoter(name: $0.name, hasDifferentDisk: $0.hasOtherDisk)
+                RecoveryReport.MissingVoter(name: $0.name, hasDifferentDisk: $0.hasOtherDisk)
             }, lostLedgers: report.lostLedgers.map(ledgerReport),
             survivingLedgers: report.keptLedgers.map(ledgerReport),
             waitingLedgers: report.waitingLedgers.map(ledgerReport), isNeeded: report.isNeeded)

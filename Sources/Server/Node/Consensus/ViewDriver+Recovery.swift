@@ -53,8 +53,8 @@ extension ViewDriver {
 
     /// Returns a report of the missing voters and of the ledgers that a forced recovery would abandon. Nil if this node
     /// has not joined a cluster.
-    func recoveryReport() -> ApusViews.RecoveryReport? {
-        view.map { ApusViews.RecoveryReport($0, plannerObservations(for: $0)) }
+    func recoveryPreview() -> RecoveryPreview? {
+        view.map { RecoveryPreview($0, plannerObservations(for: $0)) }
     }
 
     /// Forces a view without the nodes that the recovery report lists as missing. `completion` is called once on the
@@ -113,7 +113,7 @@ extension ViewDriver {
         if let ahead = members.first(where: { $0.state.isLiving && $0.viewNumber > view.number }) {
             return .behind(number: ahead.viewNumber, at: ahead.id.name)
         }
-        let report = ApusViews.RecoveryReport(view, plannerObservations(for: view))
+        let report = RecoveryPreview(view, plannerObservations(for: view))
         if report.isNeeded { return nil }
         guard isGivingUp else { return .notNeeded(living: report.livingVoters, needed: report.majority) }
         return report.lostLedgers.isEmpty && report.waitingLedgers.isEmpty ? .nothingLost : nil

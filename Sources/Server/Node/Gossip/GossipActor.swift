@@ -28,7 +28,7 @@ actor GossipActor {
     /// - A restarted node first waits for a response from a voter, because another machine may have taken its name.
     private var isJoinDeferred: Bool
     /// Nodes that use an incompatible gossip version. Each is logged once a day.
-    private var incompatibleNodes = Table<Address, Void>(
+    private var incompatibleNodes = BoundedTable<Address, Void>(
         "incompatible_nodes", limit: Limits.members, age: .seconds(86_400), whenFull: .dropOldest)
 
     init(_ node: NodeContext, storedView view: View?, seed: UInt64) {

@@ -25,7 +25,7 @@ final class PayloadLoader {
 
     let reader = PayloadReader()
     /// Since when each ledger has had a damaged payload that no member can supply.
-    var unavailableSince = Table<LedgerID, Instant>(
+    var unavailableSince = BoundedTable<LedgerID, Instant>(
         "unavailable_payloads", limit: Limits.ledgers, age: .seconds(60), whenFull: .dropOldest)
     /// The last task whose damaged payload no member could supply.
     var lastUnavailable: (task: TaskID, at: Instant)?

@@ -45,7 +45,7 @@ actor OwnedQueue {
     let pacingAlarm: Alarm<Instant>
     let thieves: StealRequestServer
     let workers: WorkerLeaseServer
-    let parents: ParentTracker
+    let parents: ParentPoller
     let replication: ReplicationSender
     let placement: ReplicaPlacement
     let failovers: FailoverHistory
@@ -70,7 +70,7 @@ actor OwnedQueue {
         pacingAlarm = Alarm(on: node.scheduler)
         thieves = StealRequestServer(node, ownTypes: taskTypes)
         workers = WorkerLeaseServer(node, seed: seed ^ node.identity.generation.rawValue)
-        parents = ParentTracker(node)
+        parents = ParentPoller(node)
         replication = ReplicationSender(node)
         placement = ReplicaPlacement(node)
         failovers = FailoverHistory(node)

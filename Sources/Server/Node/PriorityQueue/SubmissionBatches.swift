@@ -8,7 +8,7 @@ import DequeModule
 /// `@unchecked`: accessed only on the event loop.
 final class SubmissionBatches: @unchecked Sendable {
     private let node: NodeContext
-    private var batches: Deque<Batch> = []
+    private var batches: Deque<PartialSubmission> = []
 
     init(_ node: NodeContext) { self.node = node }
 
@@ -20,7 +20,7 @@ final class SubmissionBatches: @unchecked Sendable {
         _ specs: [TaskSpec], ids: [TaskID], ledger home: LedgerID?,
         completion done: @escaping (Result<[AcceptedTask], OwnerRejection>) -> Void
     ) {
-        batches.append(Batch(home: home, specs: specs[...], ids: ids[...], done: done))
+        batches.append(PartialSubmission(home: home, specs: specs[...], ids: ids[...], done: done))
     }
 
     /// Completes all queued submissions as unconfirmed, because the node is stopping.
@@ -65,7 +65,7 @@ final class SubmissionBatches: @unchecked Sendable {
     /// Builds the per-task receipts of a committed batch over several slices, and then passes them to the
     /// batch's completion.
     private func buildAndSendReceipts(
-        for batch: Batch, accumulatingIn receipts: Receipts, on queue: isolated OwnedQueue
+        for batch: PartialSubmission, accumulatingIn receipts: Receipts, on queue: isolated OwnedQueue
     ) {
         receipts.tasks += queue.makeReceipts(
             for: batch.accepted.dropFirst(receipts.tasks.count).prefix(Limits.acceptedPerTurn))
@@ -83,7 +83,7 @@ private final class Receipts: @unchecked Sendable {
 }
 
 /// A submission that is too large for one slice and is accepted in parts. Accessed only on the event loop.
-private struct Batch: @unchecked Sendable {
+private struct PartialSubmission: @unchecked Sendable {
     /// The ledger that must accept all parts of the batch: this node's own ledger when the batch arrived, or nil if it
     /// had none.
     let home: LedgerID?

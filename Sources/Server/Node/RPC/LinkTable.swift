@@ -16,7 +16,7 @@ final class LinkTable: Sendable {
         var unlinked: [NodeID: Instant] = [:]  // Bound: at most one entry per member.
         /// The time at which each link was last lost. Entries expire, because nodes may use a new name on each start
         /// and only recent losses matter.
-        var lostLinks = Table<NodeName, Instant>(
+        var lostLinks = BoundedTable<NodeName, Instant>(
             "lost_links", limit: Limits.members, age: .seconds(3600), whenFull: .dropOldest)
         /// The peers whose links drop large packets (`LinkProber`).
         var lossy: [NodeName] = []

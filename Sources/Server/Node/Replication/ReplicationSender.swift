@@ -13,7 +13,7 @@ import DequeModule
 final class ReplicationSender: @unchecked Sendable {
     private let node: NodeContext
     /// Replicas that cannot decode this node's entries, with the latest reason.
-    private var rejections = Table<NodeName, (ledger: LedgerID, reason: String)>(
+    private var rejections = BoundedTable<NodeName, (ledger: LedgerID, reason: String)>(
         "refusing_replicas", limit: Limits.members, age: Limits.replicaRejectionRetention, whenFull: .dropOldest)
     /// The error of the latest request to each replica, if that request failed.
     private var errors: [NodeName: PeerError] = [:]  // Bound: at most `Limits.members` entries.

@@ -5,7 +5,7 @@ import Synchronization
 /// The hosts that sent this node a request without an API token in the last hour. Thread-safe.
 final class UnauthenticatedHosts: Sendable {
     private let seen = Mutex(
-        Table<String, Instant>(
+        BoundedTable<String, Instant>(
             "hosts_without_token", limit: Limits.unauthenticatedHosts, age: .seconds(3600), whenFull: .dropOldest))
 
     func recordRequest(fromHost host: String, at now: Instant) {

@@ -5,7 +5,7 @@ import Synchronization
 final class FullDiskCache: Sendable {
     /// The path of the data directory of each peer whose disk is full.
     private let directories = Mutex(
-        Table<NodeName, String>(
+        BoundedTable<NodeName, String>(
             "full_disks", limit: Limits.members, age: Limits.fullDiskCacheTTL, whenFull: .dropOldest))
 
     func recordFullDisk(directory: String, of name: NodeName, at now: Instant) {

@@ -43,7 +43,7 @@ final class QuickWorkers: @unchecked Sendable {
     }
 
     private let node: NodeContext
-    private var expected = Table<OfferInterest, Expected>(
+    private var expected = BoundedTable<OfferInterest, Expected>(
         "quick_workers", limit: Limits.offerBooks, age: Limits.leaseIntervals.upperBound + Limits.quickWorkerReturn,
         whenFull: .dropOldest)
     /// When the latest submissions were accepted, oldest first.

@@ -11,7 +11,7 @@ struct WaitingWorkerNodes {
         let node: NodeID
         /// The number of tasks that the node's workers would take.
         var wanted = 0
-        var interests = Table<OfferInterest, Void>(
+        var interests = BoundedTable<OfferInterest, Void>(
             "subscriptions", limit: Limits.workers, age: Limits.workerInterestLifetime, whenFull: .dropOldest)
     }
 

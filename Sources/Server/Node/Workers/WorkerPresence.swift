@@ -34,7 +34,7 @@ final class WorkerPresence: Sendable {
     }
 
     private struct State {
-        var entries = Table<NodeName, Entry>(
+        var entries = BoundedTable<NodeName, Entry>(
             "attendance", limit: Limits.workers, age: Limits.workerPresenceRetention, whenFull: .dropOldest)
         var lastRequestNumber: UInt64 = 0
     }

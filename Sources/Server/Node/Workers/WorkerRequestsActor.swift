@@ -43,24 +43,24 @@ actor WorkerRequests {
 
     private var polls: [NodeName: PollState] = [:]  // Bound: at most `Limits.workers` entries.
     private(set) var waiting = WaitingWorkers()
-    private var leaseCache = Table<NodeName, CachedLeases>(
+    private var leaseCache = BoundedTable<NodeName, CachedLeases>(
         "worker_memories", limit: Limits.workers, age: Limits.leaseCacheTTL, whenFull: .dropOldest)
     private var lastPollNumber: UInt64 = 0
     /// The workers that disconnected without notice, each with its leases and the latest time at which those leases
     /// expire.
-    private var disconnected = Table<NodeName, (held: [WorkerLease], until: Instant)>(
+    private var disconnected = BoundedTable<NodeName, (held: [WorkerLease], until: Instant)>(
         "departed_workers", limit: Limits.workers, age: .seconds(Limits.leaseSecondsRange.upperBound),
         whenFull: .dropOldest)
     /// The caches of the owners' ready tasks, one for each set of task types and queues that workers serve. See
     /// `WorkerRequests+Offers.swift`.
-    var offerBooks = Table<OfferInterest, OfferBook>(
+    var offerBooks = BoundedTable<OfferInterest, OfferBook>(
         "offer_books", limit: Limits.offerBooks, age: Limits.offerBookAge, whenFull: .dropOldest)
     var offerWaits: [UInt64: OfferWait] = [:]  // Bound: at most `Limits.workers` entries.
     var lastOfferWaitNumber: UInt64 = 0
     /// The task types that workers have served. See `WorkerRequests+Types.swift`.
     var types: WorkerTypes
     /// The lists of types that `types` has recently accepted in full.
-    var registeredTypeLists = Table<NameSet, Void>(
+    var registeredTypeLists = BoundedTable<NameSet, Void>(
         "type_lists", limit: Limits.offerBooks, age: Limits.typeListAge, whenFull: .dropOldest)
     var rejectedTypes: [String] = []
     var isCheckingTypeUsage = false

@@ -37,7 +37,7 @@ struct CallbackHandler: TaskHandler {
         }
         let body = Array(message)
         let id = "\(attempt.id)"
-        let seconds = RetryAfter.now.milliseconds / 1000
+        let seconds = RetryAfterHeader.now.milliseconds / 1000
         let headers: HTTPFields = [
             .contentType: "application/json", .userAgent: "apus/1", .webhookID: id, .webhookTimestamp: "\(seconds)",
             .webhookSignature: secrets.signatureHeader(messageID: id, unixSeconds: seconds, body: body),
@@ -52,7 +52,7 @@ struct CallbackHandler: TaskHandler {
                     + (text.isEmpty ? "" : ": \(text)"),
                 isRetryable: response.status != 410,
                 retryAfter: [429, 502, 503, 504].contains(response.status)
-                    ? RetryAfter.parseDelay(from: response.headers, now: RetryAfter.now) : nil)
+                    ? RetryAfterHeader.parseDelay(from: response.headers, now: RetryAfterHeader.now) : nil)
         }
         return Array("{\"status\":\(response.status)}".utf8)
     }

@@ -209,7 +209,7 @@ public actor EndpointWorker {
         else {
             throw EndpointRemoved()
         }
-        let seconds = RetryAfter.now.milliseconds / 1000
+        let seconds = RetryAfterHeader.now.milliseconds / 1000
         var headers: HTTPFields = [
             .contentType: "application/json", .userAgent: "apus/1", .webhookID: id, .webhookTimestamp: "\(seconds)",
             .webhookSignature: secrets.signatureHeader(messageID: id, unixSeconds: seconds, body: task.spec.payload),
@@ -240,7 +240,7 @@ public actor EndpointWorker {
                 message: "POST \(address.withoutQuery) returned HTTP \(response.status)"
                     + (text.isEmpty ? "" : ": \(text)"),
                 isRetryable: [408, 425, 429].contains(response.status) || response.status >= 500,
-                retryAfter: RetryAfter.parseDelay(from: response.headers, now: RetryAfter.now))
+                retryAfter: RetryAfterHeader.parseDelay(from: response.headers, now: RetryAfterHeader.now))
         }
     }
 }

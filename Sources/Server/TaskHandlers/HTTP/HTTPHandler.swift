@@ -103,7 +103,7 @@ struct HTTPHandler: TaskHandler {
             message: "\(request.method.rawValue) \(request.address.withoutQuery) returned HTTP \(response.status)"
                 + (text.isEmpty ? "" : ": \(text)"), isRetryable: isRetryable,
             retryAfter: [429, 503].contains(response.status)
-                ? RetryAfter.parseDelay(from: response.headers, now: RetryAfter.now) : nil)
+                ? RetryAfterHeader.parseDelay(from: response.headers, now: RetryAfterHeader.now) : nil)
     }
 
     private static func encodeResult(_ response: OutboundResponse, _ mask: SecretMask) -> [UInt8] {

@@ -48,11 +48,11 @@ struct BackupSummary: Encodable {
         lines += contents.settings.sorted { $0.key < $1.key }.map { "\($0.key): \($0.value.joined(separator: ", "))" }
         guard tasks > 0 else { return lines }
         let statuses = Set(contents.tasks.values.flatMap(\.keys)).sorted()
-        let table = Table(
+        let table = TextTable(
             columns: [.init(title: "queue")]
                 + statuses.map { .init(title: statusDisplayText($0), isRightAligned: true) },
             rows: contents.tasks.sorted { $0.key < $1.key }.map { queue, counts in
-                [Table.Cell(queue)] + statuses.map { Table.Cell(String(counts[$0] ?? 0)) }
+                [TextTable.Cell(queue)] + statuses.map { TextTable.Cell(String(counts[$0] ?? 0)) }
             })
         return lines + [""] + table.renderLines(width: nil, terminal: terminal)
     }

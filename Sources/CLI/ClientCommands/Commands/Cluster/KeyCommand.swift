@@ -46,10 +46,10 @@ struct KeyCommand: AsyncParsableCommand {
         func run() async throws {
             let (document, response) = try await options.cluster.makeClient().request(
                 .get, "/api/cluster/key", as: ClusterKeyDocument.self)
-            var table = Table(columns: [.init(title: "node"), .init(title: "keys")])
+            var table = TextTable(columns: [.init(title: "node"), .init(title: "keys")])
             table.rows = document.members.map { member in
                 let keys = member.keys.map { $0.isEmpty ? "none" : $0.joined(separator: " ") } ?? "unknown"
-                return [Table.Cell(member.name), Table.Cell(keys)]
+                return [TextTable.Cell(member.name), TextTable.Cell(keys)]
             }
             let lines =
                 [KeyCommand.keyPolicyLine(for: document), ""] + table.renderLines(width: nil, terminal: .output) + [

@@ -31,7 +31,7 @@ struct NodesCommand: AsyncParsableCommand {
             .decodeSuccessBody(as: ClusterDocument.self).members
             if json { return try printJSON(encoding: Document(nodes: members)) }
             printOutput(
-                MemberTable(members: members, isWide: wide).renderLines(
+                NodeTable(members: members, isWide: wide).renderLines(
                     width: Terminal.output.columns, terminal: .output))
         }
     }

@@ -15,7 +15,7 @@ struct WorkersCommand: AsyncParsableCommand {
     func run() async throws {
         let (workers, response) = try await client.makeClient().request(.get, "/api/workers", as: WorkersDocument.self)
         if json { return printJSON(response.body) }
-        var table = Table(columns: [
+        var table = TextTable(columns: [
             .init(title: "node"), .init(title: "slot", isRightAligned: true), .init(title: "task"),
             .init(title: "type"),
             .init(title: "queue", dropPriority: 1), .init(title: "owner", dropPriority: 2),
@@ -26,10 +26,10 @@ struct WorkersCommand: AsyncParsableCommand {
             for slot in node.slots where slot.isBusy {
                 let seconds = slot.since.map { now - Double($0.milliseconds) / 1000 }
                 table.rows.append([
-                    Table.Cell(node.node), Table.Cell(slot.slot), Table.Cell(slot.taskID?.description ?? ""),
-                    Table.Cell(truncateText(slot.taskType ?? "", to: 20)),
-                    Table.Cell(truncateText(slot.queue ?? "", to: 16)),
-                    Table.Cell(slot.owner ?? ""), Table.Cell(seconds.map(formatAge) ?? ""),
+                    TextTable.Cell(node.node), TextTable.Cell(slot.slot), TextTable.Cell(slot.taskID?.description ?? ""),
+                    TextTable.Cell(truncateText(slot.taskType ?? "", to: 20)),
+                    TextTable.Cell(truncateText(slot.queue ?? "", to: 16)),
+                    TextTable.Cell(slot.owner ?? ""), TextTable.Cell(seconds.map(formatAge) ?? ""),
                 ])
             }
         }
@@ -38,7 +38,7 @@ struct WorkersCommand: AsyncParsableCommand {
             let busy = node.slots.count(where: \.isBusy)
             printOutput("  \(node.node): " + (node.isReachable ? "\(busy) of \(node.slots.count) busy" : "unreachable"))
         }
-        for table in [table, Table(workers.workers ?? [], at: now)] where !table.rows.isEmpty {
+        for table in [table, TextTable(workers.workers ?? [], at: now)] where !table.rows.isEmpty {
             printOutput([""] + table.renderLines(width: Terminal.output.columns ?? 120, terminal: .output))
         }
     }

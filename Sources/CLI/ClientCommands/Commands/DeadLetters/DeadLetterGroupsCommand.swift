@@ -45,7 +45,7 @@ extension DeadLettersCommand {
         {
             let groups = errors.errors.filter { $0.failed > 0 || $0.retrying > 0 }
             guard !groups.isEmpty else { return ["No dead letters found."] }
-            var table = Table(columns: [
+            var table = TextTable(columns: [
                 .init(title: "group"), .init(title: "failed", isRightAligned: true),
                 .init(title: "retrying", isRightAligned: true, dropPriority: 1),
                 .init(title: "first seen", isRightAligned: true, dropPriority: 2), .init(title: "type"),
@@ -56,11 +56,11 @@ extension DeadLettersCommand {
                     group.type + (group.cause.isEmpty ? "" : ": \(group.cause)")
                     + (group.codeLocation.map { ", \($0)" } ?? "")
                 return [
-                    Table.Cell(group.id), Table.Cell(group.failed), Table.Cell(group.retrying),
-                    Table.Cell(
+                    TextTable.Cell(group.id), TextTable.Cell(group.failed), TextTable.Cell(group.retrying),
+                    TextTable.Cell(
                         formatAge(seconds: max(0, now.timeIntervalSince1970 - Double(group.first.milliseconds) / 1000))
                             + " ago"),
-                    Table.Cell(truncateText(group.taskType, to: 20)), Table.Cell(truncateText(error, to: 400)),
+                    TextTable.Cell(truncateText(group.taskType, to: 20)), TextTable.Cell(truncateText(error, to: 400)),
                 ]
             }
             var lines = table.renderLines(width: terminal.columns, terminal: terminal)

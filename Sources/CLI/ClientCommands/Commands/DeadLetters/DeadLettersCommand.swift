@@ -106,7 +106,7 @@ extension DeadLettersCommand {
             guard !page.tasks.isEmpty else {
                 return ["No dead letters found."] + page.footerLines(pluralNoun: "dead letters")
             }
-            var table = Table(columns: [
+            var table = TextTable(columns: [
                 .init(title: "id"), .init(title: "type"), .init(title: "queue", dropPriority: 2),
                 .init(title: "attempts", isRightAligned: true, dropPriority: 1),
                 .init(title: "failed", isRightAligned: true),
@@ -116,10 +116,10 @@ extension DeadLettersCommand {
                 let seconds = task.finishedAt.map { now.timeIntervalSince1970 - Double($0.milliseconds) / 1000 }
                 let error = task.error?.summaryLine ?? ""
                 return [
-                    Table.Cell(task.id.description), Table.Cell(truncateText(task.taskType, to: 20)),
-                    Table.Cell(truncateText(task.queue, to: 16)), Table.Cell(String(task.attempt)),
-                    Table.Cell(seconds.map { formatAge(seconds: $0) + " ago" } ?? "-"),
-                    Table.Cell(terminal.columns == nil ? truncateText(error, to: 60) : error),
+                    TextTable.Cell(task.id.description), TextTable.Cell(truncateText(task.taskType, to: 20)),
+                    TextTable.Cell(truncateText(task.queue, to: 16)), TextTable.Cell(String(task.attempt)),
+                    TextTable.Cell(seconds.map { formatAge(seconds: $0) + " ago" } ?? "-"),
+                    TextTable.Cell(terminal.columns == nil ? truncateText(error, to: 60) : error),
                 ]
             }
             return table.renderLines(width: terminal.columns, terminal: terminal)

@@ -12,7 +12,7 @@ struct CancelCommand: AsyncParsableCommand {
     @Argument(help: .taskID)
     var id: String?
 
-    @OptionGroup(title: "Filters") var filter: TaskFilter
+    @OptionGroup(title: "Filters") var filter: TaskFilterOptions
 
     @Flag(help: "Cancel all unfinished tasks.")
     var all = false

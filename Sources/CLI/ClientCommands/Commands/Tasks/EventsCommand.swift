@@ -29,17 +29,17 @@ struct EventsText {
     var history: TaskEventsDocument
 
     func renderLines(terminal: Terminal) -> [String] {
-        var table = Table(columns: [
+        var table = TextTable(columns: [
             .init(title: LocalTime.columnTitle("time", withZoneOf: history.events.first?.at)), .init(title: "event"),
             .init(title: "node"),
             .init(title: "run", isRightAligned: true), .init(title: "attempt", isRightAligned: true),
         ])
         table.rows = history.events.map { event in
             [
-                Table.Cell(LocalTime.formatWithoutZone(event.at)),
-                Table.Cell(event.event, TaskReport.color(forStatus: event.event)),
-                Table.Cell(event.node ?? "-"), Table.Cell(String(event.run)),
-                Table.Cell(event.attempt.map(String.init) ?? "-"),
+                TextTable.Cell(LocalTime.formatWithoutZone(event.at)),
+                TextTable.Cell(event.event, TaskReport.color(forStatus: event.event)),
+                TextTable.Cell(event.node ?? "-"), TextTable.Cell(String(event.run)),
+                TextTable.Cell(event.attempt.map(String.init) ?? "-"),
             ]
         }
         let rows = table.renderLines(width: nil, terminal: terminal)

@@ -6,7 +6,7 @@ import Foundation
 struct ListCommand: AsyncParsableCommand {
     static let configuration = CommandConfiguration(commandName: "list", abstract: "List tasks, newest first.")
 
-    @OptionGroup(title: "Filters") var filter: TaskFilter
+    @OptionGroup(title: "Filters") var filter: TaskFilterOptions
 
     @Flag(help: "List only the apus.wait tasks that can be approved or rejected now.")
     var awaitingApproval = false
@@ -24,7 +24,7 @@ struct ListCommand: AsyncParsableCommand {
             "/api/tasks", filter: query, limit: limit, as: TaskListDocument.self)
         if options.json { return printJSON(json) }
 
-        var table = Table(columns: [
+        var table = TextTable(columns: [
             .init(title: "id"), .init(title: "status"), .init(title: "type"), .init(title: "queue", dropPriority: 1),
             .init(title: "priority", isRightAligned: true, dropPriority: 2), .init(title: "worker", dropPriority: 3),
             .init(title: "age", isRightAligned: true), .init(title: "reason", dropPriority: 1),
@@ -36,13 +36,13 @@ struct ListCommand: AsyncParsableCommand {
             let reason =
                 awaitingApproval ? "awaiting approval" : task.waiting.flatMap { WaitReason(name: $0)?.displayName }
             return [
-                Table.Cell(task.id.description),
-                Table.Cell(statusDisplayText(task.status), TaskReport.color(forStatus: task.status)),
-                Table.Cell(truncateText(task.taskType, to: 20)),
-                Table.Cell(truncateText(queueNames[task.queue] ?? task.queue, to: 16)),
-                Table.Cell(task.priority),
-                Table.Cell(truncateText(task.worker ?? "", to: 16)), Table.Cell(formatAge(seconds: seconds)),
-                Table.Cell(reason ?? truncateText(task.error?.summaryLine ?? "", to: 24)),
+                TextTable.Cell(task.id.description),
+                TextTable.Cell(statusDisplayText(task.status), TaskReport.color(forStatus: task.status)),
+                TextTable.Cell(truncateText(task.taskType, to: 20)),
+                TextTable.Cell(truncateText(queueNames[task.queue] ?? task.queue, to: 16)),
+                TextTable.Cell(task.priority),
+                TextTable.Cell(truncateText(task.worker ?? "", to: 16)), TextTable.Cell(formatAge(seconds: seconds)),
+                TextTable.Cell(reason ?? truncateText(task.error?.summaryLine ?? "", to: 24)),
             ]
         }
         let rows = table.renderLines(width: Terminal.output.columns ?? 140, terminal: .output)

@@ -21,7 +21,7 @@ struct SubmitCommand: AsyncParsableCommand {
     @Argument(help: .jsonHelp(describing: "The payload"))
     var payload: String?
 
-    @OptionGroup(title: "Task options") var options: TaskOptions
+    @OptionGroup(title: "Task options") var options: TaskFieldOptions
 
     @OptionGroup(title: "Timing and dependencies") var timing: TimingOptions
 
@@ -62,7 +62,7 @@ struct SubmitCommand: AsyncParsableCommand {
         if count == 1 {
             try await submitSingleTask(json: task.bytes, using: client)
         } else {
-            try await submitCopies(of: RawJSON(task.bytes), using: client)
+            try await submitCopies(of: VerbatimJSON(task.bytes), using: client)
         }
     }
 
@@ -88,7 +88,7 @@ struct SubmitCommand: AsyncParsableCommand {
 
     private var showsProgress: Bool { !json && Terminal.output.isInteractive }
 
-    private func submitCopies(of task: RawJSON, using client: ClusterClient) async throws {
+    private func submitCopies(of task: VerbatimJSON, using client: ClusterClient) async throws {
         let startTime = ContinuousClock.now
         let progress = ProgressLine()
         var ids: [TaskID] = []

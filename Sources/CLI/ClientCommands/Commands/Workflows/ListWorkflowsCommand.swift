@@ -55,7 +55,7 @@ struct ListWorkflowsCommand: AsyncParsableCommand {
             return ["No workflows found."] + page.footerLines(pluralNoun: "workflows")
         }
         let isScreen = terminal.columns != nil
-        var table = Table(columns: [
+        var table = TextTable(columns: [
             .init(title: "id"), .init(title: "status", isNeverTruncated: true),
             .init(title: "age", isRightAligned: true, dropPriority: 2), .init(title: "node", dropPriority: 3),
             .init(title: "name"),
@@ -66,12 +66,12 @@ struct ListWorkflowsCommand: AsyncParsableCommand {
         table.rows = zip(page.workflows, blockers).map { workflow, blocker in
             let name = workflow.name ?? "-"
             return [
-                Table.Cell(workflow.id.description),
-                Table.Cell(workflow.status, TaskReport.color(forStatus: workflow.status)),
-                Table.Cell(formatAge(seconds: (now - workflow.createdAt).secondsValue)),
-                Table.Cell(workflow.node ?? "-"),
-                Table.Cell(isScreen ? truncateText(name, to: 24) : name),
-                Table.Cell(workflow.steps.map { "\($0.completed)/\($0.total)" } ?? "-"), Table.Cell(blocker ?? "-"),
+                TextTable.Cell(workflow.id.description),
+                TextTable.Cell(workflow.status, TaskReport.color(forStatus: workflow.status)),
+                TextTable.Cell(formatAge(seconds: (now - workflow.createdAt).secondsValue)),
+                TextTable.Cell(workflow.node ?? "-"),
+                TextTable.Cell(isScreen ? truncateText(name, to: 24) : name),
+                TextTable.Cell(workflow.steps.map { "\($0.completed)/\($0.total)" } ?? "-"), TextTable.Cell(blocker ?? "-"),
             ]
         }
         let rows = table.renderLines(width: terminal.columns, terminal: terminal)

@@ -188,7 +188,7 @@ struct WorkflowText {
                     + (shown < group.steps.total ? " (\(shown) listed below)" : ""))
         }
         if let error = workflow.error { lines.append(terminal.colorize("\(error.type): \(error.message)", .red)) }
-        var table = Table(columns: [
+        var table = TextTable(columns: [
             .init(title: "step"), .init(title: "role"), .init(title: "type"),
             .init(title: "status", isNeverTruncated: true),
             .init(title: "depends on"), .init(title: "worker", dropPriority: 1), .init(title: "id", dropPriority: 2),
@@ -196,10 +196,10 @@ struct WorkflowText {
         table.rows = workflow.tasks.map { task in
             let awaited = task.dependsOn + (task.afterGroup.map { ["group \($0)"] } ?? [])
             return [
-                Table.Cell(task.ref), Table.Cell(task.role), Table.Cell(task.taskType),
-                Table.Cell(statusDisplayText(task.status), TaskReport.color(forStatus: task.status)),
-                Table.Cell(awaited.isEmpty ? "-" : awaited.joined(separator: ", ")),
-                Table.Cell(task.worker ?? "-"), Table.Cell(task.id.description),
+                TextTable.Cell(task.ref), TextTable.Cell(task.role), TextTable.Cell(task.taskType),
+                TextTable.Cell(statusDisplayText(task.status), TaskReport.color(forStatus: task.status)),
+                TextTable.Cell(awaited.isEmpty ? "-" : awaited.joined(separator: ", ")),
+                TextTable.Cell(task.worker ?? "-"), TextTable.Cell(task.id.description),
             ]
         }
         return lines + table.renderLines(width: terminal.columns, terminal: terminal)

@@ -15,7 +15,7 @@ struct Attempt: Sendable {
     /// the handler's own timeouts and task groups.
     let abandonedFlag = AtomicFlag()
 
-    var task: LeasedTask { leased.task }
+    var task: ReceivedTask { leased.task }
 }
 
 /// What changes while a handler runs: its checkpoint, its waits and its steps. Child tasks of the handler share it.

@@ -18,7 +18,7 @@ struct WaitCounter {
     static func key(task id: String) -> String { digest("task/\(id.lowercased())") }
 
     /// Short, because the checkpoint may have to hold 100 keys.
-    private static func digest(_ text: String) -> String { String(SHA256.hexDigest(of: text).prefix(10)) }
+    private static func digest(_ text: String) -> String { String(PortableSHA256.hexDigest(of: text).prefix(10)) }
 
     /// Counts a call and returns true, if an earlier attempt has already waited at this call.
     mutating func replay(_ key: String) -> Bool {

@@ -51,7 +51,7 @@ enum DeclaredTypes {
     /// Returns the `Apus-Declared` header for the given task types, or no header if none needs declaring. Built-in
     /// `apus.` types are omitted, because they must not be declared.
     static func header(declaring types: Set<String>) -> [String: String] {
-        let names = types.filter { !$0.hasPrefix("apus.") }.sorted().map(StructuredField.encodeString)
+        let names = types.filter { !$0.hasPrefix("apus.") }.sorted().map(StructuredFieldWriter.encodeString)
         return names.isEmpty ? [:] : ["Apus-Declared": names.joined(separator: ", ")]
     }
 

@@ -25,7 +25,7 @@ package enum TracePropagation {
     }
 
     /// Runs an attempt's handler inside a consumer span.
-    static func withHandlerSpan(for task: LeasedTask, _ handler: () async -> HandlerOutcome) async -> HandlerOutcome {
+    static func withHandlerSpan(for task: ReceivedTask, _ handler: () async -> HandlerOutcome) async -> HandlerOutcome {
         var context = InstrumentationContext.topLevel
         InstrumentationSystem.instrument.extract(task.metadata, into: &context, using: DictionaryCarrier())
         return await withSpan("process \(task.taskType)", context: context, ofKind: .consumer) { span in

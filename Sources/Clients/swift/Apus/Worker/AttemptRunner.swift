@@ -84,7 +84,7 @@ package struct AttemptRunner: Sendable {
     }
 
     /// Adds the log lines to the outcome of an attempt that has failed or timed out.
-    private func attaching(_ logs: LogBuffer, to outcome: HandlerOutcome, of task: LeasedTask) -> HandlerOutcome {
+    private func attaching(_ logs: LogBuffer, to outcome: HandlerOutcome, of task: ReceivedTask) -> HandlerOutcome {
         switch outcome {
         case .failed(let type, let message, let isRetryable, let delay, _):
             return .failed(
@@ -98,7 +98,7 @@ package struct AttemptRunner: Sendable {
     }
 
     /// Returns nil if there are no lines or the codec fails, because the attempt's own error must still be reported.
-    private func encoded(_ logs: LogBuffer, of task: LeasedTask) -> RawJSON? {
+    private func encoded(_ logs: LogBuffer, of task: ReceivedTask) -> RawJSON? {
         guard let json = logs.json else { return nil }
         let reason: String
         do {
@@ -117,7 +117,7 @@ package struct AttemptRunner: Sendable {
         return try await context.state.run { try await handler(invocation.parameters, context) }
     }
 
-    private func invocation(of task: LeasedTask) throws -> Invocation {
+    private func invocation(of task: ReceivedTask) throws -> Invocation {
         guard let registration = handlers.registrations[task.taskType] else {
             throw PermanentError("no handler is registered for task type \"\(task.taskType)\"")
         }
@@ -139,7 +139,7 @@ package struct AttemptRunner: Sendable {
         }
     }
 
-    private func logger(for task: LeasedTask) -> Logger {
+    private func logger(for task: ReceivedTask) -> Logger {
         var logger = logger
         logger[metadataKey: "task"] = "\(task.id)"
         logger[metadataKey: "type"] = "\(task.taskType)"

@@ -42,7 +42,7 @@ struct LeaseResponseBody {
         for members in granted.compactMap(\.members) {
             guard let lease = members["lease"]?.string else { throw Unavailable(reason: "a granted lease has no ID") }
             do {
-                let task = try LeasedTask(members["task"]?.members ?? [])
+                let task = try ReceivedTask(members["task"]?.members ?? [])
                 leases.append(
                     GrantedLease(lease: lease, task: task, isPrefetched: members["prefetched"]?.description == "true"))
             } catch let error as DecodingError {
@@ -56,12 +56,12 @@ struct LeaseResponseBody {
 
 struct GrantedLease: Sendable {
     let lease: String
-    let task: LeasedTask
+    let task: ReceivedTask
     let isPrefetched: Bool
 }
 
 /// A task as a worker receives it. The values of users remain JSON text until a handler needs them.
-struct LeasedTask: Sendable {
+struct ReceivedTask: Sendable {
     let id: String
     let taskType: String
     let queue: String

@@ -45,7 +45,7 @@ struct WorkerDescriptor: Sendable {
         let texts = [("host", Self.host), ("app", app ?? ""), ("library", "swift \(Library.version)")]
         let numbers = [("pid", Int(Self.processID)), ("slots", slots), ("stuck", stuckHandlerCount)]
         let members =
-            texts.filter { !$0.1.isEmpty }.map { "\($0)=\(StructuredField.encodeString($1))" }
+            texts.filter { !$0.1.isEmpty }.map { "\($0)=\(StructuredFieldWriter.encodeString($1))" }
             + numbers.map { "\($0)=\($1)" }
         return members.joined(separator: ", ")
     }

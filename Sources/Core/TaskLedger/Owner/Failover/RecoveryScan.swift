@@ -82,7 +82,7 @@ struct UrgentTaskKey: Ordered, Comparable {
 }
 
 extension Limits {
-    /// The maximum number of tasks that a long-running operation processes in one turn of the event loop. Such a batch
+    /// The maximum number of tasks that a long-running operation processes in one turn of the event loop. Such a slice
     /// takes a few milliseconds.
     public static let tasksPerSlice = 2000
 }

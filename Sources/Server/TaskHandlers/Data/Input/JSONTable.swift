@@ -69,7 +69,7 @@ enum JSONTable {
     static func makeTable(
         of rows: ArraySlice<OrderedJSON>, _ typing: ColumnTyping, wantedColumns: Set<String>?,
         _ cancellation: CancellationFlag
-    ) throws -> Table {
+    ) throws -> DataTable {
         var (names, cells) = try columnsOfCells(from: rows, cancellation: cancellation)
         var totalRows = TotalRows()
         for row in 0..<rows.count {
@@ -90,7 +90,7 @@ enum JSONTable {
                 columns[index] = combinedColumn(ofTypedCells: cells[index], inferredFromStrings: columns[index])
             }
         }
-        return Table(columns: columns, cells: cells, rowCount: rows.count, totalRows: totalRows)
+        return DataTable(columns: columns, cells: cells, rowCount: rows.count, totalRows: totalRows)
     }
 
     /// Returns whether a cell's text must be parsed to determine its value. This is true for strings, and for booleans

@@ -106,7 +106,7 @@ struct DataPipeline {
         }
     }
 
-    private func aggregateRows(of source: any RowSource, _ warnings: inout DataWarnings) throws -> Table {
+    private func aggregateRows(of source: any RowSource, _ warnings: inout DataWarnings) throws -> DataTable {
         var layout = Layout(source.columns)
         let filters = try bindFiltersToColumns(in: &layout)
         var keys: [(Column, Int)] = []
@@ -141,7 +141,7 @@ struct DataPipeline {
         return try groups.makeResultTable()
     }
 
-    private func collectRows(of source: any RowSource, _ warnings: inout DataWarnings) throws -> Table {
+    private func collectRows(of source: any RowSource, _ warnings: inout DataWarnings) throws -> DataTable {
         var layout = Layout(source.columns)
         var kept: [(column: Column, place: Int)] = []
         let names = query.select.isEmpty ? source.columns.map(\.name) : query.select
@@ -151,7 +151,7 @@ struct DataPipeline {
             if !kept.contains(where: { $0.place == found.place }) { kept.append(found) }
         }
         let filters = try bindFiltersToColumns(in: &layout)
-        var table = Table(columns: kept.map(\.column), cells: kept.map { _ in [] }, rowCount: 0)
+        var table = DataTable(columns: kept.map(\.column), cells: kept.map { _ in [] }, rowCount: 0)
         // With a limit, only the first rows in sort order are needed, so the others are discarded periodically.
         let bound = query.limit.map { query.sort.isEmpty ? $0 : 2 * $0 + HandlerLimits.dataRows / 10 } ?? .max
         if bound == 0 { return table }
@@ -177,7 +177,7 @@ struct DataPipeline {
         return table
     }
 
-    private func sortedRowIndices(of table: Table) throws(HandlerError) -> [Int] {
+    private func sortedRowIndices(of table: DataTable) throws(HandlerError) -> [Int] {
         let rows = Array(0..<table.rowCount)
         guard !query.sort.isEmpty else { return rows }
         var keys: [(cells: [Cell], isDescending: Bool)] = []
@@ -203,7 +203,7 @@ struct DataPipeline {
         }
     }
 
-    private func encodeResult(_ table: Table, rowIndices rows: [Int], inputRowCount: Int, warnings: [String]) throws
+    private func encodeResult(_ table: DataTable, rowIndices rows: [Int], inputRowCount: Int, warnings: [String]) throws
         -> [UInt8]
     {
         var columns = Array(zip(table.columns, table.cells))

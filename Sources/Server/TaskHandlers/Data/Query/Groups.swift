@@ -81,7 +81,7 @@ struct Groups {
     }
 
     /// Returns a table with one row per group: the key columns, followed by the aggregates.
-    func makeResultTable() throws(HandlerError) -> Table {
+    func makeResultTable() throws(HandlerError) -> DataTable {
         var columns = keys.map(\.column)
         var cells = keys.indices.map { key in firstKeys.map { $0[key] } }
         for (offset, aggregate) in query.aggregates.enumerated() {
@@ -94,6 +94,6 @@ struct Groups {
             columns.append(column)
             cells.append(results)
         }
-        return Table(columns: columns, cells: cells, rowCount: firstKeys.count)
+        return DataTable(columns: columns, cells: cells, rowCount: firstKeys.count)
     }
 }

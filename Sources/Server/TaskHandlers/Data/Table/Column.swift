@@ -103,7 +103,7 @@ protocol RowSource {
 }
 
 /// A table in memory, stored by column.
-struct Table: RowSource {
+struct DataTable: RowSource {
     var columns: [Column]
     var cells: [[Cell]]
     var rowCount: Int
@@ -126,7 +126,7 @@ struct Table: RowSource {
     }
 
     /// Returns a table of the rows at the given indices, in that order.
-    func selectingRows(atIndices rows: [Int]) -> Table {
-        Table(columns: columns, cells: cells.map { cells in rows.map { cells[$0] } }, rowCount: rows.count)
+    func selectingRows(atIndices rows: [Int]) -> DataTable {
+        DataTable(columns: columns, cells: cells.map { cells in rows.map { cells[$0] } }, rowCount: rows.count)
     }
 }

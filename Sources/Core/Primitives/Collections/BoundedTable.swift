@@ -6,7 +6,7 @@
 /// size.
 ///
 /// The methods are inlinable, because every request between nodes uses a table.
-public struct Table<Key: Hashable & Sendable, Value: Sendable>: Sendable {
+public struct BoundedTable<Key: Hashable & Sendable, Value: Sendable>: Sendable {
     public enum WhenFull: Sendable {
         /// Evicts the least recently set entry.
         case dropOldest
@@ -144,7 +144,7 @@ public struct TableStats: Hashable, Sendable {
 }
 
 extension Limits {
-    /// The maximum number of expired entries that one call on a `Table` removes.
+    /// The maximum number of expired entries that one call on a `BoundedTable` removes.
     @usableFromInline static let tableExpiryBatch = 200
     /// The percentage of a table's capacity at which operators get a warning.
     static let tableWarningPercent = 80

@@ -1,5 +1,5 @@
 /// Serializes structured HTTP header values (RFC 9651).
-enum StructuredField {
+enum StructuredFieldWriter {
     /// Encodes text as a string, or as a display string if it has characters outside printable ASCII.
     static func encodeString(_ text: String) -> String {
         guard text.utf8.allSatisfy({ (0x20..<0x7F).contains($0) }) else {

@@ -1,6 +1,6 @@
 /// SHA-256 (FIPS 180-4), for the keys of `WaitCounter`. It protects nothing, and a cryptography package would triple
 /// the library's build time.
-package enum SHA256 {
+package enum PortableSHA256 {
     private static let primes = (2...311).filter { number in !(2..<number).contains { number.isMultiple(of: $0) } }
 
     /// The first 32 bits of the fractional part of a prime's square or cube root.

@@ -4,7 +4,7 @@ import Foundation
 ///
 /// A table that exceeds the available width first drops whole columns, highest `dropPriority` first. It then truncates
 /// the last column, and finally the widest columns.
-package struct Table {
+package struct TextTable {
     package struct Column {
         var title: String
         var isRightAligned = false
@@ -68,7 +68,7 @@ package struct Table {
                 shownColumnIndices.append(next)
                 rest = rest.dropFirst()
             }
-            let part = Table(
+            let part = TextTable(
                 columns: shownColumnIndices.map { columns[$0] },
                 rows: rows.map { row in shownColumnIndices.map { row[$0] } })
             lines += (lines.isEmpty ? [] : [""]) + part.renderLines(width: nil, terminal: terminal)

@@ -4,7 +4,7 @@ import ApusPrimitives
 import Foundation
 
 /// The table of nodes that `status` and `nodes` print.
-struct MemberTable {
+struct NodeTable {
     var members: [MemberDocument]
     var isWide: Bool
     var now: Date = .now
@@ -16,15 +16,15 @@ struct MemberTable {
         var rows = members.map { cells(for: $0) + (isWide ? wideCells(for: $0) : []) }
         if members.contains(where: { $0.zone != nil }) {
             columns.insert(.init(title: "zone", dropPriority: 3), at: 2)
-            for (index, member) in members.enumerated() { rows[index].insert(Table.Cell(member.zone ?? "-"), at: 2) }
+            for (index, member) in members.enumerated() { rows[index].insert(TextTable.Cell(member.zone ?? "-"), at: 2) }
         }
-        let table = Table(columns: columns, rows: rows)
+        let table = TextTable(columns: columns, rows: rows)
         return isWide
             ? table.renderSplitTables(width: width, terminal: terminal)
             : table.renderLines(width: width, terminal: terminal)
     }
 
-    private static var columns: [Table.Column] {
+    private static var columns: [TextTable.Column] {
         [
             .init(title: "node"), .init(title: "state", isNeverTruncated: true),
             .init(title: "address", dropPriority: 4),
@@ -36,27 +36,27 @@ struct MemberTable {
         ]
     }
 
-    private func cells(for member: MemberDocument) -> [Table.Cell] {
+    private func cells(for member: MemberDocument) -> [TextTable.Cell] {
         let isAlive = member.state == "alive"
         return [
-            Table.Cell(isWide ? member.name : truncateText(member.name, to: 20)), stateCell(for: member),
-            Table.Cell(member.http),
-            Table.Cell(member.busy.map { "\($0)/\(member.slots)" } ?? "-"),
-            isAlive ? Table.Cell(member.load.ready) : "-", isAlive ? Table.Cell(member.load.open) : "-",
-            Table.Cell(member.ran), Table.Cell(member.stolen),
+            TextTable.Cell(isWide ? member.name : truncateText(member.name, to: 20)), stateCell(for: member),
+            TextTable.Cell(member.http),
+            TextTable.Cell(member.busy.map { "\($0)/\(member.slots)" } ?? "-"),
+            isAlive ? TextTable.Cell(member.load.ready) : "-", isAlive ? TextTable.Cell(member.load.open) : "-",
+            TextTable.Cell(member.ran), TextTable.Cell(member.stolen),
             member.disk?.isFull == true
-                ? Table.Cell("disk full", .red) : Table.Cell(member.disk.map { formatBytes($0.journalBytes) } ?? "-"),
+                ? TextTable.Cell("disk full", .red) : TextTable.Cell(member.disk.map { formatBytes($0.journalBytes) } ?? "-"),
         ]
     }
 
-    private func stateCell(for member: MemberDocument) -> Table.Cell {
+    private func stateCell(for member: MemberDocument) -> TextTable.Cell {
         let (label, color) = member.displayState
-        guard ["suspect", "dead", "left"].contains(member.state) else { return Table.Cell(label, color) }
+        guard ["suspect", "dead", "left"].contains(member.state) else { return TextTable.Cell(label, color) }
         let seconds = now.timeIntervalSince1970 - Double(member.since.milliseconds) / 1000
-        return Table.Cell("\(label) (\(formatAge(seconds: seconds)))", color)
+        return TextTable.Cell("\(label) (\(formatAge(seconds: seconds)))", color)
     }
 
-    private static var wideColumns: [Table.Column] {
+    private static var wideColumns: [TextTable.Column] {
         [
             .init(title: "owned completed", isRightAligned: true),
             .init(title: "owned failed", isRightAligned: true), .init(title: "duplicates", isRightAligned: true),
@@ -69,7 +69,7 @@ struct MemberTable {
         ]
     }
 
-    private func wideCells(for member: MemberDocument) -> [Table.Cell] {
+    private func wideCells(for member: MemberDocument) -> [TextTable.Cell] {
         func formatMilliseconds(_ seconds: Double) -> String { String(format: "%.1fms", 1000 * seconds) }
         func yesOrNo(_ value: Bool?) -> String? { value.map { $0 ? "yes" : "no" } }
         let disk = member.disk
@@ -89,8 +89,8 @@ struct MemberTable {
             yesOrNo(member.reachesMajority), yesOrNo(member.isVoter), view, member.gossip, "\(member.generation)",
             "\(formatAge(seconds: member.dataAgeSeconds)) ago",
         ]
-        return [member.completed, member.failed, member.duplicatesDiscarded].map { Table.Cell($0) }
-            + texts.map { Table.Cell($0 ?? "-") }
+        return [member.completed, member.failed, member.duplicatesDiscarded].map { TextTable.Cell($0) }
+            + texts.map { TextTable.Cell($0 ?? "-") }
     }
 }
 

@@ -10,7 +10,7 @@ import ApusWire
 /// when a task of this node that they wait for finishes. See `TaskOwner+Dependencies`.
 ///
 /// `@unchecked`: accessed only on the event loop.
-final class ParentTracker: @unchecked Sendable {
+final class ParentPoller: @unchecked Sendable {
     private let node: NodeContext
     /// The nodes whose tasks depend on tasks of this node.
     private var watchers = ParentWatchers()

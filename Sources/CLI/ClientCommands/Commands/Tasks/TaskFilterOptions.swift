@@ -4,7 +4,7 @@ import ArgumentParser
 import Foundation
 
 /// Selects tasks. A task must match every option that is given.
-struct TaskFilter: ParsableArguments {
+struct TaskFilterOptions: ParsableArguments {
     @Option(
         help:
             "Filter by status: scheduled, blocked, ready, running, completed, failed, cancelled or expired. Separate several with commas."

@@ -1,7 +1,7 @@
 public import ApusPrimitives
 
 /// A preview of a forced recovery for the operator: which voters are missing, and which ledgers would be lost.
-public struct RecoveryReport: Hashable, Sendable {
+public struct RecoveryPreview: Hashable, Sendable {
     public struct Ledger: Hashable, Sendable {
         public var id: LedgerID
         /// The node for which the ledger was created.

@@ -4,7 +4,7 @@ package import HTTPTypes
 
 /// Parses the `Retry-After` header, given in seconds or as a date (RFC 9110, section 10.2.3). The delay is capped at
 /// one day.
-package enum RetryAfter {
+package enum RetryAfterHeader {
     package static func parseDelay(from headers: HTTPFields, now: Timestamp) -> Duration? {
         guard let text = headers[.retryAfter] else { return nil }
         let longest = Duration.milliseconds(Int64(Limits.retryAfterMilliseconds))

@@ -4,7 +4,7 @@ import ArgumentParser
 import Foundation
 
 /// The task fields that submissions, schedules and subscriptions have in common.
-struct TaskOptions: ParsableArguments {
+struct TaskFieldOptions: ParsableArguments {
     @Option(help: "The queue for the task. (default: default)")
     var queue: String?
 

@@ -2,11 +2,11 @@ import Testing
 
 @testable import ApusPrimitives
 
-@Suite struct TableTests {
+@Suite struct BoundedTableTests {
     private static func time(_ seconds: Int64) -> Instant { .zero + .seconds(seconds) }
 
-    private static func makeTable(_ whenFull: Table<String, Int>.WhenFull) -> Table<String, Int> {
-        Table("numbers", limit: 3, age: .seconds(10), whenFull: whenFull)
+    private static func makeTable(_ whenFull: BoundedTable<String, Int>.WhenFull) -> BoundedTable<String, Int> {
+        BoundedTable("numbers", limit: 3, age: .seconds(10), whenFull: whenFull)
     }
 
     @Test func fullTableEvictsLeastRecentlySetEntry() {
@@ -46,7 +46,7 @@ import Testing
     /// Applies random operations to the table and to a plain list, and compares the two.
     @Test func tableMatchesListModel() {
         var random = SeededGenerator(seed: 7)
-        var table = Table<UInt64, UInt64>("numbers", limit: 20, age: .seconds(30), whenFull: .dropOldest)
+        var table = BoundedTable<UInt64, UInt64>("numbers", limit: 20, age: .seconds(30), whenFull: .dropOldest)
         var list: [(key: UInt64, value: UInt64, at: Int64)] = []
         for second in 0..<5000 as Range<Int64> {
             let key = random.next() % 40
