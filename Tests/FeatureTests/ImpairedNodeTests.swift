@@ -162,8 +162,10 @@ import Testing
     ) throws {
         let cluster = try makeCluster()
         func secondaries() throws -> [NodeName] {
-            try cluster.newestView.ledgers.filter { $0.primary.name == cluster.world.nodes[2].name }.flatMap(\.secondaries)
-                .map(\.name)
+            try cluster.newestView.ledgers.filter { $0.primary.name == cluster.world.nodes[2].name }.flatMap(
+                \.secondaries
+            )
+            .map(\.name)
         }
         let before = try secondaries()
         let slow = try #require(cluster.world.nodes.first { before == [$0.name] })
@@ -182,7 +184,10 @@ import Testing
         let full = cluster.world.nodes[1]
         full.disk.settings.capacity = full.disk.usedBytes + 50_000
         cluster.world.run(for: .seconds(10))
-        #expect(try cluster.newestView.ledgers.allSatisfy { $0.secondaries.count == 1 && $0.secondaries[0].name != full.name })
+        #expect(
+            try cluster.newestView.ledgers.allSatisfy {
+                $0.secondaries.count == 1 && $0.secondaries[0].name != full.name
+            })
         for node in [0, 2] {
             #expect(try cluster.get(cluster.submit(at: node))["node"] == cluster.world.nodes[node].name.rawValue)
         }

@@ -23,7 +23,8 @@ import Testing
         let rows = (0..<20).map { _ in samples.randomRow(at: samples.randomTime()) }
         let tasks = (0..<20).map { _ in samples.randomEntry() }
         let query = HistoryQuery(
-            from: HistorySamples.start, until: HistorySamples.start + .seconds(3600), resolution: .quarter, by: .taskType)
+            from: HistorySamples.start, until: HistorySamples.start + .seconds(3600), resolution: .quarter,
+            by: .taskType)
         var aggregate = HistoryAggregate()
         aggregate.add(rows, for: query)
         let file = HistorySegmentFile(
@@ -83,11 +84,14 @@ import Testing
 
     @Test func queriesOverLimitsAreRejected() throws {
         func packedQuery(intervals count: Int) -> [UInt8] {
-            HistoryQuery(from: HistorySamples.start, until: HistorySamples.start + .seconds(60 * count), resolution: .minute)
-                .packed
+            HistoryQuery(
+                from: HistorySamples.start, until: HistorySamples.start + .seconds(60 * count), resolution: .minute
+            )
+            .packed
         }
         #expect(
-            try HistoryQuery(packed: packedQuery(intervals: Limits.historyQueryIntervals)).intervalCount == Limits.historyQueryIntervals)
+            try HistoryQuery(packed: packedQuery(intervals: Limits.historyQueryIntervals)).intervalCount
+                == Limits.historyQueryIntervals)
         #expect(throws: WireError.tooLarge("steps")) {
             try HistoryQuery(packed: packedQuery(intervals: Limits.historyQueryIntervals + 1))
         }

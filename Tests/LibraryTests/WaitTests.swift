@@ -10,7 +10,9 @@ import Testing
             "abcdbcdecdefdefgefghfghighijhijkijkljklmklmnlmnomnopnopq",
             "248d6a61d20638b8e5c026930c3e6039a33ce45964ff2167f6ecedd419db06c1"
         ),
-    ]) func digestMatchesTheStandard(text: String, digest: String) { #expect(PortableSHA256.hexDigest(of: text) == digest) }
+    ]) func digestMatchesTheStandard(text: String, digest: String) {
+        #expect(PortableSHA256.hexDigest(of: text) == digest)
+    }
 
     @Test func waitAfterATimeoutWaitsAgain() async throws {
         let run = try await JobRun { context, _ in

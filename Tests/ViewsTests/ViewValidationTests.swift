@@ -32,7 +32,9 @@ import Testing
         Case(title: "term 0") { $0.ledgers[0].term = Term(0) },
         Case(title: "primary is its own secondary") { $0.ledgers[0].secondaries = [member("a").replica] },
         Case(title: "secondaries out of order") { $0.ledgers[0].secondaries = ["c", "b"].map { member($0).replica } },
-        Case(title: "too many secondaries") { $0.ledgers[0].secondaries = "bcdefghi".map { member(String($0)).replica } },
+        Case(title: "too many secondaries") {
+            $0.ledgers[0].secondaries = "bcdefghi".map { member(String($0)).replica }
+        },
         Case(title: "one shard missing") { $0.shards.removeLast() },
         Case(title: "shard of an unlisted ledger") { $0.shards[255] = LedgerID(9) },
         Case(title: "unassigned shard although ledgers exist") { $0.shards[0] = LedgerID(0) },

@@ -49,7 +49,8 @@ import Testing
             ledgers: [
                 LedgerAssignment(
                     id: LedgerID(1), term: Term(3), primary: x.replica, secondaries: [y.replica], founder: x.replica),
-                LedgerAssignment(id: LedgerID(2), term: Term(1), primary: y.replica, secondaries: [], founder: y.replica),
+                LedgerAssignment(
+                    id: LedgerID(2), term: Term(1), primary: y.replica, secondaries: [], founder: y.replica),
                 LedgerAssignment(id: LedgerID(5), term: Term(9), primary: lost, secondaries: [], founder: lost),
             ],
             nextLedger: LedgerID(6), shards: (0..<256).map { LedgerID($0.isMultiple(of: 2) ? 1 : 5) },

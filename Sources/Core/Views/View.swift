@@ -47,7 +47,9 @@ public struct LedgerAssignment: Hashable, Sendable {
 
     /// The primary, followed by the secondaries.
     public var replicas: [StoreHolder] { [primary] + secondaries }
-    public func hasReplica(on node: NodeName) -> Bool { primary.name == node || secondaries.contains { $0.name == node } }
+    public func hasReplica(on node: NodeName) -> Bool {
+        primary.name == node || secondaries.contains { $0.name == node }
+    }
 }
 
 /// A ledger that a view removed because all of its replicas are known to be lost.

@@ -7,8 +7,8 @@ public import ApusPrimitives
 /// `always`, synced. A group contains the records appended during one turn of the loop or during the previous write, up
 /// to `Limits.journalGroupBytes`.
 ///
-/// **One action at a time.** The journal performs one action, waits for the volume to complete it, and chooses the next, in
-/// this order of priority:
+/// **One action at a time.** The journal performs one action, waits for the volume to complete it, and chooses the
+/// next, in this order of priority:
 /// 1. *Truncate* the partial data of a group that did not fit on the disk.
 /// 2. *Remove* one superseded segment. Removals alternate with pending groups.
 /// 3. *Prepare* the next segment: create it with reserved space, write its header, and sync the file and the directory.

@@ -75,8 +75,8 @@ public struct NodeConfiguration: Sendable {
     public var usesIOUring = true
     /// The size at which the journal starts a new segment.
     public var journalSegmentBytes = 64 << 20
-    /// The maximum number of tasks processed in one slice of a long job. Tests lower it so that a few tasks behave like a
-    /// million.
+    /// The maximum number of tasks processed in one slice of a long job. Tests lower it so that a few tasks behave like
+    /// a million.
     public var tasksPerSlice = Limits.tasksPerSlice
     /// Whether each record and message is decoded right after it is encoded. The node stops if decoding fails, which
     /// exposes the bug before a reader needs the data. Enabled together with invariant checks.

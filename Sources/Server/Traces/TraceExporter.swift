@@ -167,7 +167,8 @@ public final class TraceExporter: Sendable {
                 case 429, 502, 503, 504:
                     reason = "the collector returned HTTP \(response.status)"
                     // Never wait less than the backoff, because `Retry-After: 0` would otherwise cause a busy loop.
-                    let requested = RetryAfterHeader.parseDelay(from: response.headers, now: RetryAfterHeader.now) ?? .zero
+                    let requested =
+                        RetryAfterHeader.parseDelay(from: response.headers, now: RetryAfterHeader.now) ?? .zero
                     delay = max(backoff, min(requested, Self.maxRetryAfter))
                 default:
                     let text = String(decoding: response.body.prefix(200), as: UTF8.self)

@@ -358,7 +358,8 @@ func summarize(_ document: ClusterDocument) -> String {
     let members = document.members.map { "\($0.name) \($0.state) g\($0.generation) view \($0.view.number ?? 0)" }
     let ledgers = document.ledgers.map { ledger in
         let faults = [ledger.isAvailable ? "" : " UNAVAILABLE", ledger.isFullyReplicated ? "" : " DEGRADED"].joined()
-        return "\(ledger.id) t\(ledger.term) \(ledger.primary)+\(ledger.secondaries) open \(ledger.openTasks ?? 0)\(faults)"
+        return
+            "\(ledger.id) t\(ledger.term) \(ledger.primary)+\(ledger.secondaries) open \(ledger.openTasks ?? 0)\(faults)"
     }
     return "view \(document.view.number)\(document.view.agree ? "" : " DISAGREE") voters \(document.view.voters); "
         + (members + ledgers + document.warnings).joined(separator: "; ")

@@ -61,14 +61,20 @@ import Testing
         let (_, secondary) = try loseTheOnlyListedCopy()
         cluster.world.run(for: .seconds(5))
         let received = ResponseBox()
-        nodes[secondary].callService({ await $0.admin.forceRecovery(abandoningLedgers: false) }) { received.outcome = $0 }
+        nodes[secondary].callService({ await $0.admin.forceRecovery(abandoningLedgers: false) }) {
+            received.outcome = $0
+        }
         cluster.world.run(for: .seconds(1))
         #expect(received.isRejected, "\(String(describing: received.outcome))")
-        nodes[secondary].callService({ await $0.admin.forceRecovery(abandoningLedgers: true) }) { received.outcome = $0 }
+        nodes[secondary].callService({ await $0.admin.forceRecovery(abandoningLedgers: true) }) {
+            received.outcome = $0
+        }
         cluster.world.run(for: .seconds(12))
         #expect(received.isForced, "\(String(describing: received.outcome))")
         #expect(cluster.waitUntil(timeout: .seconds(10)) { cluster.statuses(at: secondary).count == 20 })
-        nodes[secondary].callService({ await $0.admin.forceRecovery(abandoningLedgers: true) }) { received.outcome = $0 }
+        nodes[secondary].callService({ await $0.admin.forceRecovery(abandoningLedgers: true) }) {
+            received.outcome = $0
+        }
         cluster.world.run(for: .seconds(1))
         #expect(received.isRejected, "\(String(describing: received.outcome))")
     }

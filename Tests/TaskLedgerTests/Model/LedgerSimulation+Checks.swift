@@ -107,7 +107,9 @@ extension LedgerSimulation {
                 guard let node = index(of: secondary.name), let other = nodes[node].copy(of: ledger.id) else {
                     return "\(secondary) has no copy of \(ledger.id)"
                 }
-                if other.last != copy.last { return "\(secondary) has \(ledger.id) up to \(other.last) of \(copy.last)" }
+                if other.last != copy.last {
+                    return "\(secondary) has \(ledger.id) up to \(other.last) of \(copy.last)"
+                }
                 if other.state.tasks != copy.state.tasks {
                     recordViolation("\(secondary) replays \(ledger.id) to a different state")
                 }

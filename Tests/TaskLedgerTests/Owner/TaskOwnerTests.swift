@@ -23,7 +23,8 @@ final class OwnerHarness {
 
     /// Installs a view and, by default, runs the first recovery scan slice, as the next turn would.
     func install(
-        view: UInt64 = 1, term: UInt64 = 1, secondaries: [StoreHolder] = [], members: [NodeID] = [Sample.me, Sample.thief],
+        view: UInt64 = 1, term: UInt64 = 1, secondaries: [StoreHolder] = [],
+        members: [NodeID] = [Sample.me, Sample.thief],
         isHome: Bool = true, retainsOutcomes: Bool = false, fencedUntil: Instant? = nil,
         leasesFencedUntil: Instant? = nil,
         formerHolderDeadline: @escaping @Sendable (NodeName) -> Instant? = { _ in nil }, copy: LedgerCopy? = nil,

@@ -31,7 +31,8 @@ import Testing
         let waiting = try #require(try Self.plan([returned, observedNode(member(second), .gone)], [first: 11]))
         #expect(!waiting.isAvailable(waiting.ledgers[0]))
         #expect(Set(waiting.ledgers[0].replicas) == Set(Self.view.ledgers[0].replicas))
-        #expect(RecoveryPreview(waiting, observations(alive: "cde", returned)).waitingLedgers.map(\.id) == [LedgerID(1)])
+        #expect(
+            RecoveryPreview(waiting, observations(alive: "cde", returned)).waitingLedgers.map(\.id) == [LedgerID(1)])
 
         let both = [returned, observedNode(member(second, generation: 2))]
         for (length, winner) in [(10, first), (50, second)] {

@@ -71,7 +71,8 @@ extension SchedulesCommand {
             table.rows = schedules.schedules.map { schedule in
                 let text = ScheduleText(schedule: schedule)
                 return [
-                    TextTable.Cell(truncateText(schedule.name, to: 24)), TextTable.Cell(truncateText(text.timing, to: 34)),
+                    TextTable.Cell(truncateText(schedule.name, to: 24)),
+                    TextTable.Cell(truncateText(text.timing, to: 34)),
                     TextTable.Cell(truncateText(schedule.task.taskType, to: 16)), TextTable.Cell(schedule.overlap),
                     TextTable.Cell(text.nextRun), TextTable.Cell(text.lastRun), TextTable.Cell(schedule.home ?? "-"),
                 ]

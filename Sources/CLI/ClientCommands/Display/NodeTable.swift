@@ -16,7 +16,9 @@ struct NodeTable {
         var rows = members.map { cells(for: $0) + (isWide ? wideCells(for: $0) : []) }
         if members.contains(where: { $0.zone != nil }) {
             columns.insert(.init(title: "zone", dropPriority: 3), at: 2)
-            for (index, member) in members.enumerated() { rows[index].insert(TextTable.Cell(member.zone ?? "-"), at: 2) }
+            for (index, member) in members.enumerated() {
+                rows[index].insert(TextTable.Cell(member.zone ?? "-"), at: 2)
+            }
         }
         let table = TextTable(columns: columns, rows: rows)
         return isWide
@@ -45,7 +47,8 @@ struct NodeTable {
             isAlive ? TextTable.Cell(member.load.ready) : "-", isAlive ? TextTable.Cell(member.load.open) : "-",
             TextTable.Cell(member.ran), TextTable.Cell(member.stolen),
             member.disk?.isFull == true
-                ? TextTable.Cell("disk full", .red) : TextTable.Cell(member.disk.map { formatBytes($0.journalBytes) } ?? "-"),
+                ? TextTable.Cell("disk full", .red)
+                : TextTable.Cell(member.disk.map { formatBytes($0.journalBytes) } ?? "-"),
         ]
     }
 

@@ -27,11 +27,14 @@ public struct HistoryAggregate: Hashable, Sendable {
 
     public init() {}
 
-    /// One row per time interval, in time order. `waiting` is the mean number of waiting tasks over the sampled minutes, or
-    /// nil if no minute was sampled.
+    /// One row per time interval, in time order. `waiting` is the mean number of waiting tasks over the sampled
+    /// minutes, or nil if no minute was sampled.
     public var rows: [(at: Timestamp, stats: HistoryStats, waiting: Double?)] {
         intervals.sorted { $0.key < $1.key }.map { at, interval in
-            (at, interval.stats, Self.meanWaitingTaskCount(interval.stats, sampledMinutes: interval.sampled.nonzeroBitCount))
+            (
+                at, interval.stats,
+                Self.meanWaitingTaskCount(interval.stats, sampledMinutes: interval.sampled.nonzeroBitCount)
+            )
         }
     }
 
@@ -112,7 +115,10 @@ extension HistoryAggregate: Packable {
     public init(from reader: inout ByteReader) throws(WireError) {
         let found = try reader.readArrayOfSections(upTo: Limits.historyQueryIntervals, fieldName: "steps") {
             reader throws(WireError) in
-            (try reader.readTimestamp(), Interval(sampled: try reader.readVarint(), stats: try HistoryStats(from: &reader)))
+            (
+                try reader.readTimestamp(),
+                Interval(sampled: try reader.readVarint(), stats: try HistoryStats(from: &reader))
+            )
         }
         let named = try reader.readArrayOfSections(upTo: Limits.historyTotals + 1, fieldName: "totals") {
             reader throws(WireError) in

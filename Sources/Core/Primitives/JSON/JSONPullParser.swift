@@ -186,8 +186,8 @@ public struct JSONPullParser: Sendable {
             ? json[parser.skipValue()] : nil
     }
 
-    /// Advances into the next value, to the object member or array element that `component` names. Returns false if there is
-    /// no such member or element.
+    /// Advances into the next value, to the object member or array element that `component` names. Returns false if
+    /// there is no such member or element.
     private mutating func advanceToChildIfPresent(pathComponent component: Substring) throws(JSONError) -> Bool {
         var isFirst = true
         switch try peekValueKind() {

@@ -11,7 +11,8 @@ public struct AvoidedNodes: Sendable {
     public mutating func recordFailure(of name: NodeName, at now: Instant) {
         guard !contains(name, at: now) else { return }
         entries = entries.filter { now - $0.value.until < Limits.slowSecondaryCooldown }
-        let period = entries[name].map { min($0.period * 2, Limits.slowSecondaryCooldown) } ?? Limits.failedReplicaCooldown
+        let period =
+            entries[name].map { min($0.period * 2, Limits.slowSecondaryCooldown) } ?? Limits.failedReplicaCooldown
         entries[name] = (now + period, period)
     }
 

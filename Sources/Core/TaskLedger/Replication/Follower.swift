@@ -17,8 +17,7 @@ struct Follower: Sendable {
     }
 
     let holder: StoreHolder
-    /// Whether the view lists the replica as a secondary. If false, the replica is a learner that is still
-    /// catching up.
+    /// Whether the view lists the replica as a secondary. If false, the replica is a learner that is still catching up.
     var isSecondary: Bool
     var progress = Progress.probing(isProbeInFlight: false)
     /// The number that identifies the latest full copy sent to the replica, or 0 if none was sent.
@@ -40,8 +39,8 @@ struct Follower: Sendable {
     var pendingResponse: (since: Instant, checks: Int)?
     /// The extra time that a response may take because of the network round trip.
     var roundTripAllowance = Duration.zero
-    /// Whether the replica has lost entries that it had acknowledged. A new view must then remove it from the secondaries
-    /// until it has caught up again.
+    /// Whether the replica has lost entries that it had acknowledged. A new view must then remove it from the
+    /// secondaries until it has caught up again.
     var hasLostEntries = false
 
     /// Records one timeout check, and returns whether requests have been waiting for a response for longer than

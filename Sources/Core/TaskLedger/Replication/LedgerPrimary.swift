@@ -442,7 +442,8 @@ public struct LedgerPrimary<Action: Sendable>: Sendable {
         }
     }
 
-    /// Passes a response time to `SlowSecondaries`. Overlapping requests wait for the same sync, so only the first counts.
+    /// Passes a response time to `SlowSecondaries`. Overlapping requests wait for the same sync, so only the first
+    /// counts.
     mutating func recordResponseTime(of name: NodeName, sentAt: Instant, at now: Instant) {
         for index in followers.indices where followers[index].isSecondary && followers[index].holder.name == name {
             guard sentAt >= followers[index].lastSampledAt else { return }

@@ -114,7 +114,8 @@ public struct TaskHistory: Hashable, Sendable {
     /// Sets the logs of a failed attempt, and drops all but the newest `Limits.historyLogs` logs.
     mutating func setLogs(_ logs: [UInt8], ofEntryAt index: Int) {
         entries[index].failure?.logs = logs
-        for older in entries.indices.filter({ entries[$0].failure?.logs.isEmpty == false }).dropLast(Limits.historyLogs) {
+        for older in entries.indices.filter({ entries[$0].failure?.logs.isEmpty == false }).dropLast(Limits.historyLogs)
+        {
             entries[older].failure?.logs = []
         }
     }

@@ -331,7 +331,8 @@ struct LedgerPlan {
             }
             ledgers.append(
                 LedgerAssignment(
-                    id: nextLedger, term: foundingTerm, primary: member.replica, secondaries: [], founder: member.replica))
+                    id: nextLedger, term: foundingTerm, primary: member.replica, secondaries: [],
+                    founder: member.replica))
             nextLedger = LedgerID(nextLedger.rawValue + 1)
         }
     }

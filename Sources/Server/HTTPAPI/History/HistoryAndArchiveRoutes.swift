@@ -99,7 +99,8 @@ extension API {
             resolution = requestedResolution
         }
         var query = HistoryQuery(
-            from: from, until: until, resolution: resolution, taskType: try parseNameFilter(named: "task_type", in: parameters),
+            from: from, until: until, resolution: resolution,
+            taskType: try parseNameFilter(named: "task_type", in: parameters),
             queue: try parseNameFilter(named: "queue", in: parameters))
         if let text = parameters["by"] {
             query.by = HistoryQuery.Dimension(rawValue: text)

@@ -29,7 +29,8 @@ extension ViewDriver {
             "ledger assignments",
             metadata: [
                 "view": "\(view.number)",
-                "ledgers": "\(view.ledgers.map { "\($0.id)/\($0.term) \($0.primary.name) \($0.secondaries.map(\.name))" })",
+                "ledgers":
+                    "\(view.ledgers.map { "\($0.id)/\($0.term) \($0.primary.name) \($0.secondaries.map(\.name))" })",
             ])
         if previous?.cluster != view.cluster { publishJoinedClusterID(view.cluster) }
         let wasListed = previous?.member(node.identity) != nil

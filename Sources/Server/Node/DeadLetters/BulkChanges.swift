@@ -2,7 +2,8 @@ import ApusPrimitives
 import ApusTaskLedger
 import ApusWire
 
-/// One request to retry or purge all matching dead letters. Runs in slices, and yields to the event loop between slices.
+/// One request to retry or purge all matching dead letters. Runs in slices, and yields to the event loop between
+/// slices.
 ///
 /// `@unchecked`: accessed only on the event loop.
 final class BulkDeadLetterChange: @unchecked Sendable {
@@ -215,8 +216,7 @@ extension CancelAllReply {
 }
 
 extension Limits {
-    /// The number of tasks cancelled in one slice. Cancelling one task takes about as long as scanning 100
-    /// tasks.
+    /// The number of tasks cancelled in one slice. Cancelling one task takes about as long as scanning 100 tasks.
     fileprivate static let cancelledPerSlice = 100
     /// How long one bulk cancellation request may keep cancelling tasks. The caller additionally waits for the commits.
     fileprivate static let bulkCancelTimeLimit = Duration.seconds(2)

@@ -169,7 +169,8 @@ final class HistoryRecorder: @unchecked Sendable {
 
     private func setMinuteTimer() {
         let remaining =
-            HistoryResolution.minute.milliseconds - max(0, node.timestamp.milliseconds) % HistoryResolution.minute.milliseconds
+            HistoryResolution.minute.milliseconds - max(0, node.timestamp.milliseconds)
+            % HistoryResolution.minute.milliseconds
         minuteTimer = node.scheduler.schedule(after: .milliseconds(remaining)) { [self] in
             // Check that the minute is really over, because the timer may fire slightly early.
             if HistoryResolution.minute.start(of: node.timestamp) != row.at {

@@ -48,7 +48,8 @@ struct ClusterReportBuilder: Sendable {
         let digests = Set(statuses.responses.values.map { [$0.viewNumber, $0.viewDigest] })
         let ledgers = (view?.ledgers ?? []).map { ledger in
             ClusterReport.LedgerReport(
-                id: ledger.id, term: ledger.term, primary: ledger.primary.name, secondaries: ledger.secondaries.map(\.name),
+                id: ledger.id, term: ledger.term, primary: ledger.primary.name,
+                secondaries: ledger.secondaries.map(\.name),
                 founder: ledger.founder.name, isAvailable: ledger.isAvailable(in: view),
                 isFullyReplicated: ledger.replicas.count >= Int(view?.settings.copies ?? 1),
                 openTasks: statuses.responses[ledger.primary.name]?.ledgers.first { $0.id == ledger.id }?.unfinished)

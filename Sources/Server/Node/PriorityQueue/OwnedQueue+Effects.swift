@@ -79,7 +79,8 @@ extension OwnedQueue {
         for ledger in view.ledgers where ledger.primary == me && !ledger.secondaries.isEmpty {
             guard node.replicas.isReplicaUnreadable(ledger.id) else { continue }
             notifyVoters(
-                .unreachable(UnreachableSecondary(ledger: ledger.id, view: view.number, term: ledger.term, secondary: me)))
+                .unreachable(
+                    UnreachableSecondary(ledger: ledger.id, view: view.number, term: ledger.term, secondary: me)))
         }
     }
 

@@ -62,8 +62,8 @@ final class SubmissionBatches: @unchecked Sendable {
         }
     }
 
-    /// Builds the per-task receipts of a committed batch over several slices, and then passes them to the
-    /// batch's completion.
+    /// Builds the per-task receipts of a committed batch over several slices, and then passes them to the batch's
+    /// completion.
     private func buildAndSendReceipts(
         for batch: PartialSubmission, accumulatingIn receipts: Receipts, on queue: isolated OwnedQueue
     ) {

@@ -58,7 +58,8 @@ final class ReplicationSender: @unchecked Sendable {
             // repeats its report.
             guard !queue.linkProber.mayBeIsolated(on: queue) else { return }
             logReplicaReplacement(secondary.name, of: ledger, inView: view)
-            queue.notifyVoters(.unreachable(UnreachableSecondary(ledger: ledger, view: view, term: term, secondary: secondary)))
+            queue.notifyVoters(
+                .unreachable(UnreachableSecondary(ledger: ledger, view: view, term: term, secondary: secondary)))
         }
     }
 

@@ -14,9 +14,9 @@ final class SliceRunner: @unchecked Sendable {
     /// Calls `slice` repeatedly until it returns true. Concurrent jobs run round-robin, so other work waits for only
     /// one slice, however many jobs are active.
     func runUntilTrue(_ slice: @escaping () -> Bool) {
-        // If no other job is queued, run the first slice immediately, because most jobs (such as searches) finish in one
-        // slice. Otherwise, only queue the job. If every request ran its first slice immediately, a burst of requests
-        // could block the event loop.
+        // If no other job is queued, run the first slice immediately, because most jobs (such as searches) finish in
+        // one slice. Otherwise, only queue the job. If every request ran its first slice immediately, a burst of
+        // requests could block the event loop.
         if jobs.isEmpty, slice() { return }
         jobs.append(slice)
         if jobs.count == 1 { scheduleNextSlice() }

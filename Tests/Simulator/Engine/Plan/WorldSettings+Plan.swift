@@ -43,7 +43,8 @@ extension WorldSettings {
         hasClusterKey = options["cluster-key"] == 1
         // `visitCost` is the virtual time that a node spends per task, so a high value lets a few tasks simulate the
         // load of thousands. A simulation that really has thousands of tasks uses zero.
-        visitCost = options["tasks-per-step"] == Limits.tasksPerSlice ? .zero : .microseconds(Int64(options["step-cost"]))
+        visitCost =
+            options["tasks-per-step"] == Limits.tasksPerSlice ? .zero : .microseconds(Int64(options["step-cost"]))
         busyNodes = Set((0..<nodes).filter { seed >> UInt64($0 % 8) & 1 == 1 })
         nodeWithoutRareType = options["rare"] > 0 && nodes > 1 ? Int(seed % UInt64(nodes)) : nil
     }

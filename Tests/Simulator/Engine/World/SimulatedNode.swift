@@ -170,7 +170,8 @@ package final class SimulatedNode: @unchecked Sendable {
         diskCountersAtStart = disk.counters
         world.timeline.trace.recordEvent(.start, node: index, at: world.now, detail: UInt64(startCount))
         let process = VirtualProcess(
-            timeline: world.timeline, clock: clock, index: index, visitCost: world.settings.visitCost, seed: random.next()
+            timeline: world.timeline, clock: clock, index: index, visitCost: world.settings.visitCost,
+            seed: random.next()
         )
         process.load = world.settings.busyNodes.contains(index) ? 1 : 0
         let volume = VirtualVolume(disk, process: process)

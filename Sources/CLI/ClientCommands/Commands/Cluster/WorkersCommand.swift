@@ -26,7 +26,8 @@ struct WorkersCommand: AsyncParsableCommand {
             for slot in node.slots where slot.isBusy {
                 let seconds = slot.since.map { now - Double($0.milliseconds) / 1000 }
                 table.rows.append([
-                    TextTable.Cell(node.node), TextTable.Cell(slot.slot), TextTable.Cell(slot.taskID?.description ?? ""),
+                    TextTable.Cell(node.node), TextTable.Cell(slot.slot),
+                    TextTable.Cell(slot.taskID?.description ?? ""),
                     TextTable.Cell(truncateText(slot.taskType ?? "", to: 20)),
                     TextTable.Cell(truncateText(slot.queue ?? "", to: 16)),
                     TextTable.Cell(slot.owner ?? ""), TextTable.Cell(seconds.map(formatAge) ?? ""),

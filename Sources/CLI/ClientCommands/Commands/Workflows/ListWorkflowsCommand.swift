@@ -71,7 +71,8 @@ struct ListWorkflowsCommand: AsyncParsableCommand {
                 TextTable.Cell(formatAge(seconds: (now - workflow.createdAt).secondsValue)),
                 TextTable.Cell(workflow.node ?? "-"),
                 TextTable.Cell(isScreen ? truncateText(name, to: 24) : name),
-                TextTable.Cell(workflow.steps.map { "\($0.completed)/\($0.total)" } ?? "-"), TextTable.Cell(blocker ?? "-"),
+                TextTable.Cell(workflow.steps.map { "\($0.completed)/\($0.total)" } ?? "-"),
+                TextTable.Cell(blocker ?? "-"),
             ]
         }
         let rows = table.renderLines(width: terminal.columns, terminal: terminal)

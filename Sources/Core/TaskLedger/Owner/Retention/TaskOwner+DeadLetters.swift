@@ -11,8 +11,8 @@ public import ApusPrimitives
 ///
 /// A ledger that has failed over does not drain while it has dead letters.
 extension TaskOwner {
-    /// Evicts the oldest dead letters that exceed the limits on number, size or age, at most `tasksPerSlice` per ledger.
-    /// Call this periodically.
+    /// Evicts the oldest dead letters that exceed the limits on number, size or age, at most `tasksPerSlice` per
+    /// ledger. Call this periodically.
     public mutating func evictExcessDeadLetters(wallClock: Timestamp) {
         for index in ledgers.indices {
             var remaining = settings.tasksPerSlice

@@ -116,7 +116,9 @@ extension SubmissionParser {
         let json = PayloadTemplate(JSONWriter.encodedBytes(of: " " + key)).rendered(maxBytes: 8 * Limits.keyBytes) {
             path in
             let components = path.split(separator: ".")
-            let value = components.first == "payload" ? JSONPullParser.rawValue(atPath: components.dropFirst(), in: payload) : nil
+            let value =
+                components.first == "payload"
+                ? JSONPullParser.rawValue(atPath: components.dropFirst(), in: payload) : nil
             if value == nil { missing = missing ?? path }
             return value
         }
