@@ -53,3 +53,17 @@ enum CommitAction: Sendable {
     /// Evaluate the workflow again, because its remaining work did not fit in one turn of the event loop.
     case markDirty(TaskID)
 }
+
+/// Identifies how far a ledger's log had been passed to the journal at some moment. Entries up to this point are
+/// durable once the journal has synced.
+public struct DurabilityMark: Hashable, Sendable {
+    public var ledger: LedgerID
+    public var term: Term
+    public var sequence: UInt64
+
+    public init(ledger: LedgerID, term: Term, sequence: UInt64) {
+        self.ledger = ledger
+        self.term = term
+        self.sequence = sequence
+    }
+}

@@ -1,6 +1,6 @@
 import ApusPrimitives
 
-/// Consistency checks of an owner's derived state. They scan all tasks, so only tests and the simulator run them.
+/// Checks the invariants of `TaskOwner` and its counters. This scans all tasks, so only tests and the simulator do it.
 extension TaskOwner {
     /// Recomputes the derived state from the task records, and describes the first difference. Returns nil if there is
     /// none.

@@ -48,6 +48,31 @@ extension TaskOwner {
             && ledgers.allSatisfy { $0.isIdle(isLinked: isLinked) }
     }
 
+    // MARK: Replicas
+
+    /// Returns whether this node, as the ledger's primary, replicates it to `node` as a secondary or a learner.
+    public func isReplicating(_ ledger: LedgerID, to node: NodeName) -> Bool {
+        ledgerIndex(of: ledger).map { ledgers[$0].primary.hasFollower(on: node) } ?? false
+    }
+
+    /// Records that a replica has acknowledged a request that was sent at `sentAt`.
+    public mutating func recordResponseTime(
+        ofReplica name: NodeName, of ledger: LedgerID, sentAt: Instant, at now: Instant
+    ) {
+        guard let index = ledgerIndex(of: ledger) else { return }
+        ledgers[index].primary.recordResponseTime(of: name, sentAt: sentAt, at: now)
+    }
+
+    /// Returns whether the node was recently slow or failed as a replica of the ledger.
+    public func isAvoided(_ name: NodeName, asReplicaOf ledger: LedgerID, at now: Instant) -> Bool {
+        ledgerIndex(of: ledger).map { ledgers[$0].primary.slowSecondaries.isAvoided(name, at: now) } ?? false
+    }
+
+    /// Stops copying the ledger to a node, unless that node is a secondary or is about to become one.
+    public mutating func cancelLearner(_ name: NodeName, of ledger: LedgerID) {
+        if let index = ledgerIndex(of: ledger) { ledgers[index].primary.removeLearner(name) }
+    }
+
     // MARK: Shard handover
 
     /// Handles the result of sending a batch of idempotency keys to the ledger that takes over their shards. If

@@ -25,6 +25,20 @@ extension TaskOwner {
     /// Returns the term in which this node is a ledger's primary, or nil if it is not the primary.
     public func term(of ledger: LedgerID) -> Term? { ledgerIndex(of: ledger).map { ledgers[$0].primary.term } }
 
+    /// The ledger into which this node accepts new tasks, or nil if the current view gives this node no ledger of its
+    /// own.
+    public var home: LedgerID? { ledgers.firstIndex(where: \.isHome).map { ledgers[$0].primary.id } }
+
+    /// Returns the nodes that hold replicas of one of this node's ledgers, starting with this node.
+    public func replicaNodes(of ledger: LedgerID) -> [NodeName] {
+        guard let index = ledgerIndex(of: ledger) else { return [] }
+        return [me.name] + ledgers[index].primary.secondaries.map(\.name)
+    }
+
+    /// Returns the nodes that hold replicas of the ledger into which this node accepts new tasks. Empty if this node
+    /// has no such ledger.
+    public func homeLedgerReplicaNodes() -> [NodeName] { home.map { replicaNodes(of: $0) } ?? [] }
+
     public var ownedLedgers: [LedgerID] { ledgers.map(\.primary.id) }
 
     /// The current term of each ledger for which this node is the primary.
@@ -74,6 +88,36 @@ extension TaskOwner {
                 ?? ledgers[index].workflows[workflow]?.groups.first?.members.first
         else { return nil }
         return task(member)
+    }
+
+    // MARK: Ready tasks
+
+    /// The number of tasks that are ready to start on some executor, excluding tasks in queues that are paused or
+    /// throttled.
+    public var readyCount: Int { scheduler.readyCount }
+
+    /// The approximate number of ready tasks that could start on this node.
+    public var ownReadyCount: Int {
+        guard !settings.queues.isEmpty else { return max(0, readyCount - scheduler.ready.nonLocalCount) }
+        return scheduler.ready.head == nil
+            ? 0 : min(readyCount, settings.queues.reduce(0) { $0 + (scheduler.readyCountByQueue[$1] ?? 0) })
+    }
+
+    /// The priority of the task that would start next on this node, or nil if none is ready.
+    public var headPriority: Priority? { scheduler.ready.head?.priority }
+
+    /// The highest priority of the next ready task of any type, including types that only other nodes can run. Nil if
+    /// no task is ready.
+    public var bestPriority: Priority? { scheduler.ready.bestPriority }
+
+    /// Returns the queues that have ready tasks of these types.
+    public func queuesWithReadyTasks(ofTypes types: Set<String>) -> Set<String> {
+        Set(types.flatMap(scheduler.ready.queues(containingType:)))
+    }
+
+    /// Returns how long the task that would start next has been waiting, or zero if no task is ready.
+    public func nextReadyTaskWaitTime(at now: Instant) -> Duration {
+        scheduler.ready.head.map { now - $0.enqueuedAt } ?? .zero
     }
 }
 

@@ -14,9 +14,7 @@ public import ApusPrimitives
 /// | leased to a local slot | none, or the start in the cases that `startReadyTasks` lists |
 /// | an outcome | settling the executor's report, `?wait` responses, the write to the registry |
 ///
-/// One ready queue serves all ledgers of a node, so priorities apply across ledgers.
-///
-/// The type is noncopyable, because the compiler would otherwise copy it for some reads and retain each of its parts.
+/// ## State
 ///
 /// | Part | State |
 /// | --- | --- |
@@ -28,70 +26,37 @@ public import ApusPrimitives
 /// | `meters` | counters and queue statistics |
 /// | `inspector` | no state of its own: searches and statistics over all ledgers |
 ///
-/// A task passes through `submit`, then `startReadyTasks`, `grantTasks` or `leaseTasks`, and then `receive` for its
-/// outcome. Each of these calls `appendEvent`, which appends the entry and updates the parts. `TaskOwner+Commit.swift`
-/// performs the effects once the entry is committed.
+/// One ready queue serves all ledgers of a node, so priorities apply across ledgers. The type is noncopyable, because
+/// the compiler would otherwise copy it for some reads and retain each of its parts.
 ///
-/// Every feature (submission, execution, workflows, failover, retention and so on) decides by calling
-/// `appendEvent`, which updates the ledger, the scheduler, the leases and the timers together. A feature in a type of
-/// its own would need the whole owner as an `inout` argument, so each is an extension in its own file instead. State
-/// and logic that need only one part belong to that part's type.
+/// ## Invariants
+///
+/// These hold between calls. `appendEvent` and `LedgerPrimary.append` assert the second, and `firstInvariantViolation`
+/// checks the last three by scanning all tasks.
+///
+/// 1. A run of a task has one outcome, which clients see only after its commit (rules R5 and R6).
+/// 2. Only a `pending` task that is not fenced is leased, and each lease has a greater fencing token than the task's
+///    earlier leases (rules R3 and R6).
+/// 3. A task has a lease exactly while it is `processing`.
+/// 4. The ready queue holds exactly the `pending` tasks, except those that a limit per key holds back, that a former
+///    lease holder may still start, or that the recovery scan has not reached after a failover.
+/// 5. Every timer belongs to a current deadline: of a delay, a wait, an expiry, a worker's lease or a revoked lease.
+///    Otherwise a finished task would use memory until its timer fires, which may be a year later.
+///
+/// ## Transitions
+///
+/// This file follows a task in order: `submit` accepts it, `startReadyTasks` leases it to a local slot, and `receive`
+/// records its outcome. `grantTasks` and `leaseTasks` lease it to another node or to a worker instead. Each of these
+/// calls `appendEvent`, which updates the ledger, the scheduler, the leases and the timers together. The node passes
+/// the new entries to its journal and the replicas, and `applyCommittedActions` emits the effects after the commit.
+///
+/// The other features (keys, workflows, failover, retention and so on) also decide by calling `appendEvent`. A feature
+/// in a type of its own would need the whole owner as an `inout` argument, so each is an extension in its own file
+/// instead. State and logic that need only one part belong to that part's type.
 public struct TaskOwner: ~Copyable, Sendable {
     /// An unused property that only shortens compile time. Its existential type makes the compiler pass `self` by
     /// address instead of in registers, which speeds up the move-only checker and saves 9 s per build.
     private let addressOnlyMarker: (any Sendable)? = nil
-
-    public struct Settings: Sendable {
-        public var slots: Int
-        /// The number of unfinished tasks at which submissions are rejected.
-        public var maxQueued: Int
-        /// The approximate bytes of unfinished tasks at which submissions are rejected.
-        public var maxQueuedBytes: Int
-        /// Whether outcomes are written to a Redis registry, which lets the ledger evict them early.
-        public var hasRegistry: Bool
-        /// The approximate bytes of one ledger's idempotency keys at which tasks with new keys are rejected.
-        public var maxKeyBytes: Int
-        public var retention = Retention()
-        /// The maximum number of tasks that a long-running operation processes at a time, so that the event loop stays
-        /// responsive.
-        public var tasksPerSlice = Limits.tasksPerSlice
-        /// The task types that this node can run. Nil means all.
-        public var taskTypes: Set<String>?  // Bound: one entry per handler.
-        /// The queues whose tasks this node runs. Empty means all.
-        public var queues: [String] = []
-
-        public init(slots: Int, maxQueued: Int = 1_000_000, maxQueuedBytes: Int = 1 << 30, hasRegistry: Bool = true) {
-            self.slots = slots
-            self.maxQueued = maxQueued
-            self.maxQueuedBytes = maxQueuedBytes
-            maxKeyBytes = Limits.maxIdempotencyKeyBytes(forQueuedBytes: maxQueuedBytes)
-            self.hasRegistry = hasRegistry
-        }
-    }
-
-    public struct Counters: Sendable, Hashable {
-        public var accepted: UInt64 = 0
-        public var completed: UInt64 = 0
-        public var failed: UInt64 = 0
-        public var duplicatesDiscarded: UInt64 = 0
-        public var granted: UInt64 = 0
-        public var deadLettersEvicted: UInt64 = 0
-        /// The number of tasks that have finished with any status.
-        public var ended: UInt64 = 0
-        /// The number of outcomes that were evicted before their `result_ttl` expired and without being stored in the
-        /// Redis registry.
-        public var outcomesEvictedEarly: UInt64 = 0
-    }
-
-    /// A summary of a failover in which this node became a ledger's primary.
-    public struct FailoverRecord: Sendable, Hashable {
-        public var ledger: LedgerID
-        public var term: Term
-        /// The number of unfinished tasks in the ledger.
-        public var recovered: Int
-        /// The number of attempts that had started on nodes that are gone.
-        public var interruptedAttempts = 0
-    }
 
     public internal(set) var me: NodeID
     let settings: Settings
@@ -136,17 +101,6 @@ public struct TaskOwner: ~Copyable, Sendable {
         ids = TaskIDGenerator(seed: generator.next())
     }
 
-    /// The number of tasks that are ready to start on some executor, excluding tasks in queues that are paused or
-    /// throttled.
-    public var readyCount: Int { scheduler.readyCount }
-
-    /// The approximate number of ready tasks that could start on this node.
-    public var ownReadyCount: Int {
-        guard !settings.queues.isEmpty else { return max(0, readyCount - scheduler.ready.nonLocalCount) }
-        return scheduler.ready.head == nil
-            ? 0 : min(readyCount, settings.queues.reduce(0) { $0 + (scheduler.readyCountByQueue[$1] ?? 0) })
-    }
-
     /// Returns a number from the seeded generator, so that simulations are reproducible.
     public mutating func nextRandomNumber() -> UInt64 { generator.next() }
 
@@ -154,6 +108,264 @@ public struct TaskOwner: ~Copyable, Sendable {
 
     /// Returns the index of the ledger that contains the task.
     func ledgerIndex(of id: TaskID) -> Int? { ledgers.findTask(id) { _ in () }?.index }
+
+    // MARK: Accepting tasks
+
+    /// Accepts all of the tasks into this node's own ledger, or none of them, and returns their IDs. An `accepted`
+    /// effect for `requestID` is emitted once the tasks are committed.
+    ///
+    /// If the first spec is a workflow, the others are its steps. Their IDs must be given, and one entry accepts them
+    /// all.
+    ///
+    /// Acceptance is idempotent by ID: a task that was accepted before gets the same response again.
+    ///
+    /// - Parameters:
+    ///   - given: The IDs chosen by a forwarding node, or nil to generate them here.
+    ///   - microsecondsSinceEpoch: The wall-clock time, used to generate IDs.
+    ///   - hasReservation: Whether `reserveCapacityAndIDs` was called for these tasks.
+    public mutating func submit(
+        _ specs: [TaskSpec], ids given: [TaskID]? = nil, requestID: UInt64, at now: Instant,
+        microsecondsSinceEpoch: UInt64,
+        hasReservation: Bool = false
+    ) throws(OwnerRejection) -> [TaskID] {
+        if hasReservation { releaseReservedCapacity(for: specs) }
+        guard let index = ledgers.firstIndex(where: \.isHome) else { throw .notAnOwner }
+        if !hasReservation { try requireCapacity(for: specs, inLedgerAt: index) }
+        if let given, specs.first?.isWorkflow == true {
+            if ledgers[index].primary.state[given[0]] == nil {
+                acceptAtomically(
+                    zip(given, specs).map { Acceptance(id: $0, spec: $1, at: now) }, inLedgerAt: index)
+                meters.recordArrivals(specs, at: now)
+            }
+            ledgers[index].primary.whenCommitted(.accepted(request: requestID))
+            return given
+        }
+        var accepted: [TaskID] = []
+        accepted.reserveCapacity(specs.count)
+        for (position, spec) in specs.enumerated() {
+            let id =
+                given?[position]
+                ?? ids.nextID(for: ledgers[index].primary.id, microsecondsSinceEpoch: microsecondsSinceEpoch)
+            accepted.append(id)
+            guard !ledgers[index].primary.state.contains(id) else { continue }
+            appendEvent(.accepted(Acceptance(id: id, spec: spec, at: now)), inLedgerAt: index)
+            meters.recordArrival(inQueue: spec.queue, at: now)
+        }
+        ledgers[index].primary.whenCommitted(.accepted(request: requestID))
+        return accepted
+    }
+
+    /// Generates IDs for tasks that the given ledger will accept, which may be on another node.
+    public mutating func makeTaskIDs(for ledger: LedgerID, count: Int, microsecondsSinceEpoch: UInt64) -> [TaskID] {
+        (0..<count).map { _ in ids.nextID(for: ledger, microsecondsSinceEpoch: microsecondsSinceEpoch) }
+    }
+
+    // MARK: Starting tasks in local slots
+
+    /// The number of this node's slots that are neither running a task nor reserved.
+    public var freeSlots: Int { slots.free }
+
+    /// Updates the number of idle slots as reported by the pool, which also runs tasks of other owners.
+    public mutating func setFreeSlots(_ count: Int) { slots.updateFreeCount(idleSlots: count) }
+
+    /// Starts the highest-ranked ready tasks while slots are free.
+    ///
+    /// A task normally starts immediately. Some tasks start only after their lease is committed: for example, tasks
+    /// that are at-most-once, have a key or dependencies, were interrupted before, or were taken over in a failover.
+    ///
+    /// A task that was interrupted twice starts only when nothing else runs on this node, and no other task starts
+    /// while it runs.
+    public mutating func startReadyTasks(at now: Instant, timestamp: Timestamp, into effects: inout [OwnerEffect]) {
+        guard !isPaused, slots.isolatedTask == nil else { return }
+        scheduler.expireCredits(at: now)
+        var kept: [FilteredReadyQueue.Item] = []
+        while slots.free > 0, let taken = scheduler.ready.popNextLocalTask() {
+            guard let (index, record) = readyTask(for: taken) else { continue }
+            if record.isExpiryDue(at: now) {
+                // Popping the item charged its queue and fairness key for one task. Put the item back to undo that
+                // charge, because the expired task will not run.
+                scheduler.ready.putBack(CollectionOfOne(taken))
+                cancelOrExpire(record, as: .expired, inLedgerAt: index, timestamp: timestamp)
+                continue
+            }
+            let isIsolated = record.isSuspectedPoison
+            if isIsolated, !slots.areAllFree {
+                kept.append(taken)
+                break
+            }
+            let assignment = ledgers[index].makeAssignment(forNextAttemptOf: record)
+            let lease = Lease(token: assignment.token, holder: me, at: timestamp, isStarted: true)
+            // These tasks start only after their lease is committed. All earlier ledger entries are then committed too,
+            // such as the entry that binds the task's key, and the outcome of the previous task with the same ordering
+            // key.
+            let waitsForCommit =
+                record.spec.delivery == .atMostOnce || record.interruptions > 0 || record.spec.homeShard != nil
+                || !record.spec.dependencies.isEmpty || record.spec.isDelivery
+                || ledgers[index].recovery.isInherited(record.id)
+                || record.rareFields != nil || record.spec.hasExtendedFields
+                || record.run > 1 && record.spec.workflow != nil
+            self.appendEvent(
+                .leased(record.id, lease), inLedgerAt: index, afterCommit: waitsForCommit ? .start(assignment) : nil)
+            meters.recordAttemptStart(of: record, attemptNumber: record.attempts + 1, at: now)
+            chargeLimits(forStartOf: record, inLedgerAt: index, at: now)
+            if !waitsForCommit { effects.append(.start(assignment)) }
+            slots.occupySlot(isReserved: waitsForCommit)
+            if isIsolated {
+                slots.isolatedTask = record.id
+                break
+            }
+        }
+        scheduler.ready.putBack(kept)
+    }
+
+    // MARK: Receiving outcomes
+
+    /// Handles the outcome that an executor reports (rule R6).
+    ///
+    /// | Outcome | Counts if | Result |
+    /// | --- | --- | --- |
+    /// | completed | the task is unfinished, for any attempt of this run | `completed`; any other executor is stopped |
+    /// | failed | it is the current attempt | `rescheduled`, or `failed` if the error is not retryable or no retries remain |
+    /// | failed, with logs | the attempt has already failed without logs | `logsAttached` |
+    /// | stopped | it is the current attempt | `cancelled` if requested; otherwise ready again, or `failed` if `at_most_once` |
+    /// | released | it is the current attempt | `cancelled` if requested; otherwise ready again, without blame |
+    /// | suspended | it is the current attempt | `cancelled` if requested; otherwise `suspended` |
+    ///
+    /// A report is *settled*, so that the executor may drop it, when the resulting entry is committed. A report is also
+    /// settled if it can never count: the task already has an outcome (the duplicate is counted), or a later attempt
+    /// exists. A report for an unknown task is not settled, because the task may still be adopted from another replica's
+    /// tail.
+    public mutating func receive(
+        _ report: AttemptReport, from executor: NodeID, at now: Instant, timestamp: Timestamp,
+        into effects: inout [OwnerEffect]
+    ) {
+        let attempt = report.attempt
+        if executor == me { slots.endIsolation(of: attempt.id) }
+        guard let index = ledgerIndex(of: attempt.ledger) else { return }
+        recoverTaskIfNotYetScanned(attempt.id, inLedgerAt: index)
+        guard let record = ledgers[index].primary.state[attempt.id] else {
+            discardReportForEvictedTask(report, from: executor, inLedgerAt: index)
+            return
+        }
+        if case .failed(let failure) = report.outcome, !failure.logs.isEmpty, !storage.allowance.isCritical,
+            record.lacksLogs(ofAttempt: attempt.token, on: executor.name)
+        {
+            appendEvent(.logsAttached(attempt.id, attempt.token, failure.logs), inLedgerAt: index)
+            return ledgers[index].primary.whenCommitted(.settle(attempt, executor))
+        }
+        // Ignore the report of a workflow step while the ledger is being scanned after a failover. The executor will
+        // resend it. The step must get a later end time than all steps that finished before it, and only the completed
+        // scan knows those steps.
+        if ledgers[index].recovery.isScanning, record.spec.workflow != nil { return }
+        if record.status.isFinal {
+            discardLateReport(report, for: record, from: executor, inLedgerAt: index)
+            return
+        }
+        if let start = record.startedAt, record.lease?.token == attempt.token {
+            meters.durations.record(
+                .milliseconds(timestamp.milliseconds - start.milliseconds), forTaskType: record.spec.type)
+            switch report.outcome {
+            case .completed, .failed, .suspended:
+                meters.recordRunTime(of: record, from: start, at: now, timestamp: timestamp)
+            case .stopped, .released: break
+            }
+        }
+        let (queue, type) = (record.spec.queue, record.spec.type)
+        let settle = CommitAction.settle(attempt, executor)
+        guard attempt.token.run == record.run else {
+            // The report is from before the task was manually retried. That earlier run already has an outcome, so
+            // discard the report.
+            if attempt.token.run < record.run {
+                return discardLateReport(report, for: record, from: executor, inLedgerAt: index)
+            }
+            ledgers[index].primary.whenCommitted(settle)
+            return
+        }
+        if case .completed(let result) = report.outcome {
+            if let lease = record.lease, lease.token != attempt.token {
+                effects.append(
+                    .stop(AttemptID(ledger: attempt.ledger, id: attempt.id, token: lease.token), at: lease.holder))
+            }
+            let end = ledgers[index].orderedEndTime(of: record, timestamp: timestamp)
+            // Release the local copy of the record first. Otherwise, `appendEvent` would trigger copy-on-write when it
+            // changes the stored record.
+            _ = consume record
+            self.appendEvent(
+                .completed(attempt.id, attempt.token, result: result, by: executor.name, at: end), inLedgerAt: index,
+                afterCommit: .ended(attempt.id))
+            scheduler.recordAttemptResult(ofTaskType: type, hasFailed: false, at: now)
+            meters.recordCompletion(inQueue: queue, at: now)
+            ledgers[index].primary.whenCommitted(settle)
+            return
+        }
+        defer {
+            if ledgers[index].primary.state.status(of: attempt.id)?.isFinal == true {
+                meters.recordCompletion(inQueue: queue, at: now)
+            }
+        }
+        guard let lease = record.lease, lease.token == attempt.token else {
+            // The report is not for the task's current lease. Acknowledge the report only if its attempt is known to be
+            // over. Without an acknowledgement the executor keeps resending, which is needed because the attempt may
+            // still become the current one.
+            let newest =
+                record.lease?.token ?? FencingToken(run: record.run, term: attempt.token.term, attempt: record.attempts)
+            if newest > attempt.token || record.lease == nil && record.attempts >= attempt.token.attempt {
+                // Acknowledge the report only once the current entries are committed. An earlier copy of this report
+                // may have ended the attempt, and that entry may still be uncommitted.
+                ledgers[index].primary.whenCommitted(settle)
+            }
+            return
+        }
+        switch report.outcome {
+        case .completed:
+            break
+        case .failed(let failure):
+            failAttempt(
+                of: record, lease: lease, failure: failure, by: executor.name, inLedgerAt: index, at: now,
+                timestamp: timestamp)
+        case .suspended(let suspension):
+            suspend(
+                record, lease: lease, suspension: suspension, by: executor.name, inLedgerAt: index, at: now,
+                timestamp: timestamp)
+            scheduler.recordAttemptResult(ofTaskType: type, hasFailed: false, at: now)
+        case .released:
+            revokeUnstartedLease(
+                of: record, lease: lease, isReturned: report.isUnstarted || lease.workerLeaseMilliseconds == nil,
+                inLedgerAt: index, timestamp: timestamp)
+        case .stopped:
+            // A former owner may have stopped this attempt after it had started. Record an interruption, so that an
+            // at-most-once task does not start again.
+            interruptAttempt(
+                of: record, lease: lease, countsAgainstTask: false, inLedgerAt: index, timestamp: timestamp)
+        }
+        ledgers[index].primary.whenCommitted(settle)
+    }
+
+    /// Discards a report that arrives after the task's run already has an outcome, and lets the executor drop the
+    /// report. If the report is a second outcome for that run, increments the count of discarded duplicates.
+    private mutating func discardLateReport(
+        _ report: AttemptReport, for record: TaskRecord, from executor: NodeID, inLedgerAt index: Int
+    ) {
+        if ledgers[index].recordIfNewDuplicateOutcome(report, finalToken: record.finalToken) {
+            meters.counters.duplicatesDiscarded += 1
+            self.appendEvent(.duplicateDiscarded(record.id), inLedgerAt: index)
+        }
+        ledgers[index].primary.whenCommitted(.settle(report.attempt, executor))
+    }
+
+    /// Discards a report for a recently evicted task, and lets the executor drop the report. If the task is not known
+    /// as evicted, does nothing, so the executor keeps resending.
+    private mutating func discardReportForEvictedTask(
+        _ report: AttemptReport, from executor: NodeID, inLedgerAt index: Int
+    ) {
+        guard let final = ledgers[index].primary.state.evictions.finalToken(of: report.attempt.id) else { return }
+        if ledgers[index].recordIfNewDuplicateOutcome(report, finalToken: final) {
+            meters.counters.duplicatesDiscarded += 1
+        }
+        ledgers[index].primary.whenCommitted(.settle(report.attempt, executor))
+    }
+
+    // MARK: Appending entries
 
     /// Appends an event to a ledger, and updates the derived state: the ready queue, timers and counters.
     mutating func appendEvent(_ event: LedgerEvent, inLedgerAt index: Int, afterCommit action: CommitAction? = nil) {
@@ -209,27 +421,6 @@ public struct TaskOwner: ~Copyable, Sendable {
         if before?.status == .processing { shortenHistoryIfNeeded(of: record, inLedgerAt: index) }
     }
 
-    /// Appends a ledger entry that changes a waiting task's payload or timing, and updates the task's timers.
-    mutating func amendTask(_ id: TaskID, _ change: Amendment, inLedgerAt index: Int) {
-        let before = ledgers[index].primary.state[id]?.expires
-        appendEvent(.amended(id, change), inLedgerAt: index)
-        guard let record = ledgers[index].primary.state[id], !record.status.isFinal else { return }
-        if let before, before != record.expires { removeTimer(at: before, for: id, inLedgerAt: index) }
-        if let expires = record.expires { ledgers[index].setTimer(at: expires, for: id) }
-        if record.status == .scheduled, let due = record.due { ledgers[index].setTimer(at: due, for: id) }
-    }
-
-    /// Returns the ready queue item to remove when `event` takes a task out of the `pending` status. Returns nil if the
-    /// task has no item in the ready queue. That is the case if `event` leases the task, or if the task is still held
-    /// back after a revoked lease.
-    private func readyQueueItemToRemove(for id: TaskID, onEvent event: LedgerEvent, inLedgerAt index: Int) -> ReadyQueue
-        .Item?
-    {
-        if case .leased = event { return nil }
-        guard leases.revoked[id] == nil, let record = ledgers[index].primary.state[id] else { return nil }
-        return readyQueueItem(for: record, in: ledgers[index].primary.id)
-    }
-
     /// Updates the ready queue, timers, indexes and counters after a task has changed its status.
     mutating func updateDerivedState(for record: TaskRecord, previousStatus before: TaskStatus?, inLedgerAt index: Int)
     {
@@ -274,6 +465,160 @@ public struct TaskOwner: ~Copyable, Sendable {
         }
     }
 
+    // MARK: Committing entries
+
+    /// Removes and returns the records that must be written to the journal before their entries can commit. Call this
+    /// once per turn of the event loop, before `flushToReplicas`.
+    public mutating func takeUnwrittenJournalRecords() -> [JournalRecord] {
+        var records = recordsOfLostLedgers
+        recordsOfLostLedgers.removeAll()
+        for index in ledgers.indices {
+            let entries = ledgers[index].primary.takeUnwrittenEntries()
+            guard !entries.isEmpty else { continue }
+            records.append(
+                .entries(ledgers[index].primary.id, .held, entries, committed: ledgers[index].primary.committed))
+        }
+        return records
+    }
+
+    /// The number of entries that `takeUnwrittenJournalRecords` would return for the ledgers that this node owns.
+    public var unwrittenEntryCount: Int { ledgers.indices.reduce(0) { $0 + ledgers[$1].primary.unwrittenCount } }
+
+    /// The log length of each ledger that has entries which are not durable yet. Pass the marks to `markDurable` once
+    /// the journal has synced all records written so far.
+    public var awaitingDurability: [DurabilityMark] {
+        ledgers.lazy.filter(\.primary.awaitsDurability).map { owned in
+            DurabilityMark(
+                ledger: owned.primary.id, term: owned.primary.term, sequence: owned.primary.copy.last.sequence)
+        }
+    }
+
+    public mutating func markDurable(_ marks: [DurabilityMark]) {
+        for mark in marks {
+            guard let index = ledgerIndex(of: mark.ledger), ledgers[index].primary.term == mark.term else { continue }
+            ledgers[index].primary.markDurable(upTo: mark.sequence)
+        }
+    }
+
+    /// Sends new entries to the replicas. Call this once at the end of each turn of the event loop.
+    ///
+    /// - Parameter includingFullCopyChunk: Whether to also send one chunk to a replica that is receiving a full copy.
+    public mutating func flushToReplicas(
+        isLinked: (NodeName) -> Bool, includingFullCopyChunk: Bool = true, into effects: inout [OwnerEffect]
+    ) {
+        var replication: [ReplicationEffect] = []
+        var parts = includingFullCopyChunk ? 1 : 0
+        for index in ledgers.indices {
+            ledgers[index].primary.replicateNewEntries(
+                isConnected: isLinked, copyChunkBudget: &parts, into: &replication)
+        }
+        effects.append(contentsOf: replication.map(OwnerEffect.replicate))
+    }
+
+    /// Whether a replica is receiving a full copy of a ledger, and another call to `flushToReplicas` would send more
+    /// chunks of that copy.
+    public var hasMoreToCopy: Bool { ledgers.contains(where: \.primary.hasMoreToCopy) }
+
+    public mutating func handleReplicaReply(
+        _ reply: ReplicaReply, of ledger: LedgerID, fromReplica name: NodeName, epoch: UInt32, at now: Instant,
+        into effects: inout [OwnerEffect]
+    ) {
+        guard let index = ledgerIndex(of: ledger) else { return }
+        var replication: [ReplicationEffect] = []
+        let action = ledgers[index].primary.handleReply(reply, from: name, epoch: epoch, at: now, into: &replication)
+        effects.append(contentsOf: replication.map(OwnerEffect.replicate))
+        switch action {
+        case .none: break
+        case .adopt(let tail): adoptDivergedEntries(tail, into: ledger, at: now, effects: &effects)
+        case .sealed: stepDown(asPrimaryOf: ledger, into: &effects)
+        }
+    }
+
+    public mutating func handleReplicationRequestFailure(
+        of ledger: LedgerID, toReplica name: NodeName, epoch: UInt32, at now: Instant
+    ) {
+        guard let index = ledgerIndex(of: ledger) else { return }
+        ledgers[index].primary.handleRequestFailure(to: name, epoch: epoch, at: now)
+    }
+
+    public mutating func handleLinkDown(toReplica name: NodeName, at now: Instant) {
+        for index in ledgers.indices { ledgers[index].primary.handleLinkDown(name, at: now) }
+    }
+
+    /// Performs the actions that were waiting for entries that are now committed. Call this and `flushToReplicas` after
+    /// handling any event.
+    public mutating func applyCommittedActions(into effects: inout [OwnerEffect]) {
+        for index in ledgers.indices {
+            for action in ledgers[index].primary.takeCommitted() {
+                switch action {
+                case .accepted(let request): effects.append(.accepted(request: request))
+                case .start(let assignment):
+                    slots.endReservation()
+                    effects.append(.start(assignment))
+                case .grant(let assignments, let thief): effects.append(.grant(assignments, to: thief))
+                case .shardsFrozen(let view): ledgers[index].startSendingKeysOfFrozenShards(viewNumber: view)
+                case .resultSettled(let id): resultFiles.removeUncommittedChange(for: id)
+                case .inherited: ledgers[index].recovery.markInheritedEntriesCommitted()
+                case .cancelWorkflow(let id): effects.append(.cancelWorkflow(id))
+                case .markDirty(let root): dirtyWorkflows.insert(root)
+                case .settle(let attempt, let executor): effects.append(.settled([attempt], for: executor))
+                case .ended(let id):
+                    uncommittedOutcomes.remove(id)
+                    // Skip the task if it is no longer finished: a client may have retried it while its outcome was
+                    // being committed.
+                    guard let record = ledgers[index].primary.state[id], record.status.isFinal else { continue }
+                    effects.append(.ended(record))
+                    parents.pollImmediatelyIfAwaited(id)
+                    if record.spec.workflow != nil { recordWorkflowTaskOutcome(record, inLedgerAt: index) }
+                    queueWebhookIfNeeded(for: record)
+                    if record.spec.hasExtendedFields {
+                        ledgers[index].updateUniqueKeyBindings(afterOutcomeOf: record, limits: settings.retention)
+                    }
+                    if !settings.hasRegistry { markOutcomeStoredInRegistry(of: id, token: record.resultToken) }
+                }
+            }
+        }
+        invariant(readyCount <= scheduler.ready.count, "every task that is counted as ready is in the ready queue")
+    }
+
+    /// Whether `takeUnwrittenJournalRecords`, `flushToReplicas` or `applyCommittedActions` may have work to do.
+    public var hasPendingWork: Bool {
+        !recordsOfLostLedgers.isEmpty || ledgers.indices.contains { ledgers[$0].primary.hasPendingWork }
+    }
+
+    // MARK: Ready queue
+
+    /// Adds a pending task to the ready queue, unless its key is at a limit. Does nothing if the task's lease was
+    /// revoked and the former holder may still start it.
+    mutating func addToReadyQueue(_ record: TaskRecord, inLedgerAt index: Int) {
+        guard leases.revoked[record.id] == nil else { return }
+        let item = readyQueueItem(for: record, in: ledgers[index].primary.id)
+        if let key = limitedKey(of: record.spec) {
+            ledgers[index].keyLimiter.hold(
+                record.id, type: item.type, rank: scheduler.ready.sortKey(of: item), under: key)
+            return rebalance(key, inLedgerAt: index)
+        }
+        scheduler.ready.insert(item)
+        adjustReadyCount(by: 1, ofQueue: record.spec.queue, inLedgerAt: index)
+    }
+
+    /// Updates the ready counts for a task that is no longer pending.
+    mutating func decrementReadyCount(for record: TaskRecord, inLedgerAt index: Int) {
+        guard leases.revoked[record.id] == nil else { return }
+        guard let key = limitedKey(of: record.spec) else {
+            return adjustReadyCount(by: -1, ofQueue: record.spec.queue, inLedgerAt: index)
+        }
+        let wasHeld = ledgers[index].keyLimiter.removePendingTask(record.id, type: record.spec.type, under: key)
+        if !wasHeld { adjustReadyCount(by: -1, ofQueue: key.queue, inLedgerAt: index) }
+        // For a leased task, `chargeLimits` rebalances the key once the lease is counted.
+        if record.status != .processing { rebalance(key, inLedgerAt: index) }
+    }
+
+    mutating func adjustReadyCount(by change: Int, ofQueue queue: String, inLedgerAt index: Int) {
+        ledgers[index].adjustReadyCount(by: change, ofQueue: queue)
+        if ledgers[index].fencedUntil == nil { scheduler.adjustReadyCount(by: change, ofQueue: queue) }
+    }
+
     func readyQueueItem(for record: TaskRecord, in ledger: LedgerID) -> ReadyQueue.Item {
         ReadyQueue.Item(
             id: record.id, ledger: ledger, priority: record.spec.priority, enqueuedAt: record.enqueuedAt,
@@ -287,6 +632,17 @@ public struct TaskOwner: ~Copyable, Sendable {
         ReadyQueue.Ticket(run: record.run, attempts: record.attempts, changes: record.changes)
     }
 
+    /// Returns the ready queue item to remove when `event` takes a task out of the `pending` status. Returns nil if the
+    /// task has no item in the ready queue. That is the case if `event` leases the task, or if the task is still held
+    /// back after a revoked lease.
+    private func readyQueueItemToRemove(for id: TaskID, onEvent event: LedgerEvent, inLedgerAt index: Int) -> ReadyQueue
+        .Item?
+    {
+        if case .leased = event { return nil }
+        guard leases.revoked[id] == nil, let record = ledgers[index].primary.state[id] else { return nil }
+        return readyQueueItem(for: record, in: ledgers[index].primary.id)
+    }
+
     /// Returns the ledger index and record of a ready queue item's task. Returns nil if the item is stale, because the
     /// task is no longer ready or has been enqueued again.
     func readyTask(for item: ReadyQueue.Item) -> (index: Int, record: TaskRecord)? {
@@ -295,5 +651,73 @@ public struct TaskOwner: ~Copyable, Sendable {
             !isFenced(item.id, inLedgerAt: index)
         else { return nil }
         return (index, record)
+    }
+
+    // MARK: Timers
+
+    /// The time at which `fireDueTimers` must next be called, or nil if nothing is scheduled. This is the earliest time
+    /// at which a task timer fires, a post-failover wait or a circuit breaker's cooldown ends, or a rate-limited
+    /// key gains a token.
+    public var nextTimerDeadline: Instant? {
+        let nextTimer = ledgers.lazy.compactMap(\.timers.first?.at).min()
+        return [nextTimer, nextFencingDelayEnd, scheduler.gates.nextCooldownEnd, nextKeyRefill].compactMap { $0 }.min()
+    }
+
+    /// Handles the timers that are due. A task becomes ready when its delay has passed, or when the holder of its
+    /// revoked lease can no longer start it. A task that did not start in time expires.
+    ///
+    /// Handles at most `tasksPerSlice` timers. If more are due, `nextTimerDeadline` stays in the past.
+    public mutating func fireDueTimers(at now: Instant, timestamp: Timestamp) {
+        endElapsedFencingDelays(at: now)
+        scheduler.endExpiredBreakerCooldowns(at: now)
+        refillKeyBuckets(at: now)
+        var remaining = settings.tasksPerSlice
+        for index in ledgers.indices {
+            while remaining > 0, let timer = ledgers[index].popDueTimer(at: now) {
+                remaining -= 1
+                guard let record = ledgers[index].primary.state[timer.id] else {
+                    leases.revoked[timer.id] = nil
+                    continue
+                }
+                applyDueDeadlines(of: record, inLedgerAt: index, at: now, timestamp: timestamp)
+            }
+        }
+    }
+
+    private mutating func applyDueDeadlines(
+        of record: TaskRecord, inLedgerAt index: Int, at now: Instant, timestamp: Timestamp
+    ) {
+        if record.status == .processing {
+            return enforceWorkerLeaseDeadlines(of: record, inLedgerAt: index, at: now, timestamp: timestamp)
+        }
+        let hasFenceEnded = leases.revoked[record.id].map { $0 <= now } ?? false
+        let isExpired = record.expires.map { $0 <= now } ?? false
+        if isExpired, record.status == .pending || record.status == .scheduled || record.status == .blocked {
+            cancelOrExpire(record, as: .expired, inLedgerAt: index, timestamp: timestamp)
+        }
+        // Remove the task from `leases.revoked` only after the expiry above. A task in `leases.revoked` is not counted
+        // as ready, and the expiry code checks that table to avoid decrementing the ready count for it.
+        if hasFenceEnded { leases.revoked[record.id] = nil }
+        guard ledgers[index].primary.state.status(of: record.id) == record.status else { return }
+        if record.status == .scheduled, record.due.map({ $0 <= now }) ?? true {
+            ledgers[index].primary.markScheduledTaskDue(record.id)
+            if let due = ledgers[index].primary.state[record.id] { addToReadyQueue(due, inLedgerAt: index) }
+        } else if hasFenceEnded, record.status == .pending {
+            addToReadyQueue(record, inLedgerAt: index)
+        } else if record.status == .blocked {
+            handleBlockedTaskTimer(record, inLedgerAt: index, at: now, timestamp: timestamp)
+        }
+    }
+
+    /// Removes the task's timer for `time`. Deadlines of one task at the same time share a timer, so the timer is kept
+    /// if another deadline still needs it.
+    mutating func removeTimer(at time: Instant, for id: TaskID, inLedgerAt index: Int) {
+        guard !leases.needsTimer(at: time, for: id) else { return }
+        if let record = ledgers[index].primary.state[id], !record.status.isFinal,
+            record.expires == time || record.due == time || record.waitDeadline == time
+        {
+            return
+        }
+        ledgers[index].removeTimer(at: time, for: id)
     }
 }

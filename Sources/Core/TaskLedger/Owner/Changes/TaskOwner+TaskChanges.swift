@@ -137,4 +137,14 @@ extension TaskOwner {
         }
         return .done
     }
+
+    /// Appends a ledger entry that changes a waiting task's payload or timing, and updates the task's timers.
+    mutating func amendTask(_ id: TaskID, _ change: Amendment, inLedgerAt index: Int) {
+        let before = ledgers[index].primary.state[id]?.expires
+        appendEvent(.amended(id, change), inLedgerAt: index)
+        guard let record = ledgers[index].primary.state[id], !record.status.isFinal else { return }
+        if let before, before != record.expires { removeTimer(at: before, for: id, inLedgerAt: index) }
+        if let expires = record.expires { ledgers[index].setTimer(at: expires, for: id) }
+        if record.status == .scheduled, let due = record.due { ledgers[index].setTimer(at: due, for: id) }
+    }
 }

@@ -1,6 +1,6 @@
 import ApusPrimitives
 
-/// The owner's count of this node's execution slots. See `TaskOwner+LocalStart.swift`.
+/// The owner's count of this node's execution slots. See `TaskOwner.startReadyTasks`.
 struct SlotCounter: Sendable {
     private let count: Int
     /// The number of slots that are neither running a task nor reserved.

@@ -107,6 +107,18 @@ extension TaskOwner {
         return granted.count
     }
 
+    /// Records that a remote executor has started these attempts.
+    public mutating func recordAttemptsStarted(_ attempts: [AttemptID], at now: Instant, timestamp: Timestamp) {
+        for attempt in attempts where lease(of: attempt)?.isStarted == false {
+            if let index = ledgerIndex(of: attempt.ledger) {
+                if let record = task(attempt.id) {
+                    meters.recordAttemptStart(of: record, attemptNumber: record.attempts, at: now)
+                }
+                appendEvent(.started(attempt.id, attempt.token, at: timestamp), inLedgerAt: index)
+            }
+        }
+    }
+
     /// Marks the leases of a grant message that may not have arrived. The owner later queries the receiving node for
     /// whether it holds these attempts (rule R6).
     public mutating func markLeasesUnverified(of attempts: [AttemptID]) {

@@ -7,7 +7,7 @@ public import ApusPrimitives
 ///
 /// | The lease ends because | Result |
 /// | --- | --- |
-/// | the worker reports an outcome | the same as for a node (see `TaskOwner+Outcomes.swift`) |
+/// | the worker reports an outcome | the same as for a node (see `TaskOwner.receive`) |
 /// | the worker releases it | the attempt is interrupted if the worker had listed it, unless the report says that it never started |
 /// | the grant does not reach the worker's node | that node revokes it, and it is no attempt |
 /// | the worker sends nothing for the lease duration | the attempt is interrupted |

@@ -21,6 +21,16 @@ public import ApusPrimitives
 ///
 /// A restart of the primary follows the same path, because a view raises the term first.
 extension TaskOwner {
+    /// A summary of a failover in which this node became a ledger's primary.
+    public struct FailoverRecord: Sendable, Hashable {
+        public var ledger: LedgerID
+        public var term: Term
+        /// The number of unfinished tasks in the ledger.
+        public var recovered: Int
+        /// The number of attempts that had started on nodes that are gone.
+        public var interruptedAttempts = 0
+    }
+
     /// Installs a cluster view. Becomes the primary of the ledgers that the view newly assigns to this node, and emits
     /// `deposed` for the ledgers that this node has lost.
     ///

@@ -23,37 +23,6 @@ extension TaskOwner {
         ledgers[index].fencedUntil != nil || leases.revoked[id] != nil
     }
 
-    /// Adds a pending task to the ready queue, unless its key is at a limit. Does nothing if the task's lease was revoked and the former holder may
-    /// still start it.
-    mutating func addToReadyQueue(_ record: TaskRecord, inLedgerAt index: Int) {
-        guard leases.revoked[record.id] == nil else { return }
-        let item = readyQueueItem(for: record, in: ledgers[index].primary.id)
-        if let key = limitedKey(of: record.spec) {
-            ledgers[index].keyLimiter.hold(
-                record.id, type: item.type, rank: scheduler.ready.sortKey(of: item), under: key)
-            return rebalance(key, inLedgerAt: index)
-        }
-        scheduler.ready.insert(item)
-        adjustReadyCount(by: 1, ofQueue: record.spec.queue, inLedgerAt: index)
-    }
-
-    /// Updates the ready counts for a task that is no longer pending.
-    mutating func decrementReadyCount(for record: TaskRecord, inLedgerAt index: Int) {
-        guard leases.revoked[record.id] == nil else { return }
-        guard let key = limitedKey(of: record.spec) else {
-            return adjustReadyCount(by: -1, ofQueue: record.spec.queue, inLedgerAt: index)
-        }
-        let wasHeld = ledgers[index].keyLimiter.removePendingTask(record.id, type: record.spec.type, under: key)
-        if !wasHeld { adjustReadyCount(by: -1, ofQueue: key.queue, inLedgerAt: index) }
-        // For a leased task, `chargeLimits` rebalances the key once the lease is counted.
-        if record.status != .processing { rebalance(key, inLedgerAt: index) }
-    }
-
-    mutating func adjustReadyCount(by change: Int, ofQueue queue: String, inLedgerAt index: Int) {
-        ledgers[index].adjustReadyCount(by: change, ofQueue: queue)
-        if ledgers[index].fencedUntil == nil { scheduler.adjustReadyCount(by: change, ofQueue: queue) }
-    }
-
     /// Revokes a task's lease. If `holderMayStartUntil` is in the future, the task does not start again before that
     /// time.
     mutating func revokeLease(

@@ -76,3 +76,46 @@ struct OwnerMeters: Sendable {
 
     mutating func sampleDrainRate(at now: Instant) { drain.addSample(finishedCount: counters.ended, at: now) }
 }
+
+extension TaskOwner {
+    public struct Counters: Sendable, Hashable {
+        public var accepted: UInt64 = 0
+        public var completed: UInt64 = 0
+        public var failed: UInt64 = 0
+        public var duplicatesDiscarded: UInt64 = 0
+        public var granted: UInt64 = 0
+        public var deadLettersEvicted: UInt64 = 0
+        /// The number of tasks that have finished with any status.
+        public var ended: UInt64 = 0
+        /// The number of outcomes that were evicted before their `result_ttl` expired and without being stored in the
+        /// Redis registry.
+        public var outcomesEvictedEarly: UInt64 = 0
+    }
+}
+
+/// The recent rate at which tasks finish.
+struct DrainRate: Sendable {
+    /// Samples of the total number of finished tasks, oldest first.
+    private var samples: [(at: Instant, ended: UInt64)] = []
+
+    mutating func addSample(finishedCount ended: UInt64, at now: Instant) {
+        if let last = samples.last, now - last.at < Limits.drainWindow / 10 { return }
+        samples.append((now, ended))
+        // Keep one sample that is older than the window, so that the samples span the whole window.
+        while samples.count > 2, now - samples[1].at >= Limits.drainWindow { samples.removeFirst() }
+    }
+
+    /// Finished tasks per second, or nil if there are too few samples.
+    var perSecond: Double? {
+        guard let first = samples.first, let last = samples.last, last.at > first.at else { return nil }
+        return Double(last.ended - first.ended) / (last.at - first.at).secondsValue
+    }
+
+    /// Returns the estimated seconds until `count` tasks have finished. The estimate is capped, because the rate may
+    /// change at any time.
+    func estimatedSecondsToFinish(taskCount count: Double) -> Int {
+        guard let perSecond else { return 1 }
+        guard perSecond > 0 else { return Limits.retryAfterSeconds }
+        return Int(min(max((count / perSecond).rounded(.up), 1), Double(Limits.retryAfterSeconds)))
+    }
+}

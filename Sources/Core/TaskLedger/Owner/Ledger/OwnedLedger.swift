@@ -33,7 +33,7 @@ struct OwnedLedger: Sendable {
     /// Actions whose effects clients could observe. They are held back until the safety wait after a failover ends at
     /// `fencedUntil`.
     private(set) var withheldActions: [CommitAction] = []
-    /// The timers of the ledger's tasks. See `TaskOwner+Timers.swift`.
+    /// The timers of the ledger's tasks. See `TaskOwner.fireDueTimers`.
     private(set) var timers = SortedChunks<TaskTimer>()  // Bound: one entry per unfinished task.
     /// The number of the ledger's tasks in the ready queue, by queue name. Includes tasks that cannot start before
     /// `fencedUntil`.

@@ -1,5 +1,21 @@
 public import ApusPrimitives
 
+/// The reason why a submission was rejected.
+public enum OwnerRejection: Error, Hashable, Sendable {
+    /// The node has too many tasks or bytes, or too many entries that its replicas have not acknowledged.
+    case full
+    /// The named queue is too full for the submission. `capacity` is the number of tasks that it can still accept on
+    /// this node.
+    case queueFull(String, capacity: Int)
+    /// This node's disk is full.
+    case diskFull
+    /// The current cluster view assigns this node no ledger into which it can accept new tasks.
+    case notAnOwner
+    /// The node lost ownership of its ledger before the submitted tasks were committed, so it is unknown whether they
+    /// were accepted.
+    case unconfirmed([TaskID])
+}
+
 /// Computes how many more tasks a node accepts, and when a rejected client should retry.
 ///
 /// Two limits apply to all of a node's ledgers together: the number of unfinished tasks, and their bytes. Outcomes and
@@ -9,6 +25,36 @@ public import ApusPrimitives
 /// A rejected client should retry when enough tasks will have finished, estimated from the rate over the last
 /// `Limits.drainWindow`.
 extension TaskOwner {
+    func requireCapacity(for specs: [TaskSpec], inLedgerAt index: Int) throws(OwnerRejection) {
+        guard prefixLengthWithinCapacity(of: specs) == specs.count, !ledgers[index].primary.isCongested else {
+            throw .full
+        }
+        if let full = firstQueueWithoutCapacity(for: specs) { throw .queueFull(full.queue, capacity: full.capacity) }
+    }
+
+    /// Reserves capacity for a large batch that will be submitted in parts. The caller must pass any tasks that it does
+    /// not submit to `releaseReservedCapacity`.
+    ///
+    /// - Returns: The IDs under which to submit the tasks.
+    public mutating func reserveCapacityAndIDs(for specs: [TaskSpec], microsecondsSinceEpoch: UInt64)
+        throws(OwnerRejection) -> [TaskID]
+    {
+        guard let index = ledgers.firstIndex(where: \.isHome) else { throw .notAnOwner }
+        try requireCapacity(for: specs, inLedgerAt: index)
+        reservedCapacity.count += specs.count
+        reservedCapacity.cost += specs.reduce(0) { $0 + $1.capacityCost }
+        return makeTaskIDs(
+            for: ledgers[index].primary.id, count: specs.count, microsecondsSinceEpoch: microsecondsSinceEpoch)
+    }
+
+    public mutating func releaseReservedCapacity(for specs: some Sequence<TaskSpec>) {
+        for spec in specs {
+            reservedCapacity.count -= 1
+            reservedCapacity.cost -= spec.capacityCost
+        }
+        invariant(reservedCapacity.count >= 0, "only reserved capacity is released")
+    }
+
     /// Returns the number of additional tasks that the node can accept.
     func remainingCapacity(forContinuation isContinuation: Bool = false) -> Int {
         let limit = Limits.backlogLimit(settings.maxQueued, forContinuation: isContinuation)
@@ -89,33 +135,6 @@ extension TaskOwner {
 
     /// Samples the rate at which tasks finish. Call this periodically.
     public mutating func sampleTaskFinishRate(at now: Instant) { meters.sampleDrainRate(at: now) }
-}
-
-/// The recent rate at which tasks finish.
-struct DrainRate: Sendable {
-    /// Samples of the total number of finished tasks, oldest first.
-    private var samples: [(at: Instant, ended: UInt64)] = []
-
-    mutating func addSample(finishedCount ended: UInt64, at now: Instant) {
-        if let last = samples.last, now - last.at < Limits.drainWindow / 10 { return }
-        samples.append((now, ended))
-        // Keep one sample that is older than the window, so that the samples span the whole window.
-        while samples.count > 2, now - samples[1].at >= Limits.drainWindow { samples.removeFirst() }
-    }
-
-    /// Finished tasks per second, or nil if there are too few samples.
-    var perSecond: Double? {
-        guard let first = samples.first, let last = samples.last, last.at > first.at else { return nil }
-        return Double(last.ended - first.ended) / (last.at - first.at).secondsValue
-    }
-
-    /// Returns the estimated seconds until `count` tasks have finished. The estimate is capped, because the rate may
-    /// change at any time.
-    func estimatedSecondsToFinish(taskCount count: Double) -> Int {
-        guard let perSecond else { return 1 }
-        guard perSecond > 0 else { return Limits.retryAfterSeconds }
-        return Int(min(max((count / perSecond).rounded(.up), 1), Double(Limits.retryAfterSeconds)))
-    }
 }
 
 extension TaskSpec {
