@@ -54,10 +54,6 @@ public import ApusPrimitives
 /// in a type of its own would need the whole owner as an `inout` argument, so each is an extension in its own file
 /// instead. State and logic that need only one part belong to that part's type.
 public struct TaskOwner: ~Copyable, Sendable {
-    /// An unused property that only shortens compile time. Its existential type makes the compiler pass `self` by
-    /// address instead of in registers, which speeds up the move-only checker and saves 9 s per build.
-    private let addressOnlyMarker: (any Sendable)? = nil
-
     public internal(set) var me: NodeID
     let settings: Settings
     /// The ledgers for which this node is the primary, sorted by ID.
