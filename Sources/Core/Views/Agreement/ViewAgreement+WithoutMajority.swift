@@ -29,20 +29,6 @@ import ApusPrimitives
 ///
 /// **A view that an operator forces** (`.force`) needs no votes.
 extension ViewAgreement {
-    // MARK: Voter liveness
-
-    mutating func updatePeers(_ knownPeers: [Peer], at now: Instant, into effects: inout [Effect]) {
-        let couldBefore = mayDecideWithoutLivingMajority
-        peers.updatePeers(knownPeers, voters: record.view?.voters ?? [])
-        endColdStartIfAllVotersPresent(at: now, into: &effects)
-        if !couldBefore, mayDecideWithoutLivingMajority { restartBallot(at: now) }
-    }
-
-    mutating func recordGeneration(of sender: ViewMessage.Sender) {
-        guard record.view?.voters.contains(sender.voter) ?? false else { return }
-        peers.recordGeneration(sender.id.generation, of: sender.voter)
-    }
-
     // MARK: Quorums
 
     /// The other voter, if there are exactly two voters and this node is one of them.
@@ -80,15 +66,6 @@ extension ViewAgreement {
             effects.append(.deliverToExitedVoter(ExitedVoter(voter, of: view), message))
         }
     }
-
-    /// Returns whether `votes` decide a view: they are a majority, or the vote of one of two voters that may decide
-    /// alone.
-    func isQuorum(_ votes: [StoreHolder]) -> Bool { isMajority(votes) || votes == [myself.voter] && mayDecideAlone }
-
-    /// Whether this node may start a ballot. The node may always propose a view that it has already accepted. To
-    /// propose a new view, the node must have confirmed that its view is current, and must not be waiting for voters
-    /// after a full cluster restart.
-    var mayPropose: Bool { record.accepted != nil || desired != nil && confirmation.isRunning }
 
     // MARK: Registry claims
 

@@ -56,6 +56,16 @@ public struct ViewMessage: Hashable, Sendable {
         self.number = number
         self.body = body
     }
+
+    /// Returns whether this message is a request whose sender does not have view number `known` yet. A Paxos request
+    /// for view n + 1 shows that its sender has view n.
+    func isRequestFromNode(lackingViewNumber known: UInt64) -> Bool {
+        switch body {
+        case .prepare, .propose: number <= known
+        case .wantView: number < known
+        case .promise, .accepted, .reject, .decided, .current: false
+        }
+    }
 }
 
 extension ViewMessage.Body {

@@ -1,4 +1,31 @@
-import ApusPrimitives
+public import ApusPrimitives
+
+/// A node's persistent Paxos state, stored in the `view` file of its data directory.
+public struct VoterRecord: Hashable, Sendable {
+    /// The generation of the process that wrote the record.
+    public var generation: Generation
+    /// The newest decided view, or nil if the node has not joined a cluster.
+    public var view: View?
+    /// The highest Paxos ballot that this voter has promised in the vote on the next view, or nil if it has promised
+    /// none. The voter rejects lower ballots. `accepted` belongs to the same vote.
+    public var promised: Ballot?
+    public var accepted: AcceptedView?
+
+    public init(
+        generation: Generation, view: View? = nil, promised: Ballot? = nil, accepted: AcceptedView? = nil
+    ) {
+        self.generation = generation
+        self.view = view
+        self.promised = promised
+        self.accepted = accepted
+    }
+
+    /// Returns the generation for a starting process, which exceeds all earlier generations even if the wall clock was
+    /// set back. The process must write and sync the generation before it sends any message.
+    public func nextGeneration(millisecondsSince1970: UInt64) -> Generation {
+        Generation(max(generation.rawValue &+ 1, millisecondsSince1970))
+    }
+}
 
 /// Tracks the writes of a `VoterRecord`, and holds back each action until the record that it reflects is on disk.
 ///
