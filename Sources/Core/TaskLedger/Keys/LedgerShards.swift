@@ -46,7 +46,7 @@ struct LedgerShards: Sendable {
         while checkedShardCount < Limits.keyShards {
             let shard = KeyShard(rawValue: UInt8(checkedShardCount))
             if !contains(shard), !incomingShards.contains(shard) {
-                remaining -= primary.removeKeys(of: shard, upTo: remaining)
+                remaining -= primary.copy.removeKeys(of: shard, upTo: remaining)
                 guard remaining > 0 else { return }
             }
             checkedShardCount += 1

@@ -22,7 +22,7 @@ public struct LedgerCopy: Sendable {
     public private(set) var recentCost = 0
     /// The size up to which `recentEntries` keeps entries that no follower is waiting for.
     var recentByteLimit = Limits.recentBytes { didSet { trimRecentEntries() } }
-    /// The sequence number after which a follower still needs the entries. See `EntryRetention.swift`.
+    /// The sequence number after which a follower still needs the entries. See `LedgerPrimary.retainUnsentEntries`.
     var retainedAfter = UInt64.max { didSet { if backlogBytes > 0 { trimRecentEntries() } } }
     /// The bytes by which `recentEntries` exceeds its limit, because entries are uncommitted or a follower needs them.
     public var backlogBytes: Int { max(0, recentCost - recentByteLimit) }

@@ -26,7 +26,7 @@ extension TaskOwner {
                 at: now, isConnected: isLinked, roundTripAllowance: roundTripAllowance, into: &replication)
             ledgers[index].advanceShardHandover(into: &effects)
             adoptPostponedDivergedEntries(inLedgerAt: index, at: now, into: &effects)
-            ledgers[index].primary.pruneExpiredKeys(at: now, limit: settings.tasksPerSlice)
+            ledgers[index].primary.copy.removeExpiredKeys(at: now, upTo: settings.tasksPerSlice)
             ledgers[index].removeKeysOfOtherShards(upTo: settings.tasksPerSlice)
             evictExcessOutcomes(inLedgerAt: index)
             ledgers[index].retention.resetUnwrittenCursor()

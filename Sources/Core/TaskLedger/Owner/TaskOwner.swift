@@ -696,7 +696,7 @@ public struct TaskOwner: ~Copyable, Sendable {
         if hasFenceEnded { leases.revoked[record.id] = nil }
         guard ledgers[index].primary.state.status(of: record.id) == record.status else { return }
         if record.status == .scheduled, record.due.map({ $0 <= now }) ?? true {
-            ledgers[index].primary.markScheduledTaskDue(record.id)
+            ledgers[index].primary.copy.markDue(record.id)
             if let due = ledgers[index].primary.state[record.id] { addToReadyQueue(due, inLedgerAt: index) }
         } else if hasFenceEnded, record.status == .pending {
             addToReadyQueue(record, inLedgerAt: index)

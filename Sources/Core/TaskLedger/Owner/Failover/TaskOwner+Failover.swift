@@ -214,7 +214,7 @@ extension TaskOwner {
 
     private mutating func recoverInheritedTask(_ id: TaskID, inLedgerAt index: Int) {
         let now = ledgers[index].recovery.scanTime
-        ledgers[index].primary.repairOrderingKeyBlocking(of: id)
+        ledgers[index].primary.copy.repairOrderingKeyBlocking(of: id)
         guard let record = ledgers[index].primary.state[id] else { return }
         addToWorkflowIndex(record, inLedgerAt: index)
         trackResultsToFetch(of: record)

@@ -169,7 +169,7 @@ extension TaskOwner {
         }
         func keysFitCapacity() -> Bool { ledgers[index].primary.state.keys.cost + bytes <= settings.maxKeyBytes }
         guard bytes > 0, !keysFitCapacity() else { return nil }
-        ledgers[index].primary.pruneExpiredKeys(at: now, limit: max(specs.count, settings.tasksPerSlice))
+        ledgers[index].primary.copy.removeExpiredKeys(at: now, upTo: max(specs.count, settings.tasksPerSlice))
         return keysFitCapacity() ? nil : .keysFull
     }
 
