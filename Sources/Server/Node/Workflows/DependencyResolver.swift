@@ -191,12 +191,14 @@ struct DependencyResolver: Sendable {
         return .suspended(suspension)
     }
 
-    /// Applies the rule of `TaskOwner.lacksMemory` here, because an owner cannot reject an outcome.
+    /// Checks the size of the checkpoint here, because an owner cannot reject an outcome. A small one needs no lookup.
     private func hasMemory(forCheckpointOf suspension: Suspension, of id: TaskID) async -> Bool {
         guard node.isMemoryCritical.load(ordering: .relaxed), let bytes = suspension.checkpoint?.count,
-            bytes > Limits.valueBytesWhenCritical, case .found(let task) = await finder.findTask(id, wait: .zero)
+            bytes > Limits.checkpointBytesWhenCritical(replacing: 0),
+            case .found(let task) = await finder.findTask(id, wait: .zero)
         else { return true }
-        return bytes <= task.checkpoint.count || task.status != .processing
+        return bytes <= Limits.checkpointBytesWhenCritical(replacing: task.checkpoint.count)
+            || task.status != .processing
     }
 }
 

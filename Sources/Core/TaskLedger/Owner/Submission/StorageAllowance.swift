@@ -55,7 +55,7 @@ extension TaskOwner {
     /// Returns whether a checkpoint must be rejected for now, because it would add to a critical use of memory.
     public func lacksMemory(for update: AttemptUpdate) -> Bool {
         guard storage.allowance.isCritical, let bytes = update.checkpoint?.count else { return false }
-        return bytes > max(Limits.valueBytesWhenCritical, task(update.attempt.id)?.checkpoint.count ?? .max)
+        return bytes > Limits.checkpointBytesWhenCritical(replacing: task(update.attempt.id)?.checkpoint.count ?? .max)
     }
 
     /// The memory that is left for new tasks, in bytes.
@@ -112,4 +112,9 @@ extension Limits {
     public static let valueBytesWhenCritical = 1 << 10
     /// The length of a recorded error message while memory is critical, in bytes.
     public static let errorBytesWhenCritical = 80
+
+    /// Returns the size limit of a task's next checkpoint while memory is critical. A large checkpoint must not grow.
+    public static func checkpointBytesWhenCritical(replacing currentBytes: Int) -> Int {
+        max(valueBytesWhenCritical, currentBytes)
+    }
 }
