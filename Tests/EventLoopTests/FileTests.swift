@@ -137,10 +137,10 @@ struct FileTests {
         try await withTemporaryDirectory { directory in
             try await withLoop { loop in
                 let record = ValueCollector<Bool>()
-                let store = FileStore(on: loop)
+                let store = LoopBound(sending: FileStore(on: loop), to: loop)
                 for number in 0..<50 {
                     loop.execute {
-                        store.replaceFile(directory + "/f", with: [UInt8(number)]) { _ in
+                        store.value.replaceFile(directory + "/f", with: [UInt8(number)]) { _ in
                             // A missing file or a read error yields nil, which fails the expectation below.
                             let present = (try? DurableFile.read(directory + "/f", upTo: 1))?.first
                             record.append(present.map { $0 >= UInt8(number) } ?? false)
@@ -157,9 +157,9 @@ struct FileTests {
         try await withTemporaryDirectory { directory in
             try await withLoop { loop in
                 let record = ValueCollector<Int32>()
-                let store = FileStore(on: loop)
+                let store = LoopBound(sending: FileStore(on: loop), to: loop)
                 loop.execute {
-                    store.replaceFile(directory + "/missing/f", with: [1]) { result in
+                    store.value.replaceFile(directory + "/missing/f", with: [1]) { result in
                         if case .failure(let error) = result { record.append(error.code) }
                     }
                 }
@@ -167,7 +167,7 @@ struct FileTests {
                 try FileManager.default.createDirectory(
                     atPath: directory + "/missing", withIntermediateDirectories: true)
                 loop.execute {
-                    store.replaceFile(directory + "/missing/f", with: [1]) { result in
+                    store.value.replaceFile(directory + "/missing/f", with: [1]) { result in
                         if case .success = result { record.append(0) }
                     }
                 }

@@ -25,18 +25,18 @@ struct BenchmarkTests {
                 let start = clock.now
                 let end = start + .seconds(3)
                 @Sendable func appendNextRecord() {
-                    guard clock.now < end, journal.append(record) else { return }
-                    journal.whenDurable { if $0 { appendNextRecord() } }
+                    guard clock.now < end, journal.value.append(record) else { return }
+                    journal.value.whenDurable { if $0 { appendNextRecord() } }
                 }
                 let status: JournalStatus = await loop.wait { done in
                     for _ in 0..<64 { appendNextRecord() }
-                    _ = loop.schedule(after: .milliseconds(3200)) { done(journal.status) }
+                    _ = loop.schedule(after: .milliseconds(3200)) { done(journal.value.status) }
                 }
                 report(
                     "64 writers, \(policy): \(Int(Double(status.records) / 3)) entries/s, "
                         + "\(Int(status.meanRecordsPerGroup)) per group, \(status.syncs) syncs, "
                         + "worst \(status.maxSyncTime)")
-                let _: Bool = await loop.wait { journal.close($0) }
+                let _: Bool = await loop.wait { journal.value.close($0) }
             }
         }
     }
@@ -49,12 +49,12 @@ struct BenchmarkTests {
                 let record = [UInt8](repeating: 42, count: 200)
                 for _ in 0..<256 {
                     let isDurable: Bool = await loop.wait { done in
-                        for _ in 0..<5000 { _ = journal.append(record) }
-                        journal.whenDurable(done)
+                        for _ in 0..<5000 { _ = journal.value.append(record) }
+                        journal.value.whenDurable(done)
                     }
                     #expect(isDurable)
                 }
-                let _: Bool = await loop.wait { journal.close($0) }
+                let _: Bool = await loop.wait { journal.value.close($0) }
             }
             var records = 0
             var recovered: RecoveredJournal?

@@ -166,6 +166,7 @@ import Testing
         let journal = Journal(
             try RecoveryResult(volume).journal, on: volume, scheduler: scheduler,
             settings: JournalSettings(segmentBytes: 1024), observe: { _ in })
+        journal.start()
         for _ in 0..<3 {
             #expect(journal.append([UInt8](repeating: 1, count: 300)))
             scheduler.runUntilIdle()
@@ -235,6 +236,7 @@ import Testing
         let journal = Journal(
             try RecoveryResult(volume).journal, on: volume, scheduler: scheduler, settings: JournalSettings(),
             observe: { _ in })
+        journal.start()
         for number in 0..<3 {
             #expect(journal.append([UInt8](repeating: UInt8(number), count: 20)))
             scheduler.runUntilIdle()
@@ -265,6 +267,7 @@ import Testing
         let journal = Journal(
             try RecoveryResult(volume).journal, on: volume, scheduler: scheduler, settings: JournalSettings(),
             observe: { _ in })
+        journal.start()
         #expect(journal.append([1, 2, 3]))
         scheduler.runUntilIdle()
         #expect(journal.append(payload))

@@ -41,10 +41,13 @@ extension Journal {
     static func open(
         _ directory: String, on loop: EventLoop, _ settings: JournalSettings = JournalSettings(segmentBytes: 1 << 20),
         calls: SystemCalls = SystemCalls(), observe: @escaping @Sendable (JournalEvent) -> Void = { _ in }
-    ) throws -> Journal {
+    ) throws -> LoopBound<Journal> {
         let volume = DiskVolume(directory, on: loop, calls: calls)
         let recovered = try Journal.recover(volume, identity: owner, onReplayedItem: { _ in })
-        return Journal(recovered, on: volume, scheduler: loop, settings: settings, observe: observe)
+        let journal = LoopBound(
+            sending: Journal(recovered, on: volume, scheduler: loop, settings: settings, observe: observe), to: loop)
+        loop.execute { journal.value.start() }
+        return journal
     }
 
     /// Recovers the journal in a directory and returns its records.

@@ -70,7 +70,7 @@ struct DiskVolumeTests {
         try await withTemporaryDirectory { directory in
             try await withLoop { loop in
                 let journal = try Journal.open(directory, on: loop)
-                let isClosed = await loop.wait { done in journal.close { done($0) } }
+                let isClosed = await loop.wait { done in journal.value.close { done($0) } }
                 #expect(isClosed)
             }
             let volume = DiskVolume(directory)
@@ -318,11 +318,11 @@ struct DiskVolumeTests {
             try await withLoop { loop in
                 let journal = try Journal.open(directory, on: loop, JournalSettings(sync: policy, segmentBytes: 65_536))
                 let isDurable: Bool = await loop.wait { done in
-                    for number in 0..<2000 { _ = journal.append(TestRecord.numbered(number).bytes) }
-                    journal.whenDurable(done)
+                    for number in 0..<2000 { _ = journal.value.append(TestRecord.numbered(number).bytes) }
+                    journal.value.whenDurable(done)
                 }
                 #expect(isDurable)
-                let isClosed: Bool = await loop.wait { journal.close($0) }
+                let isClosed: Bool = await loop.wait { journal.value.close($0) }
                 #expect(isClosed)
             }
             let records = try Journal.records(directory)
@@ -343,11 +343,12 @@ struct DiskVolumeTests {
                     for turn in 0..<8 {
                         // After ENOSPC the journal retries in one second. This test does not wait for the retry.
                         await loop.run {
-                            _ = journal.append(TestRecord.numbered(turn).bytes)
-                            journal.whenDurable { isDurable in if isDurable { durable.withLock { $0 = turn + 1 } } }
+                            _ = journal.value.append(TestRecord.numbered(turn).bytes)
+                            journal.value.whenDurable { isDurable in if isDurable { durable.withLock { $0 = turn + 1 } }
+                            }
                         }
                     }
-                    let _: Bool = await loop.wait { journal.close($0) }
+                    let _: Bool = await loop.wait { journal.value.close($0) }
                 }
                 let records = try Journal.records(directory)
                 #expect(records == (0..<records.count).map { TestRecord.numbered($0).bytes }, "call \(number)")

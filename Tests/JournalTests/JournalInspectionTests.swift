@@ -105,11 +105,11 @@ struct JournalInspectionTests {
                 let journal = try Journal.open(directory, on: loop, JournalSettings(segmentBytes: 1024))
                 for number in 0..<20 {
                     let _: Bool = await loop.wait { done in
-                        _ = journal.append(TestRecord.numbered(number).bytes)
-                        journal.whenDurable(done)
+                        _ = journal.value.append(TestRecord.numbered(number).bytes)
+                        journal.value.whenDurable(done)
                     }
                 }
-                let _: Bool = await loop.wait { journal.close($0) }
+                let _: Bool = await loop.wait { journal.value.close($0) }
             }
             let volume = DiskVolume(directory)
             try volume.replaceBlocking("disk", with: [1])

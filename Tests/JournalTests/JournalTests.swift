@@ -6,9 +6,7 @@ import Testing
 @testable import ApusJournal
 
 /// A journal on an in-memory volume. Records the journal's events and the results of its durability completions.
-///
-/// `@unchecked`: only used by one test, on one thread.
-final class JournalFixture: @unchecked Sendable {
+final class JournalFixture {
     let scheduler = VirtualScheduler()
     let volume: MemoryVolume
     let journal: Journal
@@ -26,10 +24,11 @@ final class JournalFixture: @unchecked Sendable {
             recovered, on: volume, scheduler: scheduler,
             settings: JournalSettings(sync: sync, segmentBytes: segmentBytes), observe: { sink.record($0) })
         sink.fixture = self
+        journal.start()
         scheduler.runUntilIdle()
     }
 
-    private final class EventSink: @unchecked Sendable {
+    private final class EventSink {
         weak var fixture: JournalFixture?
         func record(_ event: JournalEvent) { fixture?.events.append(event) }
     }

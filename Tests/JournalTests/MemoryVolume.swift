@@ -51,7 +51,7 @@ final class MemoryVolume: Volume, @unchecked Sendable {
 
     func listFileNames() throws(SystemError) -> [String] { files.keys.sorted() }
 
-    func fetchFreeBytes(completion: @escaping @Sendable (Int?) -> Void) { completion(capacity - usedBytes) }
+    func fetchFreeBytes(completion: @escaping (Int?) -> Void) { completion(capacity - usedBytes) }
 
     func read(_ name: String, upTo limit: Int) throws(SystemError) -> [UInt8]? {
         guard let content = files[name]?.content else { return nil }
@@ -64,7 +64,7 @@ final class MemoryVolume: Volume, @unchecked Sendable {
     }
 
     func perform(
-        _ operations: [FileOperation], completion: @escaping @Sendable (Result<Void, FileFailure>) -> Void
+        _ operations: [FileOperation], completion: @escaping (Result<Void, FileFailure>) -> Void
     ) {
         var result: Result<Void, FileFailure> = .success(())
         for (index, operation) in operations.enumerated() {
@@ -75,7 +75,7 @@ final class MemoryVolume: Volume, @unchecked Sendable {
         }
         guard !isCrashed else { return }  // No completion runs after a crash.
         let outcome = result
-        scheduler.execute { [self] in
+        scheduler.executeLater { [self] in
             completed += operations.count
             completion(outcome)
         }
@@ -83,7 +83,7 @@ final class MemoryVolume: Volume, @unchecked Sendable {
 
     func readRange(
         of name: String, from offset: Int, count: Int,
-        completion: @escaping @Sendable (Result<[UInt8]?, SystemError>) -> Void
+        completion: @escaping (Result<[UInt8]?, SystemError>) -> Void
     ) { preconditionFailure("The journal reads nothing while it runs.") }
 
     func replaceBlocking(_ name: String, with bytes: [UInt8]) throws(SystemError) {
@@ -100,10 +100,10 @@ final class MemoryVolume: Volume, @unchecked Sendable {
     }
 
     func replace(
-        _ name: String, with bytes: [UInt8], completion: @escaping @Sendable (Result<Void, SystemError>) -> Void
+        _ name: String, with bytes: [UInt8], completion: @escaping (Result<Void, SystemError>) -> Void
     ) {
         guard !isCrashed else { return }
-        scheduler.execute { [self] in
+        scheduler.executeLater { [self] in
             completion(Result { () throws(SystemError) in try replaceBlocking(name, with: bytes) })
         }
     }

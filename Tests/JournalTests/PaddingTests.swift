@@ -25,8 +25,12 @@ private func fileSystemSupportsPadding() async throws -> Bool {
         return calls
     }
 
-    private static func appendDurably(_ record: [UInt8], to journal: Journal, on loop: EventLoop) async -> Bool {
-        await loop.wait { done in if journal.append(record) { journal.whenDurable(done) } else { done(false) } }
+    private static func appendDurably(_ record: [UInt8], to journal: LoopBound<Journal>, on loop: EventLoop) async
+        -> Bool
+    {
+        await loop.wait { done in
+            if journal.value.append(record) { journal.value.whenDurable(done) } else { done(false) }
+        }
     }
 
     private static func checkJournal(in directory: String) throws -> JournalCheck {
@@ -86,7 +90,7 @@ private func fileSystemSupportsPadding() async throws -> Bool {
                         #expect(await Self.appendDurably(record, to: journal, on: loop))
                         records.append(record)
                     }
-                    if isClosed { #expect(await loop.wait { journal.close($0) }) }
+                    if isClosed { #expect(await loop.wait { journal.value.close($0) }) }
                 }
                 let check = try Self.checkJournal(in: directory)
                 #expect(check.rejection == nil && check.tornTail == nil)
@@ -121,7 +125,7 @@ private func fileSystemSupportsPadding() async throws -> Bool {
             try await withLoop { loop in
                 let journal = try Journal.open(directory, on: loop, JournalSettings(sync: sync, segmentBytes: 1 << 20))
                 for _ in 0..<3 { #expect(await Self.appendDurably([1], to: journal, on: loop)) }
-                #expect(await loop.wait { $0(journal.status.syncs) } == 0)
+                #expect(await loop.wait { $0(journal.value.status.syncs) } == 0)
             }
             #expect(try Self.checkJournal(in: directory).last?.isPadded == false)
         }

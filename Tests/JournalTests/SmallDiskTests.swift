@@ -57,10 +57,10 @@ struct SmallDiskTests {
                 func append() async -> Bool {
                     appended += 1
                     return await loop.wait { done in
-                        guard journal.append([UInt8](repeating: 1, count: 10_240)) else { return done(false) }
-                        journal.whenDurable { isDurable in if isDurable { durable.withLock { $0 += 1 } } }
+                        guard journal.value.append([UInt8](repeating: 1, count: 10_240)) else { return done(false) }
+                        journal.value.whenDurable { isDurable in if isDurable { durable.withLock { $0 += 1 } } }
                         let isResolved = Mutex(false)
-                        journal.whenDurable { isDurable in
+                        journal.value.whenDurable { isDurable in
                             if isResolved.withLock({ isResolved in
                                 defer { isResolved = true }
                                 return !isResolved
@@ -72,7 +72,7 @@ struct SmallDiskTests {
                         @Sendable func scheduleSpaceCheck() {
                             _ = loop.schedule(after: .milliseconds(300)) {
                                 if isResolved.withLock({ $0 }) { return }
-                                guard journal.isWaitingForSpace else { return scheduleSpaceCheck() }
+                                guard journal.value.isWaitingForSpace else { return scheduleSpaceCheck() }
                                 isResolved.withLock { $0 = true }
                                 done(false)
                             }
@@ -82,7 +82,7 @@ struct SmallDiskTests {
                 }
                 while await append() { if appended > 200 { break } }
                 #expect(appended < 110, "the 1 MiB disk is full")
-                let isFull: Bool = await loop.wait { $0(journal.isFull) }
+                let isFull: Bool = await loop.wait { $0(journal.value.isFull) }
                 #expect(isFull)
                 #expect(events.withLock { $0.first } == true)
                 // Every acknowledged record is on disk, although the disk is completely full.
@@ -91,12 +91,12 @@ struct SmallDiskTests {
 
                 // Free up space by enlarging the file system.
                 #expect(Self.run("/bin/mount", ["-o", "remount,size=8m", directory]))
-                let isDurable: Bool = await loop.wait { journal.whenDurable($0) }
+                let isDurable: Bool = await loop.wait { journal.value.whenDurable($0) }
                 #expect(isDurable)
-                let isFullAfter: Bool = await loop.wait { $0(journal.isFull) }
+                let isFullAfter: Bool = await loop.wait { $0(journal.value.isFull) }
                 #expect(!isFullAfter)
                 #expect(await append())
-                let isClosed: Bool = await loop.wait { journal.close($0) }
+                let isClosed: Bool = await loop.wait { journal.value.close($0) }
                 #expect(isClosed)
             }
             #expect(try Journal.records(directory).count == appended)

@@ -155,6 +155,7 @@ struct Workload {
             result.events.append(event)
             if case .failed(let error) = event { result.failures.append(error) }
         }
+        journal.start()
         var pendingSnapshotState: (through: Int, part: Int)?
         for turn in 0..<turns where !volume.isCrashed {
             for _ in 0..<Int.random(in: 1...3, using: &generator) { append(journal, result) }

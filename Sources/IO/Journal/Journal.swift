@@ -43,11 +43,9 @@ public import ApusPrimitives
 ///
 /// Group commit, segment preparation, snapshots and disk-full recovery form one state machine. They share the
 /// buffer and the active segment, and durability depends on the order of their actions.
-///
-/// `@unchecked`: after `init`, accessed only on the loop.
-public final class Journal: @unchecked Sendable {
+public final class Journal {
     /// Receives whether the appended records are durable.
-    public typealias Completion = @Sendable (Bool) -> Void
+    public typealias Completion = (Bool) -> Void
 
     /// The delay between attempts when the disk is full.
     static let retryDelay = Duration.seconds(1)
@@ -58,7 +56,7 @@ public final class Journal: @unchecked Sendable {
     let volume: any Volume
     let scheduler: any Scheduler
     let settings: JournalSettings
-    let observe: @Sendable (JournalEvent) -> Void
+    let observe: (JournalEvent) -> Void
 
     var disk: DiskState
     private var clock: JournalClock
@@ -106,15 +104,14 @@ public final class Journal: @unchecked Sendable {
         static let remove = DeferredActions(rawValue: 4)
     }
 
-    /// Opens the journal that `recover` returned, and schedules the preparation of the next segment. Must be called on
-    /// the loop or before it starts.
+    /// Opens the journal that `recover` returned. Can be called before the loop runs.
     ///
     /// - Parameters:
     ///   - volume: The volume that was recovered.
     ///   - observe: Receives journal events on the loop, never from within a call to the journal.
     public init(
         _ recovered: RecoveredJournal, on volume: any Volume, scheduler: any Scheduler, settings: JournalSettings,
-        observe: @escaping @Sendable (JournalEvent) -> Void
+        observe: @escaping (JournalEvent) -> Void
     ) {
         precondition(Limits.journalSegmentBytes.contains(settings.segmentBytes), "The segment size is out of range.")
         if case .interval(let interval) = settings.sync {
@@ -129,8 +126,10 @@ public final class Journal: @unchecked Sendable {
         clockCorrections = recovered.clockCorrections
         clock = JournalClock(boottime: scheduler.boottime, microseconds: scheduler.microsecondsSince1970)
         snapshots = SnapshotState(recovered)
-        scheduleNextAction()
     }
+
+    /// Schedules the preparation of the next segment, so that the first record does not have to wait for it.
+    public func start() { scheduleNextAction() }
 
     // MARK: - Records
 
@@ -140,7 +139,7 @@ public final class Journal: @unchecked Sendable {
     /// - Parameter onWritten: Receives the position of the record's first byte, once `read` can return the record.
     /// - Returns: False if the record was rejected and will never be written: it exceeds `Limits.journalRecordBytes`,
     ///   the buffer is full (see `canAppend`), or the journal has failed or is closed.
-    public func append(_ record: [UInt8], onWritten: (@Sendable (JournalPosition) -> Void)? = nil) -> Bool {
+    public func append(_ record: [UInt8], onWritten: ((JournalPosition) -> Void)? = nil) -> Bool {
         guard record.count <= Limits.journalRecordBytes, canAppend(bytes: record.count) else { return false }
         let begunAt = epoch
         if openGroup?.canAppend(record) != true { enqueue(PendingGroup(.records, begunAt: begunAt)) }
@@ -174,9 +173,9 @@ public final class Journal: @unchecked Sendable {
     /// within this call.
     public func whenDurable(_ completion: @escaping Completion) {
         if failure != nil || lifecycle == .closed {
-            scheduler.execute { completion(false) }
+            scheduler.executeLater { completion(false) }
         } else if queue.isEmpty {
-            scheduler.execute { completion(true) }
+            scheduler.executeLater { completion(true) }
         } else {
             queue[queue.count - 1].completions.append(completion)
             waiters += 1
@@ -186,7 +185,7 @@ public final class Journal: @unchecked Sendable {
     /// Reads a part of a record that has been written, without verifying it. See `Volume.readRange` for the result.
     public func read(
         _ count: Int, at position: JournalPosition,
-        completion: @escaping @Sendable (Result<[UInt8]?, SystemError>) -> Void
+        completion: @escaping (Result<[UInt8]?, SystemError>) -> Void
     ) {
         volume.readRange(
             of: SegmentName.fileName(for: position.segment), from: position.offset, count: count, completion: completion
@@ -261,7 +260,7 @@ public final class Journal: @unchecked Sendable {
     public func close(_ completion: @escaping Completion) {
         guard failure == nil, lifecycle != .closed else {
             let isDurable = failure == nil && queue.isEmpty
-            return scheduler.execute { completion(isDurable) }
+            return scheduler.executeLater { completion(isDurable) }
         }
         closeCompletions.append(completion)
         lifecycle = .closing

@@ -2,9 +2,7 @@ import ApusPrimitives
 
 /// Lists the registered members once: reads their names from an index key, and then their entries in pages. The cost is
 /// independent of the other keys in Redis.
-///
-/// `@unchecked`: accessed only on the event loop.
-final class MemberReader: @unchecked Sendable {
+final class MemberReader {
     /// The number of entries read with one command.
     private static let pageSize = 256
 

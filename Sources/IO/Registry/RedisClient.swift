@@ -24,9 +24,7 @@ import ApusSecurity
 /// With TLS, the certificate files are read for each connection attempt, so a renewed certificate needs no restart.
 ///
 /// The event loop retains a started client until either of them stops.
-///
-/// `@unchecked`: accessed only on the event loop.
-final class RedisClient: @unchecked Sendable {
+final class RedisClient {
     typealias Settings = RedisRegistry.Settings
 
     private enum State {
@@ -44,7 +42,7 @@ final class RedisClient: @unchecked Sendable {
     private let settings: Settings
     private let cluster: String
     private var random: SeededGenerator
-    private var observer: @Sendable (RegistryEvent) -> Void = { _ in }
+    private var observer: (RegistryEvent) -> Void = { _ in }
     private var state = State.idle
     /// Identifies the current connection attempt, so that callbacks from earlier attempts are ignored.
     private var attempt: UInt64 = 0
@@ -85,7 +83,7 @@ final class RedisClient: @unchecked Sendable {
 
     private var candidate: Address { topology.serverToTry(afterFailures: failures) }
 
-    func start(_ observer: @escaping @Sendable (RegistryEvent) -> Void) {
+    func start(_ observer: @escaping (RegistryEvent) -> Void) {
         guard case .idle = state else { preconditionFailure("The Redis client was already started.") }
         self.observer = observer
         guard !loop.isShuttingDown else { return state = .stopped }
@@ -110,7 +108,7 @@ final class RedisClient: @unchecked Sendable {
     func send(_ command: [RedisPart], _ completion: @escaping RegistryCompletion<RedisValue>) {
         switch linkWithCapacity(for: [command]) {
         case .success(let link): link.send(command, completion)
-        case .failure(let error): loop.execute { completion(.failure(error)) }
+        case .failure(let error): loop.executeLater { completion(.failure(error)) }
         }
     }
 
@@ -119,7 +117,7 @@ final class RedisClient: @unchecked Sendable {
     func send(_ commands: [[RedisPart]], _ completion: @escaping RegistryCompletion<[RedisValue]>) {
         switch linkWithCapacity(for: commands) {
         case .success(let link): sendPipeline(commands, on: link, completion)
-        case .failure(let error): loop.execute { completion(.failure(error)) }
+        case .failure(let error): loop.executeLater { completion(.failure(error)) }
         }
     }
 
@@ -343,7 +341,7 @@ final class RedisClient: @unchecked Sendable {
     /// Creates the sentinel key, a random marker value, if it is missing. Calls `completion` with true if the key was
     /// missing or had changed, which means that Redis is new or has lost its data. `completion` is not called if the
     /// link breaks.
-    private func detectDataLossUsingSentinelKey(on link: RedisLink, _ completion: @escaping @Sendable (Bool) -> Void) {
+    private func detectDataLossUsingSentinelKey(on link: RedisLink, _ completion: @escaping (Bool) -> Void) {
         let value = String(random.next() | 1 << 63, radix: 16)
         let key = RedisPart.text(prefix + "sentinel")
         sendPipeline([["SET", key, .text(value), "NX"], ["GET", key]], on: link) { [weak self] result in
@@ -413,8 +411,8 @@ final class RedisClient: @unchecked Sendable {
     }
 }
 
-/// Collects the replies to a pipeline. Accessed only on the event loop.
-private final class PipelineReplies: @unchecked Sendable {
+/// Collects the replies to a pipeline.
+private final class PipelineReplies {
     private let count: Int
     private var values: [RedisValue] = []
     private var completion: RegistryCompletion<[RedisValue]>?

@@ -14,10 +14,8 @@ import Glibc
 ///
 /// The commands of one turn are written together at its end. Completions and `onClose` never run inside the caller's
 /// own call.
-///
-/// `@unchecked`: accessed only on the event loop.
-final class RedisLink: ByteStreamDelegate, @unchecked Sendable {
-    typealias ReplyHandler = @Sendable (Result<RedisValue, RegistryError>) -> Void
+final class RedisLink: ByteStreamDelegate {
+    typealias ReplyHandler = (Result<RedisValue, RegistryError>) -> Void
 
     /// How long to wait before checking a suspected timeout again. The delay lets the event loop read replies that have
     /// already arrived.
@@ -43,8 +41,8 @@ final class RedisLink: ByteStreamDelegate, @unchecked Sendable {
     private let loop: EventLoop
     private let timeout: Duration
     private let isSecure: Bool
-    private let onOpen: @Sendable () -> Void
-    private let onClose: @Sendable (RegistryError) -> Void
+    private let onOpen: () -> Void
+    private let onClose: (RegistryError) -> Void
     private var state: State
     private var stream: (any ByteStream)?
     private let reader = redisReaderCreate()
@@ -63,8 +61,8 @@ final class RedisLink: ByteStreamDelegate, @unchecked Sendable {
     /// after the last completion.
     init(
         on loop: EventLoop, to address: Address, by network: any StreamNetwork, timeout: Duration,
-        onOpen: @escaping @Sendable () -> Void,
-        onClose: @escaping @Sendable (RegistryError) -> Void
+        onOpen: @escaping () -> Void,
+        onClose: @escaping (RegistryError) -> Void
     ) {
         self.loop = loop
         self.address = address
@@ -86,7 +84,7 @@ final class RedisLink: ByteStreamDelegate, @unchecked Sendable {
     /// Sends a command. The link must be open.
     func send(_ command: [RedisPart], _ completion: @escaping ReplyHandler) {
         guard case .open = state else {
-            return loop.execute { completion(.failure(.unavailable("not connected to Redis"))) }
+            return loop.executeLater { completion(.failure(.unavailable("not connected to Redis"))) }
         }
         let bytes = RedisCommand.encode(command)
         calls.append(Call(deadline: loop.now + timeout, bytes: bytes.count, completion: completion))
@@ -120,7 +118,7 @@ final class RedisLink: ByteStreamDelegate, @unchecked Sendable {
         calls = []
         completedCount = 0
         waitingBytes = 0
-        loop.execute { [onClose, address] in
+        loop.executeLater { [onClose, address] in
             for case let call? in pending {
                 let error: RegistryError =
                     switch reason {

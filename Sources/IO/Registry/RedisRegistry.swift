@@ -19,9 +19,7 @@ public import ApusPrimitives
 /// The token has its own key, so that `GET` returns a result as plain JSON and the script that compares tokens need not
 /// parse documents. Lua numbers have only 53 bits, so a token is stored as fixed-width decimal digits, which sort in
 /// token order.
-///
-/// `@unchecked`: accessed only on the event loop.
-public final class RedisRegistry: Registry, @unchecked Sendable {
+public final class RedisRegistry: Registry {
     public struct Settings: Hashable, Sendable {
         /// The timeout for connecting and for each reply. A timeout closes the connection.
         public var timeout: Duration
@@ -45,14 +43,19 @@ public final class RedisRegistry: Registry, @unchecked Sendable {
         }
     }
 
+    private struct State {
+        let client: RedisClient
+        /// The permanent ID of this node's cluster, or nil until it has been confirmed with Redis. Once the ID is set,
+        /// member listings ignore the entries of other clusters.
+        var cluster: ClusterID?
+        var registered: (id: NodeID, entry: [UInt8])?
+    }
+
     public let url: RedisURL
-    let loop: EventLoop
-    let client: RedisClient
-    var prefix: String { client.prefix }
-    /// The permanent ID of this node's cluster, or nil until it has been confirmed with Redis. Once the ID is set,
-    /// member listings ignore the entries of other clusters.
-    var cluster: ClusterID?
-    private var registered: (id: NodeID, entry: [UInt8])?
+    private let loop: EventLoop
+    private let state: LoopBound<State>
+    private var client: RedisClient { state.value.client }
+    private var prefix: String { client.prefix }
 
     /// Creates a registry without connecting.
     ///
@@ -65,13 +68,14 @@ public final class RedisRegistry: Registry, @unchecked Sendable {
     ) {
         self.loop = loop
         self.url = url
-        client = RedisClient(on: loop, url: url, cluster: name, settings: settings, seed: seed)
+        let client = RedisClient(on: loop, url: url, cluster: name, settings: settings, seed: seed)
+        state = LoopBound(sending: State(client: client), to: loop)
     }
 
     public var storesResults: Bool { true }
     public var isConnected: Bool { client.isConnected }
     public var warning: String? { client.warning }
-    public func start(_ observer: @escaping @Sendable (RegistryEvent) -> Void) { client.start(observer) }
+    public func start(_ observer: @escaping (RegistryEvent) -> Void) { client.start(observer) }
     public func stop() { client.stop() }
 
     // MARK: - Members
@@ -79,9 +83,9 @@ public final class RedisRegistry: Registry, @unchecked Sendable {
     public func register(_ member: RegisteredMember, ttl: Duration, _ completion: @escaping RegistryCompletion<Void>) {
         let entry: [UInt8]
         do throws(RegistryError) { entry = try MemberEntry.encode(member) } catch {
-            return loop.execute { completion(.failure(error)) }
+            return loop.executeLater { completion(.failure(error)) }
         }
-        registered = (NodeID(name: member.name, generation: member.generation), entry)
+        state.value.registered = (NodeID(name: member.name, generation: member.generation), entry)
         let key = RedisPart.text(prefix + "member:\(member.name)")
         client.send(
             [
@@ -97,8 +101,10 @@ public final class RedisRegistry: Registry, @unchecked Sendable {
     }
 
     public func unregister(_ node: NodeID, _ completion: @escaping RegistryCompletion<Void>) {
-        guard let registered, registered.id == node else { return loop.execute { completion(.success(())) } }
-        self.registered = nil
+        guard let registered = state.value.registered, registered.id == node else {
+            return loop.executeLater { completion(.success(())) }
+        }
+        state.value.registered = nil
         let key = prefix + "member:\(node.name)"
         client.run(.deleteIfEqual, keys: [key], arguments: [.bytes(registered.entry)]) { result in
             completion(result.flatMap { Self.integer(fromReply: $0).map { _ in } })
@@ -106,6 +112,7 @@ public final class RedisRegistry: Registry, @unchecked Sendable {
     }
 
     public func listMembers(_ completion: @escaping RegistryCompletion<MemberListing>) {
+        let cluster = state.value.cluster
         MemberReader(client, prefix: prefix + "member:", index: prefix + "members", cluster: cluster, completion)
             .start()
     }
@@ -131,7 +138,7 @@ public final class RedisRegistry: Registry, @unchecked Sendable {
     }
 
     public func confirmClusterID(_ id: ClusterID, _ completion: @escaping RegistryCompletion<ClusterID>) {
-        cluster = id
+        state.value.cluster = id
         let key = RedisPart.text(prefix + "uuid")
         client.send([["SET", key, .text(id.description), "NX"], ["GET", key]]) { [self] result in
             let stored: Result<ClusterID, RegistryError> = result.flatMap { replies in
@@ -179,7 +186,7 @@ public final class RedisRegistry: Registry, @unchecked Sendable {
                 the result is \(result.document.count) bytes, which exceeds the limit of \
                 \(Limits.registryDocumentBytes)
                 """)
-            return loop.execute { completion(.failure(error)) }
+            return loop.executeLater { completion(.failure(error)) }
         }
         let id = result.id.description
         let keys = [prefix + "result:" + id, prefix + "token:" + id]

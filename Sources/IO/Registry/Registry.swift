@@ -7,11 +7,11 @@ public import ApusPrimitives
 /// queued. The owner of a registration or a result therefore writes it on the `connected` event, and again whenever the
 /// store has lost its data.
 ///
-/// All functions are called on the event loop. A completion runs exactly once on the event loop, and never before its
+/// A registry must be used on the event loop. A completion runs exactly once on the event loop, and never before its
 /// call has returned. A call that fails with `timedOut` or `disconnected` may have taken effect, so every call is
 /// designed to be safe to repeat.
 public protocol Registry: AnyObject, Sendable {
-    /// Whether the registry stores results. If false, results stay in the ledger.
+    /// Whether the registry stores results. If false, results stay in the ledger. Thread-safe.
     var storesResults: Bool { get }
 
     /// Whether the registry is connected, so that calls can succeed.
@@ -21,7 +21,7 @@ public protocol Registry: AnyObject, Sendable {
     var warning: String? { get }
 
     /// Connects, and keeps reconnecting until `stop`. Call this only once.
-    func start(_ observer: @escaping @Sendable (RegistryEvent) -> Void)
+    func start(_ observer: @escaping (RegistryEvent) -> Void)
 
     /// Stops the registry. Pending and later calls fail with `stopped`, and no further events are delivered.
     /// Idempotent.
@@ -73,7 +73,7 @@ extension Registry {
 }
 
 /// Receives the result of a registry call.
-public typealias RegistryCompletion<Value> = @Sendable (Result<Value, RegistryError>) -> Void
+public typealias RegistryCompletion<Value> = (Result<Value, RegistryError>) -> Void
 
 /// The identity and addresses that a node publishes for discovery.
 public struct RegisteredMember: Hashable, Sendable {

@@ -3,19 +3,20 @@ public import ApusPrimitives
 
 /// The `Registry` of a node without Redis. Nodes find each other through their seeds, results stay in the ledger, and
 /// the first seed bootstraps the cluster. Every operation that needs a store fails with `unsupported`.
-///
-/// `@unchecked`: accessed only on the event loop.
-public final class StaticRegistry: Registry, @unchecked Sendable {
+public final class StaticRegistry: Registry {
     private let scheduler: any Scheduler
-    private var isStopped = false
+    private let isStopped: LoopBound<Bool>
 
-    public init(scheduler: any Scheduler) { self.scheduler = scheduler }
+    public init(scheduler: any Scheduler) {
+        self.scheduler = scheduler
+        isStopped = LoopBound(sending: false, to: scheduler)
+    }
 
     public var storesResults: Bool { false }
     public var isConnected: Bool { false }
 
-    public func start(_ observer: @escaping @Sendable (RegistryEvent) -> Void) {}
-    public func stop() { isStopped = true }
+    public func start(_ observer: @escaping (RegistryEvent) -> Void) {}
+    public func stop() { isStopped.value = true }
 
     public func register(_ member: RegisteredMember, ttl: Duration, _ completion: @escaping RegistryCompletion<Void>) {
         failUnsupported(completion)
@@ -58,9 +59,9 @@ public final class StaticRegistry: Registry, @unchecked Sendable {
 
     private func failUnsupported<Value>(_ completion: @escaping RegistryCompletion<Value>) {
         let error: RegistryError =
-            isStopped
+            isStopped.value
             ? .stopped
             : .unsupported("Redis is not configured on this node; start it with --redis redis://HOST:PORT")
-        scheduler.execute { completion(.failure(error)) }
+        scheduler.executeLater { completion(.failure(error)) }
     }
 }

@@ -20,11 +20,11 @@ extension ProcessTests {
             let loop = try EventLoop(name: "journal")
             loop.start()
             let recovered = try Journal.recover(target.volume, identity: target.owner) { _ in }
-            let journal = Journal(
-                recovered, on: DiskVolume(directory, on: loop), scheduler: loop,
-                settings: JournalSettings(segmentBytes: 1 << 20), observe: { _ in })
             let isDurable = await withCheckedContinuation { continuation in
                 loop.execute {
+                    let journal = Journal(
+                        recovered, on: DiskVolume(directory, on: loop), scheduler: loop,
+                        settings: JournalSettings(segmentBytes: 1 << 20), observe: { _ in })
                     _ = journal.append(record)
                     journal.close { continuation.resume(returning: $0) }
                 }

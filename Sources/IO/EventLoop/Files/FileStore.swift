@@ -5,10 +5,8 @@ import Glibc
 ///
 /// Writes to the same file are serialized and coalesced: of the contents submitted during a write, only the newest is
 /// written next. All waiting callers are notified together, once their bytes *or newer bytes* are durable.
-///
-/// `@unchecked`: all methods must be called on the loop.
-public final class FileStore: @unchecked Sendable {
-    public typealias Completion = @Sendable (Result<Void, SystemError>) -> Void
+public final class FileStore {
+    public typealias Completion = (Result<Void, SystemError>) -> Void
 
     /// The maximum number of calls that can wait for one file. Further calls fail with EBUSY.
     public static let maxWaiters = 4096
@@ -33,7 +31,7 @@ public final class FileStore: @unchecked Sendable {
         }
         var completions = file.next?.completions ?? []
         guard completions.count < Self.maxWaiters else {
-            return loop.execute { completion(.failure(SystemError(operation: "write \(path)", code: EBUSY))) }
+            return loop.executeLater { completion(.failure(SystemError(operation: "write \(path)", code: EBUSY))) }
         }
         completions.append(completion)
         file.next = (bytes, completions)

@@ -5,9 +5,7 @@ import Glibc
 ///
 /// A kernel worker performs each write, so a stalled disk never blocks the loop. A write and its sync take one system
 /// call.
-///
-/// `@unchecked`: accessed only on the loop.
-package final class WriteRing: @unchecked Sendable {
+package final class WriteRing {
     /// The `O_DIRECT` flag, with which files written through the ring are opened.
     package static let directFlag = apus_direct
 
@@ -23,7 +21,8 @@ package final class WriteRing: @unchecked Sendable {
         self.loop = loop
         guard apus_ring_open(&ring) else { return nil }
         // Dropped: the error from creating the watcher, because the caller then falls back to ordinary writes.
-        watcher = try? SocketWatcher(on: loop, descriptor: ring.descriptor) { [self] _ in deliverWriteCompletion() }
+        watcher = try? SocketWatcher(
+            on: loop, descriptor: ring.descriptor, onReady: loop.bind { [self] _ in deliverWriteCompletion() })
         guard let watcher else {
             apus_ring_close(&ring)
             return nil

@@ -7,15 +7,15 @@ extension EventLoop {
     /// time.
     public func offload<Value: Sendable>(
         _ work: @escaping @Sendable () -> Result<Value, SystemError>,
-        completion: @escaping @Sendable (Result<Value, SystemError>) -> Void
+        completion: @escaping (Result<Value, SystemError>) -> Void
     ) {
         assertOnLoop()
         guard !isShuttingDown else {
-            return execute { completion(.failure(SystemError(operation: "use the thread pool", code: ESHUTDOWN))) }
+            return executeLater { completion(.failure(SystemError(operation: "use the thread pool", code: ESHUTDOWN))) }
         }
         let job = PoolJob(loop: self)
         // A pool thread writes this variable and the loop then reads it. libuv synchronizes the handover.
-        nonisolated(unsafe) var outcome: Result<Value, SystemError>?
+        var outcome: Result<Value, SystemError>?
         job.work = { outcome = work() }
         job.completion = {
             completion(outcome ?? .failure(SystemError(operation: "use the thread pool", code: ECANCELED)))
@@ -27,11 +27,11 @@ extension EventLoop {
     /// so it runs on libuv's thread pool. Must be called on the loop. `completion` runs exactly once on the loop, after
     /// this method returns.
     public func resolveHost(
-        _ host: String, completion: @escaping @Sendable (Result<[String], SystemError>) -> Void
+        _ host: String, completion: @escaping (Result<[String], SystemError>) -> Void
     ) {
         assertOnLoop()
         guard !isShuttingDown else {
-            return execute { completion(.failure(SystemError(operation: "resolve \(host)", code: ESHUTDOWN))) }
+            return executeLater { completion(.failure(SystemError(operation: "resolve \(host)", code: ESHUTDOWN))) }
         }
         DNSLookup(host, loop: self, completion).start(on: uv)
     }
@@ -39,8 +39,8 @@ extension EventLoop {
 
 /// A job on libuv's thread pool, retained by its libuv request.
 ///
-/// `@unchecked`: a pool thread runs `work`, then the loop runs `completion`. libuv synchronizes the handover.
-private final class PoolJob: @unchecked Sendable {
+/// A pool thread runs `work`, then the loop runs `completion`. libuv synchronizes the handover.
+private final class PoolJob {
     var work: () -> Void = {}
     var completion: () -> Void = {}
     private let loop: EventLoop
@@ -67,14 +67,14 @@ private final class PoolJob: @unchecked Sendable {
     }
 }
 
-/// A DNS lookup in progress. Accessed only on the loop.
+/// A DNS lookup in progress.
 private final class DNSLookup {
     private let host: String
     private let loop: EventLoop
-    private let completion: @Sendable (Result<[String], SystemError>) -> Void
+    private let completion: (Result<[String], SystemError>) -> Void
     private let request = UnsafeMutablePointer<uv_getaddrinfo_t>.allocate(capacity: 1)
 
-    init(_ host: String, loop: EventLoop, _ completion: @escaping @Sendable (Result<[String], SystemError>) -> Void) {
+    init(_ host: String, loop: EventLoop, _ completion: @escaping (Result<[String], SystemError>) -> Void) {
         self.host = host
         self.loop = loop
         self.completion = completion
@@ -99,7 +99,7 @@ private final class DNSLookup {
             }, host, nil, &hints)
         guard result < 0 else { return }
         retained.release()
-        loop.execute { [completion, error = resolutionError(forCode: result)] in completion(.failure(error)) }
+        loop.executeLater { [completion, error = resolutionError(forCode: result)] in completion(.failure(error)) }
     }
 
     private func completeLookup(status: Int32, addresses list: UnsafeMutablePointer<addrinfo>?) {

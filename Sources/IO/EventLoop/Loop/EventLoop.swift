@@ -176,7 +176,7 @@ public final class EventLoop: Scheduler, @unchecked Sendable {
     /// Registers `hook` to run on the loop when shutdown begins, and returns its ID. Must be called on the loop, before
     /// shutdown.
     @discardableResult
-    public func addShutdownHook(_ hook: @escaping @Sendable () -> Void) -> Int {
+    public func addShutdownHook(_ hook: @escaping () -> Void) -> Int {
         assertOnLoop()
         precondition(!isClosing, "The loop is shutting down: check `isShuttingDown` first.")
         return shutdownHooks.add(hook)

@@ -5,7 +5,7 @@ import ApusPrimitives
 ///
 /// A pending timer either fires or is cancelled, and both states are final. The libuv timer handle retains this object.
 ///
-/// `@unchecked`: accessed only on the loop.
+/// `@unchecked`: it owns a libuv timer, which only the loop accesses, and `ScheduledAction` is `Sendable`.
 final class LoopTimer: ScheduledAction, @unchecked Sendable {
     private var action: (() -> Void)?
     private var timer: UnsafeMutablePointer<uv_timer_t>?

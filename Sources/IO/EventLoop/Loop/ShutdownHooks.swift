@@ -1,6 +1,6 @@
 /// The callbacks that an event loop runs when its shutdown begins, in registration order.
 struct ShutdownHooks {
-    typealias Hook = @Sendable () -> Void
+    typealias Hook = () -> Void
 
     private var hooks: [(id: Int, run: Hook)] = []
     private var lastID = 0

@@ -1,6 +1,7 @@
 public import ApusEventLoop
 import ApusPrimitives
 import Glibc
+import Synchronization
 
 /// A `Volume` backed by an existing directory on disk.
 ///
@@ -10,20 +11,27 @@ import Glibc
 ///
 /// On file systems that cannot reserve space, `create` succeeds without a reservation, so a later append may fail with
 /// ENOSPC.
-///
-/// `@unchecked`: `pendingCalls` and `isBusy` are accessed only on the loop. `files` is accessed before the loop runs,
-/// and afterwards by one job at a time, which libuv passes between threads.
-public final class DiskVolume: Volume, @unchecked Sendable {
-    public let directory: String
+public final class DiskVolume: Volume {
+    private final class LoopState {
+        let loop: EventLoop
+        private let openRing: (EventLoop) -> WriteRing?
+        lazy var store = FileStore(on: loop)
+        lazy var ring = openRing(loop)
+        /// The unfinished calls to `perform`. The first is running, and at most `Limits.volumeCalls` are waiting.
+        var calls: [(operations: [FileOperation], completion: (Result<Void, FileFailure>) -> Void)] = []
 
-    private typealias Completion = @Sendable (Result<Void, FileFailure>) -> Void
+        init(on loop: EventLoop, calls: SystemCalls) { (self.loop, openRing) = (loop, calls.ring) }
+    }
 
-    private let loop: EventLoop?
-    private let store: FileStore?
     private let files: DirectoryFiles
-    private var pendingCalls: [(operations: [FileOperation], completion: Completion)] = []
-    private var isBusy = false
-    private lazy var ring = loop.flatMap(files.calls.ring)
+    /// A pool thread holds this lock while it waits for the disk. The loop takes it only between two pool jobs, so a
+    /// stalled disk never blocks the loop.
+    private let writer: Mutex<DirectoryWriter>
+    /// Whether a call to `perform` is running. Atomic, because `performBlocking` checks it off the loop.
+    private let isBusy = Atomic(false)
+    private let loopState: LoopBound<LoopState>?
+
+    public var directory: String { files.directory }
 
     /// Creates a volume for an existing directory.
     ///
@@ -38,10 +46,9 @@ public final class DiskVolume: Volume, @unchecked Sendable {
     }
 
     init(_ directory: String, on loop: EventLoop?, calls: SystemCalls) {
-        self.directory = directory
-        self.loop = loop
-        store = loop.map { FileStore(on: $0) }
-        files = DirectoryFiles(directory, calls: calls)
+        files = DirectoryFiles(directory: directory, calls: calls)
+        writer = Mutex(DirectoryWriter(files))
+        loopState = loop.map { LoopBound(sending: LoopState(on: $0, calls: calls), to: $0) }
     }
 
     // MARK: - Blocking
@@ -56,8 +63,19 @@ public final class DiskVolume: Volume, @unchecked Sendable {
     }
 
     public func performBlocking(_ operations: [FileOperation]) throws(SystemError) {
-        precondition(!isBusy, "Use `perform` once the event loop is running.")
-        for operation in operations { try files.perform(operation) }
+        precondition(!isBusy.load(ordering: .relaxed), "Use `perform` once the event loop is running.")
+        if let failure = performUntilFailure(operations) { throw failure.error }
+    }
+
+    private func performUntilFailure(_ operations: [FileOperation]) -> FileFailure? {
+        writer.withLock { writer in
+            for (index, operation) in operations.enumerated() {
+                do throws(SystemError) { try writer.perform(operation) } catch {
+                    return FileFailure(index: index, error: error)
+                }
+            }
+            return nil
+        }
     }
 
     public func replaceBlocking(_ fileName: String, with bytes: [UInt8]) throws(SystemError) {
@@ -66,21 +84,24 @@ public final class DiskVolume: Volume, @unchecked Sendable {
 
     // MARK: - On the loop
 
+    private var state: LoopState {
+        guard let loopState else { preconditionFailure("This volume was created without an event loop.") }
+        return loopState.value
+    }
+
     public func replace(
-        _ fileName: String, with bytes: [UInt8], completion: @escaping @Sendable (Result<Void, SystemError>) -> Void
+        _ fileName: String, with bytes: [UInt8], completion: @escaping (Result<Void, SystemError>) -> Void
     ) {
-        guard let store else { preconditionFailure("This volume was created without an event loop.") }
-        store.replaceFile(files.path(of: fileName), with: bytes, completion: completion)
+        state.store.replaceFile(files.path(of: fileName), with: bytes, completion: completion)
     }
 
     public func readRange(
         of fileName: String, from offset: Int, count: Int,
-        completion: @escaping @Sendable (Result<[UInt8]?, SystemError>) -> Void
+        completion: @escaping (Result<[UInt8]?, SystemError>) -> Void
     ) {
-        guard let loop else { preconditionFailure("This volume was created without an event loop.") }
         let path = files.path(of: fileName)
         // Scrubbing must see what is on the disk, and a payload is rarely read twice. Only results use the page cache.
-        loop.offload {
+        state.loop.offload {
             Result { () throws(SystemError) in
                 try DirectoryFiles.read(path, from: offset, count: count, bypassesCache: !fileName.hasPrefix("result-"))
             }
@@ -89,9 +110,8 @@ public final class DiskVolume: Volume, @unchecked Sendable {
         }
     }
 
-    public func fetchFreeBytes(completion: @escaping @Sendable (Int?) -> Void) {
-        guard let loop else { preconditionFailure("This volume was created without an event loop.") }
-        loop.offload { [files] in
+    public func fetchFreeBytes(completion: @escaping (Int?) -> Void) {
+        state.loop.offload { [files] in
             Result { () throws(SystemError) in try files.freeBytes() }
         } completion: {
             completion((try? $0.get()) ?? nil)  // Dropped: the I/O error; nil reports the free space as unknown.
@@ -99,35 +119,28 @@ public final class DiskVolume: Volume, @unchecked Sendable {
     }
 
     public func perform(
-        _ operations: [FileOperation], completion: @escaping @Sendable (Result<Void, FileFailure>) -> Void
+        _ operations: [FileOperation], completion: @escaping (Result<Void, FileFailure>) -> Void
     ) {
-        guard isBusy else { return startOperations(operations, completion) }
-        guard pendingCalls.count < Limits.volumeCalls else {
+        let state = state
+        guard state.calls.count <= Limits.volumeCalls else {
             let error = SystemError(operation: "write to \(directory)", code: EBUSY)
-            loop?.execute { completion(.failure(FileFailure(index: 0, error: error))) }
-            return
+            return state.loop.executeLater { completion(.failure(FileFailure(index: 0, error: error))) }
         }
-        pendingCalls.append((operations, completion))
+        state.calls.append((operations, completion))
+        if state.calls.count == 1 { startOperations(operations) }
     }
 
-    private func startOperations(_ operations: [FileOperation], _ completion: @escaping Completion) {
-        guard let loop else { preconditionFailure("This volume was created without an event loop.") }
-        isBusy = true
-        if tryStartIOUringWrite(operations, completion) { return }
+    private func startOperations(_ operations: [FileOperation]) {
+        isBusy.store(true, ordering: .relaxed)
+        if tryStartIOUringWrite(operations) { return }
         // The closure returns a failed file operation as a `FileFailure` inside `.success`. A `.failure` from `offload`
         // therefore always means that the closure never ran.
-        loop.offload { [files] () -> Result<FileFailure?, SystemError> in
-            for (index, operation) in operations.enumerated() {
-                do throws(SystemError) { try files.perform(operation) } catch {
-                    return .success(FileFailure(index: index, error: error))
-                }
-            }
-            return .success(nil)
+        state.loop.offload { [self] in
+            .success(performUntilFailure(operations))
         } completion: { [self] result in
             switch result {
-            case .success(let failure): finishOperationsAndStartNext(failure: failure, completion)
-            case .failure(let error):
-                finishOperationsAndStartNext(failure: FileFailure(index: 0, error: error), completion)
+            case .success(let failure): finishOperationsAndStartNext(failure: failure)
+            case .failure(let error): finishOperationsAndStartNext(failure: FileFailure(index: 0, error: error))
             }
         }
     }
@@ -135,21 +148,22 @@ public final class DiskVolume: Volume, @unchecked Sendable {
     /// Tries to start `operations` as a single durable io_uring write. This works only for an append to the zero-padded
     /// file followed by a sync of that file. Returns false for any other operations, or if the write could not be
     /// started.
-    private func tryStartIOUringWrite(_ operations: [FileOperation], _ completion: @escaping Completion) -> Bool {
-        guard let file = files.padded, operations.count == 2, case .append(file.name, let bytes) = operations[0],
-            case .sync(file.name) = operations[1], let ring
+    private func tryStartIOUringWrite(_ operations: [FileOperation]) -> Bool {
+        guard operations.count == 2, case .append(let name, let bytes) = operations[0], case .sync(name) = operations[1]
         else { return false }
-        return file.tryStartAppending(bytes, using: ring) { [self] error in
-            finishOperationsAndStartNext(failure: error.map { FileFailure(index: 0, error: $0) }, completion)
+        return writer.withLock {
+            guard let file = $0.padded, file.name == name, let ring = state.ring else { return false }
+            return file.tryStartAppending(bytes, using: ring) { [self, count = bytes.count] error in
+                if error == nil { writer.withLock { $0.padded?.advanceEndOffset(by: count) } }
+                finishOperationsAndStartNext(failure: error.map { FileFailure(index: 0, error: $0) })
+            }
         }
     }
 
-    private func finishOperationsAndStartNext(failure: FileFailure?, _ completion: Completion) {
-        isBusy = false
-        if !pendingCalls.isEmpty {
-            let next = pendingCalls.removeFirst()
-            startOperations(next.operations, next.completion)
-        }
+    private func finishOperationsAndStartNext(failure: FileFailure?) {
+        isBusy.store(false, ordering: .relaxed)
+        let completion = state.calls.removeFirst().completion
+        if let next = state.calls.first { startOperations(next.operations) }
         completion(failure.map { .failure($0) } ?? .success(()))
     }
 }

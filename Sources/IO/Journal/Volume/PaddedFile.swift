@@ -12,9 +12,7 @@ import Glibc
 ///
 /// Only the last journal segment is padded, and only until its node stops gracefully. The padding needs no new format,
 /// because older releases truncate it as an incomplete write.
-///
-/// `@unchecked`: not thread-safe. `DiskVolume` uses it from one thread at a time.
-final class PaddedFile: @unchecked Sendable {
+final class PaddedFile {
     private static let blockBytes = 4096
     /// The magic numbers of ext4, XFS and overlayfs. Padding does not help on copy-on-write or network file systems.
     private static let supportedFileSystems: [UInt64?] = [0xEF53, 0x5846_5342, 0x794C_7630]
@@ -76,7 +74,7 @@ final class PaddedFile: @unchecked Sendable {
                     descriptor, blocks.baseAddress?.advanced(by: written), blocks.count - written,
                     lastBlockOffset + written)
                 guard count > 0 || count < 0 && errno == EINTR else {
-                    throw makeWriteError(errorCode: count < 0 ? errno : EIO)
+                    throw SystemError(operation: "write \(path)", code: count < 0 ? errno : EIO)
                 }
                 written += max(0, count)
             }
@@ -89,18 +87,17 @@ final class PaddedFile: @unchecked Sendable {
     /// Starts a durable append through io_uring, if the bytes fit into the existing padding. Must be called on the
     /// event loop.
     ///
+    /// - Parameter completion: Receives the error, or nil after a successful write, in which case it must call
+    ///   `advanceEndOffset`. It must keep this file alive, because the kernel reads from its buffer.
     /// - Returns: False if the write was not started.
-    func tryStartAppending(_ bytes: [UInt8], using ring: WriteRing, completion: @escaping (SystemError?) -> Void)
-        -> Bool
-    {
+    func tryStartAppending(
+        _ bytes: [UInt8], using ring: WriteRing, completion: @escaping @Sendable (SystemError?) -> Void
+    ) -> Bool {
         guard fitsInPadding(bytes) else { return false }
         let blocks = copyIntoPaddedBlocks(bytes[...], atLeast: 0)
-        return ring.tryStartWrite(blocks, to: descriptor, at: lastBlockOffset) { [self, count = bytes.count] result in
-            guard result == blocks.count else {
-                return completion(makeWriteError(errorCode: result < 0 ? Int32(-result) : EIO))
-            }
-            advanceEndOffset(by: count)
-            completion(nil)
+        return ring.tryStartWrite(blocks, to: descriptor, at: lastBlockOffset) { [path] result in
+            guard result != blocks.count else { return completion(nil) }
+            completion(SystemError(operation: "write \(path)", code: result < 0 ? Int32(-result) : EIO))
         }
     }
 
@@ -120,15 +117,11 @@ final class PaddedFile: @unchecked Sendable {
         return UnsafeRawBufferPointer(rebasing: buffer[..<count])
     }
 
-    private func advanceEndOffset(by count: Int) {
+    func advanceEndOffset(by count: Int) {
         let used = lastBlockBytes + count
         end += count
         if used > lastBlockBytes {
             buffer.copyMemory(from: UnsafeRawBufferPointer(rebasing: buffer[used - lastBlockBytes..<used]))
         }
-    }
-
-    private func makeWriteError(errorCode code: Int32) -> SystemError {
-        SystemError(operation: "write \(path)", code: code)
     }
 }

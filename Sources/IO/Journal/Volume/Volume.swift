@@ -23,25 +23,25 @@ public protocol Volume: AnyObject, Sendable {
     /// Durably moves files, in order, into a new subdirectory whose name starts with `name`. Returns that subdirectory.
     func moveFiles(_ fileNames: [String], toNewSubdirectory name: String) throws(SystemError) -> String
 
-    // MARK: Asynchronous operations, whose completion runs once on the loop after the call returns
+    // MARK: Asynchronous operations, which are called on the loop and complete there once, after the call returns
 
     /// Durably replaces or creates a small file. If several calls arrive while the file is being written, only the
     /// newest content is written next, and all of those calls complete together.
     func replace(
-        _ fileName: String, with bytes: [UInt8], completion: @escaping @Sendable (Result<Void, SystemError>) -> Void)
+        _ fileName: String, with bytes: [UInt8], completion: @escaping (Result<Void, SystemError>) -> Void)
 
     /// Reads up to `count` bytes at `offset`. The result is shorter at the end of the file, and nil if the file does
     /// not exist. The read is not ordered with pending writes, so use it only for data that no longer changes.
     func readRange(
         of fileName: String, from offset: Int, count: Int,
-        completion: @escaping @Sendable (Result<[UInt8]?, SystemError>) -> Void)
+        completion: @escaping (Result<[UInt8]?, SystemError>) -> Void)
 
     /// Reports the free disk space in bytes, or nil if unknown.
-    func fetchFreeBytes(completion: @escaping @Sendable (Int?) -> Void)
+    func fetchFreeBytes(completion: @escaping (Int?) -> Void)
 
     /// Performs the operations in order, and stops at the first failure. Concurrent calls are serialized.
     func perform(
-        _ operations: [FileOperation], completion: @escaping @Sendable (Result<Void, FileFailure>) -> Void)
+        _ operations: [FileOperation], completion: @escaping (Result<Void, FileFailure>) -> Void)
 }
 
 public enum FileOperation: Hashable, Sendable {

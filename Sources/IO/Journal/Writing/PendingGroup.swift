@@ -14,7 +14,7 @@ struct PendingGroup {
     private(set) var count = 0
     var completions: [Journal.Completion] = []
     /// The callers that need to know where their records are written, with the records' offsets in `bytes`.
-    var recordObservers: [(offset: Int, onWritten: @Sendable (JournalPosition) -> Void)] = []
+    var recordObservers: [(offset: Int, onWritten: (JournalPosition) -> Void)] = []
 
     init(_ kind: GroupCodec.Kind, begunAt: Instant, snapshot: UInt64 = 0) {
         self.kind = kind

@@ -46,7 +46,7 @@ final class VirtualRegistry: Registry, @unchecked Sendable {
     private let process: VirtualProcess
     private let settings = RedisRegistry.Settings()
     private var random: SeededGenerator
-    private var observer: @Sendable (RegistryEvent) -> Void = { _ in }
+    private var observer: (RegistryEvent) -> Void = { _ in }
     private var state = State.idle
     /// Incremented for each connection, so that events of an earlier connection are ignored.
     private var connection: UInt64 = 0
@@ -73,7 +73,7 @@ final class VirtualRegistry: Registry, @unchecked Sendable {
     var storesResults: Bool { true }
     var isConnected: Bool { state == .open }
 
-    func start(_ observer: @escaping @Sendable (RegistryEvent) -> Void) {
+    func start(_ observer: @escaping (RegistryEvent) -> Void) {
         guard state == .idle else { return }
         self.observer = observer
         redis.add(self)
@@ -309,7 +309,7 @@ final class VirtualRegistry: Registry, @unchecked Sendable {
 
     func unregister(_ node: NodeID, _ completion: @escaping RegistryCompletion<Void>) {
         guard let member = registered, NodeID(name: member.name, generation: member.generation) == node else {
-            return process.execute { completion(.success(())) }
+            return process.enqueueOnSimulationThread { completion(.success(())) }
         }
         registered = nil
         send({ $0.unregister(member) }, completion)

@@ -14,7 +14,7 @@ final class VirtualVolume: Volume, @unchecked Sendable {
         let number: UInt64
         var progress = Progress()
         let operations: [FileOperation]
-        let completion: @Sendable (Result<Void, FileFailure>) -> Void
+        let completion: (Result<Void, FileFailure>) -> Void
     }
 
     /// The completion time of each operation in a sequence, and whether the operations have been applied.
@@ -26,10 +26,10 @@ final class VirtualVolume: Volume, @unchecked Sendable {
     private struct Replacing {
         /// The operations of the replacement in progress.
         var operations: [FileOperation]
-        var completions: [@Sendable (Result<Void, SystemError>) -> Void]
+        var completions: [(Result<Void, SystemError>) -> Void]
         var number: UInt64
         var progress: Progress
-        var next: (bytes: [UInt8], completions: [@Sendable (Result<Void, SystemError>) -> Void])?
+        var next: (bytes: [UInt8], completions: [(Result<Void, SystemError>) -> Void])?
     }
 
     /// The maximum number of calls that may wait to replace one file, as in `DiskVolume`.
@@ -42,7 +42,7 @@ final class VirtualVolume: Volume, @unchecked Sendable {
     /// deterministic.
     private var replacing: [String: Replacing] = [:]
     /// The completions of the reads in progress, by request number.
-    private var loads: [UInt64: @Sendable (Result<[UInt8]?, SystemError>) -> Void] = [:]
+    private var loads: [UInt64: (Result<[UInt8]?, SystemError>) -> Void] = [:]
     private var lastNumber: UInt64 = 0
     private var isDetached = false
 
@@ -83,7 +83,7 @@ final class VirtualVolume: Volume, @unchecked Sendable {
     // MARK: Asynchronous operations
 
     func perform(
-        _ operations: [FileOperation], completion: @escaping @Sendable (Result<Void, FileFailure>) -> Void
+        _ operations: [FileOperation], completion: @escaping (Result<Void, FileFailure>) -> Void
     ) {
         guard !isDetached else {
             return process.enqueueOnSimulationThread {
@@ -143,7 +143,7 @@ final class VirtualVolume: Volume, @unchecked Sendable {
     }
 
     func replace(
-        _ name: String, with bytes: [UInt8], completion: @escaping @Sendable (Result<Void, SystemError>) -> Void
+        _ name: String, with bytes: [UInt8], completion: @escaping (Result<Void, SystemError>) -> Void
     ) {
         guard !isDetached else { return process.enqueueOnSimulationThread { completion(.failure(Self.detachedError)) } }
         guard var file = replacing[name] else {
@@ -162,7 +162,7 @@ final class VirtualVolume: Volume, @unchecked Sendable {
 
     func readRange(
         of name: String, from offset: Int, count: Int,
-        completion: @escaping @Sendable (Result<[UInt8]?, SystemError>) -> Void
+        completion: @escaping (Result<[UInt8]?, SystemError>) -> Void
     ) {
         guard !isDetached else { return process.enqueueOnSimulationThread { completion(.failure(Self.detachedError)) } }
         lastNumber += 1
@@ -178,12 +178,12 @@ final class VirtualVolume: Volume, @unchecked Sendable {
         }
     }
 
-    func fetchFreeBytes(completion: @escaping @Sendable (Int?) -> Void) {
+    func fetchFreeBytes(completion: @escaping (Int?) -> Void) {
         process.enqueueOnSimulationThread { [disk] in completion(max(0, disk.settings.capacity - disk.usedBytes)) }
     }
 
     private func startReplacingFile(
-        named name: String, with bytes: [UInt8], completions: [@Sendable (Result<Void, SystemError>) -> Void]
+        named name: String, with bytes: [UInt8], completions: [(Result<Void, SystemError>) -> Void]
     ) {
         lastNumber += 1
         let number = lastNumber
