@@ -253,8 +253,9 @@ private enum ReplyBounds {
         return reader.pointee.fn.pointee
     }()
 
-    /// The hiredis reply constructors with array limits added. The table is never modified or freed, so all readers can
-    /// share it.
+    /// The hiredis reply constructors with array limits added.
+    ///
+    /// `nonisolated(unsafe)`: the table is never modified or freed, so all readers can share it.
     private nonisolated(unsafe) static let functions: UnsafeMutablePointer<redisReplyObjectFunctions>? = {
         guard var bounded = standard else { return nil }
         bounded.createArray = { task, count in

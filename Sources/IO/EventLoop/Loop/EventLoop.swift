@@ -312,7 +312,7 @@ public final class EventLoop: Scheduler, @unchecked Sendable {
         }
         let period = UInt64(Self.heartbeatInterval.milliseconds)
         uv_timer_start(heartbeatTimer, { handle in EventLoop.fromHandle(handle).beginTurn() }, period, period)
-        queue.bindToCurrentThread(wake: JobQueue.WakeHandle(async: wake))
+        queue.bindToCurrentThread(wake: wake)
         uv_run(uv, UV_RUN_DEFAULT)
 
         // Only the loop's internal handles are still open.

@@ -40,16 +40,10 @@ final class JobQueue: @unchecked Sendable {
 
     private struct Shared {
         var inbox: [LoopJob] = []
-        var wake: WakeHandle?
+        /// The handle that wakes the loop. `uv_async_send` is libuv's only thread-safe function. It is called under the
+        /// same lock under which the handle is detached before being closed.
+        var wake: UnsafeMutablePointer<uv_async_t>?
         var isClosed = false
-    }
-
-    /// The libuv handle that wakes the loop.
-    ///
-    /// `@unchecked`: `uv_async_send` is libuv's only thread-safe function. It is called under the same lock under which
-    /// the handle is detached before being closed.
-    struct WakeHandle: @unchecked Sendable {
-        let async: UnsafeMutablePointer<uv_async_t>
     }
 
     private let shared = Lock(Shared())
@@ -75,11 +69,11 @@ final class JobQueue: @unchecked Sendable {
     }
 
     /// Makes the calling thread the one that drains the queue. `wake` must stay valid until `detachWakeHandle()`.
-    func bindToCurrentThread(wake: WakeHandle) {
+    func bindToCurrentThread(wake: UnsafeMutablePointer<uv_async_t>) {
         thread.store(UInt(pthread_self()), ordering: .relaxed)
         shared.withLock { shared in
             shared.wake = wake
-            if !shared.inbox.isEmpty { uv_async_send(wake.async) }
+            if !shared.inbox.isEmpty { uv_async_send(wake) }
         }
     }
 
@@ -97,7 +91,7 @@ final class JobQueue: @unchecked Sendable {
                 return
             }
             shared.inbox.append(job)
-            if shared.inbox.count == 1, let wake = shared.wake { uv_async_send(wake.async) }
+            if shared.inbox.count == 1, let wake = shared.wake { uv_async_send(wake) }
         }
     }
 

@@ -2,8 +2,8 @@ import Glibc
 
 /// A value protected by a pthread mutex.
 ///
-/// The standard library's `Mutex` lets the kernel hand over a contended lock. ThreadSanitizer does not see that
-/// handover and reports false races, which would hide real ones in this module.
+/// Unlike the standard library's `Mutex`, it does not spin before it sleeps. `JobQueue` wakes the loop while it holds
+/// its lock, so the loop could otherwise spin on the core that the lock's holder needs.
 ///
 /// `@unchecked`: `value` is accessed only under the mutex.
 final class Lock<Value>: @unchecked Sendable {
