@@ -1,3 +1,5 @@
+public import Synchronization
+
 /// Checks a condition that only a bug in this program can make false, and traps if the condition is false.
 ///
 /// Neither argument is evaluated unless `InvariantChecks.isEnabled` is set, so the condition must have no side effects.
@@ -15,21 +17,27 @@ public func invariant(
 }
 
 /// The process-wide settings of `invariant(_:_:)`.
-///
-/// `nonisolated(unsafe)` is safe because a process changes these settings only before it runs its first node.
 public enum InvariantChecks {
+    // The initial value is a literal so that a read is a single load, without lazy initialization.
     #if DEBUG
-    /// Whether invariants are checked. True by default in debug builds.
-    nonisolated(unsafe) public static var isEnabled = true
+    @usableFromInline static let enabledFlag = Atomic(true)
     #else
-    /// Whether invariants are checked. False by default in release builds, and set by the simulator. The initial value
-    /// is a literal so that a read is a single load, without lazy initialization.
-    nonisolated(unsafe) public static var isEnabled = false
+    @usableFromInline static let enabledFlag = Atomic(false)
     #endif
+    private static let violationHandler = Mutex<(@Sendable (String) -> Void)?>(nil)
+
+    /// Whether invariants are checked. True by default in debug builds, and set by the simulator.
+    @inlinable public static var isEnabled: Bool {
+        get { enabledFlag.load(ordering: .relaxed) }
+        set { enabledFlag.store(newValue, ordering: .relaxed) }
+    }
 
     /// Called with the message and source location of a violation, just before the process traps. The simulator uses
     /// this callback to report the failing seed.
-    nonisolated(unsafe) public static var onViolation: ((String) -> Void)?
+    public static var onViolation: (@Sendable (String) -> Void)? {
+        get { violationHandler.withLock { $0 } }
+        set { violationHandler.withLock { $0 = newValue } }
+    }
 
     @usableFromInline @inline(never)
     static func reportViolationAndTrap(_ message: String, file: StaticString, line: UInt) -> Never {

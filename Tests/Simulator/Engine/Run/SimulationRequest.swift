@@ -22,7 +22,7 @@ package struct SimulationRequest: Codable, Sendable {
     ///
     /// - Parameter onFailedAssertion: Receives the report if an `invariant()` is violated. The run cannot continue, so
     ///   the process traps if this closure returns. The closure is process-wide, so runs must not overlap.
-    package func run(onFailedAssertion: ((SimulationReport) -> Void)? = nil) throws -> SimulationReport {
+    package func run(onFailedAssertion: (@Sendable (SimulationReport) -> Void)? = nil) throws -> SimulationReport {
         let settings = try PlanSettings(settings)
         let plan = SimulationPlan(seed: seed, forced: settings.forced, filter: settings.filter)
         try enablePlantedBug()

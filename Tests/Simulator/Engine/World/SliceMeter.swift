@@ -1,5 +1,6 @@
 import ApusPrimitives
 import Glibc
+import Synchronization
 
 /// Counts the ledger tasks that the current thread visits, as reported by `IterationCounter`.
 enum SliceMeter {
@@ -11,7 +12,8 @@ enum SliceMeter {
 
     private static let isInstalled: Bool = {
         _ = key
-        IterationCounter.listener = { count in SliceMeter.setVisitedTaskCount(SliceMeter.count + count) }
+        _ = IterationCounter.listener.storeIfNil(
+            IterationCounter.Listener { count in SliceMeter.setVisitedTaskCount(SliceMeter.count + count) })
         return true
     }()
 
