@@ -33,21 +33,22 @@ struct TCPStreamTests {
     /// Listens on a free loopback port, and passes each accepted connection to `accepted`.
     private func listen(
         _ loop: EventLoop, _ accepted: @escaping @Sendable (any ByteStream) -> Void
-    ) async throws -> any StreamListener {
+    ) async throws -> Address {
         try await loop.run {
             try TCPNetwork(on: loop, keepAlive: .init(idle: .seconds(30), interval: .seconds(10), probes: 3)).listen(
                 at: loopback,
                 onAccept: { stream, remote in
                     #expect(remote?.host == "127.0.0.1")
                     accepted(stream)
-                }, onFailure: { Issue.record("\($0)") })
+                }, onFailure: { Issue.record("\($0)") }
+            ).localAddress
         }
     }
 
     /// Sends more data than the kernel buffers hold through an echo server.
     @Test func largeTransferArrivesInOrder() async throws {
         try await withLoop { loop in
-            let port = try await listen(loop) { stream in
+            let listening = try await listen(loop) { stream in
                 let echo = RecordingStreamDelegate()
                 echo.onBytes = { stream.write(Array($0)) }
                 echo.onFinished = { stream.finishWriting() }
@@ -57,18 +58,18 @@ struct TCPStreamTests {
             let client = RecordingStreamDelegate()
             let bytes = (0..<20_000_000).map { UInt8(truncatingIfNeeded: $0 &* 2_654_435_761 >> 13) }
             let stream = try await loop.run {
-                let stream = TCPStream(on: loop, to: port.localAddress, delegate: client)
+                let stream = TCPStream(on: loop, to: listening, delegate: client)
                 // These writes happen before the connection is established.
                 stream.write(Array(bytes.prefix(10)))
                 stream.write(Array(bytes.dropFirst(10)))
                 stream.finishWriting()
-                return stream
+                return LoopBound(stream, on: loop)
             }
             try await client.record.wait { $0.first == .connected }
-            try await loop.run { stream.setReading(true) }
+            try await loop.run { stream.value.setReading(true) }
             try await client.record.wait { $0.last == .finished }
             #expect(client.received == bytes)
-            try await loop.run { stream.close() }
+            try await loop.run { stream.value.close() }
         }
     }
 
@@ -88,15 +89,15 @@ struct TCPStreamTests {
             }
             let target = Address(host: "127.0.0.1", port: UInt16(bigEndian: address.sin_port))
             let client = RecordingStreamDelegate()
-            _ = try await loop.run { TCPStream(on: loop, to: target, delegate: client) }
+            try await loop.run { _ = TCPStream(on: loop, to: target, delegate: client) }
             #expect(try await client.record.wait(count: 1) == [.failed(ECONNREFUSED)])
         }
     }
 
     @Test func listeningOnUsedPortOrHostNameFails() async throws {
         try await withLoop { loop in
-            let port = try await listen(loop) { $0.close() }
-            for address in [port.localAddress, Address(host: "localhost", port: 1)] {
+            let listening = try await listen(loop) { $0.close() }
+            for address in [listening, Address(host: "localhost", port: 1)] {
                 await #expect(throws: SystemError.self) {
                     try await loop.run {
                         _ = try TCPListener(on: loop, at: address, onAccept: { $0.close() }, onFailure: { _ in })
@@ -108,7 +109,7 @@ struct TCPStreamTests {
 
     @Test func halfClosedConnectionStillReceives() async throws {
         try await withLoop { loop in
-            let port = try await listen(loop) { stream in
+            let listening = try await listen(loop) { stream in
                 let server = RecordingStreamDelegate()
                 server.onFinished = {
                     stream.write(Array("answer".utf8))
@@ -118,52 +119,56 @@ struct TCPStreamTests {
                 stream.setReading(true)
             }
             let client = RecordingStreamDelegate()
-            let stream = try await loop.run { TCPStream(on: loop, to: port.localAddress, delegate: client) }
+            let stream = try await loop.run {
+                LoopBound(TCPStream(on: loop, to: listening, delegate: client), on: loop)
+            }
             try await client.record.wait(count: 1)
             try await loop.run {
-                stream.setReading(true)
-                stream.write(Array("question".utf8))
-                stream.finishWriting()
+                stream.value.setReading(true)
+                stream.value.write(Array("question".utf8))
+                stream.value.finishWriting()
             }
             #expect(try await client.record.wait(count: 3) == [.connected, .bytes(6), .finished])
-            try await loop.run { stream.close() }
+            try await loop.run { stream.value.close() }
         }
     }
 
     /// While the receiver does not read, the bytes stay in the sender's queue, where `queuedBytes` reports them.
     @Test func slowReaderAppliesBackpressure() async throws {
         try await withLoop { loop in
-            let accepted = ValueCollector<any ByteStream>()
+            let accepted = ValueCollector<LoopBound<any ByteStream>>()
             let reader = RecordingStreamDelegate()
-            let port = try await listen(loop) { stream in
+            let listening = try await listen(loop) { stream in
                 stream.setDelegate(reader)
-                accepted.append(stream)
+                accepted.append(LoopBound(stream, on: loop))
             }
             let client = RecordingStreamDelegate()
-            let stream = try await loop.run { TCPStream(on: loop, to: port.localAddress, delegate: client) }
+            let stream = try await loop.run {
+                LoopBound(TCPStream(on: loop, to: listening, delegate: client), on: loop)
+            }
             try await client.record.wait(count: 1)
             let other = try #require(try await accepted.wait(count: 1).first)
-            try await loop.run { stream.write([UInt8](repeating: 1, count: 30 << 20)) }
-            #expect(try await loop.run { stream.queuedBytes } > 10 << 20)
+            try await loop.run { stream.value.write([UInt8](repeating: 1, count: 30 << 20)) }
+            #expect(try await loop.run { stream.value.queuedBytes } > 10 << 20)
             #expect(reader.record.values == [])
-            try await loop.run { other.setReading(true) }
+            try await loop.run { other.value.setReading(true) }
             try await reader.record.wait { $0.last == .bytes(30 << 20) }
             #expect(try await client.record.wait(count: 2) == [.connected, .drained])
-            #expect(try await loop.run { stream.queuedBytes } == 0)
+            #expect(try await loop.run { stream.value.queuedBytes } == 0)
         }
     }
 
     @Test func loopShutdownFailsOpenStreams() async throws {
         let serverDelegate = RecordingStreamDelegate()
-        let accepted = ValueCollector<any ByteStream>()
+        let accepted = ValueCollector<LoopBound<any ByteStream>>()
         try await withLoop { loop in
-            let port = try await listen(loop) { stream in
+            let listening = try await listen(loop) { stream in
                 stream.setDelegate(serverDelegate)
                 stream.setReading(true)
-                accepted.append(stream)
+                accepted.append(LoopBound(stream, on: loop))
             }
             let client = RecordingStreamDelegate()
-            _ = try await loop.run { TCPStream(on: loop, to: port.localAddress, delegate: client) }
+            try await loop.run { _ = TCPStream(on: loop, to: listening, delegate: client) }
             try await accepted.wait(count: 1)
         }
         #expect(serverDelegate.record.values == [.failed(ESHUTDOWN)])

@@ -29,8 +29,7 @@ struct UDPSocketTests {
         }
     }
 
-    /// `@unchecked`: only accessed on the loop.
-    final class SocketHolder: @unchecked Sendable {
+    final class SocketHolder {
         weak var socket: UDPSocket?
     }
 

@@ -5,12 +5,12 @@ import Testing
 
 @Suite struct RequestTableTests {
     static func instant(milliseconds: Int64) -> Instant { Instant(nanoseconds: milliseconds * 1_000_000) }
-    static let noopCaller = RequestCaller.peer { _ in }
+    let noopCaller = RequestCaller.peer { _ in }
 
     @Test func requestIsRemovedOnlyOnce() throws {
         var table = RequestTable()
         let added = table.addRequest(
-            from: Self.noopCaller, deadline: Self.instant(milliseconds: 10), sentAt: Self.instant(milliseconds: 0))
+            from: noopCaller, deadline: Self.instant(milliseconds: 10), sentAt: Self.instant(milliseconds: 0))
         let number = try #require(added)
         #expect(table.takeRequest(number: number) != nil)
         #expect(table.takeRequest(number: number) == nil)
@@ -21,7 +21,7 @@ import Testing
     @Test func requestsExpireInDeadlineOrder() {
         var table = RequestTable()
         for deadline in [30, 10, 20, 40, 10] as [Int64] {
-            _ = table.addRequest(from: Self.noopCaller, deadline: Self.instant(milliseconds: deadline), sentAt: nil)
+            _ = table.addRequest(from: noopCaller, deadline: Self.instant(milliseconds: deadline), sentAt: nil)
         }
         #expect(table.earliestDeadline == Self.instant(milliseconds: 10))
         #expect(table.takeExpiredRequests(at: Self.instant(milliseconds: 9)).count == 0)
@@ -33,7 +33,7 @@ import Testing
 
     @Test func onlyPendingRequestCanBeMarkedSent() throws {
         var table = RequestTable()
-        let added = table.addRequest(from: Self.noopCaller, deadline: Self.instant(milliseconds: 10), sentAt: nil)
+        let added = table.addRequest(from: noopCaller, deadline: Self.instant(milliseconds: 10), sentAt: nil)
         let number = try #require(added)
         #expect(table.markSentIfPending(requestNumber: number, at: Self.instant(milliseconds: 1)) == true)
         #expect(table.takeRequest(number: number)?.sentAt == Self.instant(milliseconds: 1))
@@ -44,11 +44,11 @@ import Testing
         var table = RequestTable()
         for _ in 0..<Limits.requestsInFlight {
             #expect(
-                table.addRequest(from: Self.noopCaller, deadline: Self.instant(milliseconds: 10), sentAt: nil) != nil)
+                table.addRequest(from: noopCaller, deadline: Self.instant(milliseconds: 10), sentAt: nil) != nil)
         }
-        #expect(table.addRequest(from: Self.noopCaller, deadline: Self.instant(milliseconds: 10), sentAt: nil) == nil)
+        #expect(table.addRequest(from: noopCaller, deadline: Self.instant(milliseconds: 10), sentAt: nil) == nil)
         #expect(table.takeRequest(number: 1) != nil)
-        #expect(table.addRequest(from: Self.noopCaller, deadline: Self.instant(milliseconds: 10), sentAt: nil) != nil)
+        #expect(table.addRequest(from: noopCaller, deadline: Self.instant(milliseconds: 10), sentAt: nil) != nil)
     }
 }
 

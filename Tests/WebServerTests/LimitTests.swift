@@ -88,14 +88,14 @@ import Testing
     private final class InMemoryNetwork: StreamNetwork, StreamListener, @unchecked Sendable {
         let loop: EventLoop
         let localAddress = Address(host: "127.0.0.1", port: 1)
-        var accept: (@Sendable (any ByteStream, Address?) -> Void)?
+        var accept: ((any ByteStream, Address?) -> Void)?
         var clients: [Client] = []
 
         init(_ loop: EventLoop) { self.loop = loop }
 
         func listen(
-            at address: Address, onAccept: @escaping @Sendable (any ByteStream, Address?) -> Void,
-            onFailure: @escaping @Sendable (SystemError) -> Void
+            at address: Address, onAccept: @escaping (any ByteStream, Address?) -> Void,
+            onFailure: @escaping (SystemError) -> Void
         ) -> any StreamListener {
             accept = onAccept
             return self

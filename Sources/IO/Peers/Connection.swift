@@ -20,9 +20,7 @@ protocol ConnectionOwner: AnyObject {
 ///   Next state: `ended`.
 /// - `ended`: The owner and all callers have been notified. A final goodbye or hello has `LinkTuning.goodbyeTimeout` to
 ///   be written. Further input is dropped.
-///
-/// `@unchecked`: accessed only on the event loop.
-final class Connection: ByteStreamDelegate, @unchecked Sendable {
+final class Connection: ByteStreamDelegate {
     enum Role {
         case dialled(expecting: NodeID?)
         case accepted
@@ -35,13 +33,13 @@ final class Connection: ByteStreamDelegate, @unchecked Sendable {
 
     let number: UInt64
     let role: Role
-    let links: PeerLinks
+    let links: LinkManager
     private var owner: (any ConnectionOwner)?
     private var state = State.connecting
     private(set) var stream: (any ByteStream)?
     private var parser = FrameParser()
     private var timer: (any ScheduledAction)?
-    /// The number of bytes that this connection has buffered for an incomplete frame, as last reported to `PeerLinks`,
+    /// The number of bytes that this connection has buffered for an incomplete frame, as last reported to `LinkManager`,
     /// which keeps the total for the node.
     private var countedBytes = 0
 
@@ -63,7 +61,7 @@ final class Connection: ByteStreamDelegate, @unchecked Sendable {
     var silence = SilenceDetector()
     var inboundRequests = InboundRequests()
 
-    init(number: UInt64, role: Role, owner: any ConnectionOwner, links: PeerLinks) {
+    init(number: UInt64, role: Role, owner: any ConnectionOwner, links: LinkManager) {
         self.number = number
         self.role = role
         self.owner = owner
@@ -108,7 +106,7 @@ final class Connection: ByteStreamDelegate, @unchecked Sendable {
         stream?.setReading(true)
     }
 
-    private func replaceTimeout(after delay: Duration, _ action: @escaping @Sendable (Connection) -> Void) {
+    private func replaceTimeout(after delay: Duration, _ action: @escaping (Connection) -> Void) {
         timer?.cancel()
         timer = links.scheduler.schedule(after: delay) { [self] in action(self) }
     }
@@ -213,7 +211,7 @@ final class Connection: ByteStreamDelegate, @unchecked Sendable {
                 budget -= 1
                 guard budget == 0 else { continue }
                 stream?.setReading(false)
-                return links.scheduler.execute { [self] in
+                return links.scheduler.executeLater { [self] in
                     guard state != .ended else { return }
                     stream?.setReading(true)
                     dispatchBufferedFrames()

@@ -5,34 +5,42 @@ import ApusEventLoop
 ///
 /// Callbacks run in order, either at the end of the current connection event (`runPendingCallbacks`) or after the event
 /// loop's other jobs.
-///
-/// `@unchecked`: accessed only on the event loop.
-final class DeliveryQueue: @unchecked Sendable {
+final class DeliveryQueue: Sendable {
     typealias Delivery = ((any PeerDelegate)?) -> Void
 
-    /// The delegate that each callback receives. Nil before the transport starts and after it shuts down.
-    var delegate: (any PeerDelegate)?
-    private let scheduler: any Scheduler
-    private var pending: [Delivery] = []
-    private var isRunning = false
+    private final class State {
+        var delegate: (any PeerDelegate)?
+        var pending: [Delivery] = []
+        var isRunning = false
+    }
 
-    init(scheduler: any Scheduler) { self.scheduler = scheduler }
+    private let scheduler: any Scheduler
+    /// Bound to the loop once, because `executeLater` would allocate a wrapper for almost every received frame.
+    private let state: LoopBound<State>
+
+    init(scheduler: any Scheduler) {
+        self.scheduler = scheduler
+        state = LoopBound(sending: State(), to: scheduler)
+    }
+
+    /// Sets the delegate that each callback receives, which is nil before the transport starts and after it shuts down.
+    func setDelegate(_ delegate: (any PeerDelegate)?) { state.value.delegate = delegate }
 
     func enqueue(_ delivery: @escaping Delivery) {
-        pending.append(delivery)
-        guard pending.count == 1, !isRunning else { return }
+        let state = state.value
+        state.pending.append(delivery)
+        guard state.pending.count == 1, !state.isRunning else { return }
         scheduler.execute { [self] in runPendingCallbacks() }
     }
 
     /// Runs the queued callbacks. Must be the last action of an event handler.
     func runPendingCallbacks() {
-        guard !isRunning, !pending.isEmpty else { return }
-        isRunning = true
-        while !pending.isEmpty {
-            let batch = pending
-            pending = []
-            for delivery in batch { delivery(delegate) }
+        let state = state.value
+        guard !state.isRunning, !state.pending.isEmpty else { return }
+        state.isRunning = true
+        while !state.pending.isEmpty {
+            for delivery in exchange(&state.pending, with: []) { delivery(state.delegate) }
         }
-        isRunning = false
+        state.isRunning = false
     }
 }

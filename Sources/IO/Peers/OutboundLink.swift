@@ -10,9 +10,7 @@ import ApusPrimitives
 /// An exit is proven if an open connection is reset or closed without a goodbye, and a dial within
 /// `LinkTuning.exitProofWindow` finds the port closed. A process listens for as long as it runs, and sends a goodbye
 /// when it shuts down cleanly, so only a killed process shows both signs.
-///
-/// `@unchecked`: accessed only on the event loop.
-final class OutboundLink: ConnectionOwner, @unchecked Sendable {
+final class OutboundLink: ConnectionOwner {
     private enum State {
         case connected(Connection)
         case waiting(LinkEnd, any ScheduledAction)
@@ -20,7 +18,7 @@ final class OutboundLink: ConnectionOwner, @unchecked Sendable {
     }
 
     let peer: Peer
-    private let links: PeerLinks
+    private let links: LinkManager
     private var state = State.ended
     private var redial: RedialBackoff
     /// The time at which the link opened, or nil if it is not open.
@@ -28,7 +26,7 @@ final class OutboundLink: ConnectionOwner, @unchecked Sendable {
     private var exitProofDeadline: Instant?
     private var reportedFailure: LinkEnd?
 
-    init(to peer: Peer, links: PeerLinks, seed: UInt64) {
+    init(to peer: Peer, links: LinkManager, seed: UInt64) {
         self.peer = peer
         self.links = links
         redial = RedialBackoff(seed: seed)

@@ -13,7 +13,7 @@ public struct Peer: Hashable, Sendable {
 
 /// Receives the result of a request. Called exactly once on the event loop, and never before the requesting call has
 /// returned.
-public typealias PeerCompletion = @Sendable (Result<Frame, PeerError>) -> Void
+public typealias PeerCompletion = (Result<Frame, PeerError>) -> Void
 
 /// Sends the response to one request. Must be called on the event loop. Only the first call has an effect. If the
 /// closure is never called, the request times out.
@@ -64,7 +64,7 @@ public protocol PeerTransport: AnyObject, Sendable {
     /// join through seeds, to fetch a view, and whenever the peer's generation is unknown or irrelevant.
     func request(
         _ frame: Frame, at address: Address, within timeout: Duration,
-        _ completion: @escaping @Sendable (Result<IdentifiedResponse, PeerError>) -> Void)
+        _ completion: @escaping (Result<IdentifiedResponse, PeerError>) -> Void)
 
     /// Sends a one-way message to `peer`, on a best-effort basis.
     ///

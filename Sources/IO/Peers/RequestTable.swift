@@ -3,7 +3,7 @@ import ApusPrimitives
 /// The completion handler of a pending request.
 enum RequestCaller {
     case peer(PeerCompletion)
-    case address(@Sendable (Result<IdentifiedResponse, PeerError>) -> Void)
+    case address((Result<IdentifiedResponse, PeerError>) -> Void)
 }
 
 /// The outbound requests of one connection that have no response yet.

@@ -65,7 +65,7 @@ final class RawClient: Sendable {
         /// Whether the connection failed instead of closing cleanly.
         var hasFailed = false
         /// The stream whose reading pauses when the next bytes arrive.
-        var streamToPause: (any ByteStream)?
+        var streamToPause: LoopBound<TCPStream>?
     }
 
     private final class Receiver: ByteStreamDelegate, Sendable {
@@ -76,7 +76,7 @@ final class RawClient: Sendable {
             state.withLock { $0.bytes.append(contentsOf: bytes) }
             guard let stream = state.withLock({ $0.streamToPause }) else { return }
             state.withLock { $0.streamToPause = nil }
-            stream.setReading(false)
+            stream.value.setReading(false)
         }
         func remoteDidFinish() { state.withLock { $0.isClosed = true } }
         func didDrain() {}
@@ -90,31 +90,29 @@ final class RawClient: Sendable {
         return loop
     }
 
-    private let loop: EventLoop
-    private let stream: any ByteStream
+    private let stream: LoopBound<TCPStream>
     private let receiver = Receiver()
 
     init(port: UInt16) async throws {
         let loop = try Self.loop.get()
-        self.loop = loop
         stream = await loop.run { [receiver] in
-            TCPStream(on: loop, to: Address(host: "127.0.0.1", port: port), delegate: receiver)
+            LoopBound(TCPStream(on: loop, to: Address(host: "127.0.0.1", port: port), delegate: receiver), on: loop)
         }
         _ = try await eventually { self.receiver.state.withLock { $0.isConnected || $0.isClosed } ? true : nil }
-        await loop.run { [stream] in stream.setReading(true) }
+        await stream.run { $0.setReading(true) }
     }
 
     /// Sends `text` and returns once the kernel has accepted it or the connection has closed.
     func send(_ text: String) async throws {
-        await loop.run { [stream] in stream.write(Array(text.utf8)) }
+        await stream.run { $0.write(Array(text.utf8)) }
         _ = try await eventually {
-            let isFlushed = await self.loop.run { [stream] in stream.queuedBytes == 0 }
+            let isFlushed = await self.stream.run { $0.queuedBytes == 0 }
             return isFlushed || self.isClosed ? true : nil
         }
     }
 
     /// Queues `text` and returns immediately, because the server may never read it.
-    func sendWithoutWaiting(_ text: String) async { await loop.run { [stream] in stream.write(Array(text.utf8)) } }
+    func sendWithoutWaiting(_ text: String) async { await stream.run { $0.write(Array(text.utf8)) } }
 
     /// Pauses reading as soon as the next bytes arrive. Before a call of `pauseReading` takes effect, the client may
     /// have read any amount.
@@ -123,10 +121,10 @@ final class RawClient: Sendable {
         receiver.state.withLock { $0.streamToPause = stream }
     }
 
-    func finishSending() async throws { await loop.run { [stream] in stream.finishWriting() } }
-    func pauseReading() async throws { await loop.run { [stream] in stream.setReading(false) } }
-    func resumeReading() async throws { await loop.run { [stream] in stream.setReading(true) } }
-    func close() async { await loop.run { [stream] in stream.close() } }
+    func finishSending() async throws { await stream.run { $0.finishWriting() } }
+    func pauseReading() async throws { await stream.run { $0.setReading(false) } }
+    func resumeReading() async throws { await stream.run { $0.setReading(true) } }
+    func close() async { await stream.run { $0.close() } }
 
     var hasFailed: Bool { receiver.state.withLock { $0.hasFailed } }
     var isClosed: Bool { receiver.state.withLock { $0.isClosed } }

@@ -88,6 +88,13 @@ private final class TransportFixture: @unchecked Sendable {
         endpoints[index].process.execute { body(transport) }
     }
 
+    func queuedBytes(from index: Int, to peer: NodeID) -> Int {
+        var bytes = 0
+        let endpoint = endpoints[index]
+        timeline.runInProcess(endpoint.process, isOnLoop: true) { bytes = endpoint.transport.queuedBytes(to: peer) }
+        return bytes
+    }
+
     func sendRequest(
         _ from: Int, _ to: Int, tag: UInt16 = 1, within limit: Duration = .seconds(1), _ results: EventRecorder
     ) {
@@ -445,10 +452,10 @@ private final class TransportFixture: @unchecked Sendable {
         fixture.run(.milliseconds(100))
         #expect(results.all.filter { $0 == "taken" }.count == 15)
         #expect(results.all.last == "overloaded")
-        #expect(fixture.endpoints[0].transport.queuedBytes(to: target) == 15 * ((4 << 20) + 11))
+        #expect(fixture.queuedBytes(from: 0, to: target) == 15 * ((4 << 20) + 11))
         fixture.network.healAll()
         fixture.run(.seconds(1))
-        #expect(fixture.endpoints[0].transport.queuedBytes(to: target) == 0)
+        #expect(fixture.queuedBytes(from: 0, to: target) == 0)
         #expect(fixture.endpoints[1].events.count { $0 == "message 3 from n0" } == 15)
     }
 }

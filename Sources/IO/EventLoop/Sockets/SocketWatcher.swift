@@ -4,10 +4,8 @@ import Glibc
 /// Reports when a socket owned by another library becomes readable or writable.
 ///
 /// A socket error is reported as both events, so that the library encounters the error on its next read or write. The
-/// watcher never closes the socket, and must be closed before the socket is.
-///
-/// `@unchecked`: all methods must be called on the loop.
-public final class SocketWatcher: @unchecked Sendable {
+/// watcher never closes the socket, and must be closed before the socket is. Must be used on the loop.
+public final class SocketWatcher {
     public struct Interest: OptionSet, Sendable {
         public let rawValue: Int32
 
@@ -18,7 +16,7 @@ public final class SocketWatcher: @unchecked Sendable {
     }
 
     private let loop: EventLoop
-    private let readyHandler: @Sendable (Interest) -> Void
+    private let readyHandler: (Interest) -> Void
     private var poll: UnsafeMutablePointer<uv_poll_t>?
     private var interest: Interest = []
 
@@ -27,7 +25,7 @@ public final class SocketWatcher: @unchecked Sendable {
     /// - Parameter onReady: Receives the ready events. After a socket error, these can include events that are not
     ///   being watched.
     public init(
-        on loop: EventLoop, descriptor: Int32, onReady: @escaping @Sendable (Interest) -> Void
+        on loop: EventLoop, descriptor: Int32, onReady: @escaping (Interest) -> Void
     ) throws(SystemError) {
         loop.assertOnLoop()
         guard !loop.isShuttingDown else { throw SystemError(operation: "watch a socket", code: ESHUTDOWN) }

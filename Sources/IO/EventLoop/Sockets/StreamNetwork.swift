@@ -17,7 +17,7 @@ public protocol ByteStreamDelegate: AnyObject {
 }
 
 /// An ordered, bidirectional byte stream: TCP (`TCPStream`) or a simulated connection. Must be used on the loop.
-public protocol ByteStream: AnyObject, Sendable {
+public protocol ByteStream: AnyObject {
     /// The number of bytes that were written but not yet accepted by the kernel.
     var queuedBytes: Int { get }
 
@@ -45,14 +45,15 @@ extension ByteStream {
 }
 
 /// A listening port that accepts connections.
-public protocol StreamListener: AnyObject, Sendable {
+public protocol StreamListener: AnyObject {
     /// The listening address. If port 0 was requested, this contains the assigned port.
     var localAddress: Address { get }
     /// Stops accepting connections. Accepted connections stay open. Idempotent.
     func close()
 }
 
-/// Opens and accepts connections, over TCP (`TCPNetwork`) or a simulated network. Must be used on the loop.
+/// Opens and accepts connections, over TCP (`TCPNetwork`) or a simulated network. A network can be created on any
+/// thread, but its methods must be called on the loop.
 public protocol StreamNetwork: AnyObject, Sendable {
     /// Starts listening for connections.
     ///
@@ -62,8 +63,8 @@ public protocol StreamNetwork: AnyObject, Sendable {
     ///     before returning.
     ///   - onFailure: Called if a connection could not be accepted. The port stays open.
     func listen(
-        at address: Address, onAccept: @escaping @Sendable (any ByteStream, Address?) -> Void,
-        onFailure: @escaping @Sendable (SystemError) -> Void
+        at address: Address, onAccept: @escaping (any ByteStream, Address?) -> Void,
+        onFailure: @escaping (SystemError) -> Void
     ) throws(SystemError) -> any StreamListener
 
     /// Opens a connection. Success and failure are both reported to `delegate`. Only the kernel's connect timeout
@@ -96,8 +97,8 @@ public final class TCPNetwork: StreamNetwork {
     }
 
     public func listen(
-        at address: Address, onAccept: @escaping @Sendable (any ByteStream, Address?) -> Void,
-        onFailure: @escaping @Sendable (SystemError) -> Void
+        at address: Address, onAccept: @escaping (any ByteStream, Address?) -> Void,
+        onFailure: @escaping (SystemError) -> Void
     ) throws(SystemError) -> any StreamListener {
         let keepAlive = keepAlive
         return try TCPListener(

@@ -8,14 +8,12 @@ import Glibc
 /// clients fail immediately.
 ///
 /// All methods must be called on the loop. The loop retains the listener until `close` or shutdown.
-///
-/// `@unchecked`: accessed only on the loop, except for the constant `localAddress`.
-public final class TCPListener: StreamListener, @unchecked Sendable {
+public final class TCPListener: StreamListener {
     /// The listening address. If port 0 was requested, this contains the assigned port.
     public let localAddress: Address
     private let loop: EventLoop
-    private let acceptHandler: @Sendable (TCPStream) -> Void
-    private let failureHandler: @Sendable (SystemError) -> Void
+    private let acceptHandler: (TCPStream) -> Void
+    private let failureHandler: (SystemError) -> Void
     private var tcp: UnsafeMutablePointer<uv_tcp_t>?
     private var shutdownHookID = 0
 
@@ -27,7 +25,7 @@ public final class TCPListener: StreamListener, @unchecked Sendable {
     ///   - onFailure: Called if a connection could not be accepted. The port stays open.
     public init(
         on loop: EventLoop, at address: Address, backlog: Int = 1024,
-        onAccept: @escaping @Sendable (TCPStream) -> Void, onFailure: @escaping @Sendable (SystemError) -> Void
+        onAccept: @escaping (TCPStream) -> Void, onFailure: @escaping (SystemError) -> Void
     ) throws(SystemError) {
         loop.assertOnLoop()
         guard !loop.isShuttingDown else { throw SystemError(operation: "listen on \(address)", code: ESHUTDOWN) }

@@ -8,9 +8,7 @@ import Glibc
 /// queued. The connection stays open when the peer closes its sending side.
 ///
 /// All methods must be called on the loop. The loop retains the stream until `close`, a failure or shutdown.
-///
-/// `@unchecked`: accessed only on the loop.
-public final class TCPStream: ByteStream, @unchecked Sendable {
+public final class TCPStream: ByteStream {
     private enum State { case connecting, open, closed }
 
     /// The maximum number of bytes copied into one libuv write request when the socket's send buffer is full.
@@ -65,7 +63,7 @@ public final class TCPStream: ByteStream, @unchecked Sendable {
             request.deallocate()
             throw SystemError(operation: "connect to \(address)", code: -result)
         } catch {
-            loop.execute { [self] in closeAndReportError(error) }
+            loop.executeLater { [self] in closeAndReportError(error) }
         }
     }
 
@@ -185,7 +183,7 @@ public final class TCPStream: ByteStream, @unchecked Sendable {
         guard let tcp, !isReadPaused else { return }
         isReadPaused = true
         uv_read_stop(uvStream(tcp))
-        loop.execute { [self] in
+        loop.executeLater { [self] in
             isReadPaused = false
             if state == .open, wantsRead { startOrStopReading() }
         }
@@ -248,7 +246,7 @@ public final class TCPStream: ByteStream, @unchecked Sendable {
             guard result >= 0 else {
                 isWriting = true
                 let error = SystemError(operation: "write to a connection", code: -result)
-                return loop.execute { [self] in closeAndReportError(error) }
+                return loop.executeLater { [self] in closeAndReportError(error) }
             }
             dequeueSentBytes(count: Int(result))
         }
@@ -277,7 +275,7 @@ public final class TCPStream: ByteStream, @unchecked Sendable {
         let result = part.start(on: tcp)
         if result < 0 {
             let error = SystemError(operation: "write to a connection", code: -result)
-            loop.execute { [self] in closeAndReportError(error) }
+            loop.executeLater { [self] in closeAndReportError(error) }
         }
     }
 

@@ -15,7 +15,7 @@ import Glibc
 /// All methods must be called on the loop. Callbacks run on the loop, and never from within a call to this type. The
 /// loop retains the socket until `close` or shutdown.
 ///
-/// `@unchecked`: accessed only on the loop, except for the constant `localAddress`.
+/// `@unchecked`: the node's actors share this libuv handle. `send` and `close` verify that they run on the loop.
 public final class UDPSocket: @unchecked Sendable {
     /// The maximum number of bytes queued in libuv.
     public static let backlogBytes = 1 << 20
@@ -42,7 +42,7 @@ public final class UDPSocket: @unchecked Sendable {
         public var unreachable: UInt64 = 0
     }
 
-    public typealias Receiver = @Sendable (ArraySlice<UInt8>, Address) -> Void
+    public typealias Receiver = (ArraySlice<UInt8>, Address) -> Void
 
     /// The bound address. If port 0 was requested, this contains the assigned port.
     public let localAddress: Address
@@ -50,7 +50,7 @@ public final class UDPSocket: @unchecked Sendable {
 
     private let loop: EventLoop
     private let receiveHandler: Receiver
-    private let unreachableHandler: @Sendable (Address, SystemError) -> Void
+    private let unreachableHandler: (Address, SystemError) -> Void
     private let buffer: UnsafeMutableRawBufferPointer
     private var udp: UnsafeMutablePointer<uv_udp_t>?
     private var shutdownHookID = 0
@@ -67,7 +67,7 @@ public final class UDPSocket: @unchecked Sendable {
     ///     (the port is closed) or EHOSTUNREACH.
     public init(
         on loop: EventLoop, bind address: Address, onReceive: @escaping Receiver,
-        onUnreachable: @escaping @Sendable (Address, SystemError) -> Void = { _, _ in }
+        onUnreachable: @escaping (Address, SystemError) -> Void = { _, _ in }
     ) throws(SystemError) {
         loop.assertOnLoop()
         guard !loop.isShuttingDown else { throw SystemError(operation: "open a UDP socket", code: ESHUTDOWN) }

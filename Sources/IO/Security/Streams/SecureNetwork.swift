@@ -6,9 +6,7 @@ public import ApusPrimitives
 ///
 /// An accepted connection is passed to its owner immediately, before its first byte arrives, so the owner's limits and
 /// timeouts also cover the handshake.
-///
-/// `@unchecked`: accessed only on the event loop, except for `init`.
-public final class SecureNetwork: StreamNetwork, @unchecked Sendable {
+public final class SecureNetwork: StreamNetwork {
     /// Describes a connection whose protocol, TLS or plaintext, has been determined.
     public struct ConnectionInfo: Hashable, Sendable {
         /// The ID of the cluster key in use. Nil if the connection uses no cluster key.
@@ -17,36 +15,45 @@ public final class SecureNetwork: StreamNetwork, @unchecked Sendable {
         public let isOutbound: Bool
     }
 
-    let role: any TLSRole
-    let scheduler: any Scheduler
-    /// The buffer for decrypted data, shared by all streams. The buffer is large enough for one socket read plus one
-    /// partly received TLS record.
-    let plaintextBuffer = UnsafeMutableRawBufferPointer.allocate(byteCount: 6 * TLSSession.recordBytes, alignment: 16)
-    private let transport: any StreamNetwork
+    /// The state that all streams of one network share.
+    final class SharedState {
+        let role: any TLSRole
+        let scheduler: any Scheduler
+        /// The buffer for decrypted data. It is large enough for one socket read plus one partly received TLS record.
+        let plaintextBuffer = UnsafeMutableRawBufferPointer.allocate(
+            byteCount: 6 * TLSSession.recordBytes, alignment: 16)
 
-    init(_ role: any TLSRole, over transport: any StreamNetwork, scheduler: any Scheduler) {
-        self.role = role
-        self.transport = transport
-        self.scheduler = scheduler
+        init(role: any TLSRole, scheduler: any Scheduler) {
+            self.role = role
+            self.scheduler = scheduler
+        }
+
+        deinit { plaintextBuffer.deallocate() }
     }
 
-    deinit { plaintextBuffer.deallocate() }
+    private let shared: LoopBound<SharedState>
+    private let transport: any StreamNetwork
+
+    init(_ role: sending any TLSRole, over transport: any StreamNetwork, scheduler: any Scheduler) {
+        shared = LoopBound(sending: SharedState(role: role, scheduler: scheduler), to: scheduler)
+        self.transport = transport
+    }
 
     public func listen(
-        at address: Address, onAccept: @escaping @Sendable (any ByteStream, Address?) -> Void,
-        onFailure: @escaping @Sendable (SystemError) -> Void
+        at address: Address, onAccept: @escaping (any ByteStream, Address?) -> Void,
+        onFailure: @escaping (SystemError) -> Void
     ) throws(SystemError) -> any StreamListener {
         try transport.listen(
             at: address,
             onAccept: { [self] accepted, remote in
-                let stream = SecureStream(remote: remote, isOutbound: false, network: self)
+                let stream = SecureStream(remote: remote, isOutbound: false, network: shared.value)
                 stream.accept(accepted)
                 onAccept(stream, remote)
             }, onFailure: onFailure)
     }
 
     public func connect(to address: Address, delegate: any ByteStreamDelegate) -> any ByteStream {
-        let stream = SecureStream(remote: address, isOutbound: true, network: self)
+        let stream = SecureStream(remote: address, isOutbound: true, network: shared.value)
         stream.setDelegate(delegate)
         stream.dial(address, on: transport)
         return stream

@@ -20,9 +20,7 @@ import Glibc
 ///
 /// An end of stream without `close_notify` is reported as a normal end, so a killed process looks the same as without
 /// TLS. All protocols above this layer delimit their messages, so a truncation cannot go unnoticed.
-///
-/// `@unchecked`: accessed only on the loop.
-final class SecureStream: ByteStream, ByteStreamDelegate, @unchecked Sendable {
+final class SecureStream: ByteStream, ByteStreamDelegate {
     private enum Phase { case connecting, undecided, waiting, handshaking, open, plain, rejected, closed }
 
     /// The maximum number of encrypted bytes queued in the underlying stream. Data is encrypted in portions, because
@@ -32,7 +30,7 @@ final class SecureStream: ByteStream, ByteStreamDelegate, @unchecked Sendable {
 
     private let remote: Address?
     private let isOutbound: Bool
-    private let network: SecureNetwork
+    private let network: SecureNetwork.SharedState
     private var transport: (any ByteStream)?
     private var delegate: (any ByteStreamDelegate)?
     private var session: TLSSession?
@@ -56,7 +54,7 @@ final class SecureStream: ByteStream, ByteStreamDelegate, @unchecked Sendable {
     private var isFinishing = false
     private var hasFinished = false
 
-    init(remote: Address?, isOutbound: Bool, network: SecureNetwork) {
+    init(remote: Address?, isOutbound: Bool, network: SecureNetwork.SharedState) {
         self.remote = remote
         self.isOutbound = isOutbound
         self.network = network
@@ -234,7 +232,7 @@ final class SecureStream: ByteStream, ByteStreamDelegate, @unchecked Sendable {
             transport?.setReading(wantsRead && !hasBacklog)
             guard wantsRead, hasBacklog, !isInputProcessingScheduled else { return }
             isInputProcessingScheduled = true
-            network.scheduler.execute { [self] in
+            network.scheduler.executeLater { [self] in
                 isInputProcessingScheduled = false
                 if wantsRead { consumeBufferedInput() }
             }
@@ -288,7 +286,7 @@ final class SecureStream: ByteStream, ByteStreamDelegate, @unchecked Sendable {
         // `didDrain` later, which continues sending.
         guard !unsent.isEmpty, transport.queuedBytes == 0, !isSendScheduled else { return }
         isSendScheduled = true
-        network.scheduler.execute { [self] in
+        network.scheduler.executeLater { [self] in
             isSendScheduled = false
             didDrain()
         }
@@ -341,7 +339,7 @@ final class SecureStream: ByteStream, ByteStreamDelegate, @unchecked Sendable {
     /// Closes the stream and reports the error asynchronously. Used for failures during a call from the stream's owner.
     private func closeAndReportLater(_ error: SystemError) {
         tearDown()
-        network.scheduler.execute { [self] in closeAndReport(error) }
+        network.scheduler.executeLater { [self] in closeAndReport(error) }
     }
 
     private func tearDown() {

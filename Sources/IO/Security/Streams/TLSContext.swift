@@ -23,7 +23,8 @@ public struct TLSFailure: Error, Hashable, Sendable, CustomStringConvertible {
 /// Session tickets, session caching and renegotiation are disabled. The key exchange groups are set explicitly, because
 /// an `openssl.cnf` that prefers P-384 makes handshakes five times slower.
 ///
-/// `@unchecked`: only its creator modifies a context, before any connection uses it.
+/// `@unchecked`: OpenSSL lets threads share an `SSL_CTX` that no longer changes. Only its creator modifies a context,
+/// before any connection uses it.
 final class TLSContext: @unchecked Sendable {
     let pointer: OpaquePointer
 

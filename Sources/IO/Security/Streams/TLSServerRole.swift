@@ -59,9 +59,7 @@ extension SecureNetwork {
 ///
 /// A handshake blocks the loop for 1 to 4 ms, and any client can start one. Handshakes are therefore rate-limited, and
 /// start in arrival order.
-///
-/// `@unchecked`: accessed only on the loop.
-final class TLSServerRole: TLSRole, @unchecked Sendable {
+final class TLSServerRole: TLSRole {
     /// The average time between handshakes, which allows 100 per second.
     static let handshakeInterval = Duration.milliseconds(10)
     /// The number of handshakes that can start at once after an idle period.

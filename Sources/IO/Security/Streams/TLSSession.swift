@@ -144,7 +144,7 @@ final class TLSSession {
         exchange(&input, with: UnsafeRawBufferPointer(start: nil, count: 0))
     }
 
-    /// The custom BIO method. `nonisolated(unsafe)`: it is never modified after its creation.
+    /// The custom BIO method. `nonisolated(unsafe)`: OpenSSL only reads this C structure after its creation.
     nonisolated(unsafe) private static let method: OpaquePointer? = {
         guard let method = BIO_meth_new(BIO_get_new_index() | BIO_TYPE_SOURCE_SINK, "apus") else { return nil }
         BIO_meth_set_read(method) { bio, target, capacity in

@@ -4,7 +4,7 @@ public import ApusPrimitives
 
 /// Chooses the cluster keys for links between nodes. The policy is called on the event loop for every connection,
 /// because keys can change at run time.
-public protocol LinkKeyPolicy: AnyObject {
+public protocol LinkKeyPolicy: AnyObject, Sendable {
     /// Returns the key for a connection to `address`, or nil to connect in plaintext.
     func key(toDial address: Address) -> ClusterKey?
     /// Returns the key with the given ID, or nil if this node does not have it.

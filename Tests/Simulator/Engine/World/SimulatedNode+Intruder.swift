@@ -40,8 +40,8 @@ private final class OutboundOnlyNetwork: StreamNetwork {
     }
 
     func listen(
-        at address: Address, onAccept: @escaping @Sendable (any ByteStream, Address?) -> Void,
-        onFailure: @escaping @Sendable (SystemError) -> Void
+        at address: Address, onAccept: @escaping (any ByteStream, Address?) -> Void,
+        onFailure: @escaping (SystemError) -> Void
     ) throws(SystemError) -> any StreamListener { Port(address) }
 
     func connect(to address: Address, delegate: any ByteStreamDelegate) -> any ByteStream {

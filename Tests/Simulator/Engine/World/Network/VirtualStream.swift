@@ -7,9 +7,7 @@ import Glibc
 ///
 /// The states are connecting -> established -> closed. Data arrives in order, unless either end is gone. The kernel
 /// buffers all data that the process does not read.
-///
-/// `@unchecked`: used only on the simulation thread.
-final class VirtualStream: ByteStream, @unchecked Sendable {
+final class VirtualStream: ByteStream {
     private struct Segment {
         var bytes: [UInt8]
         /// Whether the segment carries the FIN, which ends the stream.

@@ -3,9 +3,7 @@ import ApusPrimitives
 import Glibc
 
 /// Opens and accepts the TCP connections of one simulated process.
-///
-/// `@unchecked`: used only on the simulation thread.
-final class VirtualStreamNetwork: StreamNetwork, @unchecked Sendable {
+final class VirtualStreamNetwork: StreamNetwork {
     private let network: VirtualNetwork
     private let process: VirtualProcess
     private let node: Int
@@ -17,8 +15,8 @@ final class VirtualStreamNetwork: StreamNetwork, @unchecked Sendable {
     }
 
     func listen(
-        at address: Address, onAccept: @escaping @Sendable (any ByteStream, Address?) -> Void,
-        onFailure: @escaping @Sendable (SystemError) -> Void
+        at address: Address, onAccept: @escaping (any ByteStream, Address?) -> Void,
+        onFailure: @escaping (SystemError) -> Void
     ) throws(SystemError) -> any StreamListener {
         guard process.isAlive else { throw SystemError(operation: "listen on \(address)", code: ESHUTDOWN) }
         let port = VirtualPort(address, on: node, process: process, network: network, accepted: onAccept)
@@ -42,9 +40,7 @@ final class VirtualStreamNetwork: StreamNetwork, @unchecked Sendable {
 }
 
 /// A listening TCP port of a simulated process.
-///
-/// `@unchecked`: used only on the simulation thread.
-final class VirtualPort: StreamListener, @unchecked Sendable {
+final class VirtualPort: StreamListener {
     let localAddress: Address
     private let node: Int
     private let process: VirtualProcess
