@@ -8,10 +8,13 @@ enum AlternateScreen {
     private static let enterSequence: StaticString = "\u{1B}[?1049h\u{1B}[?25l\u{1B}[?7l\u{1B}[H\u{1B}[2J"
     private static let exitSequence: StaticString = "\u{1B}[?7h\u{1B}[?25h\u{1B}[?1049l"
 
-    /// Set before any signal handler can read it.
-    nonisolated(unsafe) private static var savedSettings = termios()
-    /// Accessed only inside `withExclusiveTerminal`.
-    nonisolated(unsafe) private static var isOpen = false
+    /// The terminal's original settings, or nil if standard input is not a terminal. `open` reads this constant first, so
+    /// no signal handler initializes it.
+    private static let savedSettings: termios? = {
+        var settings = termios()
+        return tcgetattr(STDIN_FILENO, &settings) == 0 ? settings : nil
+    }()
+    private static let isOpen = Atomic(false)
     private static let isTerminalInUse = Atomic(false)
 
     private static let fatalSignals = [
@@ -19,11 +22,11 @@ enum AlternateScreen {
     ]
 
     static func open() throws {
-        guard tcgetattr(STDIN_FILENO, &savedSettings) == 0 else {
+        guard savedSettings != nil else {
             throw CommandFailure("standard input is not a terminal; use --once to print a single table")
         }
         // The lazy initialization of a static variable is not async-signal-safe.
-        withExclusiveTerminal {}
+        withExclusiveTerminal { isOpen.store(false, ordering: .relaxed) }
         for number in fatalSignals {
             signal(number) { number in
                 AlternateScreen.close()
@@ -44,21 +47,20 @@ enum AlternateScreen {
 
     private static func switchToRawModeAndAlternateScreen() {
         withExclusiveTerminal {
-            var raw = savedSettings
+            guard var raw = savedSettings else { return }
             raw.c_lflag &= ~tcflag_t(ICANON | ECHO)
             tcsetattr(STDIN_FILENO, TCSANOW, &raw)
             writeEscapeSequence(enterSequence)
-            isOpen = true
+            isOpen.store(true, ordering: .relaxed)
         }
     }
 
     /// Restores the normal screen. Makes only async-signal-safe calls, so signal handlers may call it.
     static func close() {
         withExclusiveTerminal {
-            guard isOpen else { return }
-            isOpen = false
+            guard isOpen.exchange(false, ordering: .relaxed), var settings = savedSettings else { return }
             writeEscapeSequence(exitSequence)
-            tcsetattr(STDIN_FILENO, TCSANOW, &savedSettings)
+            tcsetattr(STDIN_FILENO, TCSANOW, &settings)
         }
     }
 
@@ -70,7 +72,7 @@ enum AlternateScreen {
     /// which a signal handler can do on another thread at any time.
     static func drawFrame(_ lines: [String]) {
         let frame = "\u{1B}[H" + lines.map { renderForTerminal($0) + "\u{1B}[K" }.joined(separator: "\r\n")
-        withExclusiveTerminal { if isOpen { writeUnescapedOutput(frame) } }
+        withExclusiveTerminal { if isOpen.load(ordering: .relaxed) { writeUnescapedOutput(frame) } }
     }
 
     /// A lock that signal handlers can take. Its holder blocks signals, so no handler waits for the thread it interrupted.

@@ -9,6 +9,7 @@ import Glibc
 struct WatchedFiles: Sendable {
     /// The bytes of each file, in the order of `paths`.
     typealias Contents = [[UInt8]]
+    private typealias Reads = AsyncStream<Result<Contents, Unreadable>>
 
     struct Unreadable: Error, Equatable, CustomStringConvertible {
         let description: String
@@ -52,34 +53,32 @@ struct WatchedFiles: Sendable {
         _ = Self.ignoreHangUp
         guard !paths.contains(where: { Self.fileType(of: $0) == S_IFIFO }) else { return }
         var applied: Contents? = initialContents
-        for await readResult in periodicReads() {
+        let (reads, continuation) = Reads.makeStream(bufferingPolicy: .bufferingNewest(1))
+        let sources = startReading(into: continuation)
+        defer { for source in sources { source.cancel() } }
+        for await readResult in reads {
             if let applied, readResult == .success(applied) { continue }
             let isApplied = await apply(readResult)
             applied = if isApplied, case .success(let contents) = readResult { contents } else { nil }
         }
     }
 
-    /// Returns a stream that reads the files periodically and on SIGHUP. Reads run on a separate queue, so a hung disk
-    /// blocks neither the event loop nor the thread pool.
-    private func periodicReads() -> AsyncStream<Result<Contents, Unreadable>> {
-        AsyncStream(bufferingPolicy: .bufferingNewest(1)) { continuation in
-            let queue = DispatchQueue(label: "apus.files")
-            let period = DispatchTimeInterval.milliseconds(Int(interval / .milliseconds(1)))
-            let timer = DispatchSource.makeTimerSource(queue: queue)
-            // Do the first read immediately, because a SIGHUP that arrived during startup was ignored.
-            timer.schedule(deadline: .now(), repeating: period)
-            // `nonisolated(unsafe)` is safe here, because sources may be cancelled from any thread.
-            nonisolated(unsafe) let sources: [any DispatchSourceProtocol] = [
-                timer, DispatchSource.makeSignalSource(signal: SIGHUP, queue: queue),
-            ]
-            for source in sources {
-                source.setEventHandler { continuation.yield(Result { () throws(Unreadable) in try read() }) }
-                source.resume()
-            }
-            continuation.onTermination = { _ in
-                for source in sources { source.cancel() }
-            }
+    /// Reads the files periodically and on SIGHUP, until the returned sources are cancelled. Reads run on a separate
+    /// queue, so a hung disk blocks neither the event loop nor the thread pool.
+    private func startReading(into reads: Reads.Continuation) -> [any DispatchSourceProtocol] {
+        let queue = DispatchQueue(label: "apus.files")
+        let period = DispatchTimeInterval.milliseconds(Int(interval / .milliseconds(1)))
+        let timer = DispatchSource.makeTimerSource(queue: queue)
+        // Do the first read immediately, because a SIGHUP that arrived during startup was ignored.
+        timer.schedule(deadline: .now(), repeating: period)
+        let sources: [any DispatchSourceProtocol] = [
+            timer, DispatchSource.makeSignalSource(signal: SIGHUP, queue: queue),
+        ]
+        for source in sources {
+            source.setEventHandler { reads.yield(Result { () throws(Unreadable) in try read() }) }
+            source.resume()
         }
+        return sources
     }
 
     private static func fileType(of path: String) -> mode_t? {

@@ -105,8 +105,8 @@ package final class CrashSuspects: Sendable {
             return true
         }
         guard file.crashingMessages.isEmpty || !file.crashingMessages.contains(digest) else { return false }
-        file.setCurrentMessage(digest: digest)
-        defer { file.setCurrentMessage(digest: 0) }
+        file.faults.setCurrentMessage(digest: digest)
+        defer { file.faults.setCurrentMessage(digest: 0) }
         try body()
         return true
     }

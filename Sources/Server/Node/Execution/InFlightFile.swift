@@ -16,9 +16,7 @@ import Synchronization
 ///
 /// Even a write to the page cache can block while the disk stalls, and so can a store to a shared mapping of the file.
 /// Tasks are therefore written from a dedicated queue, and the current message stays in memory until a fault occurs.
-///
-/// `@unchecked`: `freeWords` is accessed only on `writer`, and `header` points to atomics that are never freed.
-final class InFlightFile: @unchecked Sendable {
+final class InFlightFile: Sendable {
     static let file = "begun"
     private static let crashingMessageWords = 8..<72
     /// The indices of the file's 64-bit words that hold the digests of running tasks. There are twice as many words as
@@ -30,13 +28,11 @@ final class InFlightFile: @unchecked Sendable {
     let interruptedTasks: [UInt64]
     /// The digests of the messages that have crashed a process of this node.
     let crashingMessages: Set<UInt64>
+    let faults: FaultRecorder
     /// The file's descriptor. It is never closed, because a fatal signal handler may use it at any time.
     private let descriptor: Int32
-    /// The in-memory copy of the file's first three words: the faulting thread, the event loop's thread and the digest
-    /// of the current message.
-    private let header: UnsafeMutablePointer<Atomic<UInt64>>
     private let writer = DispatchQueue(label: "apus.begun")
-    private var freeWords = Array(taskWords)
+    private let freeWords = Mutex(Array(taskWords))
 
     init(in directory: String) throws(SystemError) {
         let descriptor = try DurableFile.openDescriptor(
@@ -57,11 +53,8 @@ final class InFlightFile: @unchecked Sendable {
             throw SystemError(operation: "write \(directory)/\(Self.file)", code: code)
         }
         self.descriptor = descriptor
-        header = .allocate(capacity: FaultRecorder.wordCount)
-        for index in 0..<FaultRecorder.wordCount { (header + index).initialize(to: Atomic(0)) }
-        FaultRecorder.installSignalHandlers(
-            faultRecord: UnsafeMutableRawPointer(header).assumingMemoryBound(to: UInt64.self),
-            fileDescriptor: descriptor)
+        faults = FaultRecorder(writingTo: descriptor)
+        faults.installSignalHandlers()
     }
 
     /// Records a running task, and returns once its digest is in the file.
@@ -70,7 +63,7 @@ final class InFlightFile: @unchecked Sendable {
     func recordTaskStart(digest: UInt64) async -> Int? {
         await withCheckedContinuation { continuation in
             writer.async { [self] in
-                let index = freeWords.popLast()
+                let index = freeWords.withLock { $0.popLast() }
                 if let index { writeDigest(digest, atWordIndex: index) }
                 continuation.resume(returning: index)
             }
@@ -80,15 +73,8 @@ final class InFlightFile: @unchecked Sendable {
     func recordTaskEnd(wordIndex index: Int) {
         writer.async { [self] in
             writeDigest(0, atWordIndex: index)
-            freeWords.append(index)
+            freeWords.withLock { $0.append(index) }
         }
-    }
-
-    /// Records the digest of the message that the event loop is handling. Pass 0 when handling has finished. Must be
-    /// called on the event loop.
-    func setCurrentMessage(digest: UInt64) {
-        if header[1].load(ordering: .relaxed) == 0 { header[1].store(UInt64(pthread_self()), ordering: .relaxed) }
-        header[2].store(digest, ordering: .relaxed)
     }
 
     private func writeDigest(_ digest: UInt64, atWordIndex index: Int) {

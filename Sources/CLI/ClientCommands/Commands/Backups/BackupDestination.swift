@@ -1,5 +1,6 @@
 import ApusEventLoop
 import Foundation
+import Synchronization
 
 /// Opens the output of `apus backup`.
 ///
@@ -10,9 +11,9 @@ enum BackupDestination {
     private static let fatalSignals = [SIGINT, SIGTERM, SIGHUP, SIGQUIT]
     /// The maximum number of symbolic links to follow, as on Linux.
     private static let maxLinks = 40
-    // The path of the temporary file, which the signal handlers delete. No lock protects it, because signal handlers
-    // cannot take locks. It is set before the handlers are installed.
-    nonisolated(unsafe) private static var temporaryPath: UnsafeMutablePointer<CChar>?
+    /// The address of a C string with the path of the temporary file, which the signal handlers delete. A handler can
+    /// neither take a lock nor allocate memory, so the string is prepared in advance and is never modified or freed.
+    private static let temporaryPathAddress = Atomic(0)
 
     /// Calls `body` with a handle that writes to the destination.
     ///
@@ -79,10 +80,11 @@ enum BackupDestination {
     }
 
     private static func removeFileOnFatalSignal(at path: String) {
-        temporaryPath = strdup(path)
+        temporaryPathAddress.store(Int(bitPattern: strdup(path)), ordering: .releasing)
         for number in fatalSignals {
             let previous = signal(number) { number in
-                if let path = BackupDestination.temporaryPath { unlink(path) }
+                let address = BackupDestination.temporaryPathAddress.load(ordering: .acquiring)
+                if let path = UnsafePointer<CChar>(bitPattern: address) { unlink(path) }
                 signal(number, SIG_DFL)
                 raise(number)
             }
