@@ -8,20 +8,20 @@ import Glibc
 ///
 /// Connections are reused. The client never resends a request, never follows redirects, and ignores proxy environment
 /// variables.
-///
-/// `@unchecked`: accessed only on its loop, except for `init` and `send`.
-public final class HTTPClient: @unchecked Sendable {
+public actor HTTPClient {
     /// Returns why connections to an address are forbidden, or nil if they are allowed. The error message consists of
     /// the address followed by the returned text.
     public typealias AddressFilter = @Sendable (SocketIP) -> String?
 
-    let rule: AddressFilter?
+    private let rule: AddressFilter?
     private let authorities: String?
     private let loop: EventLoop
     private let multi: UnsafeMutableRawPointer
     private var transfers: [UnsafeMutableRawPointer: HTTPTransfer] = [:]  // Bound: one entry per request in progress.
     private var watchers: [Int32: SocketWatcher] = [:]  // Bound: one entry per socket that libcurl is using.
     private var timer: (any ScheduledAction)?
+
+    public nonisolated var unownedExecutor: UnownedSerialExecutor { loop.serialExecutor }
 
     /// Creates a client and starts its event loop thread.
     ///
@@ -43,18 +43,27 @@ public final class HTTPClient: @unchecked Sendable {
         self.multi = multi
         apus_curl_limit(multi, max(1, connections))
         loop.start()
-        loop.execute { [self] in
-            apus_curl_watch(
-                self.multi,
-                { _, descriptor, curlPollAction, client, _ in
-                    HTTPClient.client(fromOpaquePointer: client).watchSocket(descriptor, curlPollAction: curlPollAction)
-                    return 0
-                },
-                { _, milliseconds, client in
-                    HTTPClient.client(fromOpaquePointer: client).setCurlTimer(milliseconds: milliseconds)
-                    return 0
-                }, Unmanaged.passUnretained(self).toOpaque())
-        }
+        execute { $0.installCurlCallbacks() }
+    }
+
+    /// Runs `job` on the loop. Unlike tasks, jobs run in the order in which they were submitted.
+    private nonisolated func execute(_ job: @escaping @Sendable (isolated HTTPClient) -> Void) {
+        loop.execute { self.assumeIsolated(job) }
+    }
+
+    private func installCurlCallbacks() {
+        apus_curl_watch(
+            multi,
+            { _, descriptor, curlPollAction, pointer, _ in
+                let client = HTTPClient.client(fromOpaquePointer: pointer)
+                client.assumeIsolated { $0.watchSocket(descriptor, curlPollAction: curlPollAction) }
+                return 0
+            },
+            { _, milliseconds, pointer in
+                let client = HTTPClient.client(fromOpaquePointer: pointer)
+                client.assumeIsolated { $0.setCurlTimer(milliseconds: milliseconds) }
+                return 0
+            }, Unmanaged.passUnretained(self).toOpaque())
     }
 
     private static func client(fromOpaquePointer pointer: UnsafeMutableRawPointer?) -> HTTPClient {
@@ -63,38 +72,39 @@ public final class HTTPClient: @unchecked Sendable {
     }
 
     /// Closes all connections and cancels the requests in progress. No request may be sent afterwards.
-    public func shutdown() async {
-        await withCheckedContinuation { continuation in
-            loop.execute { [self] in
-                for easy in Array(transfers.keys) { finishTransfer(curlHandle: easy, with: .failure(.cancelled)) }
-                curl_multi_cleanup(multi)
-                for watcher in watchers.values { watcher.close() }
-                watchers = [:]
-                timer?.cancel()
-                continuation.resume()
-            }
-        }
+    public nonisolated func shutdown() async {
+        await closeConnections()
         await loop.shutdown()
+    }
+
+    private func closeConnections() {
+        for easy in Array(transfers.keys) { finishTransfer(curlHandle: easy, with: .failure(.cancelled)) }
+        curl_multi_cleanup(multi)
+        for watcher in watchers.values { watcher.close() }
+        watchers = [:]
+        timer?.cancel()
     }
 
     // MARK: Requests
 
-    public func send(_ request: OutboundRequest) async throws(TransferError) -> OutboundResponse {
-        let cancellation = CancellationHandle()
+    public nonisolated func send(_ request: OutboundRequest) async throws(TransferError) -> OutboundResponse {
+        let cancellation = LoopBound(sending: Cancellation(), to: loop)
         let result = await withTaskCancellationHandler {
             await withCheckedContinuation { continuation in
-                loop.execute { [self] in
-                    startTransfer(for: request, cancellation: cancellation) { continuation.resume(returning: $0) }
+                execute {
+                    $0.startTransfer(for: request, cancellation: cancellation) {
+                        continuation.resume(returning: $0)
+                    }
                 }
             }
         } onCancel: {
-            loop.execute { [self] in cancelTransfer(for: cancellation) }
+            execute { $0.cancelTransfer(for: cancellation) }
         }
         return try result.get()
     }
 
-    /// Links a request to its transfer for cancellation. `@unchecked`: accessed only on the loop.
-    private final class CancellationHandle: @unchecked Sendable {
+    /// Links a request to its transfer for cancellation.
+    private struct Cancellation {
         /// Becomes nil when the transfer ends. Its libcurl handle would not identify it, because the next transfer may
         /// get the same address.
         weak var transfer: HTTPTransfer?
@@ -102,22 +112,22 @@ public final class HTTPClient: @unchecked Sendable {
     }
 
     private func startTransfer(
-        for request: OutboundRequest, cancellation: CancellationHandle,
+        for request: OutboundRequest, cancellation: LoopBound<Cancellation>,
         completion done: @escaping (Result<OutboundResponse, TransferError>) -> Void
     ) {
-        guard !cancellation.isCancelled else { return done(.failure(.cancelled)) }
+        guard !cancellation.value.isCancelled else { return done(.failure(.cancelled)) }
         guard let transfer = HTTPTransfer(request, rule: rule, done) else {
             return done(.failure(.unreachable("libcurl is out of memory")))
         }
         trustCertificates(in: authorities, for: transfer.easy)
         transfers[transfer.easy] = transfer
-        cancellation.transfer = transfer
+        cancellation.value.transfer = transfer
         curl_multi_add_handle(multi, transfer.easy)
     }
 
-    private func cancelTransfer(for cancellation: CancellationHandle) {
-        cancellation.isCancelled = true
-        if let transfer = cancellation.transfer {
+    private func cancelTransfer(for cancellation: LoopBound<Cancellation>) {
+        cancellation.value.isCancelled = true
+        if let transfer = cancellation.value.transfer {
             finishTransfer(curlHandle: transfer.easy, with: .failure(.cancelled))
         }
     }

@@ -2,6 +2,7 @@ import ApusEventLoop
 import ApusPrimitives
 import Dispatch
 import Foundation
+import Synchronization
 
 /// Sends email over SMTP with libcurl. Each message gets its own connection and thread, because libcurl blocks until
 /// the server accepts the message, which can take minutes.
@@ -12,13 +13,16 @@ public enum MailClient {
     static let connectionSlots = DispatchSemaphore(value: max(1, OpenFileLimit.current.maxOutboundConnections / 2))
 
     public static func send(_ mail: Mail) async throws(TransferError) -> MailReply {
-        let transfer = MailTransfer(mail)
+        let isCancelled = Atomic(false)
         let result = await withTaskCancellationHandler {
             await withCheckedContinuation { continuation in
-                Thread.detachNewThread { transfer.sendBlocking { continuation.resume(returning: $0) } }
+                Thread.detachNewThread {
+                    let transfer = MailTransfer(mail) { isCancelled.load(ordering: .relaxed) }
+                    transfer.sendBlocking { continuation.resume(returning: $0) }
+                }
             }
         } onCancel: {
-            transfer.cancel()
+            isCancelled.store(true, ordering: .relaxed)
         }
         return try result.get()
     }

@@ -2,14 +2,11 @@ import ApusCCurl
 import ApusPrimitives
 import Dispatch
 import Foundation
-import Synchronization
 
 /// The libcurl transfer of one email message.
-///
-/// `@unchecked`: accessed only on the thread that runs it, except for `cancel`.
-final class MailTransfer: @unchecked Sendable {
+final class MailTransfer {
     private let mail: Mail
-    private let isCancelled = Atomic(false)
+    private let isCancelled: () -> Bool
     private var sentBytes = 0
     /// When the server last replied or accepted part of the message.
     private var lastProgressAt = ContinuousClock.now
@@ -22,16 +19,17 @@ final class MailTransfer: @unchecked Sendable {
     /// message.
     private var hasStartedTransaction = false
 
-    init(_ mail: Mail) { self.mail = mail }
-
-    /// Cancels the transfer, which stops within a second. Thread-safe.
-    func cancel() { isCancelled.store(true, ordering: .relaxed) }
+    /// Creates a transfer that stops within a second once `isCancelled` returns true.
+    init(_ mail: Mail, isCancelled: @escaping () -> Bool) {
+        self.mail = mail
+        self.isCancelled = isCancelled
+    }
 
     /// Sends the message, blocking the calling thread. Calls `completion` once, as soon as the result is known and
     /// before `QUIT` is sent.
     func sendBlocking(_ completion: (Result<MailReply, TransferError>) -> Void) {
         while MailClient.connectionSlots.wait(timeout: .now() + 0.25) == .timedOut {
-            if isCancelled.load(ordering: .relaxed) { return completion(.failure(.cancelled)) }
+            if isCancelled() { return completion(.failure(.cancelled)) }
         }
         defer { MailClient.connectionSlots.signal() }
         let errorDetail = UnsafeMutablePointer<CChar>.allocate(capacity: Int(CURL_ERROR_SIZE))
@@ -136,7 +134,7 @@ final class MailTransfer: @unchecked Sendable {
         let limit =
             command == Self.quitCommand
             ? Self.quitTimeout : sentBytes == mail.message.count ? mail.finalReplyTimeout : mail.replyTimeout
-        return .now - lastProgressAt <= limit && !isCancelled.load(ordering: .relaxed)
+        return .now - lastProgressAt <= limit && !isCancelled()
     }
 
     private static let quitCommand = "QUIT"
@@ -184,7 +182,7 @@ final class MailTransfer: @unchecked Sendable {
         let text = errorDetail.isEmpty ? String(cString: curl_easy_strerror(curlCode)) : errorDetail
         switch curlCode {
         case CURLE_OK: return .success(.accepted)
-        case CURLE_ABORTED_BY_CALLBACK where isCancelled.load(ordering: .relaxed): return .failure(.cancelled)
+        case CURLE_ABORTED_BY_CALLBACK where isCancelled(): return .failure(.cancelled)
         case CURLE_ABORTED_BY_CALLBACK, CURLE_OPERATION_TIMEDOUT:
             return .failure(.timedOut(sent: sentBytes == mail.message.count))
         case CURLE_COULDNT_RESOLVE_HOST: return .failure(.unknownHost)
