@@ -22,7 +22,7 @@ public final class ClientPresence: Sendable {
     private let state = Mutex(State())
 
     /// Requests a reservation from the server's memory budget for responses. Nil if response memory is unlimited.
-    private let requestReservation: (@Sendable (Int, @escaping ResponseBudget.Grant) -> Void)?
+    private let requestReservation: (@Sendable (Int, @escaping @Sendable (Bool) -> Void) -> Void)?
 
     /// The client's IP address. Nil if unknown.
     public let host: String?
@@ -32,7 +32,7 @@ public final class ClientPresence: Sendable {
         requestReservation = nil
     }
 
-    init(host: String?, requestReservation: @escaping @Sendable (Int, @escaping ResponseBudget.Grant) -> Void) {
+    init(host: String?, requestReservation: @escaping @Sendable (Int, @escaping @Sendable (Bool) -> Void) -> Void) {
         self.host = host
         self.requestReservation = requestReservation
     }

@@ -5,7 +5,7 @@ import ApusPrimitives
 /// A route reserves memory before it builds a large response, and waits in a FIFO queue until enough is available.
 /// Responses built without a reservation also count toward the limit, and delay the waiters.
 struct ResponseBudget {
-    typealias Grant = @Sendable (_ isGranted: Bool) -> Void
+    typealias Grant = (_ isGranted: Bool) -> Void
 
     private struct Waiter {
         let bytes: Int

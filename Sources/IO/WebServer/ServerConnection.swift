@@ -15,9 +15,7 @@ import HTTPTypes
 /// - lingering: The server has closed its sending side, and discards input until the client closes or a timeout
 ///   expires.
 /// - closed: The final state.
-///
-/// `@unchecked`: accessed only on the loop.
-final class ServerConnection: ByteStreamDelegate, @unchecked Sendable {
+final class ServerConnection: ByteStreamDelegate {
     private enum State {
         case head
         case body(RequestHead, BodyParser)
@@ -41,8 +39,11 @@ final class ServerConnection: ByteStreamDelegate, @unchecked Sendable {
 
     /// The client's IP address. Nil if unknown.
     let host: String?
-    private let server: HTTPServer
+    private let server: ConnectionManager
     private let stream: any ByteStream
+    /// The reference through which routes on other threads reach this connection. All requests share it, which saves an
+    /// allocation for each. `close` breaks the reference cycle.
+    private var boundSelf: LoopBound<ServerConnection>?
     private var state = State.head
     private var clock: ConnectionClock
     private var timer: (any ScheduledAction)?
@@ -65,7 +66,7 @@ final class ServerConnection: ByteStreamDelegate, @unchecked Sendable {
     /// `closeIfStalled` first checks the current response.
     private var progress: (left: Int, since: Instant)?
 
-    init(_ stream: any ByteStream, from host: String?, server: HTTPServer) {
+    init(_ stream: any ByteStream, from host: String?, server: ConnectionManager) {
         self.host = host
         self.server = server
         self.stream = stream
@@ -226,14 +227,16 @@ final class ServerConnection: ByteStreamDelegate, @unchecked Sendable {
         server.admission.recordBodyReceived(on: self)
         clock.enter(.handling, at: now)
         keepAliveIntervals = 0
-        let client = ClientPresence(host: host) { [self, server] bytes, grant in
-            server.scheduler.execute { server.reserveResponseBytes(bytes, for: self, grant) }
+        let connection = boundSelf ?? LoopBound(self, on: server.scheduler)
+        boundSelf = connection
+        let client = ClientPresence(host: host) { bytes, grant in
+            connection.execute { $0.server.reserveResponseBytes(bytes, for: $0, grant) }
         }
         state = .handling(head, client)
         if body.isDropped {
             respond(with: server.faultResponse(.bodyBudgetExhausted))
         } else {
-            server.dispatchRequest(Request(head, body: body.body, client: client), on: self)
+            server.dispatchRequest(Request(head, body: body.body, client: client), on: connection)
         }
         return true
     }
@@ -410,7 +413,7 @@ final class ServerConnection: ByteStreamDelegate, @unchecked Sendable {
             return scheduleTimeoutCheck()
         }
         // Parse the next request in a new job, so that a client that pipelines many requests cannot starve the others.
-        server.scheduler.execute { [self] in parseInput() }
+        server.scheduler.executeLater { [self] in parseInput() }
     }
 
     // MARK: Closing
@@ -447,6 +450,7 @@ final class ServerConnection: ByteStreamDelegate, @unchecked Sendable {
         let last = state
         state = .closed
         watcher = nil
+        boundSelf = nil
         input = []
         timer?.cancel()
         timer = nil

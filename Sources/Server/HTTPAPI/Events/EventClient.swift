@@ -4,9 +4,7 @@ import ApusWebServer
 
 /// One client of the event stream. If the client is too slow, events are dropped and a `lagging` event reports their
 /// number.
-///
-/// The `Sendable` conformance is unchecked, because instances are used only on the event loop.
-final class EventClient: @unchecked Sendable {
+final class EventClient {
     private let stream: ResponseStream
     private let request: EventRequest
     private let scheduler: any Scheduler

@@ -7,9 +7,7 @@ import ApusWebServer
 
 /// Polls the cluster's live statistics while any client is connected, and broadcasts the resulting events. One poll
 /// serves all clients.
-///
-/// The `Sendable` conformance is unchecked, because the state is accessed only on the event loop.
-final class EventHub: @unchecked Sendable {
+final class EventHub {
     private let service: any ClusterService
     private let isReadOnly: Bool
     /// The URL scheme of the members' HTTP addresses.
@@ -55,15 +53,7 @@ final class EventHub: @unchecked Sendable {
         self.scheduler = scheduler
     }
 
-    /// Returns whether the node has reached its limit of event stream clients. This method can be called from any
-    /// thread.
-    func isAtClientLimit() async -> Bool {
-        await withCheckedContinuation { continuation in
-            scheduler.execute { [self] in
-                continuation.resume(returning: clients.count + pendingClients.count >= Limits.eventClients)
-            }
-        }
-    }
+    var isAtClientLimit: Bool { clients.count + pendingClients.count >= Limits.eventClients }
 
     // MARK: Clients
 
@@ -153,9 +143,9 @@ final class EventHub: @unchecked Sendable {
     private func fetchStats() {
         guard !isFetchingStats else { return }
         isFetchingStats = true
-        Task(executorPreference: scheduler.taskExecutor) { [self] in
+        Task(executorPreference: scheduler.taskExecutor) { [service, hub = LoopBound(self, on: scheduler)] in
             let stats = await service.monitoring.liveStats()
-            scheduler.execute { self.broadcastEvents(from: stats) }
+            hub.execute { $0.broadcastEvents(from: stats) }
         }
     }
 
@@ -178,16 +168,18 @@ final class EventHub: @unchecked Sendable {
     private func broadcastClusterReport() {
         guard !isReporting else { return }
         (isReporting, isReportDue, reportedAt) = (true, false, scheduler.now)
-        Task { [self] in
+        Task { [service, hub = LoopBound(self, on: scheduler)] in
             let document = ClusterDocument(await service.monitoring.clusterReport())
-            scheduler.execute { [self] in
-                isReporting = false
-                broadcast(.cluster) { $0.writeMember(.cluster, document) }
-                guard document.warnings != warnings else { return }
-                warnings = document.warnings
-                broadcast(.warning) { $0.writeMember(.warnings, document.warnings) }
-            }
+            hub.execute { $0.broadcastEvents(from: document) }
         }
+    }
+
+    private func broadcastEvents(from document: ClusterDocument) {
+        isReporting = false
+        broadcast(.cluster) { $0.writeMember(.cluster, document) }
+        guard document.warnings != warnings else { return }
+        warnings = document.warnings
+        broadcast(.warning) { $0.writeMember(.warnings, document.warnings) }
     }
 
     // MARK: Broadcasting

@@ -1,10 +1,10 @@
 import ApusAPIModel
 import ApusAPIReports
+import ApusEventLoop
 import ApusPrimitives
 import ApusViews
 import ApusWebServer
 import HTTPTypes
-import Synchronization
 
 /// The subscription options of one event stream client.
 struct EventRequest: Sendable {
@@ -104,7 +104,7 @@ extension API {
         guard let events else {
             throw Problem.unavailable("the event stream is only available over a network connection")
         }
-        guard await !events.isAtClientLimit() else {
+        guard await !events.run({ $0.isAtClientLimit }) else {
             throw Problem.unavailable(
                 "this node has reached its limit of \(Limits.eventClients) event stream clients; try another node",
                 retryAfterSeconds: 10)
@@ -113,7 +113,7 @@ extension API {
             eventRequest.transport = .webSocket
             var response = WebSocketUpgrade.handshakeResponse(forClientKey: key) { [eventRequest] stream in
                 Self.respondToWebSocketControlFrames(on: stream)
-                events.addClient(stream: stream, request: eventRequest)
+                events.value.addClient(stream: stream, request: eventRequest)
             }
             // Browsers close the connection unless the server selects one of the offered subprotocols.
             if Caller.webSocketProtocols(in: request.headers).contains(Caller.webSocketProtocol[...]) {
@@ -125,7 +125,7 @@ extension API {
             status: .ok,
             headers: [
                 .contentType: "text/event-stream", .accelBuffering: "no",
-            ], stream: { [eventRequest] in events.addClient(stream: $0, request: eventRequest) })
+            ], stream: { [eventRequest] in events.value.addClient(stream: $0, request: eventRequest) })
     }
 
     private func parseFollowedTaskIDs(_ commaSeparatedIDs: String) async throws -> [TaskID] {
@@ -150,11 +150,10 @@ extension API {
 
     /// Responds to the client's WebSocket ping and close frames, and ignores its text messages.
     private static func respondToWebSocketControlFrames(on stream: ResponseStream) {
-        let parser = Mutex(WebSocketParser())
+        var parser = WebSocketParser()
         stream.onReceive = { bytes in
             do throws(WebSocketParser.Violation) {
-                for message in try parser.withLock({ parser throws(WebSocketParser.Violation) in try parser.parse(bytes)
-                }) {
+                for message in try parser.parse(bytes) {
                     switch message {
                     case .text: break
                     case .ping(let payload): stream.write(WebSocketFrame.pong(payload))

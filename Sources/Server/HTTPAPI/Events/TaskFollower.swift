@@ -6,9 +6,7 @@ import ApusTaskLedger
 import Foundation
 
 /// Polls the tasks that event stream clients follow, and sends an event for each change until the task finishes.
-///
-/// The `Sendable` conformance is unchecked, because the state is accessed only on the event loop.
-final class TaskFollower: @unchecked Sendable {
+final class TaskFollower {
     private struct Followed {
         var clients: [ObjectIdentifier: EventClient] = [:]  // Bound: one entry per connection.
         var state: State?
@@ -79,9 +77,9 @@ final class TaskFollower: @unchecked Sendable {
     }
 
     private func pollTask(_ id: TaskID, pollID: Int) {
-        Task(executorPreference: scheduler.taskExecutor) { [self] in
+        Task(executorPreference: scheduler.taskExecutor) { [service, follower = LoopBound(self, on: scheduler)] in
             let lookup = await service.tasks.task(id, wait: nil)
-            scheduler.execute { self.publishChangesAndScheduleNextPoll(from: lookup, of: id, pollID: pollID) }
+            follower.execute { $0.publishChangesAndScheduleNextPoll(from: lookup, of: id, pollID: pollID) }
         }
     }
 

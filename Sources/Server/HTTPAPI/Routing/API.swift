@@ -1,4 +1,5 @@
 import ApusAPIModel
+import ApusEventLoop
 import ApusPrimitives
 import ApusService
 import ApusWebServer
@@ -21,7 +22,7 @@ struct API: Sendable {
     /// The interval at which keep-alive bytes are sent during a long response. See `ServerSettings`.
     var keepAliveInterval = ServerSettings().keepAliveInterval
     /// The source of the event stream. Nil if the API is used in process, without a server.
-    var events: EventHub?
+    var events: LoopBound<EventHub>?
     /// The executor of the node's event loop. Nil if the API is used in process, without a server.
     var loopExecutor: (any TaskExecutor)?
     /// The token authenticator. Nil for in-process callers, which have full access.

@@ -38,9 +38,10 @@ public struct APIServer: Sendable {
         api.loopExecutor = scheduler.taskExecutor
         if let sibling { api.requestMetrics = sibling.requestMetrics }
         requestMetrics = api.requestMetrics
-        api.events = EventHub(
+        let events = EventHub(
             service, isReadOnly: isReadOnly, isSecure: isSecure, keepAliveInterval: settings.keepAliveInterval,
             on: scheduler)
+        api.events = LoopBound(sending: events, to: scheduler)
         let responder = APIResponder(api: api, routes: RouteTable(Route.all))
         self.address = address
         self.logger = logger
