@@ -21,8 +21,7 @@ package final class WriteRing {
         self.loop = loop
         guard apus_ring_open(&ring) else { return nil }
         // Dropped: the error from creating the watcher, because the caller then falls back to ordinary writes.
-        watcher = try? SocketWatcher(
-            on: loop, descriptor: ring.descriptor, onReady: loop.bind { [self] _ in deliverWriteCompletion() })
+        watcher = try? SocketWatcher(on: loop, descriptor: ring.descriptor) { [self] _ in deliverWriteCompletion() }
         guard let watcher else {
             apus_ring_close(&ring)
             return nil
