@@ -1,6 +1,5 @@
 import ApusPrimitives
 import Glibc
-import Synchronization
 
 /// Counts the ledger tasks that the current thread visits, as reported by `IterationCounter`.
 enum SliceMeter {
@@ -12,8 +11,7 @@ enum SliceMeter {
 
     private static let isInstalled: Bool = {
         _ = key
-        _ = IterationCounter.listener.storeIfNil(
-            IterationCounter.Listener { count in SliceMeter.setVisitedTaskCount(SliceMeter.count + count) })
+        IterationCounter.installListener { count in SliceMeter.setVisitedTaskCount(SliceMeter.count + count) }
         return true
     }()
 
