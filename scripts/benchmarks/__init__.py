@@ -1,1 +1,1 @@
-"""Workloads and load generators for `scripts/bench`."""
+"""The benchmarks of `scripts/bench`. Each is a module with a function `run`."""

@@ -6,6 +6,7 @@ A killed node refuses connections at once. A paused node accepts them and never 
 import collections
 import collections.abc
 import contextlib
+import importlib
 import importlib.util
 import json
 import os
@@ -13,11 +14,12 @@ import pathlib
 import shutil
 import signal
 import statistics
-import subprocess
 import sys
 import time
 import typing
 import urllib.request
+
+from benchmarks.support.cluster import Cluster
 
 #: The signal that node-1 receives in each condition.
 CONDITIONS = {"healthy": None, "kill -9": signal.SIGKILL, "SIGSTOP": signal.SIGSTOP}
@@ -32,17 +34,6 @@ new MutationObserver(() => {
 """
 
 Value = typing.TypeVar("Value")
-
-
-class Cluster(typing.Protocol):
-    """The local cluster of `scripts/bench`."""
-
-    home: str
-    ports: list[int]
-
-    def run(self, *arguments: str, check: bool = True) -> subprocess.CompletedProcess[str]: ...
-
-    def await_healthy(self, seconds: float = 30) -> None: ...
 
 
 def wait_until(condition: collections.abc.Callable[[], Value | None], description: str) -> Value:
@@ -162,3 +153,8 @@ def report(cluster: Cluster, rounds: int) -> None:
     }
     for label, cells in rows.items():
         print(f"{label:42}" + "".join(f"{cell:26}" for cell in cells).rstrip())
+
+
+def run() -> None:
+    with Cluster() as cluster:
+        report(cluster, int(os.environ.get("APUS_BENCH_ROUNDS", "5")))

@@ -2,15 +2,13 @@
 
 import json
 import os
-import pathlib
 import re
 import socket
 import subprocess
 import urllib.request
 
 from benchmarks.compare.deployment import SLOTS, WORKERS, Deployment
-
-ROOT = pathlib.Path(__file__).resolve().parents[3]
+from benchmarks.support.cluster import LIBRARY, ROOT
 
 
 class Apus(Deployment):
@@ -49,7 +47,7 @@ def connect(index):
         self.nodes, self.worker_count, self.first_worker_node = nodes, workers, first_worker_node
         prefix = "APUS_BENCH_EARLIER" if is_earlier else "APUS_BENCH"
         self.executable = os.path.abspath(os.environ.get(f"{prefix}_BINARY") or ROOT / "cluster")
-        self.library = os.path.abspath(os.environ.get(f"{prefix}_LIBRARY") or ROOT / "Sources/Clients/python")
+        self.library = os.path.abspath(os.environ.get(f"{prefix}_LIBRARY") or LIBRARY)
 
     def start_servers(self) -> None:
         self.environment |= {"APUS_HOME": f"{self.home}/cluster", "PYTHONPATH": self.library, "PYTHONPYCACHEPREFIX": f"{self.home}/bytecode"}

@@ -74,7 +74,7 @@ def measure_worker_scaling() -> None:
         print_results("3 nodes, 4 clients", measure_in_turn(clusters, LOADS["empty-4"].load, rounds=8 * ROUNDS))
 
 
-def measure_scaling() -> None:
+def run() -> None:
     """A job costs more if its node has no worker, so each placement of the clients and workers is measured separately."""
 
     def clusters(sizes: tuple[int, ...], *, first_worker_node: int = 0, client_nodes: int | None = None) -> list[Apus]:

@@ -13,12 +13,13 @@ import subprocess
 import sys
 import time
 
-from benchmarks.compare.apus_cluster import ROOT, Apus
+from benchmarks.compare.apus_cluster import Apus
 from benchmarks.compare.clients import Load
 from benchmarks.compare.deployment import PREFETCH_PER_SLOT, TOTAL_SLOTS, Deployment
 from benchmarks.compare.replicated import Nats, PostgreSQL, RabbitMQ, Redis
 from benchmarks.compare.report import Results, cpu_per_job, median, print_columns, print_table, slots_busy, value, value_and_ratio
 from benchmarks.compare.single_copy import Beanstalkd, Celery, Dramatiq, SingleRedis
+from benchmarks.support.cluster import ROOT
 
 
 @dataclasses.dataclass(frozen=True)
@@ -180,7 +181,7 @@ def compare_group(deployments: list[Deployment], names: list[str]) -> None:
             measure_sustained(started)
 
 
-def compare_queues() -> None:
+def run() -> None:
     """Compares Apus with other queues of the same durability."""
     queues, loads = select("APUS_BENCH_QUEUES", QUEUES) or list(QUEUES), select("APUS_BENCH_LOADS", LOADS)
     python, start = install_client_libraries(), time.monotonic()

@@ -5,11 +5,12 @@ import os
 import subprocess
 import sys
 
-from benchmarks.compare.apus_cluster import ROOT, Apus
+from benchmarks.compare.apus_cluster import Apus
 from benchmarks.compare.clients import Load
 from benchmarks.compare.deployment import SLOTS
 from benchmarks.compare.report import print_results
 from benchmarks.compare.scenarios import LOADS, measure_in_turn, running
+from benchmarks.support.cluster import ROOT
 
 MEMORY_JOBS = int(os.environ.get("APUS_BENCH_TASKS", "500000"))
 MEMORY_SAMPLES = 10
@@ -47,7 +48,7 @@ def follow_memory(deployment: Swift, job_count: int) -> None:
         print(f"{total:>9,} jobs {client:7.1f} {worker:7.1f}", flush=True)
 
 
-def measure_swift() -> None:
+def run() -> None:
     default, with_trait = Swift("URLSession"), Swift("AsyncHTTPClient")
     deployments = [with_trait, default, Apus("Python", sys.executable, 3)]
     with running(deployments):

@@ -15,20 +15,14 @@ import typing
 import urllib.request
 import zlib
 
+from benchmarks.support.cluster import Cluster
+
 MIB = 1 << 20
 MEMORY_LIMIT_MIB = 512
 #: The cluster counts as full once it has rejected every task for this long.
 FULL_SECONDS = 15
 #: The run fails if no task completes for this long.
 STUCK_SECONDS = 180
-
-
-class Cluster(typing.Protocol):
-    home: str
-    ports: list[int]
-    pids: list[int]
-
-    def run(self, *arguments: str) -> object: ...
 
 
 @dataclasses.dataclass(frozen=True)
@@ -181,3 +175,11 @@ def report(cluster: Cluster, load: Load, offered_bytes: int) -> None:
         print(f"  peak resident memory {mebibytes(after)}; peak disk use {mebibytes(disk[1:])}", flush=True)
     if max(before + after) > MEMORY_LIMIT_MIB * MIB:
         raise SystemExit("bench: a node exceeded its memory limit")
+
+
+def run() -> None:
+    """Measures the peak memory of nodes whose backlog exceeds their memory limit, before and after a failover."""
+    for load in LOADS:
+        # Only the memory limit may reject tasks.
+        with Cluster("--max-memory", f"{MEMORY_LIMIT_MIB}M", "--max-queued-bytes", "1T", "--max-queued", "100000000") as cluster:
+            report(cluster, load, int(os.environ.get("APUS_BENCH_BACKLOG_MIB", "4096")) * MIB)

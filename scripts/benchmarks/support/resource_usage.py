@@ -94,17 +94,3 @@ class Nodes:
         latencies = self.generate_load(connections, seconds)
         per_task = {name: (count - before[name]) / len(latencies) for name, count in self.counters().items()}
         return {"tasks/s": len(latencies) / seconds, "latency in us": statistics.median(latencies) * 1e6} | per_task
-
-
-def report(clusters: dict[str, Nodes]) -> None:
-    """Prints the medians of five rounds. The clusters take turns, so that other load on the machine affects them equally."""
-    for nodes in clusters.values():
-        # Warm up to the steady state: once a ledger holds 10,000 outcomes, each new task evicts one.
-        nodes.generate_load(64, 3)
-    for connections in (1, 4, 64):
-        rounds = [{name: nodes.measure(connections) for name, nodes in clusters.items()} for _ in range(5)]
-        for name, nodes in clusters.items():
-            medians = {metric: statistics.median(one[name][metric] for one in rounds) for metric in rounds[0][name]}
-            medians["system calls"] = nodes.system_calls(connections)
-            shown = ", ".join(f"{metric} {value:,.{0 if value > 50 else 2}f}" for metric, value in medians.items())
-            print(f"{connections:2} connections, {name}: {shown}", flush=True)

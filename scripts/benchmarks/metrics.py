@@ -6,6 +6,8 @@ import time
 import typing
 import urllib.request
 
+from benchmarks.support.cluster import Cluster, NodeClient, unfinished_per_node
+
 RUN_SECONDS = 12
 PAIRS = 6
 METRICS = ("process_cpu_seconds_total", "apus_loop_delay_seconds_sum", "apus_loop_delay_seconds_count")
@@ -67,3 +69,9 @@ def measure(ports: list[int], submit: typing.Callable[[typing.Any], None], is_bu
         f"the throughput, {format_ratio(1)} x the CPU time per task; event loop lag {scraped[2]:.2f} ms with scraping, {baseline[2]:.2f} ms "
         f"without; one scrape takes {scrape_milliseconds:.1f} ms of CPU time"
     )
+
+
+def run() -> None:
+    with Cluster() as cluster:
+        node = NodeClient(cluster.ports[0])
+        print(measure(cluster.ports, lambda batch: node.request("POST", "/api/tasks/batch", batch), lambda: any(unfinished_per_node(cluster))))

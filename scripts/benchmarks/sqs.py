@@ -9,11 +9,13 @@ import http.client
 import importlib
 import json
 import os
+import pathlib
 import statistics
 import time
 import typing
 
-from benchmarks.task_cost import Nodes
+from benchmarks.support.cluster import Cluster
+from benchmarks.support.resource_usage import Nodes
 
 BODY = "x" * 100
 MESSAGES = 1000
@@ -88,3 +90,9 @@ def report(sqs_nodes: Nodes, sqs_port: int, api_nodes: Nodes) -> None:
         f"node CPU time to send, receive and delete a message: {through_sqs:,.0f} us through boto3, {through_api:,.0f} us through the HTTP API; "
         f"ratio {statistics.median(ratios):.2f} ({ratios[0]:.2f} to {ratios[-1]:.2f})"
     )
+
+
+def run() -> None:
+    with Cluster("--sqs") as cluster, Cluster() as other:
+        state = json.loads(pathlib.Path(cluster.home, "cluster.json").read_text())
+        report(Nodes(cluster.ports, cluster.pids), state["nodes"][0]["sqsPort"], Nodes(other.ports, other.pids))

@@ -13,6 +13,9 @@ import time
 import typing
 import urllib.parse
 
+from benchmarks.support.cluster import Cluster, NodeClient, report_event_loops, unfinished_per_node
+from benchmarks.support.loads import DELAYED_TASK
+
 DASHBOARDS = 20
 TASKS = 60_000
 
@@ -117,3 +120,25 @@ def measure(port: int, submit: typing.Callable[[typing.Any], None], is_busy: typ
         f"noops with {DASHBOARDS} dashboards open: {loaded:,.0f} completed/s, {loaded / baseline:.3f} x the rate without them; listing 50 "
         f"tasks takes {statistics.median(list_seconds) * 1000:.1f} ms, maximum {max(list_seconds) * 1000:.1f} ms"
     )
+
+
+def run() -> None:
+    """Measures search time, and throughput with and without 20 open dashboards, in a cluster with a million delayed tasks."""
+    with Cluster() as cluster:
+        node = NodeClient(cluster.ports[0])
+        view = cluster.view_number()
+        # The search target is the oldest task, so that the search has to scan all the others.
+        expected = node.request("POST", "/api/tasks", DELAYED_TASK | {"metadata": {"order": "order-4711"}})["id"]
+        for _ in range(100):
+            node.request("POST", "/api/tasks/batch", [DELAYED_TASK] * 10_000)
+        waiting = sum(unfinished_per_node(cluster))
+        print(search(cluster.ports[0], "order-4711", expected))
+        print(
+            measure(
+                cluster.ports[0],
+                lambda batch: node.request("POST", "/api/tasks/batch", batch),
+                lambda: sum(unfinished_per_node(cluster)) > waiting,
+                lambda: node.request("GET", "/api/tasks?limit=50"),
+            )
+        )
+        report_event_loops(cluster, "with the dashboards open", view)

@@ -1,0 +1,1 @@
+"""The cluster, clients and measurements that several benchmarks use."""
