@@ -315,6 +315,15 @@ let package = Package(
     ]
 )
 
+// Links in the annotations without which the thread sanitizer reports false races. See `scripts/test --sanitize`.
+if Context.environment["APUS_THREAD_SANITIZER"] == "1" {
+    for target in package.targets where target.type == .executable || target.type == .test {
+        target.dependencies.append("ApusCSanitizerAnnotations")
+    }
+    package.targets.append(
+        .target(name: "ApusCSanitizerAnnotations", path: "Tests/Support/SanitizerAnnotations", publicHeadersPath: "."))
+}
+
 // Reduces the package to these test targets and their dependencies, so that an edit is tested within seconds. See `scripts/test --filter`.
 if let only = Context.environment["APUS_ONLY"] {
     var needed: Set<String> = []

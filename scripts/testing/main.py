@@ -66,7 +66,8 @@ def parse_options() -> argparse.Namespace:
     parser.add_argument(
         "--sanitize",
         choices=["thread", "address"],
-        help="the unit tests, or with --processes those tests, in a build with this sanitizer. Only EventLoop and Registry are clean under `thread`",
+        help="the unit tests, or with --processes those tests, in a build with this sanitizer. Without --filter or a part, `thread` runs "
+        "the tests of the node, its I/O and its HTTP API, and a real cluster under load",
     )
     parser.add_argument("--release", action="store_true", help="all real processes run the release build, as those of the second tier do")
     parser.add_argument(
@@ -155,7 +156,7 @@ def other_steps(tests: plan.Plan, groups: set[str]) -> list[Step]:
     if "field" in groups:
         steps += [plan.packages(install=False), tests.field_tests(with_long=True)]
     if "unit" in groups and tests.is_thorough and not tests.sanitizer:
-        steps += map(plan.sanitized_tests, plan.SANITIZED_TARGETS)
+        steps += [plan.sanitized_tests(tests, sanitizer) for sanitizer in plan.SANITIZED_TARGETS]
     return steps
 
 
@@ -194,7 +195,9 @@ def main() -> int:
         steps.append(plan.previous_release())
     if is_thorough and "unit" in groups:
         steps.append(plan.valkey())
-    if groups - {"simulation", "field"}:
+    if options.sanitize == "thread" and not (options.part or options.filter):
+        steps.append(plan.sanitized_tests(tests, "thread"))
+    elif groups - {"simulation", "field"}:
         steps.append(tests.test_build(lambda: swift_steps(tests, groups, is_quick=not (is_thorough or options.filter)), [target] if target else []))
     if groups != {"simulation"}:
         steps.append(plan.python_packages("lint", "test", *(["test-all"] if needs_all_tools else [])))

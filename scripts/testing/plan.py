@@ -21,6 +21,7 @@ PREVIOUS_BINARY = pathlib.Path(".build/previous-release").absolute()
 VALKEY_PREFIX = pathlib.Path(".build/valkey").absolute()
 WORKER_CONFORMANCE = "Tests/Python/test_worker_conformance.py"
 SWIFT_INTEROP = "Tests/Python/test_swift_interop.py"
+DATA_RACES = "Tests/Python/test_data_races.py"
 
 #: The names of steps that others depend on.
 DEBUG_BUILD = "debug build of apus"
@@ -51,11 +52,11 @@ WAITING_TARGETS = {
     "Command",
     "Library",
 }
-#: The targets that `--thorough` tests with each sanitizer. Those under `address` call C or use unsafe pointers. The other targets are
-#: not clean under `thread`, which cannot see the standard library's Mutex.
+#: The targets that `--thorough` tests with each sanitizer. Those under `address` call C or use unsafe pointers. Those under `thread`
+#: test the node, its I/O and its HTTP API.
 SANITIZED_TARGETS = {
     "address": ("Primitives", "Wire", "Digests", "EventLoop", "Security", "WebServer", "Journal", "Registry", "Peers", "TaskHandlers"),
-    "thread": ("EventLoop", "Registry"),
+    "thread": ("EventLoop", "Security", "WebServer", "Journal", "Registry", "Peers", "Node", "HTTPAPI"),
 }
 #: The suites of `Tests/ProcessTests` in the first tier: submit anywhere, steal, kill, restart, status, and the README.
 FIRST_TIER_SUITES = {"AnyNode", "WorkStealing", "Crash", "Restart", "LocalClusterCommands", "ReadmeCommands", "DocumentedLayout"}
@@ -117,12 +118,24 @@ class Plan:
         markers = "not second_tier and not thorough"
         if tier is Tier.SECOND:
             markers = "second_tier or thorough" if self.is_thorough else "second_tier and not thorough"
-        arguments = ["-m", markers, f"--ignore={WORKER_CONFORMANCE}", f"--ignore={SWIFT_INTEROP}", "Tests/Python", "Tests/Scripts"]
+        arguments = [
+            "-m",
+            markers,
+            *(f"--ignore={file}" for file in (WORKER_CONFORMANCE, SWIFT_INTEROP, DATA_RACES)),
+            "Tests/Python",
+            "Tests/Scripts",
+        ]
         return self._pytest_step(f"Python, {tier.name.lower()} tier", arguments, tier, jobs=4)
 
     def worker_conformance(self) -> Step:
         """It runs its cells concurrently, in enough processes to stall other tests, so it runs last and takes all jobs."""
         return dataclasses.replace(self._with_swift_programs("Python, worker conformance", WORKER_CONFORMANCE), jobs=self.max_jobs, rank=1)
+
+    def data_races(self) -> Step:
+        """Sanitized nodes need all cores, so it runs last and takes all jobs. `APUS_TEST_BINARY` must not replace their executable."""
+        step = self._pytest_step(self._label("cluster under load"), ["-rA", DATA_RACES], Tier.FIRST)
+        environment = step.environment | {"APUS_TEST_BINARY": str(self.scratch.absolute() / "debug/apus")}
+        return dataclasses.replace(step, after=(PYTHON_PACKAGES, self._label(TEST_BUILD)), environment=environment, jobs=self.max_jobs, rank=1)
 
     def swift_interop(self) -> Step:
         return self._with_swift_programs("Python with Swift", SWIFT_INTEROP)
@@ -190,7 +203,8 @@ class Plan:
         for flag in ("-index-ignore-system-modules", *(() if self.is_incremental else WHOLE_MODULE_FLAGS.split())):
             options += ["-Xswiftc", flag]
         step = build_step(name, ["scripts/packaging/swift-build", *selection, "--scratch-path", str(self.scratch), *options])
-        return dataclasses.replace(step, environment={"APUS_WARNINGS_AS_ERRORS": "1"})
+        annotations = {"APUS_THREAD_SANITIZER": "1"} if self.sanitizer == "thread" else {}
+        return dataclasses.replace(step, environment={"APUS_WARNINGS_AS_ERRORS": "1"} | annotations)
 
     def _unit_step(self, target: str, is_quick: bool) -> Step:
         load = Load.WAITING if target.removesuffix("Tests") in WAITING_TARGETS else Load.COMPUTE
@@ -286,11 +300,13 @@ def planted_bugs() -> list[Step]:
     ]
 
 
-def sanitized_tests(sanitizer: str) -> Step:
-    """Builds the targets that `--thorough` tests with this sanitizer, and then runs their tests at the quick scale."""
-    tests = Plan(pathlib.Path(f".build/thorough-{sanitizer}"), sanitizer, is_incremental=False, release_tiers=set(), pattern=None, is_thorough=True)
+def sanitized_tests(run: Plan, sanitizer: str) -> Step:
+    """Builds this sanitizer's `SANITIZED_TARGETS`, and then runs their tests at the quick scale. `thread` also tests a real cluster."""
+    tests = dataclasses.replace(run, scratch=run.scratch / f"thorough-{sanitizer}", sanitizer=sanitizer, is_incremental=False)
+    has_cluster = sanitizer == "thread"
 
     def steps() -> list[Step]:
-        return [dataclasses.replace(step, environment=step.environment | {"APUS_THOROUGH": "0"}) for step in tests.unit_tests(is_quick=True)]
+        units = [dataclasses.replace(step, environment=step.environment | {"APUS_THOROUGH": "0"}) for step in tests.unit_tests(is_quick=True)]
+        return units + ([tests.data_races()] if has_cluster else [])
 
-    return tests.test_build(steps, [f"{target}Tests" for target in SANITIZED_TARGETS[sanitizer]])
+    return tests.test_build(steps, [f"{target}Tests" for target in SANITIZED_TARGETS[sanitizer]] + (["apus"] if has_cluster else []))
