@@ -78,7 +78,7 @@ import Testing
         for queue in ["Dead", "retry"] { try cluster.send("m", to: queue) }
         cluster.world.run(for: .seconds(70))
         #expect(try slotsWanted().nodes == 0)
-        #expect(try cluster.callService(onNodeAt: 0) { await $0.monitoring.alerts() }.alerts.map(\.queue) == ["retry"])
+        #expect(try cluster.callService(onNodeAt: 0) { await $0.monitoring.alerts() }.value.map(\.queue) == ["retry"])
         let series = try (0..<3).flatMap { try cluster.request("GET", "/metrics", at: $0).text.split(separator: "\n") }
             .filter { $0.hasPrefix("apus_sqs_dead_letters") && !$0.hasSuffix(" 0") }
         #expect(series.count == 1 && series.first?.contains(#"queue="dead-"#) == true, "\(series)")

@@ -162,7 +162,8 @@ import Testing
             LogLevelDocument(node: node, level: "debug", duration: .milliseconds(1500)),
             SampleHistoryDocument(
                 ClusterSamples(nodes: [node: [sample]], missing: missing), seconds: 2, until: Samples.time),
-            RecoveryDocument(Samples.recovery), QueuesDocument((Samples.queues + [queue]).map { QueueDocument($0) }),
+            RecoveryDocument(Samples.recovery, respondingNode: Samples.node(1)),
+            QueuesDocument((Samples.queues + [queue]).map { QueueDocument($0) }),
             TaskTypesDocument([type]),
             ScalingDocument(ScalingReport([queue], Samples.workers, at: Samples.time)),
             CancelledDocument(

@@ -63,8 +63,8 @@ public struct AlertListDocument<Names: AlertNames>: ResponseDocument {
 
     public init() {}
 
-    public init(_ report: AlertReport) {
-        alerts = report.alerts.map(Alert.init)
+    public init(_ report: ClusterResult<[ClusterAlert]>) {
+        alerts = report.value.map(Alert.init)
         missing = report.missing.map(\.rawValue)
     }
 }

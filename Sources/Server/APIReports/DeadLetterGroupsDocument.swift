@@ -1,7 +1,7 @@
 public import ApusAPIModel
 public import ApusPrimitives
 public import ApusService
-import ApusTaskLedger
+public import ApusTaskLedger
 
 /// The response body of `GET /api/dead-letters/groups`, with the largest groups first.
 public struct DeadLetterGroupsDocument: ResponseDocument {
@@ -13,10 +13,10 @@ public struct DeadLetterGroupsDocument: ResponseDocument {
 
     public init() {}
 
-    public init(_ overview: DeadLetterOverview) {
-        groups = overview.groups.groups.prefix(Limits.reportedDeadLetterGroups).map { DeadLetterGroupDocument($0) }
-        searched = overview.groups.searched
-        missing = overview.missing.map(\.rawValue)
+    public init(_ result: ClusterResult<DeadLetterGroups>) {
+        groups = result.value.groups.prefix(Limits.reportedDeadLetterGroups).map { DeadLetterGroupDocument($0) }
+        searched = result.value.searched
+        missing = result.missing.map(\.rawValue)
     }
 }
 

@@ -1,7 +1,7 @@
 public import ApusAPIModel
 public import ApusPrimitives
 public import ApusService
-import ApusTaskLedger
+public import ApusTaskLedger
 
 /// The response body of `GET /api/errors`, with the largest error groups first.
 public struct ErrorsDocument: ResponseDocument {
@@ -63,15 +63,15 @@ public struct ErrorsDocument: ResponseDocument {
     ///
     /// - Parameter text: If set, keeps only groups that contain this text in their task type, error type, cause, code
     ///   location, version or queue.
-    public init(_ overview: ErrorOverview, text: String? = nil) {
+    public init(_ result: ClusterResult<ErrorGroups>, at now: Timestamp, text: String? = nil) {
         let search = text.map(TextSearch.init)
-        errors = overview.groups.groups.filter { group in
+        errors = result.value.groups.filter { group in
             guard let search else { return true }
             return ([group.taskType, group.type, group.cause, group.location ?? ""] + group.versions + group.queues)
                 .contains { search.matches($0) }
-        }.map { Group($0, at: overview.at) }
-        ungrouped = overview.groups.ungrouped
-        missing = overview.missing.map(\.rawValue)
+        }.map { Group($0, at: now) }
+        ungrouped = result.value.ungrouped
+        missing = result.missing.map(\.rawValue)
     }
 }
 
@@ -92,14 +92,14 @@ public struct RetryProgressDocument: ResponseDocument {
 
     public init() {}
 
-    public init(_ outcome: RetryOutcome) {
-        id = outcome.id.description
-        count = max(UInt64(outcome.id.count), outcome.counts.total)
-        open = outcome.counts[.pending]
-        completed = outcome.counts[.completed]
-        failed = outcome.counts[.failed]
-        cancelled = outcome.counts[.cancelled]
-        unknown = count - outcome.counts.total
+    public init(_ outcome: ClusterResult<TaskCounts>, of retry: RetryID) {
+        id = retry.description
+        count = max(UInt64(retry.count), outcome.value.total)
+        open = outcome.value[.pending]
+        completed = outcome.value[.completed]
+        failed = outcome.value[.failed]
+        cancelled = outcome.value[.cancelled]
+        unknown = count - outcome.value.total
         missing = outcome.missing.map(\.rawValue)
     }
 }

@@ -1,6 +1,7 @@
 public import ApusAPIModel
-import ApusPrimitives
+public import ApusPrimitives
 public import ApusService
+public import ApusViews
 
 /// The response body of `GET /api/cluster/recovery` and `POST /api/cluster/recover`. It lists the voting members and
 /// the ledgers (replicated partitions of the tasks) that the cluster is missing.
@@ -57,28 +58,28 @@ public struct RecoveryDocument: ResponseDocument {
 
     public init() {}
 
-    public init(_ report: RecoveryReport, forcedView: UInt64? = nil) {
+    public init(_ report: RecoveryPreview, respondingNode: NodeName, forcedView: UInt64? = nil) {
         isNeeded = report.isNeeded
-        respondingNode = report.respondingNode.rawValue
+        self.respondingNode = respondingNode.rawValue
         view = report.viewNumber
         voters = report.voters
         majority = report.majority
         missingVoters = report.missingVoters.map {
-            MissingVoter(name: $0.name.rawValue, hasOtherDisk: $0.hasDifferentDisk)
+            MissingVoter(name: $0.name.rawValue, hasOtherDisk: $0.hasOtherDisk)
         }
         lostLedgers = report.lostLedgers.map(Ledger.init)
-        keptLedgers = report.survivingLedgers.map(Ledger.init)
+        keptLedgers = report.keptLedgers.map(Ledger.init)
         waitingLedgers = report.waitingLedgers.map(Ledger.init)
         self.forcedView = forcedView
     }
 }
 
 extension RecoveryDocument.Ledger {
-    init(_ ledger: RecoveryReport.Ledger) {
+    init(_ ledger: RecoveryPreview.Ledger) {
         id = ledger.id.rawValue
         founder = ledger.founder.rawValue
         primary = ledger.primary.rawValue
         replicas = ledger.replicas.map(\.rawValue)
-        living = ledger.liveReplicas.map(\.rawValue)
+        living = ledger.living.map(\.rawValue)
     }
 }

@@ -11,10 +11,10 @@ public struct WorkerDocument: ResponseDocument {
 
         public init() {}
 
-        init(taskID: TaskID, taskType: String, since: Timestamp) {
-            self.taskID = taskID
-            self.taskType = taskType
-            self.since = since
+        init(_ run: WorkerLeaseSummary.Run) {
+            taskID = run.task
+            taskType = run.taskType
+            since = run.since
         }
     }
 
@@ -51,21 +51,22 @@ public struct WorkerDocument: ResponseDocument {
 
     public init() {}
 
-    public init(_ worker: WorkerSummary) {
+    public init(_ worker: ExternalWorker) {
+        let snapshot = worker.snapshot
         name = worker.name.rawValue
         state = worker.state.rawValue
-        host = worker.info.host
-        process = worker.info.process
-        app = worker.info.app
-        library = worker.info.library
-        taskTypes = worker.taskTypes
-        queues = worker.queues
+        host = snapshot?.info.host
+        process = snapshot?.info.process
+        app = snapshot?.info.app
+        library = snapshot?.info.library
+        taskTypes = snapshot?.taskTypes ?? []
+        queues = snapshot?.queues ?? []
         slots = worker.slots
         busy = worker.busy
-        stuck = Int(worker.info.stuck ?? 0)
-        isShared = worker.isNameShared
-        running = worker.runningTasks.map { Run(taskID: $0.task, taskType: $0.taskType, since: $0.since) }
+        stuck = Int(snapshot?.info.stuck ?? 0)
+        isShared = snapshot?.isNameShared ?? false
+        running = worker.runningTasks.map(Run.init)
         node = worker.node?.rawValue
-        lastHeardAgeSeconds = worker.timeSinceContact.map { Double($0.milliseconds) / 1000 }
+        lastHeardAgeSeconds = snapshot.map { Double($0.sinceLastContact.milliseconds) / 1000 }
     }
 }

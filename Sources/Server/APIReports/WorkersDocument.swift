@@ -1,6 +1,7 @@
 public import ApusAPIModel
 public import ApusPrimitives
 public import ApusService
+import ApusWire
 
 /// The response body of `GET /api/workers`: every node's execution slots, and the external workers.
 public struct WorkersDocument: ResponseDocument {
@@ -13,11 +14,11 @@ public struct WorkersDocument: ResponseDocument {
 
         public init() {}
 
-        init(_ node: NodeSlots) {
+        init(_ node: NodeSlots, owners: [LedgerID: NodeName]) {
             self.node = node.node.rawValue
             isReachable = node.isReachable
             taskTypes = node.taskTypes
-            slots = node.slots.map(Slot.init)
+            slots = node.slots.enumerated().map { Slot(index: $0, running: $1, owners: owners) }
         }
     }
 
@@ -45,21 +46,21 @@ public struct WorkersDocument: ResponseDocument {
 
     public init(_ workerList: WorkerList) {
         workers = workerList.workers.map(WorkerDocument.init)
-        nodes = workerList.nodes.map(Node.init)
+        nodes = workerList.nodes.map { Node($0, owners: workerList.owners) }
         slots = nodes.reduce(0) { $0 + $1.slots.count }
         busy = nodes.reduce(0) { $0 + $1.slots.count(where: \.isBusy) }
     }
 }
 
 extension WorkersDocument.Slot {
-    init(_ slot: NodeSlots.Slot) {
-        self.slot = slot.index
-        isBusy = slot.task != nil
-        taskID = slot.task
-        taskType = slot.taskType
-        queue = slot.queue
-        owner = slot.owner?.rawValue
-        since = slot.since
+    init(index: Int, running: NodeStatus.Slot?, owners: [LedgerID: NodeName]) {
+        slot = index
+        isBusy = running != nil
+        taskID = running?.task
+        taskType = running?.taskType
+        queue = running?.queue
+        owner = running.flatMap { owners[$0.ledger]?.rawValue }
+        since = running?.since
     }
 }
 

@@ -13,7 +13,7 @@ import Testing
         var evaluator = AlertEvaluator(now: now)
         evaluator.queues = [QueueSummary(name: "mail", depth: [.pending: 7], oldestAge: .seconds(seconds), missing: [])]
         evaluator.waiting = [WaitingTasks(queue: "mail", type: "send", reason: reason, count: 7)]
-        let slot = NodeSlots.Slot(index: 0, task: isSlotFree ? nil : Samples.task.id)
+        let slot = isSlotFree ? nil : Samples.busySlot()
         evaluator.workerList.nodes = [
             NodeSlots(node: Samples.node(1), isReachable: true, slots: [slot], taskTypes: ["send"])
         ]
@@ -76,14 +76,13 @@ import Testing
 
     @Test func silentOrStuckWorkersRaiseAnAlert() {
         var evaluator = AlertEvaluator(now: Self.now)
-        evaluator.workerList.workers = [
-            WorkerSummary(name: Samples.node(1), state: .unresponsive, timeSinceContact: .seconds(20))
-        ]
+        let snapshot = WorkerSnapshot(name: Samples.node(1), taskTypes: [], limit: 1, sinceLastContact: .seconds(20))
+        evaluator.workerList.workers = [ExternalWorker(name: snapshot.name, state: .unresponsive, snapshot: snapshot)]
         #expect(evaluator.alerts.isEmpty)
         evaluator.workerList.workers[0].busy = 1
         #expect(evaluator.alerts.map(\.name) == [.workersUnresponsive])
         evaluator.workerList.workers[0].state = .alive
-        evaluator.workerList.workers[0].info.stuck = 1
+        evaluator.workerList.workers[0].snapshot?.info.stuck = 1
         #expect(evaluator.alerts.map(\.name) == [.stuck])
     }
 }

@@ -82,9 +82,9 @@ import Testing
             NodeSlots(
                 node: Samples.node(number), isReachable: true,
                 slots: (0..<4).map { index in
-                    guard number == 1, index < ages.count else { return .init(index: index) }
+                    guard number == 1, index < ages.count else { return nil }
                     let since = Timestamp(milliseconds: Self.now.milliseconds - ages[index].milliseconds)
-                    return .init(index: index, task: Samples.id, queue: "mail", since: since)
+                    return Samples.busySlot(index, since: since)
                 }, taskTypes: [])
         }
     }

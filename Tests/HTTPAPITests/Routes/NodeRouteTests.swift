@@ -37,12 +37,12 @@ import Testing
 
     @Test func recoveryCanBeInspectedAndForced() async throws {
         let report = try await api(.get, "/api/cluster/recovery").decoded(as: RecoveryDocument.self)
-        #expect(report == RecoveryDocument(Samples.recovery))
+        #expect(report == RecoveryDocument(Samples.recovery, respondingNode: Samples.node(1)))
         #expect(report.missingVoters.map(\.hasOtherDisk) == [false, true])
         #expect(report.lostLedgers.map(\.founder) == ["node-3"])
         #expect(report.forcedView == nil)
         let forced = try await api(.post, "/api/cluster/recover").decoded(as: RecoveryDocument.self)
-        #expect(forced == RecoveryDocument(Samples.recovery, forcedView: 1_500_000))
+        #expect(forced == RecoveryDocument(Samples.recovery, respondingNode: Samples.node(1), forcedView: 1_500_000))
         #expect(api.service.update { $0.abandonsLedgers } == false)
         _ = try await api(.post, "/api/cluster/recover?give_up=true").decoded(as: RecoveryDocument.self)
         #expect(api.service.update { $0.abandonsLedgers } == true)

@@ -107,7 +107,7 @@ import Testing
                 oldest: Samples.time, sample: Samples.id)
         }
         let document = DeadLetterGroupsDocument(
-            DeadLetterOverview(groups: DeadLetterGroups(groups, searched: 0), missing: []))
+            ClusterResult(DeadLetterGroups(groups, searched: 0), missing: []))
         #expect(document.groups.map(\.count) == (51...150).reversed())
     }
 

@@ -53,7 +53,7 @@ final class FakeService: ClusterService, SubmissionService, TaskService, DeadLet
         var isLive = true
         var notReadyReason: String?
         var rollingRestartBlocker: String?
-        var recovery: RecoveryReport? = Samples.recovery
+        var recovery: RecoveryPreview? = Samples.recovery
         var recoveryOutcome = RecoveryOutcome.forced(viewNumber: 1_500_000, Samples.recovery)
         var abandonsLedgers: Bool?
         var settings: ClusterSettings? = ClusterSettings()
@@ -348,18 +348,20 @@ final class FakeService: ClusterService, SubmissionService, TaskService, DeadLet
         return RetryID(number: 0x5f3a, count: UInt32(ids.count))
     }
 
-    func deadLetterGroups(matching query: TaskQuery) async -> DeadLetterOverview {
+    func deadLetterGroups(matching query: TaskQuery) async -> ClusterResult<DeadLetterGroups> {
         update { $0.queries.append(query) }
         return Samples.deadLetterGroups
     }
 
-    func errorGroups(matching query: TaskQuery) async -> ErrorOverview {
+    func errorGroups(matching query: TaskQuery) async -> ClusterResult<ErrorGroups> {
         update { $0.queries.append(query) }
-        return ErrorOverview(groups: ErrorGroups(), at: Samples.time, missing: [])
+        return ClusterResult(ErrorGroups(), missing: [])
     }
 
-    func outcome(of retry: RetryID) async -> RetryOutcome { RetryOutcome(id: retry, counts: TaskCounts(), missing: []) }
-    func alerts() async -> AlertReport { AlertReport(alerts: [ClusterAlert(.cluster, .cluster, "a")], missing: []) }
+    func outcome(of retry: RetryID) async -> ClusterResult<TaskCounts> { ClusterResult(TaskCounts(), missing: []) }
+    func alerts() async -> ClusterResult<[ClusterAlert]> {
+        ClusterResult([ClusterAlert(.cluster, .cluster, "a")], missing: [])
+    }
 
     func task(_ id: TaskID, at time: Timestamp) async throws(TaskLookupError) -> HistoricalLookup {
         try update { $0.historicalLookups[time] ?? .failure(.unknown) }.get()
@@ -387,8 +389,8 @@ final class FakeService: ClusterService, SubmissionService, TaskService, DeadLet
     var hasLatestSettings: Bool { update { $0.hasLatestSettings } }
     func upgradeBlockerForTokens() async -> UpgradeBlocker? { update { $0.upgradeBlocker } }
     func recordUnauthenticatedRequest(from host: String) { update { _ = $0.unauthenticatedHosts.insert(host) } }
-    func unauthenticatedClients() async -> UnauthenticatedClientReport {
-        update { UnauthenticatedClientReport(hosts: $0.unauthenticatedHosts.sorted(), missing: []) }
+    func unauthenticatedClients() async -> ClusterResult<[String]> {
+        update { ClusterResult($0.unauthenticatedHosts.sorted(), missing: []) }
     }
     func setSchedule(_ draft: ScheduleDraft) async -> ScheduleOutcome {
         update { state in
@@ -428,7 +430,9 @@ final class FakeService: ClusterService, SubmissionService, TaskService, DeadLet
             }
         }
     }
-    func workerList() async -> WorkerList { WorkerList(nodes: update { $0.workers }, workers: Samples.externalWorkers) }
+    func workerList() async -> WorkerList {
+        WorkerList(nodes: update { $0.workers }, workers: Samples.externalWorkers, owners: Samples.workerList.owners)
+    }
     func queueSummaries() async -> [QueueSummary] { update { $0.queues } }
     func clusterReport() async -> ClusterReport { update { $0.report } }
     func nodeHealth() async -> NodeHealth { Samples.health }
@@ -441,7 +445,7 @@ final class FakeService: ClusterService, SubmissionService, TaskService, DeadLet
     func waitForStartup(untilUptime limit: Duration) async {}
     func recordReadinessProbe(isReady: Bool) {}
     func rollingRestartBlocker() async -> String? { update { $0.rollingRestartBlocker } }
-    func recoveryReport() async -> RecoveryReport? { update { $0.recovery } }
+    func recoveryReport() async -> RecoveryPreview? { update { $0.recovery } }
     func forceRecovery(abandoningLedgers: Bool) async -> RecoveryOutcome {
         update { state in
             state.abandonsLedgers = abandoningLedgers

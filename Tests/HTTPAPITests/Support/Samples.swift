@@ -3,6 +3,8 @@ import ApusService
 import ApusTaskLedger
 import ApusWire
 
+@testable import ApusViews
+
 /// Sample values of the service's model types, with their optional fields set.
 enum Samples {
     /// 2027-01-15T08:00:00Z
@@ -55,8 +57,8 @@ enum Samples {
         return WorkflowSnapshot(root: root, tasks: [step, undo], failedBy: id)
     }()
 
-    static let deadLetterGroups = DeadLetterOverview(
-        groups: DeadLetterGroups(
+    static let deadLetterGroups = ClusterResult(
+        DeadLetterGroups(
             [
                 DeadLetterGroup(
                     .init(error: "timeout", message: "no answer after *"), count: 7, queues: ["mail", "default"],
@@ -69,28 +71,28 @@ enum Samples {
     static let accepted = AcceptedTask(
         id: id, status: .pending, owner: node(1), durability: .degraded, holders: [node(1)], createdAt: time)
 
+    static func busySlot(_ index: Int = 0, since: Timestamp = time) -> NodeStatus.Slot {
+        .init(index: UInt32(index), task: id, taskType: "echo", queue: "mail", ledger: LedgerID(1), since: since)
+    }
+
     static let workers = [
-        NodeSlots(
-            node: node(1), isReachable: true,
-            slots: [
-                .init(index: 0, task: id, taskType: "echo", queue: "mail", owner: node(2), since: time),
-                .init(index: 1),
-            ], taskTypes: ["echo", "sleep"]), NodeSlots(node: node(2), isReachable: false, slots: [], taskTypes: []),
+        NodeSlots(node: node(1), isReachable: true, slots: [busySlot(), nil], taskTypes: ["echo", "sleep"]),
+        NodeSlots(node: node(2), isReachable: false, slots: [], taskTypes: []),
     ]
 
     /// One worker that reports every optional field, and one that reports none.
     static let externalWorkers = {
-        var full = WorkerSummary(
-            name: node(3), state: .alive,
+        let snapshot = WorkerSnapshot(
+            name: node(3),
             info: WorkerInfo(host: "web-3", process: 77, slots: 8, stuck: 1, app: "shop 41", library: "python 1.2"),
-            taskTypes: ["load", "resize"], queues: ["mail"], slots: 8, node: node(1),
-            timeSinceContact: .milliseconds(400))
+            taskTypes: ["load", "resize"], queues: ["mail"], limit: 8, sinceLastContact: .milliseconds(400))
+        var full = ExternalWorker(name: node(3), state: .alive, snapshot: snapshot, node: node(1))
         full.busy = 2
-        full.runningTasks = [WorkerSummary.RunningTask(task: id, taskType: "load", since: time)]
-        return [full, WorkerSummary(name: node(4), state: .unresponsive)]
+        full.runningTasks = [WorkerLeaseSummary.Run(task: id, taskType: "load", since: time)]
+        return [full, ExternalWorker(name: node(4), state: .unresponsive)]
     }()
 
-    static let workerList = WorkerList(nodes: workers, workers: externalWorkers)
+    static let workerList = WorkerList(nodes: workers, workers: externalWorkers, owners: [LedgerID(1): node(2)])
 
     static let queues = [
         QueueSummary(
@@ -134,7 +136,7 @@ enum Samples {
         NodeStatus(
             node: NodeID(name: node(number), generation: Generation(9)), viewNumber: 6, viewDigest: .max,
             load: LoadDigest(), slotCount: 4,
-            busy: [.init(index: 0, task: id, taskType: "echo", queue: "mail", ledger: LedgerID(1), since: time)],
+            busy: [busySlot()],
             taskTypes: [], completed: 2, failed: 3, duplicatesDiscarded: 4, stolen: 5, unwrittenResults: 7,
             isRegistryConnected: true, ledgers: [], queues: [], failovers: [],
             disk: .init(
@@ -191,17 +193,17 @@ enum Samples {
         ], losses: [.init(ledger: LedgerID(4), primary: node(3), view: 7, tasks: 2)],
         deadLetters: .init(count: 5, bytes: 6000, oldest: time, dropped: 1), warnings: [])
 
-    static let recovery = RecoveryReport(
-        respondingNode: node(1), viewNumber: 6, voters: 3, majority: 2,
+    static let recovery = RecoveryPreview(
+        viewNumber: 6, voters: 3,
         missingVoters: [
-            .init(name: node(2), hasDifferentDisk: false), .init(name: node(3), hasDifferentDisk: true),
+            .init(name: node(2), hasOtherDisk: false), .init(name: node(3), hasOtherDisk: true),
         ],
         lostLedgers: [
-            .init(id: LedgerID(3), founder: node(3), primary: node(3), replicas: [node(3), node(2)], liveReplicas: [])
+            .init(id: LedgerID(3), founder: node(3), primary: node(3), replicas: [node(3), node(2)], living: [])
         ],
-        survivingLedgers: [
+        keptLedgers: [
             .init(
                 id: LedgerID(1), founder: node(1), primary: node(1), replicas: [node(1), node(2)],
-                liveReplicas: [node(1)])
-        ], isNeeded: true)
+                living: [node(1)])
+        ], waitingLedgers: [])
 }

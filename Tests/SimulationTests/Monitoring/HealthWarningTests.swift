@@ -107,7 +107,7 @@ import Testing
             #expect(warnings.isEmpty)
             // An alert is derived from the tasks and workers themselves, so an injected warning has none.
             if let expectedText {
-                let alerts = try cluster.call(at: 0) { await $0.monitoring.alerts().alerts.map(\.text) }
+                let alerts = try cluster.call(at: 0) { await $0.monitoring.alerts().value.map(\.text) }
                 #expect(alerts.count { $0.contains(expectedText) } == 1, "\(alerts)")
             }
         } else {

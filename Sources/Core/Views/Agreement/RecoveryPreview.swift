@@ -32,7 +32,9 @@ public struct RecoveryPreview: Hashable, Sendable {
     /// The subset of `keptLedgers` that waits for an absent replica, because the living replicas have restarted and may
     /// have lost entries. A forced recovery continues from the living replicas.
     public var waitingLedgers: [Ledger]
+}
 
+extension RecoveryPreview {
     /// Describes the recovery that the planner would force after `view`.
     public init(_ view: View, _ observed: Observations) {
         viewNumber = view.number

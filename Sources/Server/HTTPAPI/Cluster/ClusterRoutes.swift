@@ -114,7 +114,7 @@ extension API {
             throw Problem.unavailable(
                 "\(service.nodeName) has not joined a cluster yet, so there is nothing to recover")
         }
-        return jsonResponse(RecoveryDocument(report), reservingBytes: 4096)
+        return jsonResponse(RecoveryDocument(report, respondingNode: service.nodeName), reservingBytes: 4096)
     }
 
     /// Handles `POST /api/cluster/recover`.
@@ -125,7 +125,8 @@ extension API {
         }
         switch await service.admin.forceRecovery(abandoningLedgers: isGivingUp) {
         case .forced(let view, let report):
-            return jsonResponse(RecoveryDocument(report, forcedView: view), reservingBytes: 4096)
+            return jsonResponse(
+                RecoveryDocument(report, respondingNode: service.nodeName, forcedView: view), reservingBytes: 4096)
         case .rejected(let reason): throw Problem(.notNeeded, reason)
         case .unavailable(let reason): throw Problem.unavailable(reason)
         }

@@ -69,9 +69,9 @@ extension API {
     /// Handles `GET /api/errors`.
     fileprivate func handleListErrors(_ request: APIRequest) async throws -> Response {
         let query = try parseDeadLetterQuery(try request.parseQuery(allowing: ["queue", "task_type", "text"]))
-        let overview = await service.deadLetters.errorGroups(
+        let errors = await service.deadLetters.errorGroups(
             matching: TaskQuery(queue: query.queue, taskType: query.taskType))
-        let document = ErrorsDocument(overview, text: query.text)
+        let document = ErrorsDocument(errors, at: clock(), text: query.text)
         return jsonResponse(document, reservingBytes: 256 + 1024 * document.errors.count)
     }
 
@@ -84,7 +84,7 @@ extension API {
                 "must be the `id` from a retry response, such as 5f3a9c01-37, got \(quoted(request.pathParameter))"
             )
         }
-        return jsonResponse(RetryProgressDocument(await service.deadLetters.outcome(of: id)))
+        return jsonResponse(RetryProgressDocument(await service.deadLetters.outcome(of: id), of: id))
     }
 }
 

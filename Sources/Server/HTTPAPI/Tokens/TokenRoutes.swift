@@ -145,7 +145,7 @@ extension API {
         try await requireClusterTokenSupport()
         let report = await service.security.unauthenticatedClients()
         return jsonResponse(
-            AccessDocument(required: isRequired, withoutToken: report.hosts, missing: report.missing.map(\.rawValue)))
+            AccessDocument(required: isRequired, withoutToken: report.value, missing: report.missing.map(\.rawValue)))
     }
 
     /// Handles `POST /api/access/require` and `POST /api/access/relax`.

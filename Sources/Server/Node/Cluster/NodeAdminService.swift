@@ -49,21 +49,7 @@ struct NodeAdminService: AdminService {
         }
     }
 
-    func recoveryReport() async -> RecoveryReport? {
-        guard let report = await node.loop.run({ node.views.recoveryPreview() }) else { return nil }
-        func ledgerReport(_ ledger: RecoveryPreview.Ledger) -> RecoveryReport.Ledger {
-            RecoveryReport.Ledger(
-                id: ledger.id, founder: ledger.founder, primary: ledger.primary, replicas: ledger.replicas,
-                liveReplicas: ledger.living)
-        }
-        return RecoveryReport(
-            respondingNode: node.name, viewNumber: report.viewNumber, voters: report.voters, majority: report.majority,
-            missingVoters: report.missingVoters.map {
-                RecoveryReport.MissingVoter(name: $0.name, hasDifferentDisk: $0.hasOtherDisk)
-            }, lostLedgers: report.lostLedgers.map(ledgerReport),
-            survivingLedgers: report.keptLedgers.map(ledgerReport),
-            waitingLedgers: report.waitingLedgers.map(ledgerReport), isNeeded: report.isNeeded)
-    }
+    func recoveryReport() async -> RecoveryPreview? { await node.loop.run { node.views.recoveryPreview() } }
 
     func forceRecovery(abandoningLedgers: Bool) async -> RecoveryOutcome {
         // Build the recovery report before forcing the new view, because that view no longer lists the voters and

@@ -42,20 +42,19 @@ struct NodeDeadLetterService: DeadLetterService {
         return outcome
     }
 
-    func deadLetterGroups(matching query: TaskQuery) async -> DeadLetterOverview {
+    func deadLetterGroups(matching query: TaskQuery) async -> ClusterResult<DeadLetterGroups> {
         let request = ListRequest(query, limit: 0)
         let (responses, missing) = await fanOut.queryAllLedgers(
             .deadLetterGroups, request, within: .seconds(5), requiredFeatureLevel: request.requiredFeatureLevel)
-        return DeadLetterOverview(
-            groups: responses.values.reduce(into: DeadLetterGroups()) { $0.add($1.groups) }, missing: missing)
+        return ClusterResult(responses.values.reduce(into: DeadLetterGroups()) { $0.add($1.groups) }, missing: missing)
     }
 
-    func errorGroups(matching query: TaskQuery) async -> ErrorOverview {
+    func errorGroups(matching query: TaskQuery) async -> ClusterResult<ErrorGroups> {
         let (responses, missing) = await fanOut.queryAllLedgers(
             .errors, ListRequest(query, limit: 0), within: .seconds(2), requiredFeatureLevel: Limits.historyFeatureLevel
         )
         let groups = responses.sorted { $0.key < $1.key }.reduce(into: ErrorGroups()) { $0.add($1.value.groups) }
-        return ErrorOverview(groups: groups, at: node.timestamp, missing: missing)
+        return ClusterResult(groups, missing: missing)
     }
 
     func trackRetry(of ids: [TaskID]) async -> RetryID? {
@@ -73,10 +72,9 @@ struct NodeDeadLetterService: DeadLetterService {
         return RetryID(number: number, count: UInt32(clamping: ids.count))
     }
 
-    func outcome(of retry: RetryID) async -> RetryOutcome {
+    func outcome(of retry: RetryID) async -> ClusterResult<TaskCounts> {
         let (responses, missing) = await fanOut.callAllNodes(
             .retryCounts, retry.number, within: Limits.statusTimeout, requiredFeatureLevel: Limits.historyFeatureLevel)
-        return RetryOutcome(
-            id: retry, counts: responses.values.reduce(into: TaskCounts()) { $0.add($1) }, missing: missing)
+        return ClusterResult(responses.values.reduce(into: TaskCounts()) { $0.add($1) }, missing: missing)
     }
 }

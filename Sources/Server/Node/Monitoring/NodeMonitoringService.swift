@@ -45,7 +45,7 @@ struct NodeMonitoringService: MonitoringService {
             + stats.backups.metrics + ProcessStats.metrics
     }
 
-    func alerts() async -> AlertReport {
+    func alerts() async -> ClusterResult<[ClusterAlert]> {
         let statuses = await fanOut.collectStatuses()
         var evaluator = AlertEvaluator(now: node.timestamp)
         evaluator.queues = reportBuilder.queueSummaries(from: statuses)
@@ -64,10 +64,10 @@ struct NodeMonitoringService: MonitoringService {
         evaluator.stalledKeyCount = stalled.total
         let failing = evaluator.types.filter { $0.isFailing || !$0.breakers.isEmpty }
         for type in failing.prefix(Limits.explainedTypes) {
-            evaluator.errors += await deadLetterService.errorGroups(matching: TaskQuery(taskType: type.name)).groups
+            evaluator.errors += await deadLetterService.errorGroups(matching: TaskQuery(taskType: type.name)).value
                 .groups
         }
-        return AlertReport(alerts: evaluator.alerts, missing: statuses.missing)
+        return ClusterResult(evaluator.alerts, missing: statuses.missing)
     }
 
     /// Fetches the ordering keys whose first task has blocked later tasks for a long time. Queries only the nodes that

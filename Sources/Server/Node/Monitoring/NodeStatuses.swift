@@ -14,22 +14,24 @@ struct NodeStatuses: Sendable {
     var members: [MemberRecord]
 
     var workerList: WorkerList {
-        WorkerList(nodes: nodeSlots, workers: workerSummaries)
+        let owners = Dictionary((view?.ledgers ?? []).map { ($0.id, $0.primary.name) }) { first, _ in first }
+        return WorkerList(nodes: nodeSlots, workers: externalWorkers, owners: owners)
     }
 
-    private var workerSummaries: [WorkerSummary] {
-        var reports: [NodeName: WorkerSummary] = [:]
+    var externalWorkers: [ExternalWorker] {
+        var reports: [NodeName: ExternalWorker] = [:]
         for (snapshot, reporter) in latestWorkerSnapshots {
-            reports[snapshot.name] = WorkerSummary(snapshot, at: reporter)
+            let state: ExternalWorker.State =
+                snapshot.isUnresponsive ? .unresponsive : snapshot.isStopping ? .stopping : .alive
+            reports[snapshot.name] = ExternalWorker(
+                name: snapshot.name, state: state, snapshot: snapshot, node: reporter)
         }
         for share in responses.sorted(by: { $0.key < $1.key }).flatMap(\.value.workerLeases) {
             // A worker can hold leases and yet be missing from `reports`, if the node that the worker polled is down.
             // Report such a worker as unresponsive.
-            var report = reports[share.worker] ?? WorkerSummary(name: share.worker, state: .unresponsive)
+            var report = reports[share.worker] ?? ExternalWorker(name: share.worker, state: .unresponsive)
             report.busy += Int(share.count)
-            report.runningTasks += share.runs.map {
-                WorkerSummary.RunningTask(task: $0.task, taskType: $0.taskType, since: $0.since)
-            }
+            report.runningTasks += share.runs
             reports[share.worker] = report
         }
         return reports.values.sorted { $0.name < $1.name }.map { report in
@@ -70,14 +72,8 @@ struct NodeStatuses: Sendable {
             }
             return NodeSlots(
                 node: name, isReachable: true,
-                slots: (0..<Int(status.slotCount)).map { index in
-                    guard let busy = status.busy.first(where: { Int($0.index) == index }) else {
-                        return NodeSlots.Slot(index: index)
-                    }
-                    return NodeSlots.Slot(
-                        index: index, task: busy.task, taskType: busy.taskType, queue: busy.queue,
-                        owner: view?.ledger(busy.ledger)?.primary.name, since: busy.since)
-                }, taskTypes: status.taskTypes)
+                slots: (0..<Int(status.slotCount)).map { index in status.busy.first { Int($0.index) == index } },
+                taskTypes: status.taskTypes)
         }
     }
 }
@@ -90,20 +86,6 @@ extension WorkerSnapshot {
     fileprivate func isDistinctProcess(from other: WorkerSnapshot) -> Bool {
         guard let pollingFor, let others = other.pollingFor else { return false }
         return info.isDifferentProcess(from: other.info) || min(pollingFor, others) > Limits.workerNodeSwitchTime
-    }
-}
-
-extension WorkerSummary {
-    fileprivate init(_ snapshot: WorkerSnapshot, at node: NodeName) {
-        self.init(
-            name: snapshot.name,
-            state: snapshot.isUnresponsive ? .unresponsive : snapshot.isStopping ? .stopping : .alive,
-            info: snapshot.info,
-            taskTypes: snapshot.taskTypes, queues: snapshot.queues, slots: Int(snapshot.info.slots ?? snapshot.limit),
-            node: node,
-            timeSinceContact: snapshot.sinceLastContact, isNameShared: snapshot.isNameShared)
-        hasMoreTypes = taskTypes.count == Limits.reportedWorkerTypes
-        hasMoreQueues = queues.count == Limits.reportedWorkerTypes
     }
 }
 

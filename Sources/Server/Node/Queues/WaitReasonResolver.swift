@@ -33,7 +33,7 @@ struct WaitReasonResolver: Sendable {
         guard !kinds.isEmpty, statuses.uncertainNodes.isEmpty else { return [] }
         let endpointTypes = Set((statuses.view?.settings.types ?? []).filter { $0.endpoint != nil }.map(\.name))
         let nodes = nodeCapabilities(from: statuses).map { (types: $0.types.union(endpointTypes), queues: $0.queues) }
-        let workers = statuses.workerList.workers.filter { $0.state == .alive }
+        let workers = statuses.externalWorkers.filter { $0.state == .alive }
         // The consumers of an SQS queue are anonymous, so their absence cannot be detected.
         return kinds.filter { kind in
             statuses.view?.settings.isSQSTaskType(kind.type) != true

@@ -24,10 +24,10 @@ struct NodeSecurityService: SecurityService {
 
     func recordUnauthenticatedRequest(from host: String) { node.tokenless.recordRequest(fromHost: host, at: node.now) }
 
-    func unauthenticatedClients() async -> UnauthenticatedClientReport {
+    func unauthenticatedClients() async -> ClusterResult<[String]> {
         let (responses, missing) = await node.rpc.callPeers(.unauthenticatedHosts, (), within: Limits.statusTimeout)
         let hosts = Set(responses.values.joined()).union(node.tokenless.hosts(at: node.now))
-        return UnauthenticatedClientReport(hosts: hosts.sorted(), missing: missing)
+        return ClusterResult(hosts.sorted(), missing: missing)
     }
 
     func clusterKeyReport() async -> ClusterKeyReport? {

@@ -159,8 +159,8 @@ struct TaskExplainer: Sendable {
 
     private func describeWorkerAvailability(for task: TaskSnapshot) async -> String {
         let (type, queue) = (task.spec.type, task.spec.queue)
-        let workers = await fanOut.collectStatuses().workerList.workers.filter { worker in
-            worker.state == .alive && (worker.taskTypes.contains(type) || worker.hasMoreTypes)
+        let workers = await fanOut.collectStatuses().externalWorkers.filter { worker in
+            worker.state == .alive && worker.serves(taskType: type)
         }
         guard !workers.isEmpty else { return "No worker is running for type \"\(type)\". Start one." }
         let matching = workers.filter { $0.serves(TaskKind(queue: queue, type: type)) }

@@ -3,45 +3,6 @@ public import ApusTaskLedger
 public import ApusViews
 public import ApusWire
 
-/// The execution slots of one node.
-public struct NodeSlots: Sendable, Hashable {
-    public struct Slot: Sendable, Hashable {
-        public var index: Int
-        /// The task that is running in the slot. Nil if the slot is free.
-        public var task: TaskID?
-        public var taskType: String?
-        public var queue: String?
-        /// The node that owns the running task. Nil if the slot is free.
-        public var owner: NodeName?
-        public var since: Timestamp?
-
-        public init(
-            index: Int, task: TaskID? = nil, taskType: String? = nil, queue: String? = nil, owner: NodeName? = nil,
-            since: Timestamp? = nil
-        ) {
-            self.index = index
-            self.task = task
-            self.taskType = taskType
-            self.queue = queue
-            self.owner = owner
-            self.since = since
-        }
-    }
-
-    public var node: NodeName
-    /// Whether the node responded. If false, its slots are unknown.
-    public var isReachable: Bool
-    public var slots: [Slot]
-    public var taskTypes: [String]
-
-    public init(node: NodeName, isReachable: Bool, slots: [Slot], taskTypes: [String]) {
-        self.node = node
-        self.isReachable = isReachable
-        self.slots = slots
-        self.taskTypes = taskTypes
-    }
-}
-
 /// The state of one queue, aggregated over the whole cluster.
 public struct QueueSummary: Sendable, Hashable {
     public var name: String
@@ -252,5 +213,19 @@ public struct NodeHealth: Sendable, Hashable {
         self.pendingTasks = pendingTasks
         self.completedTasks = completedTasks
         self.timestamp = timestamp
+    }
+}
+
+/// Task counts over the whole lifetime of the cluster.
+public struct ClusterTaskTotals: Sendable, Hashable {
+    public var counts: TaskCounts
+    /// The number of waiting tasks for each wait reason.
+    public var reasons: [WaitReason: UInt64]  // Bound: at most one entry per wait reason.
+    /// False if the counts are incomplete because an owner did not respond.
+    public var isComplete = true
+
+    public init(counts: TaskCounts, reasons: [WaitReason: UInt64]) {
+        self.counts = counts
+        self.reasons = reasons
     }
 }

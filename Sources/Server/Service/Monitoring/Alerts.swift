@@ -48,16 +48,6 @@ public struct ClusterAlert: Sendable, Hashable {
     }
 }
 
-public struct AlertReport: Sendable, Hashable {
-    public var alerts: [ClusterAlert]
-    public var missing: [NodeName]
-
-    public init(alerts: [ClusterAlert], missing: [NodeName]) {
-        self.alerts = alerts
-        self.missing = missing
-    }
-}
-
 /// Derives alerts from the current state of the cluster. The evaluation is stateless: the statistics of the last minute
 /// determine whether an alert is active, and the ages of tasks and errors determine when it started.
 public struct AlertEvaluator: Sendable {
@@ -135,13 +125,13 @@ public struct AlertEvaluator: Sendable {
         return alert
     }
 
-    private func stuckHandlerAlert(for worker: WorkerSummary) -> ClusterAlert? {
-        guard worker.state != .unresponsive, let stuck = worker.info.stuck, stuck > 0 else { return nil }
+    private func stuckHandlerAlert(for worker: ExternalWorker) -> ClusterAlert? {
+        guard worker.state != .unresponsive, let stuck = worker.snapshot?.info.stuck, stuck > 0 else { return nil }
         var alert = ClusterAlert(
             .stuck, .code,
             "worker \(worker.name) has \(MessageText.formatCount(stuck, "stuck handler")) still running after the attempt ended; "
                 + "check the worker's log, and restart it to free the slots")
-        alert.version = worker.info.app
+        alert.version = worker.snapshot?.info.app
         return alert
     }
 
@@ -173,8 +163,8 @@ public struct AlertEvaluator: Sendable {
 
     // MARK: Workers and capacity
 
-    private func sharedNameAlert(for worker: WorkerSummary) -> ClusterAlert? {
-        guard worker.isNameShared else { return nil }
+    private func sharedNameAlert(for worker: ExternalWorker) -> ClusterAlert? {
+        guard worker.snapshot?.isNameShared == true else { return nil }
         return ClusterAlert(
             .sharedWorkerName, .setting,
             "several worker processes use the name \(worker.name), so they lose each other's leases and tasks run twice; "
@@ -186,7 +176,7 @@ public struct AlertEvaluator: Sendable {
     private var unresponsiveWorkerAlert: ClusterAlert? {
         let unserved = waiting.filter { $0.reason == .unserved }.compactMap(\.kind)
         let workers = workerList.workers.filter { worker in
-            worker.state == .unresponsive && (worker.busy > 0 || unserved.contains(where: worker.serves))
+            worker.state == .unresponsive && (worker.busy > 0 || unserved.contains(where: worker.serves(_:)))
         }
         guard let first = workers.first else { return nil }
         let subject =
@@ -195,7 +185,7 @@ public struct AlertEvaluator: Sendable {
             : "\(first.name) and \(MessageText.formatCount(workers.count - 1, "other worker")) have"
         return ClusterAlert(
             .workersUnresponsive, .capacity, "\(subject) stopped responding",
-            since: workers.compactMap(\.timeSinceContact).max().map(timestamp))
+            since: workers.compactMap(\.snapshot?.sinceLastContact).max().map(timestamp))
     }
 
     private func backlogAlerts(for queue: QueueSummary, waitingTasks rows: [WaitingTasks]) -> [ClusterAlert] {
@@ -246,7 +236,7 @@ public struct AlertEvaluator: Sendable {
     }
 
     private func hasFreeSlot(for kind: TaskKind) -> Bool {
-        workerList.nodes.contains { $0.taskTypes.contains(kind.type) && $0.slots.contains { $0.task == nil } }
+        workerList.nodes.contains { $0.taskTypes.contains(kind.type) && $0.slots.contains { $0 == nil } }
             || workerList.workers.contains { $0.state == .alive && $0.serves(kind) && $0.busy < $0.slots ?? 1 }
     }
 
@@ -273,15 +263,6 @@ extension TaskTypeReport {
 
 extension TypeStats {
     fileprivate var failureRatio: Double { Double(failed) / max(1, Double(failed) + Double(completed)) }
-}
-
-extension WorkerSummary {
-    /// Returns whether the worker might run tasks of this queue and type. If the worker's list of types or queues was
-    /// truncated, the list is assumed to match.
-    public func serves(_ kind: TaskKind) -> Bool {
-        (taskTypes.contains(kind.type) || hasMoreTypes)
-            && (queues.isEmpty || queues.contains(kind.queue) || hasMoreQueues)
-    }
 }
 
 extension ErrorGroup {

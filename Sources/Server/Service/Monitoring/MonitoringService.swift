@@ -4,7 +4,7 @@ public import ApusTaskLedger
 /// Reports the current state of the cluster, its queues and its workers.
 public protocol MonitoringService: Sendable {
     /// Returns the application problems that need attention, such as a task type without a worker.
-    func alerts() async -> AlertReport
+    func alerts() async -> ClusterResult<[ClusterAlert]>
 
     func workerList() async -> WorkerList
 

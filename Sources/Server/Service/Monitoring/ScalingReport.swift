@@ -1,6 +1,7 @@
 public import ApusPrimitives
 import ApusTaskLedger
 import ApusViews
+import ApusWire
 
 /// An estimate of how many slots the cluster's workload needs.
 ///
@@ -56,9 +57,8 @@ public struct ScalingReport: Hashable, Sendable {
         nodes = reachable.count
         missing = nodeSlots.filter { !$0.isReachable }.map(\.node)
         var ages: [String: [Duration]] = [:]
-        for slot in reachable.flatMap(\.slots) {
-            guard let queue = slot.queue, let since = slot.since else { continue }
-            ages[queue, default: []].append(.milliseconds(max(0, now.milliseconds - since.milliseconds)))
+        for case let slot? in reachable.flatMap(\.slots) {
+            ages[slot.queue, default: []].append(.milliseconds(max(0, now.milliseconds - slot.since.milliseconds)))
         }
         queues = summaries.map { summary in
             Queue(

@@ -15,8 +15,8 @@ public protocol SecurityService: Sendable {
     /// Records that `host` sent a request without an API token. The record expires after one hour.
     func recordUnauthenticatedRequest(from host: String)
 
-    /// Returns the hosts that sent any node a request without an API token in the last hour.
-    func unauthenticatedClients() async -> UnauthenticatedClientReport
+    /// Returns the hosts that sent any node a request without an API token in the last hour, in ascending order.
+    func unauthenticatedClients() async -> ClusterResult<[String]>
 
     /// Reports which members have which cluster keys. Returns nil if this node has not joined a cluster yet.
     func clusterKeyReport() async -> ClusterKeyReport?

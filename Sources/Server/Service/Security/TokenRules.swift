@@ -19,20 +19,6 @@ public final class TokenRules: Sendable {
     public func token(withDigest digest: [UInt8]) -> APITokenSettings? { indexByDigest[digest].map { tokens[$0] } }
 }
 
-/// The hosts that sent requests without an API token in the last hour, and that would be rejected if tokens were
-/// required.
-public struct UnauthenticatedClientReport: Sendable, Hashable {
-    /// The distinct hosts, in ascending order.
-    public var hosts: [String]
-    /// Nodes that did not respond.
-    public var missing: [NodeName]
-
-    public init(hosts: [String], missing: [NodeName]) {
-        self.hosts = hosts
-        self.missing = missing
-    }
-}
-
 /// A member that prevents a new kind of setting from being added to the view, because it might be unable to read the
 /// setting.
 public enum UpgradeBlocker: Sendable, Hashable {

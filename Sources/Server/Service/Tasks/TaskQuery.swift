@@ -77,3 +77,8 @@ public struct TaskPage: Sendable, Hashable {
         self.missing = missing
     }
 }
+
+extension Limits {
+    /// The maximum number of tasks that each owner scans for one page of search results.
+    public static let searchScanLimit = 50_000
+}

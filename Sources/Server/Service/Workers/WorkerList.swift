@@ -1,20 +1,42 @@
 public import ApusPrimitives
+public import ApusTaskLedger
+public import ApusWire
 
 /// Everything that runs tasks: the nodes' own slots and the external workers.
-public struct WorkerList: Sendable, Hashable {
+public struct WorkerList: Sendable {
     /// The slots of each node, sorted by node name.
     public var nodes: [NodeSlots]
     /// The external workers, sorted by name.
-    public var workers: [WorkerSummary]
+    public var workers: [ExternalWorker]
+    /// The primary of each ledger, which owns the ledger's tasks.
+    public var owners: [LedgerID: NodeName]  // Bound: one entry per ledger.
 
-    public init(nodes: [NodeSlots], workers: [WorkerSummary] = []) {
+    public init(nodes: [NodeSlots], workers: [ExternalWorker] = [], owners: [LedgerID: NodeName] = [:]) {
         self.nodes = nodes
         self.workers = workers
+        self.owners = owners
     }
 }
 
-/// The state of an external worker process that leases tasks from the nodes.
-public struct WorkerSummary: Sendable, Hashable {
+/// The execution slots of one node.
+public struct NodeSlots: Sendable {
+    public var node: NodeName
+    /// Whether the node responded. If false, its slots are unknown.
+    public var isReachable: Bool
+    /// The task in each slot, or nil if the slot is free.
+    public var slots: [NodeStatus.Slot?]
+    public var taskTypes: [String]
+
+    public init(node: NodeName, isReachable: Bool, slots: [NodeStatus.Slot?], taskTypes: [String]) {
+        self.node = node
+        self.isReachable = isReachable
+        self.slots = slots
+        self.taskTypes = taskTypes
+    }
+}
+
+/// A worker process: its snapshot from the node that it polls, joined with its leases from all owners.
+public struct ExternalWorker: Sendable {
     public enum State: String, Sendable {
         case alive
         /// The worker is finishing its tasks and requests no new ones.
@@ -23,54 +45,38 @@ public struct WorkerSummary: Sendable, Hashable {
         case unresponsive = "silent"
     }
 
-    public struct RunningTask: Sendable, Hashable {
-        public var task: TaskID
-        public var taskType: String
-        public var since: Timestamp
-
-        public init(task: TaskID, taskType: String, since: Timestamp) {
-            self.task = task
-            self.taskType = taskType
-            self.since = since
-        }
-    }
-
     public var name: NodeName
     public var state: State
-    /// The metadata that the worker reports about itself. Empty if the worker reports none.
-    public var info: WorkerInfo
-    public var taskTypes: [String]
-    /// The queues that the worker serves. Empty means all queues.
-    public var queues: [String]
-    /// Whether `taskTypes` was truncated, so that the worker serves more types than are listed.
-    public var hasMoreTypes = false
-    public var hasMoreQueues = false
-    /// The number of tasks that the worker can run concurrently. Nil if unknown.
-    public var slots: Int?
+    /// Nil if the worker is known only from its leases.
+    public var snapshot: WorkerSnapshot?
+    /// The node that the worker polled last, which reported `snapshot`.
+    public var node: NodeName?
     /// The number of tasks that are leased to the worker.
     public var busy = 0
     /// The tasks that are leased to the worker, longest-running first. The list may be truncated; `busy` gives the full
     /// count.
-    public var runningTasks: [RunningTask] = []
-    /// The node that the worker polled last. Nil if the worker is known only from its leases.
-    public var node: NodeName?
-    /// The time since the worker's last request. Nil if unknown.
-    public var timeSinceContact: Duration?
-    /// Whether several processes are using this worker name.
-    public var isNameShared = false
+    public var runningTasks: [WorkerLeaseSummary.Run] = []
 
-    public init(
-        name: NodeName, state: State, info: WorkerInfo = WorkerInfo(), taskTypes: [String] = [], queues: [String] = [],
-        slots: Int? = nil, node: NodeName? = nil, timeSinceContact: Duration? = nil, isNameShared: Bool = false
-    ) {
+    public init(name: NodeName, state: State, snapshot: WorkerSnapshot? = nil, node: NodeName? = nil) {
         self.name = name
         self.state = state
-        self.info = info
-        self.taskTypes = taskTypes
-        self.queues = queues
-        self.slots = slots
+        self.snapshot = snapshot
         self.node = node
-        self.timeSinceContact = timeSinceContact
-        self.isNameShared = isNameShared
+    }
+
+    /// The number of tasks that the worker can run concurrently. Nil if unknown.
+    public var slots: Int? { snapshot.map { Int($0.info.slots ?? $0.limit) } }
+
+    /// Returns whether the worker might run tasks of this type. A list of types that was truncated is assumed to match.
+    public func serves(taskType: String) -> Bool {
+        guard let types = snapshot?.taskTypes else { return false }
+        return types.contains(taskType) || types.count == Limits.reportedWorkerTypes
+    }
+
+    /// Returns whether the worker might run tasks of this queue and type. A list of queues that was truncated is
+    /// assumed to match.
+    public func serves(_ kind: TaskKind) -> Bool {
+        guard serves(taskType: kind.type), let queues = snapshot?.queues else { return false }
+        return queues.isEmpty || queues.contains(kind.queue) || queues.count == Limits.reportedWorkerTypes
     }
 }
