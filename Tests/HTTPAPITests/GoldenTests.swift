@@ -158,18 +158,16 @@ import Testing
         var type = TaskTypeReport(name: "echo")
         type.stats = TypeStats(name: "echo")
         let documents: [any JSONWritable] = [
-            HealthDocument(Samples.health), StatusDocument(status: "live", node: "n"),
+            Samples.health, StatusDocument(status: "live", node: "n"),
             LogLevelDocument(node: node, level: "debug", duration: .milliseconds(1500)),
             SampleHistoryDocument(
                 ClusterSamples(nodes: [node: [sample]], missing: missing), seconds: 2, until: Samples.time),
             RecoveryDocument(Samples.recovery, respondingNode: Samples.node(1)),
             QueuesDocument((Samples.queues + [queue]).map { QueueDocument($0) }),
             TaskTypesDocument([type]),
-            ScalingDocument(ScalingReport([queue], Samples.workers, at: Samples.time)),
-            CancelledDocument(
-                CancelAllOutcome(cancelled: 1, requested: 2, next: nil, missing: missing), isDryRun: true),
-            DeadLetterChangeDocument(
-                DeadLetterChangeOutcome(changed: 1, remaining: 2, missing: missing), isPurge: true),
+            ScalingDocument([queue], Samples.workers, at: Samples.time),
+            CancelledDocument(isDryRun: true, cancelled: 1, stopping: 2, nextCursor: nil, missing: missing),
+            DeadLetterChangeDocument(isPurge: true, count: 1, left: 2, missing: missing),
             DeadLetterGroupsDocument(Samples.deadLetterGroups), TaskEventsDocument(Samples.diagnosis),
             TaskExplanationDocument(Samples.diagnosis),
         ]

@@ -1,4 +1,4 @@
-import ApusAPIModel
+import ApusService
 import Foundation
 import Testing
 

@@ -1,4 +1,5 @@
 public import ApusPrimitives
+public import ApusService
 
 /// The last log lines of a failed attempt, which `TaskFailure.logs` stores as JSON.
 public enum AttemptLogs: Hashable, FieldValue {

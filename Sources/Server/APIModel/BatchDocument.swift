@@ -1,4 +1,5 @@
 public import ApusPrimitives
+package import ApusService
 
 /// The response body of `POST /api/tasks/batch`: one result per task, in request order.
 public struct BatchDocument: Hashable, Sendable, Decodable, JSONWritable {

@@ -1,4 +1,5 @@
 public import ApusPrimitives
+public import ApusService
 public import ApusTaskLedger
 
 extension TaskDocument {

@@ -1,4 +1,5 @@
 public import ApusPrimitives
+package import ApusService
 
 /// The body of every API error response, in the `application/problem+json` format (RFC 9457).
 public struct ProblemDocument: Hashable, Sendable, Decodable {

@@ -1,4 +1,5 @@
 import ApusPrimitives
+public import ApusService
 import ApusTaskLedger
 
 /// The schemas of `TaskDocument` and its parts.

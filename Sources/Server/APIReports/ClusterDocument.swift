@@ -1,4 +1,3 @@
-public import ApusAPIModel
 import ApusPrimitives
 public import ApusService
 import ApusViews
@@ -81,9 +80,9 @@ public struct ClusterDocument: ResponseDocument {
         respondingNode = report.respondingNode.rawValue
         view = View(report)
         members = report.members.map(MemberDocument.init)
-        ledgers = report.ledgers.map(LedgerDocument.init)
+        ledgers = report.ledgers
         failovers = report.failovers.map(FailoverDocument.init)
-        losses = report.losses.map(LedgerLossDocument.init)
+        losses = report.losses
         deadLetters = DeadLetterStatsDocument(report.deadLetters)
         outcomes = RetainedOutcomesDocument(report.retention)
         queuedBytes = report.retention.queuedBytes

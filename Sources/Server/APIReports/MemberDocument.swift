@@ -1,6 +1,5 @@
-public import ApusAPIModel
 public import ApusPrimitives
-import ApusService
+public import ApusService
 import ApusWire
 
 /// One member in the response of `GET /api/cluster`.

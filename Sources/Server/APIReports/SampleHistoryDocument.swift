@@ -1,4 +1,3 @@
-public import ApusAPIModel
 public import ApusPrimitives
 public import ApusService
 

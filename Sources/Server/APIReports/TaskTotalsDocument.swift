@@ -1,6 +1,6 @@
-public import ApusAPIModel
+import ApusAPIModel
 import ApusPrimitives
-import ApusService
+public import ApusService
 import ApusTaskLedger
 
 /// Counts of all tasks since the cluster was created. `accepted` is the sum of the other counts.

@@ -1,5 +1,5 @@
-public import ApusAPIModel
 import ApusPrimitives
+public import ApusService
 
 /// The per-type statistics that clients decode from the response of `GET /api/task-types`.
 public struct TaskTypeStatsDocument: Hashable, Sendable, Decodable {

@@ -1,4 +1,3 @@
-public import ApusAPIModel
 import ApusPrimitives
 public import ApusService
 public import ApusViews

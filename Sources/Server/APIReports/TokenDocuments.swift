@@ -1,5 +1,5 @@
-public import ApusAPIModel
 public import ApusPrimitives
+public import ApusService
 public import ApusViews
 
 /// An API token's settings, without its secret.

@@ -38,7 +38,7 @@ private struct MixedDocument: ResponseDocument {
         #expect(try decode(workers, as: WorkersDocument.self) == workers)
         let queues = QueuesDocument(Samples.queues.map { QueueDocument($0) })
         #expect(try decode(queues, as: QueuesDocument.self) == queues)
-        let health = HealthDocument(Samples.health)
+        let health = Samples.health
         #expect(try decode(health, as: HealthDocument.self) == health)
         let accepted = AcceptedDocument(Samples.accepted, of: Samples.spec)
         #expect(try decode(accepted, as: AcceptedDocument.self) == accepted)

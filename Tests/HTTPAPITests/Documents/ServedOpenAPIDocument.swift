@@ -1,4 +1,4 @@
-import ApusAPIModel
+import ApusService
 import HTTPTypes
 
 /// The response to `GET /openapi.json`. It is decoded once for all tests, because that takes a second in a debug build.

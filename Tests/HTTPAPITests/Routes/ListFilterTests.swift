@@ -1,5 +1,4 @@
 import ApusAPIModel
-import ApusAPIReports
 import ApusHistory
 import ApusPrimitives
 import ApusService

@@ -1,5 +1,4 @@
 import ApusAPIModel
-import ApusAPIReports
 import ApusPrimitives
 import ApusService
 import ApusTaskLedger
@@ -90,7 +89,7 @@ import Testing
     }
 
     private func slotsWanted(_ queue: QueueSummary, running ages: [Duration] = []) -> Double {
-        ScalingReport([queue], workers(running: ages), at: Self.now).queues[0].desiredSlots
+        ScalingDocument([queue], workers(running: ages), at: Self.now).queues[0].slotsWanted
     }
 
     private func isNear(_ value: Double, _ other: Double) -> Bool { abs(value - other) <= 0.07 * other }
@@ -133,18 +132,18 @@ import Testing
         #expect(slotsWanted(queue(run: .milliseconds(1), depth: [.processing: 1])) == 1)
         #expect(slotsWanted(queue(depth: [.pending: 5]) { $0.settings.isPaused = true }) == 0)
         #expect(slotsWanted(queue(depth: [.pending: 5, .processing: 1]) { $0.settings.isPaused = true }) == 1)
-        let many = ScalingReport((0..<100).map { _ in queue(depth: [.pending: 1]) }, workers(), at: Self.now)
-        #expect(many.desiredSlots == 1, "the queues share one slot")
+        let many = ScalingDocument((0..<100).map { _ in queue(depth: [.pending: 1]) }, workers(), at: Self.now)
+        #expect(many.slotsWanted == 1, "the queues share one slot")
     }
 
     @Test func wantedNodesFollowWantedSlotsWithMinimumOfThree() {
-        let some = ScalingReport([queue(arrivals: 600, run: .seconds(1))], workers(), at: Self.now)
+        let some = ScalingDocument([queue(arrivals: 600, run: .seconds(1))], workers(), at: Self.now)
         #expect(some.slots == 12 && some.nodes == 3)
-        #expect((14...16).contains(some.desiredSlots) && some.desiredNodes == 4)
-        #expect(ScalingReport([], workers(1), at: Self.now).desiredNodes == 3)
+        #expect((14...16).contains(some.slotsWanted) && some.nodesWanted == 4)
+        #expect(ScalingDocument([], workers(1), at: Self.now).nodesWanted == 3)
         var silent = workers()
         silent[1].isReachable = false
-        #expect(ScalingReport([], silent, at: Self.now).missing == [Samples.node(2)])
+        #expect(ScalingDocument([], silent, at: Self.now).missing == ["node-2"])
     }
 
     @Test func scalingRouteReportsSlotsNodesAndQueues() async throws {

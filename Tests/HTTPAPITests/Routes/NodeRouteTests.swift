@@ -1,4 +1,3 @@
-import ApusAPIModel
 import ApusAPIReports
 import ApusService
 import HTTPTypes
@@ -19,7 +18,7 @@ import Testing
                 == QueuesDocument(Samples.queues.map { QueueDocument($0) }))
         #expect(try await api(.get, "/api/queues/mail").decoded(as: QueueDocument.self).depth["pending"] == 3)
         #expect(try await api(.get, "/api/queues/none").problem().status == 404)
-        #expect(try await api(.get, "/health").decoded(as: HealthDocument.self) == HealthDocument(Samples.health))
+        #expect(try await api(.get, "/health").decoded(as: HealthDocument.self) == Samples.health)
     }
 
     @Test func probesReportLivenessAndReadiness() async throws {

@@ -194,7 +194,8 @@ import Testing
     @Test func bulkCancelPassesFiltersAndReportsCounts() async throws {
         let (next, unreachable) = (Samples.id, try #require(NodeName("node-2")))
         api.service.update {
-            $0.cancelAllOutcome = CancelAllOutcome(cancelled: 4, requested: 1, next: next, missing: [unreachable])
+            $0.cancelAllOutcome = CancelledDocument(
+                isDryRun: false, cancelled: 4, stopping: 1, nextCursor: next, missing: [unreachable])
         }
         let response = try await api(
             .delete, "/api/tasks?status=pending,processing&queue=mail&metadata.customer=7&cursor=\(next)")

@@ -22,13 +22,13 @@ final class FakeService: ClusterService, SubmissionService, TaskService, DeadLet
         var deadLetterChanges: [DeadLetterChange] = []
         /// The dry-run flag of each bulk cancel request.
         var cancelAllDryRunFlags: [Bool] = []
-        var cancelAllOutcome = CancelAllOutcome(cancelled: 4, requested: 1, next: nil, missing: [])
+        var cancelAllOutcome = CancelledDocument(
+            isDryRun: false, cancelled: 4, stopping: 1, nextCursor: nil, missing: [])
         var drafts: [WorkflowDraft] = []
         var workflow: Result<WorkflowSnapshot, TaskLookupError> = .failure(.unknown)
         var workflowProgress: [TaskID: WorkflowProgress] = [:]
         var workflowSubmission: WorkflowSubmissionOutcome?
         var workflowExtension: WorkflowExtensionOutcome?
-        var deadLetterChangeOutcome = DeadLetterChangeOutcome(changed: 3, remaining: 1, missing: [])
         var backupFailure: BackupFailure?
         var nodeAdminOutcome = NodeAdminOutcome.accepted
         var drainedNodes: [NodeName: Bool] = [:]
@@ -246,9 +246,10 @@ final class FakeService: ClusterService, SubmissionService, TaskService, DeadLet
         return BackupPage(lines: Array("{\"kind\":\"end\"}\n".utf8), next: nil)
     }
 
-    func restoreBackup(_ lines: [UInt8], _ options: RestoreOptions) async throws(BackupFailure) -> RestoreReport {
+    func restoreBackup(_ lines: [UInt8], _ options: RestoreOptions) async throws(BackupFailure) -> ImportSummaryDocument
+    {
         if let failure = update({ $0.backupFailure }) { throw failure }
-        return RestoreReport()
+        return ImportSummaryDocument.empty
     }
 
     func workflowProgress(of workflows: [TaskSnapshot]) async -> [TaskID: WorkflowProgress] {
@@ -307,10 +308,11 @@ final class FakeService: ClusterService, SubmissionService, TaskService, DeadLet
     func cancel(_ id: TaskID) async throws(TaskLookupError) -> CancelOutcome {
         try update { $0.cancelOutcomes[id] ?? .failure(.unknown) }.get()
     }
-    func cancelAll(_ query: TaskQuery, isDryRun: Bool) async -> CancelAllOutcome {
+    func cancelAll(_ query: TaskQuery, isDryRun: Bool) async -> CancelledDocument {
         update { state in
             state.queries.append(query)
             state.cancelAllDryRunFlags.append(isDryRun)
+            state.cancelAllOutcome.isDryRun = isDryRun
             return state.cancelAllOutcome
         }
     }
@@ -336,10 +338,10 @@ final class FakeService: ClusterService, SubmissionService, TaskService, DeadLet
         ParentPage(parents: [PagedParent(id: task, ref: "a", outcome: ParentOutcome(end: .completed))], next: cursor)
     }
 
-    func changeDeadLetters(_ change: DeadLetterChange) async -> DeadLetterChangeOutcome {
+    func changeDeadLetters(_ change: DeadLetterChange) async -> DeadLetterChangeDocument {
         update { state in
             state.deadLetterChanges.append(change)
-            return state.deadLetterChangeOutcome
+            return DeadLetterChangeDocument(isPurge: change.isPurge, count: 3, left: 1)
         }
     }
 
@@ -417,7 +419,7 @@ final class FakeService: ClusterService, SubmissionService, TaskService, DeadLet
             do throws(SettingsRejection) {
                 let after = try before.applying(operation, forViewNumber: 7)
                 if !isDryRun { state.settings = after }
-                return .applied(AppReport(app, from: before, to: after))
+                return .applied(AppReportDocument(app, from: before, to: after, isDryRun: isDryRun))
             } catch {
                 return .rejected(error)
             }
@@ -435,7 +437,7 @@ final class FakeService: ClusterService, SubmissionService, TaskService, DeadLet
     }
     func queueSummaries() async -> [QueueSummary] { update { $0.queues } }
     func clusterReport() async -> ClusterReport { update { $0.report } }
-    func nodeHealth() async -> NodeHealth { Samples.health }
+    func nodeHealth() async -> HealthDocument { Samples.health }
     func metrics() async -> [Metric] { Samples.metrics }
     func clusterKeyReport() async -> ClusterKeyReport? { update { $0.keys } }
 

@@ -119,7 +119,7 @@ enum Samples {
         .histogram("d_seconds", "How long.", Histogram(bounds: [0.5, 1], counts: [2, 0, 1], sum: 9.5)),
     ]
 
-    static let health = NodeHealth(
+    static let health = HealthDocument(
         status: .healthy, node: node(1), members: 2, workers: 8, pendingTasks: 5, completedTasks: 6, timestamp: time)
 
     static func member(_ number: Int, _ state: ClusterReport.MemberState = .alive) -> ClusterReport.MemberReport {

@@ -1,6 +1,6 @@
-import ApusAPIModel
 import ApusEventLoop
 import ApusPrimitives
+import ApusService
 import ApusWebServer
 import Foundation
 import HTTPTypes

@@ -76,16 +76,16 @@ import Testing
         let purged = Self.call(cluster, at: 2) {
             await $0.deadLetters.changeDeadLetters(DeadLetterChange(isPurge: true, error: "another error"))
         }
-        #expect(purged == DeadLetterChangeOutcome(changed: 0, remaining: 0, missing: []))
+        #expect(purged == DeadLetterChangeDocument(isPurge: true))
         let retried = Self.call(cluster, at: 2) {
             await $0.deadLetters.changeDeadLetters(DeadLetterChange(isPurge: false, error: "scripted"))
         }
-        #expect(
-            retried?.changed == 25 && retried?.remaining == 0 && retried?.missing == [] && retried?.retry?.count == 25)
+        #expect(retried?.count == 25 && retried?.left == 0 && retried?.missing == [])
+        #expect(retried?.id.flatMap(RetryID.init)?.count == 25)
         #expect(cluster.waitUntil(timeout: .seconds(10)) { cluster.world.observations.runs.count == 50 })
         cluster.world.run(for: .seconds(1))
         let all = Self.call(cluster, at: 0) { await $0.deadLetters.changeDeadLetters(DeadLetterChange(isPurge: true)) }
-        #expect(all?.changed == 25)
+        #expect(all?.count == 25)
         let after = Self.call(cluster, at: 1) { await $0.monitoring.clusterReport() }
         #expect(after?.deadLetters.count == 0)
     }

@@ -1,5 +1,6 @@
 import ApusAPIModel
 import ApusPrimitives
+import ApusService
 import Foundation
 
 /// Reads a JSON argument: inline JSON, `@FILE`, or `-` for standard input. The value is not reformatted.

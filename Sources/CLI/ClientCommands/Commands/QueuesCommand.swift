@@ -1,6 +1,6 @@
-import ApusAPIModel
 import ApusAPIReports
 import ApusPrimitives
+import ApusService
 import ArgumentParser
 import Foundation
 

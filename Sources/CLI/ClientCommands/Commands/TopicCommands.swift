@@ -1,5 +1,6 @@
 import ApusAPIModel
 import ApusPrimitives
+import ApusService
 import ArgumentParser
 import Foundation
 

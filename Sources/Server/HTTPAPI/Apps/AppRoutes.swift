@@ -1,4 +1,3 @@
-import ApusAPIModel
 import ApusAPIReports
 import ApusPrimitives
 import ApusService
@@ -93,25 +92,24 @@ extension API {
             throw Problem.invalid(at: "app", "\(nameRule), got \(quoted(request.pathParameter))")
         }
         let draft = try AppParser.parse(request.body, appName: request.pathParameter, now: clock())
-        return try makeResponse(for: await service.settings.declareApp(draft, isDryRun: isDryRun), isDryRun: isDryRun)
+        return try makeResponse(for: await service.settings.declareApp(draft, isDryRun: isDryRun))
     }
 
     /// Handles `DELETE /api/apps/{app}`.
     func handleDeleteApp(_ request: APIRequest) async throws -> Response {
         let isDryRun = try isDryRun(request)
         return try makeResponse(
-            for: await service.settings.deleteApp(try await findApp(for: request).name, isDryRun: isDryRun),
-            isDryRun: isDryRun)
+            for: await service.settings.deleteApp(try await findApp(for: request).name, isDryRun: isDryRun))
     }
 
     private func isDryRun(_ request: APIRequest) throws(Problem) -> Bool {
         try parseBooleanParameter(named: "dry_run", in: try request.parseQuery(allowing: ["dry_run"]))
     }
 
-    private func makeResponse(for outcome: AppOutcome, isDryRun: Bool) throws(Problem) -> Response {
+    private func makeResponse(for outcome: AppOutcome) throws(Problem) -> Response {
         switch outcome {
         case .applied(let report):
-            return jsonResponse(AppReportDocument(report, isDryRun: isDryRun), reservingBytes: 1024)
+            return jsonResponse(report, reservingBytes: 1024)
         case .unknownTaskType(let type, let schedule, let nearest):
             throw Problem.unknownTaskType(type, closestMatch: nearest, at: "/schedules/\(schedule)/task/task_type")
         case .unknownTimeZone(let reason, let schedule):

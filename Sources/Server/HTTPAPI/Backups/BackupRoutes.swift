@@ -1,5 +1,3 @@
-import ApusAPIModel
-import ApusAPIReports
 import ApusPrimitives
 import ApusService
 import ApusWebServer
@@ -84,8 +82,7 @@ extension API {
         options.keepsSettings = try parseBooleanParameter(named: "keep_settings", in: query)
         options.isForeign = try parseBooleanParameter(named: "foreign", in: query)
         do throws(BackupFailure) {
-            return jsonResponse(
-                ImportSummaryDocument(report: try await service.backups.restoreBackup(request.body, options)))
+            return jsonResponse(try await service.backups.restoreBackup(request.body, options))
         } catch {
             throw Problem(error)
         }

@@ -1,4 +1,3 @@
-import ApusAPIModel
 import ApusAPIReports
 import ApusPrimitives
 import ApusService
@@ -154,7 +153,7 @@ extension API {
 
     /// Handles `GET /health`, which is meant for people. Probes use `/livez` and `/readyz`.
     func handleGetHealth(_ request: APIRequest) async throws -> Response {
-        jsonResponse(HealthDocument(await service.health.nodeHealth()))
+        jsonResponse(await service.health.nodeHealth())
     }
 
     /// Handles `GET /livez`.

@@ -169,15 +169,13 @@ extension API {
         _ = try BodyFormat.validate(request.headers, allowsNDJSON: false)
         switch try DeadLetterFilterParser.parse(request.body, isPurge: isPurge) {
         case .matching(let bulkChange):
-            return jsonResponse(
-                DeadLetterChangeDocument(await service.deadLetters.changeDeadLetters(bulkChange), isPurge: isPurge))
+            return jsonResponse(await service.deadLetters.changeDeadLetters(bulkChange))
         case .ids(let ids): return jsonResponse(await applyChange(isPurge ? .purge : .retry, toDeadLetters: ids))
         }
     }
 
     private func applyChange(_ change: TaskChange, toDeadLetters ids: [TaskID]) async -> DeadLetterChangeDocument {
-        var document = DeadLetterChangeDocument(
-            DeadLetterChangeOutcome(changed: 0, remaining: 0, missing: []), isPurge: change == .purge)
+        var document = DeadLetterChangeDocument(isPurge: change == .purge)
         // Look up all tasks before retrying any of them. Retrying one step of a workflow also restarts the workflow's
         // other failed steps. A later lookup would find those steps no longer failed, and would not count them as dead
         // letters.

@@ -1,7 +1,7 @@
-import ApusAPIModel
 import ApusAPIReports
 import ApusEventLoop
 import ApusPrimitives
+import ApusService
 import ApusViews
 import ApusWebServer
 import HTTPTypes

@@ -1,5 +1,3 @@
-import ApusAPIModel
-import ApusAPIReports
 import ApusPrimitives
 import ApusService
 import ApusWebServer
@@ -54,15 +52,16 @@ extension API {
         if let queue, !NodeName.isValid(queue) {
             throw .invalid(at: "?queue", "\(nameRule), got \(quoted(queue))")
         }
-        let report = await service.monitoring.scalingReport(at: clock())
+        var report = await service.monitoring.scalingReport(at: clock())
         // Fail if any node did not respond. Such a node may be overloaded, and an estimate without its load would make
         // an autoscaler remove capacity.
         guard report.missing.isEmpty else {
-            let names = report.missing.map(\.rawValue).joined(separator: ", ")
+            let names = report.missing.joined(separator: ", ")
             throw .unavailable(
                 "cannot estimate the load because \(names) did not respond; keep the current scale and try again")
         }
-        return jsonResponse(ScalingDocument(report, only: queue))
+        if let queue { report.keepOnlyQueue(named: queue) }
+        return jsonResponse(report)
     }
 }
 

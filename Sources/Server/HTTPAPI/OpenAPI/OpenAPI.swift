@@ -1,5 +1,6 @@
 import ApusAPIModel
 import ApusPrimitives
+import ApusService
 import ApusViews
 import ApusWebServer
 import HTTPTypes

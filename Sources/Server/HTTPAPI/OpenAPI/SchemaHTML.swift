@@ -1,5 +1,5 @@
-import ApusAPIModel
 import ApusPrimitives
+import ApusService
 
 /// Renders JSON schemas for `/docs`.
 enum SchemaHTML {

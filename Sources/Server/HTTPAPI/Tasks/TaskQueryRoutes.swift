@@ -1,5 +1,4 @@
 import ApusAPIModel
-import ApusAPIReports
 import ApusPrimitives
 import ApusService
 import ApusTaskLedger
@@ -254,8 +253,7 @@ extension API {
         // A dry run only counts tasks, which is fast, so remove the scan limit. With a limit, the count would be split
         // over several responses, which could count a task twice.
         if isDryRun { query.scanLimit = nil }
-        return jsonResponse(
-            CancelledDocument(await service.tasks.cancelAll(query, isDryRun: isDryRun), isDryRun: isDryRun))
+        return jsonResponse(await service.tasks.cancelAll(query, isDryRun: isDryRun))
     }
 
     func parseBooleanParameter(named name: String, in parameters: [String: String]) throws(Problem) -> Bool {

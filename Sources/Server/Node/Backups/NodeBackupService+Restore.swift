@@ -11,10 +11,11 @@ import ApusWire
 /// they therefore either send it to the same ledger, or the later request finds it already restored. No task is
 /// restored twice.
 extension NodeBackupService {
-    func restoreBackup(_ bytes: [UInt8], _ options: RestoreOptions) async throws(BackupFailure) -> RestoreReport {
+    func restoreBackup(_ bytes: [UInt8], _ options: RestoreOptions) async throws(BackupFailure) -> ImportSummaryDocument
+    {
         let lines = try BackupLines(bytes, unixEpoch: epoch)
         let settings = options.keepsSettings ? [] : lines.settings
-        var report = RestoreReport()
+        var report = ImportSummaryDocument.empty
         // Require backup support on all members even if only settings are restored, because older members cannot read
         // the newer kinds of settings.
         if !settings.isEmpty || !lines.items.isEmpty {
@@ -108,7 +109,7 @@ extension NodeBackupService {
 
     private func restoreEntries(
         _ items: ArraySlice<BackupLines.Item>, in view: View, isFromOtherCluster: Bool,
-        updating report: inout RestoreReport
+        updating report: inout ImportSummaryDocument
     ) async throws(BackupFailure) {
         var items = items
         // The queue may have received its limits per key after the backup was made.

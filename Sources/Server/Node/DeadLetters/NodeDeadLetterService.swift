@@ -12,13 +12,13 @@ struct NodeDeadLetterService: DeadLetterService {
     private var settingsService: NodeSettingsService { NodeSettingsService(node: node) }
     private var taskService: NodeTaskService { NodeTaskService(node: node) }
 
-    func changeDeadLetters(_ change: DeadLetterChange) async -> DeadLetterChangeOutcome {
+    func changeDeadLetters(_ change: DeadLetterChange) async -> DeadLetterChangeDocument {
         if !change.isPurge, (node.settings?.featureLevel ?? 0) < Limits.waitsFeatureLevel {
             var workflows = TaskQuery()
             (workflows.listsWorkflows, workflows.limit) = (true, 1)
             // Retrying the steps of a workflow needs a higher cluster feature level, so try to raise the level if any
             // workflow exists. If that fails, workflow steps are not retried, and the response counts them as
-            // `remaining`.
+            // `left`.
             if await !taskService.tasks(matching: workflows).tasks.isEmpty {
                 _ = await settingsService.enableWorkflowRetriesReturningProblem()
             }
@@ -34,12 +34,14 @@ struct NodeDeadLetterService: DeadLetterService {
         let (responses, missing) = await fanOut.broadcastChange(
             .changeDeadLetters, request, requiredFeatureLevel: request.filter.requiredFeatureLevel,
             isCommitted: \.isCommitted)
-        var outcome = DeadLetterChangeOutcome(
-            changed: responses.reduce(0) { $0 + Int(clamping: $1.changed) },
-            remaining: responses.reduce(0) { $0 + Int(clamping: $1.remaining) }, missing: missing)
-        outcome.rejected = responses.reduce(0) { $0 + Int(clamping: $1.rejected) }
-        outcome.retry = request.filter.retry.map { RetryID(number: $0, count: UInt32(clamping: outcome.changed)) }
-        return outcome
+        var document = DeadLetterChangeDocument(
+            isPurge: change.isPurge, count: responses.reduce(0) { $0 + Int(clamping: $1.changed) },
+            left: responses.reduce(0) { $0 + Int(clamping: $1.remaining) },
+            rejected: responses.reduce(0) { $0 + Int(clamping: $1.rejected) }, missing: missing)
+        document.id = request.filter.retry.map {
+            RetryID(number: $0, count: UInt32(clamping: document.count)).description
+        }
+        return document
     }
 
     func deadLetterGroups(matching query: TaskQuery) async -> ClusterResult<DeadLetterGroups> {

@@ -47,7 +47,7 @@ struct ClusterReportBuilder: Sendable {
         let localStatus = statuses.responses[node.name]
         let digests = Set(statuses.responses.values.map { [$0.viewNumber, $0.viewDigest] })
         let ledgers = (view?.ledgers ?? []).map { ledger in
-            ClusterReport.LedgerReport(
+            LedgerDocument(
                 id: ledger.id, term: ledger.term, primary: ledger.primary.name,
                 secondaries: ledger.secondaries.map(\.name),
                 founder: ledger.founder.name, isAvailable: ledger.isAvailable(in: view),
@@ -60,7 +60,7 @@ struct ClusterReportBuilder: Sendable {
         let losses = (view?.losses ?? []).map { loss in
             // `tasks` is nil because the number of lost tasks is unknown. That number was stored only in the ledger's
             // replicas, which are lost.
-            ClusterReport.Loss(ledger: loss.ledger, primary: loss.primary, view: loss.view, tasks: nil)
+            LedgerLossDocument(ledger: loss.ledger, primary: loss.primary, view: loss.view, tasks: nil)
         }
         let members =
             (statuses.members.map { self.memberReport(for: $0, from: statuses) } + absentMembers(from: statuses)).sorted

@@ -12,7 +12,7 @@ struct ClusterWarningBuilder: Sendable {
     private var healthService: NodeHealthService { NodeHealthService(node: node) }
 
     func clusterWarnings(
-        statuses: NodeStatuses, ledgers: [ClusterReport.LedgerReport], members: [ClusterReport.MemberReport]
+        statuses: NodeStatuses, ledgers: [LedgerDocument], members: [ClusterReport.MemberReport]
     ) async -> [String] {
         guard let view = statuses.view else {
             return [await healthService.notReadyReason()].compactMap(\.self)
@@ -64,13 +64,14 @@ struct ClusterWarningBuilder: Sendable {
     }
 
     private func underReplicationWarnings(
-        for ledgers: [ClusterReport.LedgerReport], members: [ClusterReport.MemberReport], in view: View
+        for ledgers: [LedgerDocument], members: [ClusterReport.MemberReport], in view: View
     ) -> [String] {
         let underReplicated = ledgers.filter { $0.isAvailable && !$0.isFullyReplicated }
         guard !underReplicated.isEmpty else { return [] }
         let living = members.count { $0.state == .alive && view.member($0.name)?.isImpaired != true }
-        let owners = Set(underReplicated.map(\.primary)).sorted().map(\.rawValue).joined(separator: ", ")
-        let isStuck = underReplicated.allSatisfy { view.member($0.primary)?.isImpaired == true }
+        let owners = Set(underReplicated.map(\.primary)).sorted().joined(separator: ", ")
+        let impaired = view.members.filter(\.isImpaired).map(\.id.name.rawValue)
+        let isStuck = underReplicated.allSatisfy { impaired.contains($0.primary) }
         let remedy =
             isStuck
             ? "replication resumes when the owner's disk and links work"

@@ -9,19 +9,19 @@ struct NodeHealthService: HealthService {
 
     private var components: NodeComponents { node.components }
 
-    func nodeHealth() async -> NodeHealth {
+    func nodeHealth() async -> HealthDocument {
         let members = await components.membership.members
         let queue = components.queue
         let pending = await queue.currentLoadDigest()
         let others = members.filter { $0.state.isLiving && $0.id.name != node.name }
         let unready = await notReadyReason()
-        let status: NodeHealth.Status =
+        let status: HealthDocument.Status =
             await queue.isDraining
             ? .draining
             : queue.faultReason != nil
                 ? .degraded
                 : unready != nil ? .starting : members.contains { $0.state == .suspect } ? .degraded : .healthy
-        return NodeHealth(
+        return HealthDocument(
             status: status, node: node.name, members: others.count + 1, workers: node.configuration.slots,
             pendingTasks: others.reduce(UInt64(pending.ready)) { $0 + UInt64($1.load.ready) },
             completedTasks: await queue.completedCount, timestamp: node.timestamp)

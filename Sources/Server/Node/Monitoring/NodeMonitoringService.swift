@@ -28,9 +28,9 @@ struct NodeMonitoringService: MonitoringService {
         await MessageCounter(node: node).count(queue: queue)
     }
 
-    func scalingReport(at now: Timestamp) async -> ScalingReport {
+    func scalingReport(at now: Timestamp) async -> ScalingDocument {
         let statuses = await fanOut.collectStatuses(within: Limits.scalingStatusTimeout)
-        return ScalingReport(
+        return ScalingDocument(
             reportBuilder.queueSummaries(from: statuses), statuses.nodeSlots,
             readyForNodes: waitReasons.readyTaskCountsForNodes(from: statuses), at: now)
     }

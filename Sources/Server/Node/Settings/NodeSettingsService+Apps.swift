@@ -60,7 +60,8 @@ extension NodeSettingsService {
                 "cannot check whether \(name) supports app declarations, because it is not responding; try again")
         }
         switch isDryRun ? await preview(operation, in: view) : await changeSettings(operation) {
-        case .applied(let settings): return .applied(AppReport(app, from: view.settings, to: settings))
+        case .applied(let settings):
+            return .applied(AppReportDocument(app, from: view.settings, to: settings, isDryRun: isDryRun))
         case .rejected(let rejection): return .rejected(rejection)
         case .conflict(let conflict): return .conflict(conflict)
         case .unavailable(let reason): return .unavailable(reason)

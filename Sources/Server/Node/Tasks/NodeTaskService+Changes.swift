@@ -100,23 +100,24 @@ extension NodeTaskService {
         }
     }
 
-    func cancelAll(_ query: TaskQuery, isDryRun: Bool) async -> CancelAllOutcome {
+    func cancelAll(_ query: TaskQuery, isDryRun: Bool) async -> CancelledDocument {
         let (filter, uncertainNodes) = await waitReasons.makeListRequest(for: query, limit: 0)
         // Cancel nothing if the task types that some nodes serve (`uncertainNodes`) are unknown, because the filter
         // cannot be evaluated without them.
         guard uncertainNodes.isEmpty else {
-            return CancelAllOutcome(cancelled: 0, requested: 0, next: nil, missing: uncertainNodes)
+            return CancelledDocument(
+                isDryRun: isDryRun, cancelled: 0, stopping: 0, nextCursor: nil, missing: uncertainNodes)
         }
         let request = CancelAllRequest(isDryRun: isDryRun, filter: filter)
         let (responses, missing) = await fanOut.broadcastChange(
             .cancelAll, request, requiredFeatureLevel: filter.requiredFeatureLevel, isCommitted: \.isCommitted)
-        return CancelAllOutcome(
-            cancelled: responses.reduce(0) { $0 + Int(clamping: $1.cancelled) },
-            requested: responses.reduce(0) { $0 + Int(clamping: $1.requested) },
+        return CancelledDocument(
+            isDryRun: isDryRun, cancelled: responses.reduce(0) { $0 + Int(clamping: $1.cancelled) },
+            stopping: responses.reduce(0) { $0 + Int(clamping: $1.requested) },
             // Each owner may stop scanning at a different task. Return the newest of these cursors, so that the next
             // request skips no task. That request may rescan tasks that are already cancelled, but does not count them
             // again.
-            next: responses.compactMap(\.stoppedAt).max(), missing: missing)
+            nextCursor: responses.compactMap(\.stoppedAt).max(), missing: missing)
     }
 }
 

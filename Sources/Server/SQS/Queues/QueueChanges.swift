@@ -100,7 +100,7 @@ enum QueueChanges {
             if let node = outcome.missing.first {
                 throw .unavailable("\(node) did not respond, so some messages may remain; try again")
             }
-            query.before = outcome.next
+            query.before = outcome.nextCursor
         } while query.before != nil
     }
 

@@ -27,53 +27,6 @@ public struct RestoreOptions: Sendable, Hashable {
     public init() {}
 }
 
-/// The result of restoring a batch of backup lines.
-public struct RestoreReport: Sendable, Hashable, Codable {
-    /// The number of settings that the restore changed.
-    public var settings = 0
-    public var keys = 0
-    public var tasks = 0
-    public var workflows = 0
-    /// The number of tasks and workflows that were skipped because the cluster has them or once had them.
-    public var known = 0
-    /// The number of restored tasks that were unfinished in the backup, but were restored as failed because they are
-    /// not allowed to run. These tasks are included in `tasks`.
-    public var failed = 0
-    /// The names of the queues that the restore paused, in ascending order.
-    public var paused: [String] = []
-    // The optional lists below are nil in reports from nodes that run Apus 1.2.
-    /// The settings that the restore changed, each as kind and name, such as `queue mail`. Nil if the node runs Apus
-    /// 1.2.
-    public var changed: [String]?
-    /// The queues that stay paused although the backup lists them as active, because a restore never resumes a queue.
-    /// Nil if the node runs Apus 1.2.
-    public var stillPaused: [String]?
-    /// The restored schedules that make backups. They still write to the original cluster's backup destination. Nil if
-    /// the node runs Apus 1.2.
-    public var backupSchedules: [String]?
-
-    private enum CodingKeys: String, CodingKey {
-        case settings, keys, tasks, workflows, known, failed, paused, changed
-        case stillPaused = "still_paused"
-        case backupSchedules = "backup_schedules"
-    }
-
-    public init() {}
-
-    public mutating func add(_ other: RestoreReport) {
-        settings += other.settings
-        keys += other.keys
-        tasks += other.tasks
-        workflows += other.workflows
-        known += other.known
-        failed += other.failed
-        paused = Set(paused + other.paused).sorted()
-        for list in [\Self.changed, \.stillPaused, \.backupSchedules] {
-            self[keyPath: list] = (self[keyPath: list] ?? []) + (other[keyPath: list] ?? [])
-        }
-    }
-}
-
 /// A summary of the contents of a backup file.
 package struct BackupContents: Sendable, Hashable, Codable {
     /// The names of the settings, by kind.

@@ -7,5 +7,5 @@ public protocol BackupService: Sendable {
     func exportBackup(after cursor: String?, onlySettings: Bool) async throws(BackupFailure) -> BackupPage
 
     /// Restores complete lines of a backup. Returns once the restored data is committed.
-    func restoreBackup(_ lines: [UInt8], _ options: RestoreOptions) async throws(BackupFailure) -> RestoreReport
+    func restoreBackup(_ lines: [UInt8], _ options: RestoreOptions) async throws(BackupFailure) -> ImportSummaryDocument
 }

@@ -84,52 +84,6 @@ public struct ClusterReport: Sendable, Hashable {
         }
     }
 
-    public struct LedgerReport: Sendable, Hashable {
-        public var id: LedgerID
-        public var term: Term
-        public var primary: NodeName
-        public var secondaries: [NodeName]
-        /// The node for which the ledger was created.
-        public var founder: NodeName
-        /// Whether the ledger's primary is a live member. If not, requests for its tasks get HTTP 503.
-        public var isAvailable: Bool
-        /// Whether the ledger has the configured number of replicas.
-        public var isFullyReplicated: Bool
-        /// The number of unfinished tasks. Nil if the primary did not respond.
-        public var openTasks: UInt64?
-
-        public init(
-            id: LedgerID, term: Term, primary: NodeName, secondaries: [NodeName], founder: NodeName, isAvailable: Bool,
-            isFullyReplicated: Bool, openTasks: UInt64?
-        ) {
-            self.id = id
-            self.term = term
-            self.primary = primary
-            self.secondaries = secondaries
-            self.founder = founder
-            self.isAvailable = isAvailable
-            self.isFullyReplicated = isFullyReplicated
-            self.openTasks = openTasks
-        }
-    }
-
-    /// A ledger that lost all of its listed replicas, and with them its unfinished tasks.
-    public struct Loss: Sendable, Hashable {
-        public var ledger: LedgerID
-        public var primary: NodeName
-        /// The number of the view that abandoned the ledger.
-        public var view: UInt64
-        /// The last known number of unfinished tasks. Nil if unknown.
-        public var tasks: UInt64?
-
-        public init(ledger: LedgerID, primary: NodeName, view: UInt64, tasks: UInt64?) {
-            self.ledger = ledger
-            self.primary = primary
-            self.view = view
-            self.tasks = tasks
-        }
-    }
-
     public var name: String
     public var id: ClusterID?
     public var respondingNode: NodeName
@@ -141,9 +95,9 @@ public struct ClusterReport: Sendable, Hashable {
     public var copies: Int
     /// Current, departed and joining members, sorted by name.
     public var members: [MemberReport]
-    public var ledgers: [LedgerReport]
+    public var ledgers: [LedgerDocument]
     public var failovers: [Failover]
-    public var losses: [Loss]
+    public var losses: [LedgerLossDocument]
     /// Dead letter totals over the nodes that responded.
     public var deadLetters: NodeStatus.DeadLetters
     public var retention: NodeStatus.Retention
@@ -159,8 +113,9 @@ public struct ClusterReport: Sendable, Hashable {
     public init(
         name: String, id: ClusterID?, respondingNode: NodeName, viewNumber: UInt64, viewDigest: UInt64,
         viewsAgree: Bool,
-        voters: [NodeName], copies: Int, members: [MemberReport], ledgers: [LedgerReport], failovers: [Failover],
-        losses: [Loss], deadLetters: NodeStatus.DeadLetters = .init(), retention: NodeStatus.Retention = .init(),
+        voters: [NodeName], copies: Int, members: [MemberReport], ledgers: [LedgerDocument], failovers: [Failover],
+        losses: [LedgerLossDocument], deadLetters: NodeStatus.DeadLetters = .init(),
+        retention: NodeStatus.Retention = .init(),
         warnings: [String]
     ) {
         self.name = name
@@ -178,41 +133,6 @@ public struct ClusterReport: Sendable, Hashable {
         self.deadLetters = deadLetters
         self.retention = retention
         self.warnings = warnings
-    }
-}
-
-/// The response to `/health`.
-public struct NodeHealth: Sendable, Hashable {
-    public enum Status: String, Sendable {
-        case healthy
-        /// The node is working, but something needs attention.
-        case degraded
-        case draining
-        case starting
-    }
-
-    public var status: Status
-    public var node: NodeName
-    /// The number of live members.
-    public var members: Int
-    public var workers: Int
-    /// The number of ready tasks in the whole cluster, according to gossip.
-    public var pendingTasks: UInt64
-    /// The number of completions that this node has recorded since it started.
-    public var completedTasks: UInt64
-    public var timestamp: Timestamp
-
-    public init(
-        status: Status, node: NodeName, members: Int, workers: Int, pendingTasks: UInt64, completedTasks: UInt64,
-        timestamp: Timestamp
-    ) {
-        self.status = status
-        self.node = node
-        self.members = members
-        self.workers = workers
-        self.pendingTasks = pendingTasks
-        self.completedTasks = completedTasks
-        self.timestamp = timestamp
     }
 }
 

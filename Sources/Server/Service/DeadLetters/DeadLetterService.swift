@@ -4,7 +4,7 @@ public import ApusTaskLedger
 /// Groups errors and dead letters, retries or purges dead letters in bulk, and counts the outcomes of retries.
 public protocol DeadLetterService: Sendable {
     /// Retries or purges the matching dead letters in the whole cluster.
-    func changeDeadLetters(_ change: DeadLetterChange) async -> DeadLetterChangeOutcome
+    func changeDeadLetters(_ change: DeadLetterChange) async -> DeadLetterChangeDocument
 
     /// Returns the matching dead letters, grouped by similarity.
     func deadLetterGroups(matching query: TaskQuery) async -> ClusterResult<DeadLetterGroups>

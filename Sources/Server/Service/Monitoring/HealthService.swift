@@ -1,6 +1,6 @@
 /// Reports this node's liveness and readiness, for load balancers and orchestrators.
 public protocol HealthService: Sendable {
-    func nodeHealth() async -> NodeHealth
+    func nodeHealth() async -> HealthDocument
 
     /// Returns whether the node is making progress, that is, its event loop completed a turn within the last second.
     func isLive() async -> Bool

@@ -14,7 +14,7 @@ public protocol MonitoringService: Sendable {
     func messageCounts(ofQueue queue: String) async -> MessageCounts?
 
     /// Estimates how many slots the workload of the last minute needs.
-    func scalingReport(at now: Timestamp) async -> ScalingReport
+    func scalingReport(at now: Timestamp) async -> ScalingDocument
 
     func clusterReport() async -> ClusterReport
 

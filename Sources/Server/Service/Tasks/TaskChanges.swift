@@ -35,45 +35,6 @@ public struct DeadLetterChange: Sendable, Hashable {
     }
 }
 
-public struct DeadLetterChangeOutcome: Sendable, Hashable {
-    public var changed: Int
-    /// The number of matching dead letters that were not changed because their owners had no capacity for more tasks.
-    public var remaining: Int
-    /// The number of matching dead letters whose state does not allow the retry or purge.
-    public var rejected = 0
-    /// Nodes that did not respond, or whose tasks changed owners during the request. Some of their dead letters may
-    /// have been skipped.
-    public var missing: [NodeName]
-    /// The ID with which a client can query the outcome of the retry. Nil for a purge.
-    public var retry: RetryID?
-
-    public init(changed: Int, remaining: Int, missing: [NodeName]) {
-        self.changed = changed
-        self.remaining = remaining
-        self.missing = missing
-    }
-}
-
-/// The outcome of cancelling all unfinished tasks that match a filter.
-public struct CancelAllOutcome: Sendable, Hashable {
-    /// The number of tasks that were cancelled and will not run.
-    public var cancelled: Int
-    /// The number of running tasks whose executors were instructed to stop them.
-    public var requested: Int
-    /// The cursor with which to repeat the request to cancel the remaining, older tasks. Nil if all tasks were scanned.
-    public var next: TaskID?
-    /// Nodes that did not respond, or whose tasks changed owners during the request. Some of their tasks may have been
-    /// skipped.
-    public var missing: [NodeName]
-
-    public init(cancelled: Int, requested: Int, next: TaskID?, missing: [NodeName]) {
-        self.cancelled = cancelled
-        self.requested = requested
-        self.next = next
-        self.missing = missing
-    }
-}
-
 /// A task's history, and an explanation of why the task is not running.
 public struct TaskDiagnosis: Sendable, Hashable {
     public var task: TaskSnapshot

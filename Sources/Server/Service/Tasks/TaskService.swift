@@ -21,7 +21,7 @@ public protocol TaskService: Sendable {
 
     /// Cancels all unfinished tasks that match `query`, except workflows. A dry run only counts them. The query's
     /// `limit` is ignored.
-    func cancelAll(_ query: TaskQuery, isDryRun: Bool) async -> CancelAllOutcome
+    func cancelAll(_ query: TaskQuery, isDryRun: Bool) async -> CancelledDocument
 
     /// Changes a waiting task, retries a finished task, or purges a dead letter.
     func applyChange(_ change: TaskChange, to id: TaskID) async throws(TaskLookupError) -> TaskChangeOutcome

@@ -1,5 +1,4 @@
 public import ApusPrimitives
-public import ApusTaskLedger
 public import ApusWire
 
 /// Everything that runs tasks: the nodes' own slots and the external workers.

@@ -13,7 +13,7 @@ struct CancelAllChecker {
     let groundTruth: GroundTruth
     let submissions: Submissions
 
-    func violation(after outcome: CancelAllOutcome, isExempt: (TaskID) -> Bool) -> Violation? {
+    func violation(after outcome: CancelledDocument, isExempt: (TaskID) -> Bool) -> Violation? {
         guard outcome.missing.isEmpty, submissions.lastBulkRetry == nil
         else { return nil }
         for node in world.nodes where node.isUp && !groundTruth.wasAffectedByFault(node.index, since: requestedAt) {

@@ -202,9 +202,9 @@ final class ResponseChecker: @unchecked Sendable {
     /// Records the known dead letters that a completed bulk purge must have removed. Does nothing if the cluster view
     /// changed around the time of the request. Always returns nil.
     private func recordBulkPurge(
-        _ bulkChange: DeadLetterChange, outcome: DeadLetterChangeOutcome, requestedAt: Instant
+        _ bulkChange: DeadLetterChange, outcome: DeadLetterChangeDocument, requestedAt: Instant
     ) -> Violation? {
-        guard bulkChange.isPurge, outcome.missing.isEmpty, outcome.remaining == 0, submissions.lastBulkRetry == nil,
+        guard bulkChange.isPurge, outcome.missing.isEmpty, outcome.left == 0, submissions.lastBulkRetry == nil,
             groundTruth.viewSince + .seconds(5) < requestedAt
         else { return nil }
         for id in submissions.deadLetters {

@@ -75,7 +75,7 @@ extension Clients {
             await $0.deadLetters.changeDeadLetters(bulkChange)
         } _: { [self] response in
             guard let response else { return }
-            if response.changed > 0 { counters.taskChangesDone += 1 }
+            if response.count > 0 { counters.taskChangesDone += 1 }
             report(.bulkChange(bulkChange, response, by: node, requestedAt: requestedAt))
         }
     }
@@ -99,8 +99,8 @@ extension Clients {
             await $0.tasks.cancelAll(query, isDryRun: false)
         } _: { [self] response in
             guard let response else { return }
-            if response.cancelled + response.requested > 0 { counters.taskChangesDone += 1 }
-            guard let next = response.next else {
+            if response.cancelled + response.stopping > 0 { counters.taskChangesDone += 1 }
+            guard let next = response.nextCursor else {
                 // Report the response to the checkers only if the cancellation took a single request. With several
                 // pages, the last response covers only the oldest tasks.
                 if query.before == nil { report(.bulkCancel(customer, response, by: node, requestedAt: requestedAt)) }

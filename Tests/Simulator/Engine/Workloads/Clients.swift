@@ -82,9 +82,9 @@ final class Clients: @unchecked Sendable {
         case overwritten(bound: TaskID, TaskID, by: Int)
         case cancel(TaskID, Result<CancelOutcome, TaskLookupError>, by: Int, requestedAt: Instant)
         case change(TaskChange, TaskID, Result<TaskChangeOutcome, TaskLookupError>, by: Int, requestedAt: Instant)
-        case bulkChange(DeadLetterChange, DeadLetterChangeOutcome, by: Int, requestedAt: Instant)
+        case bulkChange(DeadLetterChange, DeadLetterChangeDocument, by: Int, requestedAt: Instant)
         /// The result of cancelling all tasks of the named customer.
-        case bulkCancel(String, CancelAllOutcome, by: Int, requestedAt: Instant)
+        case bulkCancel(String, CancelledDocument, by: Int, requestedAt: Instant)
         /// A listing of all tasks of the named customer.
         case list(String, TaskPage, by: Int, requestedAt: Instant)
         /// The last page of a backup has arrived.

@@ -114,7 +114,7 @@ struct ApplyCommand: AsyncParsableCommand {
     }
 }
 
-extension RestoreReport {
+extension ImportSummaryDocument {
     fileprivate var settingLines: [String] {
         let changed = changed ?? []
         return (changed.isEmpty ? [] : ["Changed settings: " + truncateText(changed.joined(separator: ", "), to: 2000)])
@@ -137,13 +137,15 @@ private func printSortedJSON(_ value: some Encodable) throws {
 
 private func importBackupParts(
     _ parts: some Sequence<[UInt8]>, of file: BackupFile, queryParameters query: [String], to client: ClientOptions
-) async throws -> RestoreReport {
+) async throws -> ImportSummaryDocument {
     var nodes = RetryingClient(try client.makeClient())
-    var report = RestoreReport()
+    var report = ImportSummaryDocument.empty
     let path = "/api/import" + (query.isEmpty ? "" : "?" + query.joined(separator: "&"))
     for part in parts {
         do {
-            report.add(try await nodes.sendWithRetry(.post, path, body: part).decodeSuccessBody(as: RestoreReport.self))
+            report.add(
+                try await nodes.sendWithRetry(.post, path, body: part).decodeSuccessBody(as: ImportSummaryDocument.self)
+            )
         } catch var failure as CommandFailure {
             failure.message = "\(file.path): \(failure.message)"
             if report.tasks > 0 || report.settings > 0 {

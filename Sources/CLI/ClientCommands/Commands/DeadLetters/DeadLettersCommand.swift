@@ -1,6 +1,7 @@
 import ApusAPIModel
 import ApusAPIReports
 import ApusPrimitives
+import ApusService
 import ArgumentParser
 import Foundation
 

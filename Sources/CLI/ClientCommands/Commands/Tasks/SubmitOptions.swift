@@ -1,5 +1,5 @@
-import ApusAPIModel
 import ApusPrimitives
+import ApusService
 import ArgumentParser
 
 /// The options that control when a submitted task may run. The tasks of schedules and subscriptions cannot have these

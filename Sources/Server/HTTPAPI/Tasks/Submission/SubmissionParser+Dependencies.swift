@@ -1,5 +1,5 @@
-import ApusAPIModel
 import ApusPrimitives
+import ApusService
 import ApusTaskLedger
 
 /// Parses the dependencies of a submitted task.

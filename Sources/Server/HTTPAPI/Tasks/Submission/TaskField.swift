@@ -1,5 +1,5 @@
-import ApusAPIModel
 import ApusPrimitives
+import ApusService
 import ApusTaskLedger
 
 /// The fields of a task submission. This file defines each field's names, the contexts that allow it, its schema and

@@ -3,91 +3,64 @@ import ApusTaskLedger
 import ApusViews
 import ApusWire
 
-/// An estimate of how many slots the cluster's workload needs.
-///
-/// New tasks occupy `arrivals per second x run time` slots, and the backlog of ready tasks should be cleared within a
-/// minute. Queue depth alone would be misleading, because a queue that keeps up with its arrivals is empty.
-public struct ScalingReport: Hashable, Sendable {
-    public struct Queue: Hashable, Sendable {
-        public var name: String
-        /// The number of tasks that arrived per second, averaged over the last minute.
-        public var arrivalRate: Double
-        /// The mean run time in the last minute. If no task finished in that minute, the age of the oldest running
-        /// task. Nil if no task is running either.
-        public var meanRunTime: Duration?
-        public var ready: Int
-        public var running: Int
-        /// The slots that the queue needs. This is at least 1 while the queue has tasks, because run times cannot be
-        /// measured without a slot.
-        public var desiredSlots: Double
-        /// The expected number of busy slots on nodes. Nil if the queue has no work for them.
-        var nodeLoad: Double?
-    }
-
-    /// The total number of slots on the nodes that responded.
-    public var slots: Int
-    public var nodes: Int
-    public var queues: [Queue]
-    /// Nodes that did not respond. If there are any, the estimate is unreliable.
-    public var missing: [NodeName]
-
-    /// The slots that the nodes need for all queues together. Tasks that only workers can run do not count. Queues share
-    /// slots, so 100 queues with one task each do not need 100 slots.
-    public var desiredSlots: Int {
-        let loads = queues.compactMap(\.nodeLoad)
-        return loads.isEmpty ? 0 : Int(min(max(loads.reduce(0, +).rounded(.up), 1), 1e9))
-    }
-
-    /// The number of nodes needed at the current average of slots per node. Nodes also store tasks, so the value is at
-    /// least `Limits.minimumStorageNodes`.
-    public var desiredNodes: Int {
-        guard slots > 0, nodes > 0 else { return Limits.minimumStorageNodes }
-        let needed = (Double(desiredSlots) * Double(nodes) / Double(slots)).rounded(.up)
-        return max(Limits.minimumStorageNodes, Int(needed))
-    }
-
-    /// Estimates the demand of each queue.
+extension ScalingDocument {
+    /// Estimates how many slots the cluster's workload needs.
+    ///
+    /// New tasks occupy `arrivals per second x run time` slots, and the backlog of ready tasks should be cleared within
+    /// a minute. Queue depth alone would be misleading, because a queue that keeps up with its arrivals is empty.
     ///
     /// - Parameter readyForNodes: The number of each queue's ready tasks that nodes can run. Nil means all of them.
     public init(
         _ summaries: [QueueSummary], _ nodeSlots: [NodeSlots], readyForNodes: [String: Int]? = nil, at now: Timestamp
     ) {
+        self.init()
         let reachable = nodeSlots.filter(\.isReachable)
         slots = reachable.reduce(0) { $0 + $1.slots.count }
         nodes = reachable.count
-        missing = nodeSlots.filter { !$0.isReachable }.map(\.node)
+        missing = nodeSlots.filter { !$0.isReachable }.map(\.node.rawValue)
         var ages: [String: [Duration]] = [:]
         for case let slot? in reachable.flatMap(\.slots) {
             ages[slot.queue, default: []].append(.milliseconds(max(0, now.milliseconds - slot.since.milliseconds)))
         }
-        queues = summaries.map { summary in
-            Queue(
+        let estimates = summaries.map { summary in
+            Queue.estimate(
                 summary, runningTaskAges: ages[summary.name] ?? [],
                 readyForNodes: readyForNodes.map { $0[summary.name] ?? 0 })
         }
+        queues = estimates.map(\.queue)
+        // Queues share slots, so 100 queues with one task each do not need 100 slots.
+        let loads = estimates.compactMap(\.nodeLoad)
+        slotsWanted = loads.isEmpty ? 0 : Int(min(max(loads.reduce(0, +).rounded(.up), 1), 1e9))
+        let needed = slots > 0 ? (Double(slotsWanted) * Double(nodes) / Double(slots)).rounded(.up) : 0
+        nodesWanted = max(Limits.minimumStorageNodes, Int(needed))
     }
 }
 
-extension ScalingReport.Queue {
+extension ScalingDocument.Queue {
     /// Estimates how many slots one queue needs.
     ///
     /// - Parameter runningTaskAges: how long each of the queue's tasks has been running in the nodes' slots.
-    fileprivate init(_ summary: QueueSummary, runningTaskAges: [Duration], readyForNodes: Int?) {
-        name = summary.name
+    /// - Returns: the estimate, and the expected number of busy slots on nodes (nil if the queue has no work for them).
+    fileprivate static func estimate(_ summary: QueueSummary, runningTaskAges: [Duration], readyForNodes: Int?) -> (
+        queue: Self, nodeLoad: Double?
+    ) {
         // Use a minimum time span, so that a burst in the cluster's first seconds does not inflate the rate.
         let seconds = max(summary.statistics.span, Limits.statsWindow / 2).secondsValue
-        arrivalRate = Double(summary.statistics.arrivals) / seconds
+        let arrivalRate = Double(summary.statistics.arrivals) / seconds
         let (runs, workers) = (summary.statistics.runs, summary.statistics.workers)
-        meanRunTime = runs.mean ?? [runningTaskAges.max(), workers.oldestAge].compactMap(\.self).max()
-        ready = summary.depth[.pending] ?? 0
-        running = summary.depth[.processing] ?? 0
+        let meanRunTime = runs.mean ?? [runningTaskAges.max(), workers.oldestAge].compactMap(\.self).max()
+        let ready = summary.depth[.pending] ?? 0
+        let running = summary.depth[.processing] ?? 0
         // More slots would not start the tasks that a limit per key holds back.
         let held = summary.settings.perKey.isEmpty ? 0 : min(ready, Int(clamping: summary.waiting?[.limit] ?? 0))
         let longRunningOnNodes = Double(runningTaskAges.count { $0 > Limits.statsWindow })
         let all = Workload(
             arrivalRate: arrivalRate, runTime: meanRunTime, finished: runs.total, ready: ready - held, running: running,
             longRunning: longRunningOnNodes + Double(workers.longRunning))
-        desiredSlots = max(all.load(under: summary.settings), ready > 0 && !summary.settings.isPaused ? 1 : 0)
+        var queue = Self()
+        (queue.name, queue.arrivalRate, queue.runSeconds) = (summary.name, arrivalRate, meanRunTime?.secondsValue)
+        (queue.ready, queue.running) = (ready, running)
+        queue.slotsWanted = max(all.load(under: summary.settings), ready > 0 && !summary.settings.isPaused ? 1 : 0)
 
         let nodeRuns = runs.subtracting(workers.runs)
         var onNodes = Workload(
@@ -97,7 +70,7 @@ extension ScalingReport.Queue {
         // Arrivals are not counted by task type, so assume that they divide like the queue's recent and current tasks.
         onNodes.arrivalRate = arrivalRate * min(1, onNodes.taskCount / max(1, all.taskCount))
         let load = onNodes.load(under: summary.settings)
-        nodeLoad = load > 0 || onNodes.ready > 0 && !summary.settings.isPaused ? load : nil
+        return (queue, load > 0 || onNodes.ready > 0 && !summary.settings.isPaused ? load : nil)
     }
 }
 
@@ -130,10 +103,10 @@ private struct Workload {
 }
 
 extension MonitoringService {
-    public func scalingReport(at now: Timestamp) async -> ScalingReport {
+    public func scalingReport(at now: Timestamp) async -> ScalingDocument {
         async let queues = queueSummaries()
         async let workerList = workerList()
-        return ScalingReport(await queues, await workerList.nodes, at: now)
+        return ScalingDocument(await queues, await workerList.nodes, at: now)
     }
 }
 

@@ -1,34 +1,6 @@
-public import ApusAPIModel
 public import ApusPrimitives
 public import ApusService
 import Logging
-
-/// The response body of `GET /health`.
-public struct HealthDocument: ResponseDocument {
-    @Field("status", schema: Schemas.stringEnum(["healthy", "degraded", "draining", "starting"]))
-    public var status: String
-    @Field("node") public var node: String
-    /// The number of live cluster members that this node knows of.
-    @Field("members") public var members: Int
-    @Field("workers") public var workers: Int
-    /// The number of pending tasks in the whole cluster.
-    @Field("pending_tasks") public var pendingTasks: UInt64
-    /// The number of completed tasks that this node has recorded since it started.
-    @Field("completed_tasks") public var completedTasks: UInt64
-    @Field("timestamp") public var timestamp: Timestamp
-
-    public init() {}
-
-    public init(_ health: NodeHealth) {
-        status = health.status.rawValue
-        node = health.node.rawValue
-        members = health.members
-        workers = health.workers
-        pendingTasks = health.pendingTasks
-        completedTasks = health.completedTasks
-        timestamp = health.timestamp
-    }
-}
 
 /// A node's name and one-word status. This is the response body of `GET /livez`, `GET /readyz`, `POST
 /// /api/cluster/drain` and `POST /api/cluster/leave`.

@@ -1,6 +1,4 @@
-public import ApusAPIModel
 public import ApusPrimitives
-public import ApusService
 
 /// The response body of `DELETE /api/tasks`.
 public struct CancelledDocument: ResponseDocument {
@@ -19,12 +17,12 @@ public struct CancelledDocument: ResponseDocument {
 
     public init() {}
 
-    public init(_ outcome: CancelAllOutcome, isDryRun: Bool) {
+    public init(isDryRun: Bool, cancelled: Int, stopping: Int, nextCursor: TaskID?, missing: [NodeName]) {
         self.isDryRun = isDryRun
-        cancelled = outcome.cancelled
-        stopping = outcome.requested
-        nextCursor = outcome.next
-        missing = outcome.missing.map(\.rawValue)
+        self.cancelled = cancelled
+        self.stopping = stopping
+        self.nextCursor = nextCursor
+        self.missing = missing.map(\.rawValue)
     }
 
     /// Combines this response with `nextPage`, the response to the follow-up request. Returns a copy of `nextPage` in

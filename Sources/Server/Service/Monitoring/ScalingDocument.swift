@@ -1,7 +1,3 @@
-public import ApusAPIModel
-import ApusPrimitives
-public import ApusService
-
 /// The response body of `GET /api/scaling`: how many execution slots and nodes are needed to handle the load of the
 /// last minute.
 public struct ScalingDocument: ResponseDocument {
@@ -16,18 +12,10 @@ public struct ScalingDocument: ResponseDocument {
         public var runSeconds: Double?
         @Field("ready") public var ready: Int
         @Field("running") public var running: Int
+        /// At least 1 while the queue has tasks, because run times cannot be measured without a slot.
         @Field("slots_wanted") public var slotsWanted: Double
 
         public init() {}
-
-        init(_ queue: ScalingReport.Queue) {
-            name = queue.name
-            arrivalRate = queue.arrivalRate
-            runSeconds = queue.meanRunTime?.secondsValue
-            ready = queue.ready
-            running = queue.running
-            slotsWanted = queue.desiredSlots
-        }
 
         init(idle name: String) {
             self.name = name
@@ -53,17 +41,9 @@ public struct ScalingDocument: ResponseDocument {
 
     public init() {}
 
-    /// Creates the response from a scaling report.
-    ///
-    /// - Parameter name: If set, the response lists only this queue. An unknown queue is listed as idle, because the
-    ///   KEDA autoscaler treats a missing value as an error.
-    public init(_ report: ScalingReport, only name: String? = nil) {
-        slots = report.slots
-        slotsWanted = report.desiredSlots
-        nodes = report.nodes
-        nodesWanted = report.desiredNodes
-        queues = report.queues.map(Queue.init)
-        if let name { queues = [queues.first { $0.name == name } ?? Queue(idle: name)] }
-        missing = report.missing.map(\.rawValue)
+    /// Removes all other queues. An unknown queue is listed as idle, because the KEDA autoscaler treats a missing value
+    /// as an error.
+    public mutating func keepOnlyQueue(named name: String) {
+        queues = [queues.first { $0.name == name } ?? Queue(idle: name)]
     }
 }
