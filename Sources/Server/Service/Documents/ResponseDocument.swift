@@ -138,8 +138,9 @@ public enum NilMeaning: Sendable {
 
 /// The copy-on-write storage of a `Field`.
 ///
-/// The `Sendable` conformance is unchecked, because `value` changes only while a single document refers to the storage.
-private final class FieldStorage<Value: FieldValue>: @unchecked Sendable {
+/// `value` changes only while a single document refers to the storage. The compiler cannot verify that, so a mutex
+/// protects the value.
+private final class FieldStorage<Value: FieldValue>: Sendable {
     struct Declaration {
         let name: String
         let description: String?
@@ -149,8 +150,13 @@ private final class FieldStorage<Value: FieldValue>: @unchecked Sendable {
     }
 
     let declaration: Declaration
+    private let lockedValue = Mutex(Value.valueIfMissing)
+
     /// The field's value. Nil if the field is not optional and has not been assigned yet.
-    var value = Value.valueIfMissing
+    var value: Value? {
+        get { lockedValue.withLock { $0 } }
+        set { lockedValue.withLock { $0 = newValue } }
+    }
 
     init(_ declaration: Declaration) { self.declaration = declaration }
 }
