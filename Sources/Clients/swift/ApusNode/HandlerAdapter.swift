@@ -14,28 +14,9 @@ struct HandlerAdapter: TaskHandler {
     let runner: AttemptRunner
     let cluster: InProcessTransport
 
-    private struct EncodedOutcome: Decodable {
-        struct Failure: Decodable {
-            var type: String
-            var message: String
-            var retryable: Bool
-            var retryAfter: Double?
-            var logs: Apus.RawJSON?
-
-            enum CodingKeys: String, CodingKey {
-                case type, message, retryable, logs
-                case retryAfter = "retry_after"
-            }
-        }
-        var error: Failure?
-        var release: Bool?
-        var wait: SuspensionBody?
-        var result: Apus.RawJSON?
-    }
-
     func run(_ attempt: TaskAttempt) async throws -> [UInt8] {
         guard let lease = attempt.lease else { preconditionFailure("an embedded node runs no handler in a subprocess") }
-        let task = ReceivedTask(
+        let task = LeasedTask(
             lease: lease, spec: attempt.spec, parents: attempt.parents.map(\.outcome), checkpoint: attempt.checkpoint,
             awaited: attempt.awaited, isLastAttempt: attempt.isLastAttempt)
         let response = JSONWriter.encodedBytes(of: LeasesDocument([task], stopped: []))
@@ -51,7 +32,7 @@ struct HandlerAdapter: TaskHandler {
         guard let text = outcomes.first else {
             throw HandlerError.invalidPayload("the handler returned neither a result nor an error")
         }
-        let end = try JSON.decode(EncodedOutcome.self, from: text)
+        let end = try JSON.decode(OutcomeBody.self, from: text)
         if let error = end.error {
             var failure = HandlerError(
                 type: error.type, message: error.message, isRetryable: error.retryable,

@@ -59,7 +59,7 @@ extension TestCluster {
         }
         if isFailure {
             let fields = try JSON.decode([String: String].self, from: body)
-            tasks[index].error = TestOutcome.Failure(
+            tasks[index].error = OutcomeBody.Failure(
                 type: fields["type"] ?? "rejected", message: fields["message"] ?? "", retryable: false)
         } else {
             tasks[index].result = try JSON.decode([String: RawJSON].self, from: body)["result"] ?? .null
@@ -92,7 +92,7 @@ extension TestCluster {
     // MARK: Suspension
 
     /// Suspends a task as its handler requested. Returns nil on success, or the reason why the task cannot wait.
-    func suspendTask(at index: Int, request: SuspensionBody) -> TestOutcome.Failure? {
+    func suspendTask(at index: Int, request: SuspensionBody) -> OutcomeBody.Failure? {
         var awaited: [TestTask.Document] = []
         do {
             if let checkpoint = request.checkpoint { try tasks[index].setCheckpoint(checkpoint) }
@@ -101,7 +101,7 @@ extension TestCluster {
                 awaited.append(TestTask.Document(id: try findOrCreateTask(forSignal: name), signal: name))
             }
         } catch {
-            return TestOutcome.Failure(type: "cannot_wait", message: "\(error)", retryable: false)
+            return OutcomeBody.Failure(type: "cannot_wait", message: "\(error)", retryable: false)
         }
         let until = request.seconds.map { time + .seconds($0) }
         if !awaited.isEmpty {
@@ -109,7 +109,7 @@ extension TestCluster {
         } else if let until {
             tasks[index].due = until
         } else {
-            return TestOutcome.Failure(
+            return OutcomeBody.Failure(
                 type: "cannot_wait", message: "a wait needs a delay, a task or a signal", retryable: false)
         }
         tasks[index].suspensionCount += 1

@@ -139,7 +139,7 @@ public actor TestCluster {
         do {
             let runner = AttemptRunner(handlers: handlers, client: client, logger: logger)
             for end in try await runner.runTasks(in: response, isLastBatch: true) {
-                applyOutcome(try JSON.decode(TestOutcome.self, from: end))
+                applyOutcome(try JSON.decode(OutcomeBody.self, from: end))
             }
         } catch {
             preconditionFailure("cannot decode a task that was already accepted: \(error)")
@@ -167,7 +167,7 @@ public actor TestCluster {
         return true
     }
 
-    private func applyOutcome(_ end: TestOutcome) {
+    private func applyOutcome(_ end: OutcomeBody) {
         guard let index = Int(end.lease), tasks[index].status == .processing else { return }
         var error = end.error
         if let wait = end.wait {

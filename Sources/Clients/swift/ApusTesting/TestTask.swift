@@ -58,27 +58,6 @@ struct TestSubmission: Decodable {
     }
 }
 
-/// The outcome of an attempt, as a worker reports it.
-struct TestOutcome: Decodable {
-    struct Failure: Codable, Hashable {
-        var type: String
-        var message: String
-        var retryable: Bool
-        var retryAfter: Double?
-
-        enum CodingKeys: String, CodingKey {
-            case type, message, retryable
-            case retryAfter = "retry_after"
-        }
-    }
-
-    var lease: String
-    var result: RawJSON?
-    var error: Failure?
-    var release: Bool?
-    var wait: SuspensionBody?
-}
-
 struct TestTask {
     enum Status: String, Encodable { case pending, processing, completed, failed, cancelled, expired }
 
@@ -88,7 +67,7 @@ struct TestTask {
         /// The task's status. Nil for an awaited task that was still unfinished when the wait ended.
         var status: Status?
         var result = RawJSON.null
-        var error: TestOutcome.Failure?
+        var error: OutcomeBody.Failure?
         var signal: String?
     }
 
@@ -137,7 +116,7 @@ struct TestTask {
     var attempt = 0
     var checkpoint: RawJSON?
     var result = RawJSON.null
-    var error: TestOutcome.Failure?
+    var error: OutcomeBody.Failure?
 
     /// Creates a pending task.
     ///
@@ -192,14 +171,15 @@ struct TestTask {
     /// Fails or cancels the task because a dependency did not complete.
     mutating func failOrCancel(becauseOfDependency parent: TestTask) {
         status = submission.onDependencyFailure == "cancel" ? .cancelled : .failed
-        error = TestOutcome.Failure(
+        error = OutcomeBody.Failure(
             type: "dependency_failed",
             message: "task \(parent.id), which it depends on, is \(parent.status.rawValue)", retryable: false)
     }
 
     /// Fails the task or schedules a retry. The retry delay has no jitter, so that tests are deterministic.
-    mutating func recordFailure(_ failure: TestOutcome.Failure, at time: Duration) {
+    mutating func recordFailure(_ failure: OutcomeBody.Failure, at time: Duration) {
         error = failure
+        error?.logs = nil  // A test cluster stores no logs.
         guard failure.retryable, !isLastAttempt else {
             status = .failed
             return

@@ -110,7 +110,7 @@ enum HandlerOutcome: Sendable {
             return start + Data("\"wait\":".utf8) + text + Data("}".utf8)
         case .failed(let type, let message, let isRetryable, let retryAfter, let logs):
             let type = String(decoding: type.utf8.prefix(Self.maxErrorTypeBytes), as: UTF8.self)
-            let error = Failure(
+            let error = OutcomeBody.Failure(
                 type: type, message: Self.truncatedMessage(message), retryable: isRetryable,
                 retryAfter: retryAfter.map { min(max($0.seconds, 0), Self.maxRetryDelaySeconds) }, logs: logs)
             // Dropped: the encoding error, which cannot occur for strings and numbers.
@@ -126,18 +126,5 @@ enum HandlerOutcome: Sendable {
         while String(start) == nil { start = start.dropLast() }
         let end = message.utf8.suffix(maxMessageBytes / 2).drop(while: UTF8.isContinuation)
         return String(decoding: start, as: UTF8.self) + " ...\n... " + String(decoding: end, as: UTF8.self)
-    }
-
-    private struct Failure: Encodable {
-        var type: String
-        var message: String
-        var retryable: Bool
-        var retryAfter: Double?
-        var logs: RawJSON?
-
-        enum CodingKeys: String, CodingKey {
-            case type, message, retryable, logs
-            case retryAfter = "retry_after"
-        }
     }
 }
