@@ -14,12 +14,6 @@ import Testing
         return token
     }()
 
-    private func encode(_ write: (inout ByteWriter) -> Void) -> [UInt8] {
-        var writer = ByteWriter()
-        write(&writer)
-        return writer.bytes
-    }
-
     @Test func tokenMatchesGoldenBytes() {
         let times = [3, 9].map { time in encode { $0.writeTimestamp(Timestamp(milliseconds: time)) } }
         let parts: [[UInt8]] = [

@@ -10,12 +10,6 @@ import Testing
     private static let types = [AppSettings.TaskType(name: "resize", defaults: Array(#"{"timeout":7}"#.utf8))]
     private static let queues = [AppSettings.Queue(name: "images", fields: [.concurrency(4), .timeout(1000)])]
 
-    private func encode(_ write: (inout ByteWriter) -> Void) -> [UInt8] {
-        var writer = ByteWriter()
-        write(&writer)
-        return writer.bytes
-    }
-
     @Test func appChangesRoundTrip() throws {
         let schedule = ScheduleSettings(
             name: "nightly", timing: .interval(60_000), task: TaskSpec(type: "resize").encoded,

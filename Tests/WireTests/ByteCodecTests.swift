@@ -4,14 +4,8 @@ import Testing
 
 /// Tests the building blocks of all codecs: fixed-width integers, counts, strings and ages.
 @Suite struct ByteCodecTests {
-    static func encode(_ write: (inout ByteWriter) -> Void) -> [UInt8] {
-        var writer = ByteWriter()
-        write(&writer)
-        return writer.bytes
-    }
-
     @Test func integersUseNetworkByteOrder() {
-        let bytes = Self.encode {
+        let bytes = encode {
             $0.writeUInt8(1)
             $0.writeUInt16(0x0203)
             $0.writeUInt32(0x0405_0607)
@@ -27,7 +21,7 @@ import Testing
             (.max, Array(repeating: 0xFF, count: 9) + [1]),
         ] as [(UInt64, [UInt8])])
     func varintSurvivesRoundTrip(value: UInt64, bytes: [UInt8]) throws {
-        #expect(Self.encode { $0.writeVarint(value) } == bytes)
+        #expect(encode { $0.writeVarint(value) } == bytes)
         var reader = ByteReader(bytes)
         #expect(try reader.readVarint() == value)
         try reader.skipFieldsAndRequireEnd()
@@ -63,7 +57,7 @@ import Testing
     }
 
     @Test func lengthIsCheckedAgainstLimitAndRemainingBytes() {
-        let bytes = Self.encode { $0.writeByteString([1, 2, 3]) }
+        let bytes = encode { $0.writeByteString([1, 2, 3]) }
         func read(_ bytes: [UInt8], _ limit: Int) throws(WireError) -> [UInt8] {
             var reader = ByteReader(bytes)
             return try reader.readByteString(upTo: limit, "field")
@@ -71,11 +65,11 @@ import Testing
         #expect(throws: Never.self) { try read(bytes, 3) }
         #expect(throws: WireError.tooLarge("field")) { try read(bytes, 2) }
         #expect(throws: WireError.truncated) { try read(Array(bytes.dropLast()), 3) }
-        #expect(throws: WireError.tooLarge("field")) { try read(Self.encode { $0.writeVarint(.max) }, 3) }
+        #expect(throws: WireError.tooLarge("field")) { try read(encode { $0.writeVarint(.max) }, 3) }
     }
 
     @Test func stringMustBeValidUTF8() throws {
-        var reader = ByteReader(Self.encode { $0.writeString("雨燕") })
+        var reader = ByteReader(encode { $0.writeString("雨燕") })
         #expect(try reader.readString(upTo: 6, "s") == "雨燕")
         for bytes in [[2, 0xC3, 0x28], [1, 0x80], [3, 0xED, 0xA0, 0x80]] as [[UInt8]] {
             #expect(throws: WireError.invalid("s")) {
@@ -86,7 +80,7 @@ import Testing
     }
 
     @Test func optionalsAndArraysRoundTrip() throws {
-        let bytes = Self.encode {
+        let bytes = encode {
             $0.writeOptional(UInt8?.none) { $0.writeUInt8($1) }
             $0.writeOptional(UInt8?.some(7)) { $0.writeUInt8($1) }
             $0.writeArray([1, 2] as [UInt8]) { $0.writeUInt8($1) }
@@ -106,7 +100,7 @@ import Testing
         for (age, now, expected) in [
             (100, 1000, 900), (-100, 1000, 1100), (.max, -10, .min), (.min, 10, .max),
         ] as [(Int64, Int64, Int64)] {
-            var reader = ByteReader(Self.encode { $0.writeInt64(age) }, now: Instant(nanoseconds: now))
+            var reader = ByteReader(encode { $0.writeInt64(age) }, now: Instant(nanoseconds: now))
             #expect(try reader.readInstant() == Instant(nanoseconds: expected))
         }
     }
@@ -121,7 +115,7 @@ import Testing
     }
 
     @Test func patchOverwritesInPlace() {
-        let bytes = Self.encode {
+        let bytes = encode {
             $0.writeUInt8(1)
             $0.writeUInt32(0)
             $0.writeUInt8(2)
@@ -135,7 +129,7 @@ import Testing
 @Suite struct PrimitivesCodecTests {
     @Test func primitivesMatchGoldenBytes() throws {
         let name = try #require(NodeName("ab"))
-        let bytes = ByteCodecTests.encode {
+        let bytes = encode {
             $0.writeNodeID(NodeID(name: name, generation: Generation(5)))
             $0.writeAddress(Address(host: "::1", port: 258))
             $0.writeClusterID(ClusterID(high: 1, low: 2))
@@ -164,7 +158,7 @@ import Testing
             slots: 3)
         let load = LoadDigest(
             ready: 1, unfinished: .max, headPriority: 10, isDraining: true, freeSlots: 5, oldestAge: 6)
-        let bytes = ByteCodecTests.encode {
+        let bytes = encode {
             $0.writeLoadDigest(load)
             $0.writeMemberProfile(profile)
         }
@@ -178,7 +172,7 @@ import Testing
 
     @Test(arguments: ["", "A", "-a", "a b", String(repeating: "a", count: 64)])
     func invalidNodeNameIsRejected(text: String) {
-        let bytes = ByteCodecTests.encode { $0.writeString(text) }
+        let bytes = encode { $0.writeString(text) }
         #expect(throws: WireError.self) {
             var reader = ByteReader(bytes)
             return try reader.readNodeName()
@@ -186,7 +180,7 @@ import Testing
     }
 
     @Test func numbersOver32BitsAreRejected() {
-        let bytes = ByteCodecTests.encode { $0.writeVarint(1 << 32) }
+        let bytes = encode { $0.writeVarint(1 << 32) }
         #expect(throws: WireError.invalid("n")) {
             var reader = ByteReader(bytes)
             return try reader.readVarint32("n")

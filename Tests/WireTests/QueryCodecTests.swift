@@ -28,21 +28,6 @@ import Testing
         #expect(Set(MessageTag.allCases.map(\.rawValue)).count == MessageTag.allCases.count)
     }
 
-    private func encode(_ write: (inout ByteWriter) -> Void) -> [UInt8] {
-        var writer = ByteWriter()
-        write(&writer)
-        return writer.bytes
-    }
-
-    private func decode<Value>(
-        _ bytes: [UInt8], _ read: (inout ByteReader) throws(WireError) -> Value
-    ) throws(WireError) -> Value {
-        var reader = ByteReader(bytes)
-        let value = try read(&reader)
-        try reader.skipFieldsAndRequireEnd()
-        return value
-    }
-
     private let holder = StoreHolder(name: name("b"), store: StoreID(7))
 
     private static func name(_ text: String) -> NodeName {

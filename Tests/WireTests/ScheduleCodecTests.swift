@@ -24,21 +24,6 @@ import Testing
         SettingsChange(id: 1, view: 2, operation: operation)
     }
 
-    private func encode(_ write: (inout ByteWriter) -> Void) -> [UInt8] {
-        var writer = ByteWriter()
-        write(&writer)
-        return writer.bytes
-    }
-
-    private func decode<Value>(
-        _ bytes: [UInt8], _ read: (inout ByteReader) throws(WireError) -> Value
-    ) throws(WireError) -> Value {
-        var reader = ByteReader(bytes)
-        let value = try read(&reader)
-        try reader.skipFieldsAndRequireEnd()
-        return value
-    }
-
     private func decodeChange(_ bytes: [UInt8]) throws(WireError) -> SettingsChange {
         try decode(bytes) { reader throws(WireError) in try reader.readSettingsChange() }
     }
@@ -124,9 +109,9 @@ import Testing
             return statuses
         }
         #expect(try decode(bytes, earlier) == [status([fired]), status([fired])])
-        let plain = self.encode { $0.writeScheduleStatuses([status([fired])]) }
+        let plain = encode { $0.writeScheduleStatuses([status([fired])]) }
         #expect(
-            plain == self.encode { $0.writeArray([status([fired])]) { $0.writeScheduleStatus($1) } },
+            plain == encode { $0.writeArray([status([fired])]) { $0.writeScheduleStatus($1) } },
             "unused features add no bytes"
         )
     }

@@ -50,37 +50,18 @@ struct NetworkNamespace: Hashable, Sendable {
         return names.map { NetworkNamespace(name: $0) }
     }
 
-    /// The reason why network namespaces cannot be created on this machine, or nil if they can. The probe runs once.
-    static let unavailableReason = Task<String?, Never> {
-        guard geteuid() == 0 else { return "only root may make network namespaces" }
-        do {
-            let supervisor = try Supervisor()
-            do {
-                let name = "apus-\(getpid())-probe"
-                let namespaces = try await make([name], supervisor)
-                try await configure(
-                    in: namespaces[0], ["link add one type veth peer name other", "link set one up"], supervisor)
-                let socket = try namespaces[0].runInside { try PacketSocket(interface: "one") }
-                socket.close()
-            } catch {
-                try await supervisor.tearDown()
-                throw error
-            }
-            try await supervisor.tearDown()
-            return nil
-        } catch {
-            return "network namespaces are not to be had here: \(error)"
-        }
+    private static let probe = RootFeatureProbe(
+        "network namespaces", reasonIfNotRoot: "only root may make network namespaces"
+    ) { supervisor in
+        let name = "apus-\(getpid())-probe"
+        let namespaces = try await make([name], supervisor)
+        try await configure(
+            in: namespaces[0], ["link add one type veth peer name other", "link set one up"], supervisor)
+        let socket = try namespaces[0].runInside { try PacketSocket(interface: "one") }
+        socket.close()
     }
 
-    /// Whether tests can create network namespaces, for use in `.enabled`. Prints the reason if they cannot.
-    static var isAvailable: Bool {
-        get async {
-            guard let reason = await unavailableReason.value else { return true }
-            print("skipped: \(reason)")
-            return false
-        }
-    }
+    static var isAvailable: Bool { get async { await probe.isAvailable } }
 
     // MARK: Running inside the namespace
 

@@ -47,29 +47,10 @@ struct SmallDisk: Sendable {
         }
     }
 
-    /// The reason why a small disk cannot be mounted on this machine, or nil if it can. The probe runs once.
-    private static let unavailableReason = Task<String?, Never> {
-        guard geteuid() == 0 else { return "only root may mount a small disk" }
-        do {
-            let supervisor = try Supervisor()
-            do {
-                _ = try await SmallDisk(supervisor.directory, megabytes: 1, supervisor)
-            } catch {
-                try await supervisor.tearDown()
-                throw error
-            }
-            try await supervisor.tearDown()
-            return nil
-        } catch {
-            return "mount namespaces are not to be had here: \(error)"
-        }
+    private static let probe = RootFeatureProbe("mount namespaces", reasonIfNotRoot: "only root may mount a small disk")
+    { supervisor in
+        _ = try await SmallDisk(supervisor.directory, megabytes: 1, supervisor)
     }
 
-    static var isAvailable: Bool {
-        get async {
-            guard let reason = await unavailableReason.value else { return true }
-            print("skipped: \(reason)")
-            return false
-        }
-    }
+    static var isAvailable: Bool { get async { await probe.isAvailable } }
 }

@@ -10,8 +10,6 @@ import Testing
 
 /// Tests inter-node RPCs made through `RPCClient.call`.
 @Suite struct RPCTests {
-    private final class ResponseBox<Value>: @unchecked Sendable { var value: Value? }
-
     /// Runs `request` on the first node and returns its result.
     private static func call<Value: Sendable>(
         _ cluster: ClusterFixture, _ request: @escaping @Sendable (NodeContext) async -> Value

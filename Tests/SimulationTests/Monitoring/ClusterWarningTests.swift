@@ -10,23 +10,12 @@ import Testing
 
 /// Tests that the problems a node detects are reported to operators.
 @Suite struct ClusterWarningTests {
-    private final class ResponseBox<Value>: @unchecked Sendable { var value: Value? }
-
-    private static func call<Value: Sendable>(
-        _ cluster: ClusterFixture, at node: Int, _ body: @escaping @Sendable (any ClusterService) async -> Value
-    ) -> Value? {
-        let received = ResponseBox<Value>()
-        cluster.world.nodes[node].callService(body) { received.value = $0 }
-        _ = cluster.waitUntil(timeout: .seconds(15)) { received.value != nil }
-        return received.value
-    }
-
     private static func warnings(_ cluster: ClusterFixture, at node: Int) -> [String] {
-        call(cluster, at: node) { await $0.monitoring.clusterReport() }?.warnings ?? []
+        cluster.response(from: node) { await $0.monitoring.clusterReport() }?.warnings ?? []
     }
 
     private static func metric(_ name: String, _ cluster: ClusterFixture, at node: Int) -> Double? {
-        let series = call(cluster, at: node) { await $0.monitoring.metrics() }?.first { $0.name == name }?.series
+        let series = cluster.response(from: node) { await $0.monitoring.metrics() }?.first { $0.name == name }?.series
         return series?.first.flatMap { if case .number(let number) = $0.value { number } else { nil } }
     }
 
@@ -46,7 +35,7 @@ import Testing
         world.run(for: .seconds(15))
         for executor in [1, 2] {
             let id = try #require(world.observations.runs.first { $0.node == executor }).task
-            let detail = Self.call(cluster, at: 2) { (try? await $0.tasks.diagnosis(of: id))?.explanation.detail ?? "" }
+            let detail = cluster.response(from: 2) { (try? await $0.tasks.diagnosis(of: id))?.explanation.detail ?? "" }
             #expect(detail?.contains("has had no link to") == (executor == 1), "\(detail ?? "")")
         }
     }
@@ -67,13 +56,13 @@ import Testing
         #expect(warnings.count == 1 && warnings[0].hasPrefix("\(names) cannot use Redis"), "\(warnings)")
         #expect(warnings.first?.contains("OOM") == true)
         #expect(Self.metric("apus_redis_connected", cluster, at: 1) == 0)
-        let report = Self.call(cluster, at: 0) { await $0.monitoring.clusterReport() }
+        let report = cluster.response(from: 0) { await $0.monitoring.clusterReport() }
         #expect(report?.members.allSatisfy { $0.status?.isRegistryConnected == false } == true)
 
         let late = cluster.world.addNode(seeds: [])
         late.start()
         cluster.world.run(for: .seconds(12))
-        let reason = Self.call(cluster, at: 3) { await $0.health.notReadyReason() } ?? nil
+        let reason = cluster.response(from: 3) { await $0.health.notReadyReason() } ?? nil
         #expect(
             reason?.contains("has not joined a cluster yet") == true && reason?.contains("OOM") == true,
             "\(reason ?? "")")
@@ -95,7 +84,7 @@ import Testing
         let draft = ScheduleDraft(
             name: "nightly", timing: .interval(600_000),
             task: TaskSpec(type: SimulatedHandler.taskType, payload: HandlerScript(milliseconds: 5).payload))
-        guard case .created(let report)? = Self.call(cluster, at: 0, { await $0.schedules.setSchedule(draft) }) else {
+        guard case .created(let report)? = cluster.response(from: 0, { await $0.schedules.setSchedule(draft) }) else {
             Issue.record("the schedule was not created")
             return
         }
@@ -107,7 +96,7 @@ import Testing
         #expect(cluster.waitUntilConverged())
         cluster.world.run(for: .seconds(12))
         let missed = report.changedAt + .seconds(600)
-        let shown = try #require(Self.call(cluster, at: 2) { await $0.schedules.schedules(named: "nightly") }?.first)
+        let shown = try #require(cluster.response(from: 2) { await $0.schedules.schedules(named: "nightly") }?.first)
         #expect(shown.recent == [FiringRecord(time: missed, outcome: .missed)])
         let warnings = Self.warnings(cluster, at: 1)
         #expect(
@@ -115,7 +104,7 @@ import Testing
         #expect((0..<3).reduce(0) { $0 + (Self.metric("apus_schedules_missed", cluster, at: $1) ?? 0) } == 1)
         cluster.world.run(for: .seconds(600))
         #expect(Self.warnings(cluster, at: 1) == [])
-        let later = try #require(Self.call(cluster, at: 2) { await $0.schedules.schedules(named: "nightly") }?.first)
+        let later = try #require(cluster.response(from: 2) { await $0.schedules.schedules(named: "nightly") }?.first)
         #expect(later.recent.map(\.isMissed) == [true, false])
     }
 
@@ -132,7 +121,7 @@ import Testing
         cluster.submit(16, to: 0, script)
         cluster.world.run(for: .seconds(5))
         func lookUpTask(_ id: TaskID, at node: Int) -> TaskLookup? {
-            Self.call(cluster, at: node) { await $0.tasks.task(id, wait: nil) }
+            cluster.response(from: node) { await $0.tasks.task(id, wait: nil) }
         }
         // A stolen task's result is stored on the thief and the owner. The ledger's secondary must survive them.
         let tasks = cluster.accepted.compactMap { accepted -> TaskSnapshot? in

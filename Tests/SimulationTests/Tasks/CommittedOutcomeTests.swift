@@ -11,8 +11,6 @@ import Testing
 ///
 /// The latency between nodes is high, so a task that runs on its owner finishes long before its outcome is committed.
 @Suite struct CommittedOutcomeTests {
-    private final class ResponseBox<Value>: @unchecked Sendable { var value: Value? }
-
     private static func makeHighLatencyCluster() -> ClusterFixture {
         let cluster = ClusterFixture(WorldSettings(seed: 5, nodes: 3))
         #expect(cluster.waitUntilConverged())

@@ -8,8 +8,6 @@ import Testing
 
 /// Tests that workers on any node lease tasks in one global order across all owners.
 @Suite struct LeaseOrderTests {
-    private final class ResponseBox<Value>: @unchecked Sendable { var value: Value? }
-
     /// Returns a converged cluster in which the task type "t" is known.
     private static func makeCluster(_ seed: UInt64, nodes: Int = 3) throws -> ClusterFixture {
         let cluster = ClusterFixture(WorldSettings(seed: seed, nodes: nodes))

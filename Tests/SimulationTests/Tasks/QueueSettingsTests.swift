@@ -8,17 +8,6 @@ import Testing
 
 /// Tests queue settings that apply across all nodes.
 @Suite struct QueueSettingsTests {
-    private final class ResponseBox<Value>: @unchecked Sendable { var value: Value? }
-
-    private static func call<Value: Sendable>(
-        _ cluster: ClusterFixture, at node: Int, _ body: @escaping @Sendable (any ClusterService) async -> Value
-    ) -> Value? {
-        let received = ResponseBox<Value>()
-        cluster.world.nodes[node].callService(body) { received.value = $0 }
-        _ = cluster.waitUntil(timeout: .seconds(15)) { received.value != nil }
-        return received.value
-    }
-
     private static func makeCluster(_ seed: UInt64, nodes: Int = 3) -> ClusterFixture {
         let cluster = ClusterFixture(WorldSettings(seed: seed, nodes: nodes))
         #expect(cluster.waitUntilConverged())
@@ -28,7 +17,7 @@ import Testing
     private static func changeQueueSettings(
         _ cluster: ClusterFixture, at node: Int, _ queue: String, _ fields: QueueField...
     ) throws {
-        let outcome = call(cluster, at: node) { await $0.settings.changeSettings(.queue(queue, fields)) }
+        let outcome = cluster.response(from: node) { await $0.settings.changeSettings(.queue(queue, fields)) }
         guard case .applied? = outcome else {
             Issue.record("\(String(describing: outcome))")
             return
@@ -36,7 +25,8 @@ import Testing
     }
 
     private static func isPaused(_ cluster: ClusterFixture, at node: Int, _ queue: String) -> Bool? {
-        call(cluster, at: node) { await $0.settings.currentSettings()?.queueSettings(named: queue).isPaused } ?? nil
+        cluster.response(from: node) { await $0.settings.currentSettings()?.queueSettings(named: queue).isPaused }
+            ?? nil
     }
 
     @discardableResult
@@ -46,7 +36,7 @@ import Testing
         priority: Priority = .normal
     ) -> [TaskID] {
         let script = HandlerScript(milliseconds: milliseconds)
-        let outcomes = call(cluster, at: node) {
+        let outcomes = cluster.response(from: node) {
             await $0.submission.submit(
                 (0..<count).map { _ in
                     TaskSpec(
@@ -74,8 +64,8 @@ import Testing
         #expect(Self.runs(cluster, of: others).count == 5)
         let first = ids[0]
         guard
-            case .success(let diagnosis)? = Self.call(
-                cluster, at: 2, { await $0.captureResult { try await $0.tasks.diagnosis(of: first) } })
+            case .success(let diagnosis)? = cluster.response(
+                from: 2, { await $0.captureResult { try await $0.tasks.diagnosis(of: first) } })
         else {
             Issue.record("expected a diagnosis")
             return

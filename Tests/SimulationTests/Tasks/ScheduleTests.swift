@@ -8,17 +8,6 @@ import Testing
 
 /// Tests schedules on real node code with a virtual clock: catch-up after an outage, and firing when the home moves.
 @Suite struct ScheduleTests {
-    private final class ResponseBox<Value>: @unchecked Sendable { var value: Value? }
-
-    private static func call<Value: Sendable>(
-        _ cluster: ClusterFixture, at node: Int, _ body: @escaping @Sendable (any ClusterService) async -> Value
-    ) -> Value? {
-        let received = ResponseBox<Value>()
-        cluster.world.nodes[node].callService(body) { received.value = $0 }
-        _ = cluster.waitUntil(timeout: .seconds(15)) { received.value != nil }
-        return received.value
-    }
-
     private static func makeCluster(_ seed: UInt64, nodes: Int = 3) -> ClusterFixture {
         var settings = WorldSettings(seed: seed, nodes: nodes)
         // Without Redis, finished tasks stay in the ledgers. Without drift, all clocks agree.
@@ -42,7 +31,7 @@ import Testing
     private static func createOrUpdateSchedule(_ cluster: ClusterFixture, at node: Int, _ draft: ScheduleDraft)
         -> ScheduleReport?
     {
-        switch call(cluster, at: node, { await $0.schedules.setSchedule(draft) }) {
+        switch cluster.response(from: node, { await $0.schedules.setSchedule(draft) }) {
         case .created(let report), .changed(let report): return report
         case let other:
             Issue.record("\(String(describing: other))")
@@ -56,7 +45,7 @@ import Testing
         var query = TaskQuery(limit: 1000)
         query.schedule = report.draft.name
         let wanted = query
-        guard let page = call(cluster, at: node, { await $0.tasks.tasks(matching: wanted) }) else { return [] }
+        guard let page = cluster.response(from: node, { await $0.tasks.tasks(matching: wanted) }) else { return [] }
         #expect(page.missing.isEmpty)
         return page.tasks.compactMap { task in
             task.spec.firing.map { ($0.time.milliseconds - report.changedAt.milliseconds) / 1000 }
@@ -98,7 +87,7 @@ import Testing
                 try #require(Self.createOrUpdateSchedule(cluster, at: number % 3, Self.draft("s\(number)", every: 2))))
         }
         func homes() -> [NodeName?] {
-            (Self.call(cluster, at: 0) { await $0.schedules.schedules(named: nil) } ?? []).map(\.home)
+            (cluster.response(from: 0) { await $0.schedules.schedules(named: nil) } ?? []).map(\.home)
         }
         let before = homes()
         cluster.world.run(for: .seconds(9))
@@ -121,7 +110,7 @@ import Testing
         let cluster = Self.makeCluster(45)
         let report = try #require(Self.createOrUpdateSchedule(cluster, at: 0, Self.draft(every: 5, jitter: 4000)))
         cluster.world.run(for: .seconds(42))
-        let shown = try #require(Self.call(cluster, at: 2) { await $0.schedules.schedules(named: "s") }?.first)
+        let shown = try #require(cluster.response(from: 2) { await $0.schedules.schedules(named: "s") }?.first)
         #expect(shown.recent.count == 8)
         var delays: Set<Int64> = []
         for firing in shown.recent {
@@ -163,18 +152,18 @@ import Testing
             type.task.type = "simulatd"
             return (invalidZone, type)
         }()
-        guard case .unknownTimeZone(let reason)? = Self.call(cluster, at: 0, { await $0.schedules.setSchedule(zone) })
+        guard case .unknownTimeZone(let reason)? = cluster.response(from: 0, { await $0.schedules.setSchedule(zone) })
         else {
             Issue.record("an unknown time zone was accepted")
             return
         }
         #expect(reason.contains("Mars/Olympus"))
         #expect(
-            Self.call(cluster, at: 1) { await $0.schedules.setSchedule(type) } == .unknownTaskType(nearest: "simulated")
+            cluster.response(from: 1) { await $0.schedules.setSchedule(type) } == .unknownTaskType(nearest: "simulated")
         )
         #expect(
-            Self.call(cluster, at: 2) { await $0.settings.changeSettings(.deleteSchedule("s")) }
+            cluster.response(from: 2) { await $0.settings.changeSettings(.deleteSchedule("s")) }
                 == .rejected(.unknownSchedule))
-        #expect(Self.call(cluster, at: 2) { await $0.schedules.schedules(named: nil) } == [])
+        #expect(cluster.response(from: 2) { await $0.schedules.schedules(named: nil) } == [])
     }
 }
