@@ -203,7 +203,7 @@ let package = Package(
             "Server/Traces", ["ApusPrimitives", "ApusTaskLedger", "ApusWebClient", "ApusAPIModel", httpTypes, logging]),
         tests(
             "TracesTests",
-            ["ApusPrimitives", "ApusTaskLedger", "ApusWebClient", "ApusAPIModel", "ApusTraces", httpTypes, logging]),
+            ["ApusPrimitives", "ApusTaskLedger", "ApusWebClient", "ApusService", "ApusTraces", httpTypes, logging]),
         // A node embedded in a user's program.
         target(
             "Clients/swift/ApusNode", module: "ApusNode",
@@ -243,7 +243,7 @@ let package = Package(
             "ProcessTests",
             [
                 "ApusPrimitives", "ApusDigests", "ApusEventLoop", "ApusWire", "ApusJournal", "ApusPeers",
-                "ApusWebServer",
+                "ApusWebServer", "ApusService",
                 "ApusAPIModel", "ApusAPIReports", "ApusSecurity", "ApusClientCommands", "ApusNodeCommand", "apus",
                 "Apus",
                 "ApusTesting", "ApusNode",
