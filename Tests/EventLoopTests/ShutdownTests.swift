@@ -1,6 +1,5 @@
 import ApusPrimitives
 import ApusValueCollector
-import Dispatch
 import Synchronization
 import Testing
 
@@ -63,12 +62,6 @@ struct ShutdownTests {
             for _ in 0..<8 { group.addTask { await loop.shutdown() } }
         }
         await loop.shutdown()
-        await withCheckedContinuation { continuation in
-            DispatchQueue.global().async {
-                loop.shutdownAndWait()
-                continuation.resume()
-            }
-        }
     }
 
     @Test func actorsRemainUsableAfterShutdown() async throws {

@@ -63,7 +63,7 @@ struct BenchmarkTests {
                     if case .record = item { records += 1 }
                 }
             }
-            let bytes = recovered?.bytes ?? 0
+            let bytes = recovered?.segments.reduce(0) { $0 + $1.bytes } ?? 0
             report(
                 "recovery: \(records) records, \(bytes >> 20) MiB in \(elapsed): "
                     + "\(Int(Double(bytes) / 1e6 / elapsed.secondsValue)) MB/s")

@@ -42,7 +42,7 @@ import Testing
 
     @Test func correctionsForRemovedSegmentsAreDropped() {
         func segmentStart(_ segment: UInt64) -> JournalPosition { JournalPosition(segment: segment, offset: 128) }
-        var dates = ClockCorrections()
+        var dates = ClockCorrections([])
         dates.addCorrection(microseconds: 0, from: segmentStart(1))
         #expect(dates.isEmpty && dates.bytes.isEmpty)
         dates.addCorrection(microseconds: 5, from: segmentStart(2))

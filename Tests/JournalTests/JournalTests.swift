@@ -334,3 +334,8 @@ struct JournalTests {
         #expect(disk.log.isEmpty)
     }
 }
+
+extension JournalStatus {
+    /// The average number of records per group. Zero before the first group is written.
+    var meanRecordsPerGroup: Double { groups == 0 ? 0 : Double(records) / Double(groups) }
+}

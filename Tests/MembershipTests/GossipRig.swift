@@ -156,3 +156,11 @@ struct MemberChange: Hashable {
     let previousState: MemberState?
     let state: MemberState
 }
+
+extension GossipProtocol {
+    /// This node's local health score, where 0 is healthy.
+    var localHealthScore: Int { pacing.health.score }
+
+    /// The living members other than this node, sorted by name.
+    var livingOthers: [MemberRecord] { table.living }
+}

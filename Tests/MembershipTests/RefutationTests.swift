@@ -198,11 +198,4 @@ import Testing
         #expect((effects.rumors(to: "x").first == dead("x", by: "a")) == !mustRejoin)
         #expect((rig.state("x") == nil) == !mustRejoin)
     }
-
-    @Test func changedProfileIsGossipedWithHigherIncarnation() {
-        var rig = GossipRig(peers: ["b"])
-        let effects = rig.handle(.profileChanged(profile("a", slots: 8)))
-        #expect(effects.rumors(to: "b").contains(alive("a", 1, slots: 8)))
-        #expect(rig.handle(.profileChanged(profile("a", slots: 8))) == [])
-    }
 }

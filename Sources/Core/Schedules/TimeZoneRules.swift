@@ -6,7 +6,6 @@ import ApusPrimitives
 /// The rule for future changes at the end of the file is expanded up to the year `Limits.zoneYear`. After that year,
 /// the offset stays constant.
 public struct TimeZoneRules: Hashable, Sendable {
-    public let name: String
     private let initialOffset: Int64
     private let changes: [Change]
 
@@ -28,10 +27,9 @@ public struct TimeZoneRules: Hashable, Sendable {
         var previousOffset: Int64
     }
 
-    public static let utc = TimeZoneRules(name: "UTC", initialOffset: 0, changes: [])
+    public static let utc = TimeZoneRules(initialOffset: 0, changes: [])
 
-    init(name: String, initialOffset: Int64, changes: [Change]) {
-        self.name = name
+    init(initialOffset: Int64, changes: [Change]) {
         self.initialOffset = initialOffset
         var offset = initialOffset
         // Drops transitions that do not change the offset, since only the offset matters here.
@@ -50,7 +48,7 @@ public struct TimeZoneRules: Hashable, Sendable {
         } catch {
             throw ScheduleError("the node's tzdata file for \(name) is invalid: \(error)")
         }
-        self.init(name: name, initialOffset: content.initialOffset, changes: content.changes)
+        self.init(initialOffset: content.initialOffset, changes: content.changes)
     }
 
     func offsetSpan(containingSecond time: Int64) -> Span {

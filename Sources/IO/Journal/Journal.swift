@@ -237,11 +237,10 @@ public final class Journal {
         JournalStatus(
             durable: disk.durable, written: disk.end, bytesOnDisk: disk.bytes,
             segments: disk.segments.count + disk.obsolete.count, bufferedBytes: bufferedBytes,
-            reservedBytesLeft: reservedBytesLeft,
             bytesWritten: counters.bytes, groups: counters.groups, records: counters.records, syncs: counters.syncs,
             snapshots: counters.snapshots, outOfSpaceErrors: counters.outOfSpaceErrors, lastSync: counters.lastSync,
             maxSyncTime: counters.maxSyncTime, averageSyncTime: counters.averageSyncTime, isFull: isFull,
-            isSnapshotOpen: isSnapshotOpen, failure: failure, pendingSince: actionStartedAt)
+            failure: failure, pendingSince: actionStartedAt)
     }
 
     /// The number of additional bytes that the journal is guaranteed to be able to write, because disk space is already

@@ -72,9 +72,6 @@ public struct JournalStatus: Hashable, Sendable {
     public var segments: Int
     /// The number of bytes that are queued or being written.
     public var bufferedBytes: Int
-    /// The number of additional bytes that the journal is guaranteed to be able to write, because disk space is already
-    /// reserved for them.
-    public var reservedBytesLeft: Int
     public var bytesWritten: UInt64 = 0
     /// The number of record groups (batches of records) written. Groups that only mark a snapshot or a synced position
     /// are not counted.
@@ -92,12 +89,8 @@ public struct JournalStatus: Hashable, Sendable {
     /// The moving average of recent sync times.
     public var averageSyncTime: Duration = .zero
     public var isFull: Bool
-    public var isSnapshotOpen: Bool
     /// The error that stopped the journal. Nil while the journal is healthy.
     public var failure: SystemError?
     /// When the disk operation in progress started. Nil if there is none.
     public var pendingSince: Instant?
-
-    /// The average number of records per group. Zero before the first group is written.
-    public var meanRecordsPerGroup: Double { groups == 0 ? 0 : Double(records) / Double(groups) }
 }

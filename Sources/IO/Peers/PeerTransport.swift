@@ -76,9 +76,6 @@ public protocol PeerTransport: AnyObject, Sendable {
     /// Writes all queued frames to the kernel now instead of at the end of the event loop turn, so that they are
     /// delivered even if this process crashes right afterward.
     func flush()
-
-    /// Returns the bytes of requests and messages for `peer` that the kernel has not accepted yet.
-    func queuedBytes(to peer: NodeID) -> Int
 }
 
 /// Receives the events of a transport. All calls are made on the event loop, in order for each link.

@@ -26,8 +26,6 @@ struct RequestTable {
     /// already completed. Nil means that no request is pending.
     private(set) var earliestDeadline: Instant?
 
-    var count: Int { entries.count }
-
     /// Adds a request and returns its number, or nil if too many requests are in flight.
     mutating func addRequest(from caller: RequestCaller, deadline: Instant, sentAt: Instant?) -> UInt32? {
         guard entries.count < Limits.requestsInFlight else { return nil }

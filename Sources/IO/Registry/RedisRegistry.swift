@@ -51,7 +51,6 @@ public final class RedisRegistry: Registry {
         var registered: (id: NodeID, entry: [UInt8])?
     }
 
-    public let url: RedisURL
     private let loop: EventLoop
     private let state: LoopBound<State>
     private var client: RedisClient { state.value.client }
@@ -67,7 +66,6 @@ public final class RedisRegistry: Registry {
         seed: UInt64 = .random(in: 0...UInt64.max)
     ) {
         self.loop = loop
-        self.url = url
         let client = RedisClient(on: loop, url: url, cluster: name, settings: settings, seed: seed)
         state = LoopBound(sending: State(client: client), to: loop)
     }

@@ -16,7 +16,6 @@ public final class ResponseStream {
 
     init(_ connection: ServerConnection) { self.connection = connection }
 
-    public var isOpen: Bool { connection != nil }
     /// Whether written data is still buffered for the client.
     public var isBehind: Bool { connection?.hasQueuedBytes ?? false }
 

@@ -64,7 +64,7 @@ import Testing
     /// Covers a few long-lived elements that remain in sparse chunks after the others are removed.
     @Test func orderIsKeptAfterRemovingAndReinsertingMostElements() {
         var chunks = Self.makeChunks((0..<4000).map { Item(key: $0, name: 0) })
-        chunks.removeAll { $0.key % 100 != 0 }
+        for key in 0..<4000 where key % 100 != 0 { _ = chunks.remove(key) }
         #expect(chunks.map(\.key) == (0..<40).map { 100 * $0 })
         for key in 0..<4000 where key % 100 != 0 { chunks.insert(Item(key: key, name: 1)) }
         #expect(chunks.elementsEqual((0..<4000).map { Item(key: $0, name: $0 % 100 == 0 ? 0 : 1) }))

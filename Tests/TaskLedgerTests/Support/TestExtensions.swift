@@ -8,6 +8,13 @@ extension TaskOwner {
         ledgerIndex(of: ledger).map { ledgers[$0].primary.committed }
     }
 
+    /// The number of this node's pending tasks that cannot start yet, because a former primary or lease holder may
+    /// still start them.
+    var fencedTaskCount: Int {
+        ledgers.reduce(0) { $0 + ($1.fencedUntil == nil ? 0 : $1.readyCountByQueue.values.reduce(0, +)) }
+            + leases.revoked.keys.count { task($0)?.status == .pending }
+    }
+
     /// Describes the first piece of work that remains in an owner that should be idle. Returns nil if none remains.
     func firstPendingWork(copies: Int) -> String? {
         if !leases.unverified.isEmpty { return "doubts about \(leases.unverified.keys.sorted())" }
@@ -21,6 +28,18 @@ extension TaskOwner {
             }
         }
         return nil
+    }
+}
+
+extension LedgerCopy {
+    /// Returns the position of the entry with this sequence number, or nil if the entry is not in memory.
+    func position(atSequence sequence: UInt64) -> LogPosition? {
+        if sequence == last.sequence { return last }
+        if sequence == 0 { return .start }
+        guard let first = recentEntries.first, sequence >= first.position.sequence, sequence < last.sequence else {
+            return nil
+        }
+        return recentEntries[Int(sequence - first.position.sequence)].position
     }
 }
 

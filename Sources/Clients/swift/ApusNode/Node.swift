@@ -25,7 +25,6 @@ public final class Node: Sendable {
     private let core: ApusNodeCore.Node
     private let server: APIServer
     private let gate: TokenAuthenticator
-    private let logger: Logger
     private let slots: Int
     /// Makes `TaskContext.isStopping` true.
     private let stopFlag: AtomicFlag
@@ -84,7 +83,6 @@ public final class Node: Sendable {
         server = APIServer(
             service: core.service, address: configuration.http, on: core.clientNetwork, scheduler: core.scheduler,
             settings: settings, publicOrigins: sites, authenticator: gate, logger: logger)
-        self.logger = logger
         keyFile = options.clusterKey.flatMap { KeyRing.containsLiteralKeys(setting: $0) ? nil : $0 }
     }
 

@@ -25,7 +25,6 @@ extension GossipProtocol {
         case loadChanged(LoadDigest)
         /// This node has switched to a new view (the agreed cluster configuration) with this number.
         case viewChanged(number: UInt64, of: ClusterID)
-        case profileChanged(MemberProfile)
         /// A peer's full member list has arrived over TCP, to be merged into this node's list.
         case merge([MemberRecord], from: NodeID)
     }

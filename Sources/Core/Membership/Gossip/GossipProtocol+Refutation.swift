@@ -135,10 +135,4 @@ extension GossipProtocol {
         effects.append(.laterGenerationEnded(id))
         return true
     }
-
-    mutating func changeProfile(to profile: MemberProfile) {
-        guard profile != own.profile else { return }
-        own.profile = profile
-        announceAlive(withIncarnationAbove: own.incarnation)
-    }
 }

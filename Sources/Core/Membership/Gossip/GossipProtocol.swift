@@ -120,8 +120,6 @@ public struct GossipProtocol: Sendable {
 
     public var myself: NodeID { own.id }
     public var incarnation: Incarnation { own.incarnation }
-    /// This node's local health score, where 0 is healthy.
-    public var localHealthScore: Int { pacing.health.score }
 
     /// All known members sorted by name, including this node and the dead and left members.
     public var members: [MemberRecord] {
@@ -129,9 +127,6 @@ public struct GossipProtocol: Sendable {
         all.insert(own, at: all.firstIndex { $0.id.name > own.id.name } ?? all.endIndex)
         return all
     }
-
-    /// The living members other than this node, sorted by name.
-    public var livingOthers: [MemberRecord] { table.living }
 
     public func member(named name: NodeName) -> MemberRecord? { name == own.id.name ? own : table[name] }
 
@@ -178,7 +173,6 @@ public struct GossipProtocol: Sendable {
             self.cluster = cluster.high
             own.reportedAt = now
             timers.requestUrgentGossip()
-        case .profileChanged(let profile): changeProfile(to: profile)
         case .merge(let records, let peer): mergeRemoteState(records, from: peer, at: now, into: &effects)
         }
         if !evidence.isEmpty { applyProvenExits(at: now, into: &effects) }

@@ -200,15 +200,6 @@ struct SortedChunks<Element: Ordered>: Sendable {
         remove(at: position)
         return true
     }
-
-    mutating func removeAll(where shouldRemove: (Element) -> Bool) {
-        for index in chunks.indices.reversed() {
-            let before = chunks[index].elements.count
-            chunks[index].elements.removeAll(where: shouldRemove)
-            count -= before - chunks[index].elements.count
-            if chunks[index].elements.isEmpty { chunks.remove(at: index) }
-        }
-    }
 }
 
 extension SortedChunks: Sequence {

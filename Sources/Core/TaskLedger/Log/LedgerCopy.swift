@@ -182,16 +182,6 @@ public struct LedgerCopy: Sendable {
         let remaining = recentEntries[Int(sequence + 1 - first.position.sequence)...]
         return Array(bound.map { remaining.longestPrefix(within: $0, byteSize: \.event.cost) } ?? remaining)
     }
-
-    /// Returns the position of the entry with this sequence number, or nil if the entry is not in memory.
-    func position(atSequence sequence: UInt64) -> LogPosition? {
-        if sequence == last.sequence { return last }
-        if sequence == 0 { return .start }
-        guard let first = recentEntries.first, sequence >= first.position.sequence, sequence < last.sequence else {
-            return nil
-        }
-        return recentEntries[Int(sequence - first.position.sequence)].position
-    }
 }
 
 extension Limits {

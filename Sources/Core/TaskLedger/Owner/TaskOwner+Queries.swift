@@ -76,11 +76,6 @@ extension TaskOwner {
     /// The number of outcomes that are not written to the Redis registry yet.
     public var unwrittenCount: Int { ledgers.reduce(0) { $0 + $1.retention.unwrittenCount } }
 
-    /// Returns a ledger's secondaries, or an empty array if this node is not its primary.
-    public func secondaries(of ledger: LedgerID) -> [StoreHolder] {
-        ledgerIndex(of: ledger).map { ledgers[$0].primary.secondaries } ?? []
-    }
-
     /// Returns any step of a workflow, or nil if none remains.
     public func anyStep(of workflow: TaskID) -> TaskRecord? {
         guard let index = ledgerIndex(of: workflow),

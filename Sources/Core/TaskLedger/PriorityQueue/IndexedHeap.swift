@@ -19,7 +19,6 @@ struct IndexedHeap<Key: Comparable & Sendable>: Sendable {
     var first: Int? { heap.first.map { Int($0.cell) } }
     var minimumKey: Key? { heap.first?.key }
     var isEmpty: Bool { heap.isEmpty }
-    var count: Int { heap.count }
 
     /// Returns the cell's key, or nil if the cell is not in the heap.
     func key(ofCell cell: Int) -> Key? { position(ofCell: Int32(cell)).map { heap[$0].key } }
@@ -125,16 +124,6 @@ struct Slab<Value: Sendable>: Sendable {
     mutating func removeValue(at cell: Int) {
         values[cell] = nil
         free.append(cell)
-    }
-
-    /// Mutates the value at index `cell` in place, and returns the result of `change`. Returns nil if that index holds
-    /// no value.
-    mutating func mutateValue<Result>(at cell: Int, _ change: (inout Value) -> Result) -> Result? {
-        guard values[cell] != nil else { return nil }
-        // Take the value out, because a second reference would trigger copy-on-write.
-        guard var value = values[cell].take() else { return nil }
-        defer { values[cell] = value }
-        return change(&value)
     }
 
     subscript(cell: Int) -> Value? { values[cell] }

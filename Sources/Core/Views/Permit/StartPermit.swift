@@ -92,8 +92,7 @@ public struct StartPermit: Sendable {
 
     public func isValid(at now: Instant) -> Bool { expiresAt.map { now < $0 } ?? false }
 
-    /// Returns how many voters currently grant the permit, and how many are needed for a majority. Used in status
-    /// reports.
+    /// Returns how many voters currently grant the permit, and how many are needed for a majority.
     public func quorumProgress(at now: Instant) -> (responded: Int, needed: Int) {
         (grants.count { now - $0.sentAt < Limits.permitLifetime }, majority)
     }

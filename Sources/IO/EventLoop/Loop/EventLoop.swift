@@ -1,6 +1,5 @@
 import ApusCLibuv
 public import ApusPrimitives
-import Dispatch
 import Glibc
 
 /// A libuv loop on a dedicated thread. A node's actors run on it, as do the callbacks of its sockets, timers and files.
@@ -266,14 +265,6 @@ public final class EventLoop: Scheduler, @unchecked Sendable {
     /// calls wait for the same shutdown.
     public func shutdown() async {
         await withCheckedContinuation { continuation in beginShutdown { continuation.resume() } }
-    }
-
-    /// Shuts the loop down and blocks the calling thread until the loop is closed.
-    public func shutdownAndWait() {
-        precondition(!isCurrent, "The event loop cannot wait for its own shutdown.")
-        let semaphore = DispatchSemaphore(value: 0)
-        beginShutdown { semaphore.signal() }
-        semaphore.wait()
     }
 
     private func beginShutdown(_ completion: @escaping @Sendable () -> Void) {

@@ -24,8 +24,6 @@ struct ClockCorrections: Hashable, Sendable {
     /// The clock corrections, in ascending order of journal position.
     private var corrections: [Correction] = []
 
-    init() {}
-
     /// Parses the file. A malformed file yields no corrections, so the original timestamps are used.
     init(_ bytes: [UInt8]) {
         for line in String(decoding: bytes, as: UTF8.self).split(separator: "\n") {

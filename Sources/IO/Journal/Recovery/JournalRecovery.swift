@@ -27,8 +27,6 @@ public struct RecoveredJournal: Hashable, Sendable {
     public let truncation: JournalTruncation?
     /// The number of records replayed.
     public let records: Int
-    /// The total size in bytes of the segments that remain after recovery.
-    public var bytes: Int { segments.reduce(0) { $0 + $1.bytes } }
     /// Whether the journal is empty, because nothing was ever written or everything was truncated.
     public var isNew: Bool { last == nil }
 

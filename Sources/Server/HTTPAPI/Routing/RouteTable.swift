@@ -35,13 +35,11 @@ struct Endpoint: Sendable {
 
 /// Maps request paths to endpoints. A trailing slash is ignored.
 struct RouteTable: Sendable {
-    let routes: [Route]
     private var exact: [String: Endpoint] = [:]  // Bound: one entry per route path or alias.
     /// The paths that have a parameter, each split into the text before and after that parameter.
     private var parameterizedPaths: [(prefix: String, suffix: String, endpoint: Endpoint)] = []
 
     init(_ routes: [Route]) {
-        self.routes = routes
         for route in routes {
             for path in [route.path] + route.aliases { add(route, at: path) }
         }

@@ -103,7 +103,6 @@ extension TaskOwner {
             let assignments = granted.filter { $0.ledger == index }.map(\.assignment)
             if !assignments.isEmpty { ledgers[index].primary.whenCommitted(.grant(assignments, thief)) }
         }
-        meters.counters.granted += UInt64(granted.count)
         return granted.count
     }
 

@@ -77,13 +77,6 @@ extension TaskOwner {
         scheduler.endFencingDelay(of: ledgers[index].primary.id, readyCounts: ledgers[index].readyCountByQueue)
     }
 
-    /// The number of this node's pending tasks that cannot start yet, because a former primary or lease holder may
-    /// still start them.
-    public var fencedTaskCount: Int {
-        ledgers.reduce(0) { $0 + ($1.fencedUntil == nil ? 0 : $1.readyCountByQueue.values.reduce(0, +)) }
-            + leases.revoked.keys.count { task($0)?.status == .pending }
-    }
-
     /// Returns the time at which a ledger's tasks may start again after a failover. Returns nil if they may start now,
     /// or if this node is not the ledger's primary.
     public func fencingDelayEnd(of ledger: LedgerID) -> Instant? {

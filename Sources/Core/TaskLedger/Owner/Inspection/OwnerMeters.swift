@@ -83,7 +83,6 @@ extension TaskOwner {
         public var completed: UInt64 = 0
         public var failed: UInt64 = 0
         public var duplicatesDiscarded: UInt64 = 0
-        public var granted: UInt64 = 0
         public var deadLettersEvicted: UInt64 = 0
         /// The number of tasks that have finished with any status.
         public var ended: UInt64 = 0
