@@ -24,12 +24,6 @@ public struct IdentifiedResponse: Hashable, Sendable {
     public let peer: NodeID
     public let cluster: ClusterID?
     public let frame: Frame
-
-    public init(peer: NodeID, cluster: ClusterID?, frame: Frame) {
-        self.peer = peer
-        self.cluster = cluster
-        self.frame = frame
-    }
 }
 
 /// The interface to a node's peer links, implemented by `PeerLinks`.

@@ -101,16 +101,14 @@ public struct MemberListing: Hashable, Sendable {
     /// The members, sorted by name.
     public var members: [RegisteredMember]
     /// The number of entries that belong to other clusters.
-    public var foreign: Int
+    public var foreign = 0
     /// The number of entries that could not be decoded.
-    public var malformed: Int
+    public var malformed = 0
     /// The error from removing the names of expired members from the registry's member index. Nil if no error occurred.
     public var cleanupError: RegistryError?
 
-    public init(members: [RegisteredMember], foreign: Int = 0, malformed: Int = 0) {
+    public init(members: [RegisteredMember]) {
         self.members = members
-        self.foreign = foreign
-        self.malformed = malformed
     }
 }
 

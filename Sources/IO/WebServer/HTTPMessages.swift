@@ -23,15 +23,14 @@ public struct RequestHead: Hashable, Sendable {
     public var target: String
     public var headers: HTTPFields
     /// Whether the client expects the connection to stay open after the response.
-    public var isKeepAlive: Bool
+    public var isKeepAlive = true
     /// Whether the request uses HTTP/1.0, which has no chunked encoding and no interim responses. Some proxies use it.
     public var isHTTP10 = false
 
-    public init(_ method: HTTPRequest.Method, _ target: String, headers: HTTPFields = [:], isKeepAlive: Bool = true) {
+    public init(_ method: HTTPRequest.Method, _ target: String, headers: HTTPFields = [:]) {
         self.method = method
         self.target = target
         self.headers = headers
-        self.isKeepAlive = isKeepAlive
     }
 
     /// The value of the Host header: a host name, usually with a port.

@@ -11,8 +11,8 @@ import Testing
         var limits = QueueLimits()
         limits.rules = ["q": QueueRules(hasRate: true), "free": QueueRules()]
         #expect(limits.invalidateCreditsReturningLimitedQueues() == ["q"])
-        #expect(limits.makeCreditRequest(count: 2, forQueue: "q", at: now)?.number == 1)
-        #expect(limits.makeCreditRequest(count: 2, forQueue: "q", at: now) == nil, "the request waits for the response")
+        #expect(limits.makeCreditRequest(count: 2, forQueue: "q")?.number == 1)
+        #expect(limits.makeCreditRequest(count: 2, forQueue: "q") == nil, "the request waits for the response")
         return limits
     }
 
@@ -31,7 +31,7 @@ import Testing
         _ = limits.applyGrantIfCurrent(grant, forQueue: "q", requestNumber: 1, requestSentAt: now, at: now)
         #expect(limits.expireCreditsReturningQueues(at: now) == [])
         #expect(limits.expireCreditsReturningQueues(at: now + Limits.creditLifetime) == ["q"])
-        #expect(limits.makeCreditRequest(count: 0, forQueue: "q", at: now + Limits.creditLifetime)?.unused == 2)
+        #expect(limits.makeCreditRequest(count: 0, forQueue: "q")?.unused == 2)
     }
 
     @Test func grantForARequestFromAnEarlierViewIsIgnored() {
@@ -53,7 +53,7 @@ import Testing
             limits.queuesWithDueMessages(hasSpareCapacity: hasSpareCapacity, at: now + delay)
         }
         #expect(dueQueues(hasSpareCapacity: false) == names, "every view needs a lease report")
-        for name in names { _ = limits.makeCreditRequest(count: 1, forQueue: name, at: now) }
+        for name in names { _ = limits.makeCreditRequest(count: 1, forQueue: name) }
         #expect(dueQueues(hasSpareCapacity: true) == [])
 
         let rejection = CreditGrant(number: 1, credits: 0, shortage: .concurrency)

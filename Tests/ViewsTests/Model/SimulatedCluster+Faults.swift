@@ -157,12 +157,14 @@ extension SimulatedCluster {
 
     func observations(of index: Int) -> Observations {
         // Includes reports for earlier views, which the planner must ignore.
-        Observations(
-            nodes: nodes[index].observedNodes, promotions: Array(promotions.suffix(20)),
-            failedPromotions: Array(failedPromotions.suffix(5)),
-            unreachableSecondaries: Array(unreachableSecondaries.suffix(5)), drainedLedgers: Array(drained.suffix(5)),
-            tieMarker: nodes[index].tieBreaker.availableMarker(at: now),
-            isTieMarkerLost: nodes[index].tieBreaker.isMarkerLost)
+        var observed = Observations(nodes: nodes[index].observedNodes)
+        observed.promotions = promotions.suffix(20)
+        observed.failedPromotions = failedPromotions.suffix(5)
+        observed.unreachableSecondaries = unreachableSecondaries.suffix(5)
+        observed.drainedLedgers = drained.suffix(5)
+        observed.tieMarker = nodes[index].tieBreaker.availableMarker(at: now)
+        observed.isTieMarkerLost = nodes[index].tieBreaker.isMarkerLost
+        return observed
     }
 
     private mutating func refreshObservedNodes(_ index: Int) {

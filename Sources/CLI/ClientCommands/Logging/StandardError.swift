@@ -20,14 +20,13 @@ package final class StandardError: Sendable {
     }
 
     private let descriptor: Int32
-    private let capacity: Int
+    private let capacity = 1 << 20
     private let state = Mutex(State())
     /// Lines dropped since the process started.
     private let totalDropped = Atomic<UInt64>(0)
 
-    init(descriptor: Int32, capacity: Int = 1 << 20) {
+    init(descriptor: Int32) {
         self.descriptor = descriptor
-        self.capacity = capacity
     }
 
     package var loss: DroppedLogLines {

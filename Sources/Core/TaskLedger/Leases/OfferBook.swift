@@ -15,7 +15,7 @@ public struct OfferBook: Sendable {
     /// The tasks that a node will request from one owner on behalf of a worker.
     public struct Selection: Hashable, Sendable {
         public var owner: NodeName
-        public var preferredTasks: [TaskID]
+        public var preferredTasks: [TaskID] = []
         public var wanted: Int
         /// The sort key of the best advertised task that was not selected, or nil if there is none. If a selected task
         /// is unavailable, the owner must not substitute a task that sorts after this key.
@@ -30,14 +30,9 @@ public struct OfferBook: Sendable {
         /// False for a request that only renews leases.
         public var isLeasing: Bool { wanted > 0 || prefetch > 0 }
 
-        public init(
-            owner: NodeName, preferredTasks: [TaskID] = [], wanted: Int, sortKeyLimit: Instant? = nil,
-            offerLimit: Int = 0
-        ) {
+        public init(owner: NodeName, wanted: Int, offerLimit: Int = 0) {
             self.owner = owner
-            self.preferredTasks = preferredTasks
             self.wanted = wanted
-            self.sortKeyLimit = sortKeyLimit
             self.offerLimit = offerLimit
         }
     }

@@ -60,10 +60,4 @@ public struct DurabilityMark: Hashable, Sendable {
     public var ledger: LedgerID
     public var term: Term
     public var sequence: UInt64
-
-    public init(ledger: LedgerID, term: Term, sequence: UInt64) {
-        self.ledger = ledger
-        self.term = term
-        self.sequence = sequence
-    }
 }

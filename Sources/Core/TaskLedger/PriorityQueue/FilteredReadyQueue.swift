@@ -12,12 +12,7 @@ struct FilteredReadyQueue: Sendable {
     struct WorkerFilter: Sendable {
         var types: NameSet
         /// The queues that the worker accepts. Empty means all queues.
-        var queues: NameSet
-
-        init(types: NameSet, queues: NameSet = []) {
-            self.types = types
-            self.queues = queues
-        }
+        var queues: NameSet = []
     }
 
     private var all = ReadyQueue()

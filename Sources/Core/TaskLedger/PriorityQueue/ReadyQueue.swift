@@ -82,7 +82,6 @@ struct ReadyQueue: Sendable {
 
     private(set) var levels = (1...10).compactMap { Priority($0) }.map { PriorityLevel(priority: $0) }
     private(set) var types: TypeGroups
-    private let weight: Duration
     private let bounds: Bounds
     /// The state of each queue that differs from the default.
     private var queueStates: [String: QueueState] = [:]  // Bound: configured queues, and those of `queueSets`.
@@ -94,11 +93,7 @@ struct ReadyQueue: Sendable {
     /// because their ledger is waiting after a failover.
     private(set) var count = 0
 
-    /// Creates an empty queue.
-    ///
-    /// - Parameter weight: The waiting time that is worth one priority level when tasks are compared.
-    init(weight: Duration = Limits.agingWeight, bounds: Bounds = Bounds()) {
-        self.weight = weight
+    init(bounds: Bounds = Bounds()) {
         self.bounds = bounds
         types = TypeGroups(bounds: bounds)
     }
@@ -277,7 +272,7 @@ struct ReadyQueue: Sendable {
         var best: (index: Int, sortKey: Instant)?
         for level in levels.indices.reversed() where !levels[level].isEmpty {
             guard let oldest = oldestTaskAge(level) else { continue }
-            let key = oldest.enqueuedAt - weight * level
+            let key = oldest.enqueuedAt - Limits.agingWeight * level
             if best.map({ key < $0.sortKey }) ?? true { best = (level, key) }
         }
         return best
@@ -288,7 +283,7 @@ struct ReadyQueue: Sendable {
     }
 
     /// Returns the key by which a task is compared with tasks of other priorities. Smaller keys come first.
-    func sortKey(of item: Item) -> Instant { item.enqueuedAt - weight * item.level }
+    func sortKey(of item: Item) -> Instant { item.enqueuedAt - Limits.agingWeight * item.level }
 
     func nextItem(matching filter: Filter) -> Item? {
         guard let level = nextLevel(matching: filter)?.index else { return nil }

@@ -139,7 +139,7 @@ struct QueueLimits: Sendable {
 
     /// Returns the queue's next credit request, or nil if no request is needed now. The caller must fill in the lease
     /// counts.
-    mutating func makeCreditRequest(count wanted: Int, forQueue queue: String, at now: Instant) -> CreditRequest? {
+    mutating func makeCreditRequest(count wanted: Int, forQueue queue: String) -> CreditRequest? {
         guard var entry = credits[queue], retries[queue] == nil,
             pendingReports.contains(queue) || wanted > 0 && !entry.isRequestInFlight
         else { return nil }

@@ -118,7 +118,7 @@ struct ReadyScheduler: Sendable {
         var requests: [CreditRequest] = []
         for queue in limits.queuesWithDueMessages(hasSpareCapacity: spareCapacity > 0, at: now) {
             let wanted = limits.isPaused(queue: queue) ? 0 : min(readyCountByQueue[queue] ?? 0, spareCapacity)
-            guard var request = limits.makeCreditRequest(count: wanted, forQueue: queue, at: now) else { continue }
+            guard var request = limits.makeCreditRequest(count: wanted, forQueue: queue) else { continue }
             if limits.rules[queue]?.hasConcurrency == true {
                 request.leaseCounts = leaseCounts(ofQueue: queue, in: ledgers)
             }

@@ -5,22 +5,22 @@ extension ViewAgreement {
         /// The interval that staggers the voters' ballots: voters are ordered by name, and each starts this much later
         /// than the previous one. The default suits a data center, as do the default timeouts and backoff. `VotingPace`
         /// scales the delays for slower networks.
-        public var rankDelay: Duration
+        public var rankDelay: Duration = .milliseconds(50)
         /// How long a voter waits for another node's ballot to be decided after voting in that ballot.
-        public var decisionTimeout: Duration
+        public var decisionTimeout: Duration = .milliseconds(250)
         /// How long a proposer waits for a majority in each phase.
-        public var phaseTimeout: Duration
+        public var phaseTimeout: Duration = .milliseconds(250)
         /// The base delay after a failed ballot, which doubles with each failure up to `maximumBackoff`. Jitter reduces
         /// each delay to a random value between 50% and 100%.
-        public var backoff: Duration
-        public var maximumBackoff: Duration
+        public var backoff: Duration = .milliseconds(50)
+        public var maximumBackoff: Duration = .seconds(2)
         /// The interval at which a restarted node repeats its request for the current view.
-        public var confirmationInterval: Duration
+        public var confirmationInterval: Duration = .milliseconds(500)
         /// The minimum interval between two requests to fetch the same view from peers.
-        public var fetchInterval: Duration
+        public var fetchInterval: Duration = .milliseconds(100)
         /// The interval between attempts to reserve the next view number in the registry, which breaks a tie between
         /// two voters.
-        public var claimInterval: Duration
+        public var claimInterval: Duration = .milliseconds(500)
         /// How long a starting process waits for the remaining voters after a full cluster restart. The wait begins
         /// once a majority of the voters has responded and none of them was already running.
         public var coldStartTimeout: Duration
@@ -32,21 +32,9 @@ extension ViewAgreement {
         public var allowsLocalProof: Bool
 
         public init(
-            rankDelay: Duration = .milliseconds(50), decisionTimeout: Duration = .milliseconds(250),
-            phaseTimeout: Duration = .milliseconds(250), backoff: Duration = .milliseconds(50),
-            maximumBackoff: Duration = .seconds(2), confirmationInterval: Duration = .milliseconds(500),
-            fetchInterval: Duration = .milliseconds(100), claimInterval: Duration = .milliseconds(500),
             coldStartTimeout: Duration = Limits.coldStartTimeout, joinsFirstView: Bool = true,
             allowsLocalProof: Bool = true
         ) {
-            self.rankDelay = rankDelay
-            self.decisionTimeout = decisionTimeout
-            self.phaseTimeout = phaseTimeout
-            self.backoff = backoff
-            self.maximumBackoff = maximumBackoff
-            self.confirmationInterval = confirmationInterval
-            self.fetchInterval = fetchInterval
-            self.claimInterval = claimInterval
             self.coldStartTimeout = coldStartTimeout
             self.joinsFirstView = joinsFirstView
             self.allowsLocalProof = allowsLocalProof

@@ -216,7 +216,7 @@ public struct ViewAgreement: Sendable {
         guard isVoter, view.voters.contains(message.sender.voter) else { return }
         recordVoteLatency(message, of: view, at: now)
         switch message.body {
-        case .prepare(let ballot): handlePrepare(ballot, from: message.sender, at: now, into: &effects)
+        case .prepare(let ballot): handlePrepare(ballot, from: message.sender, at: now)
         case .propose(let ballot, let view):
             handleProposal(view, in: ballot, from: message.sender, at: now, into: &effects)
         case .promise(let ballot, let accepted):
@@ -275,7 +275,7 @@ public struct ViewAgreement: Sendable {
         pace.recordVoteRequest(ballot, isProposal: false, at: now)
         requestMissingVotes(at: now, into: &effects)
         let sender = makeMessage(.prepare(ballot), viewNumber: 0).sender
-        handlePrepare(ballot, from: sender, at: now, into: &effects)
+        handlePrepare(ballot, from: sender, at: now)
     }
 
     /// Sends the request of the current phase to the other voters that have not responded to it.
@@ -365,16 +365,14 @@ public struct ViewAgreement: Sendable {
 
     /// Handles a prepare request (Paxos phase 1). A repeated request gets another response, because the first response
     /// may have been lost.
-    private mutating func handlePrepare(
-        _ ballot: Ballot, from sender: ViewMessage.Sender, at now: Instant, into effects: inout [Effect]
-    ) {
+    private mutating func handlePrepare(_ ballot: Ballot, from sender: ViewMessage.Sender, at now: Instant) {
         guard ballot.name == sender.id.name else { return }
         if let promised = record.promised, ballot < promised {
-            replyWhenDurable(to: sender, with: .reject(ballot, promised: promised), into: &effects)
+            replyWhenDurable(to: sender, with: .reject(ballot, promised: promised))
             return
         }
         recordPromise(ballot)
-        replyWhenDurable(to: sender, with: .promise(ballot, accepted: record.accepted), into: &effects)
+        replyWhenDurable(to: sender, with: .promise(ballot, accepted: record.accepted))
         postponeOwnProposal(inFavorOf: ballot, at: now)
     }
 
@@ -384,7 +382,7 @@ public struct ViewAgreement: Sendable {
     ) {
         guard ballot.name == sender.id.name, let current = record.view else { return }
         if let promised = record.promised, ballot < promised {
-            replyWhenDurable(to: sender, with: .reject(ballot, promised: promised), into: &effects)
+            replyWhenDurable(to: sender, with: .reject(ballot, promised: promised))
             return
         }
         if let accepted = record.accepted, accepted.ballot == ballot {
@@ -405,7 +403,7 @@ public struct ViewAgreement: Sendable {
             record.accepted = AcceptedView(ballot: ballot, view: view)
             writes.markDirty()
         }
-        replyWhenDurable(to: sender, with: .accepted(ballot), into: &effects)
+        replyWhenDurable(to: sender, with: .accepted(ballot))
         postponeOwnProposal(inFavorOf: ballot, at: now)
     }
 
@@ -419,9 +417,7 @@ public struct ViewAgreement: Sendable {
 
     /// Sends a reply to a proposer once the current voter record is on disk. If the proposer is this node, the reply is
     /// counted locally instead.
-    private mutating func replyWhenDurable(
-        to proposer: ViewMessage.Sender, with body: ViewMessage.Body, into effects: inout [Effect]
-    ) {
+    private mutating func replyWhenDurable(to proposer: ViewMessage.Sender, with body: ViewMessage.Body) {
         guard let view = record.view else { return }
         let message = makeMessage(body, viewNumber: view.number &+ 1)
         if proposer.id == myself.id {

@@ -4,11 +4,6 @@ public struct NodeLocation: Hashable, Sendable {
     /// The host that the node advertises to its peers.
     public var machine: String
 
-    public init(zone: String?, machine: String) {
-        self.zone = zone
-        self.machine = machine
-    }
-
     /// Returns how many of `others` would fail together with this node. A node without a zone is known to share a zone
     /// only with the nodes on its machine.
     func overlap(with others: some Sequence<NodeLocation>) -> Overlap {

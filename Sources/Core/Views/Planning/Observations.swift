@@ -145,23 +145,23 @@ public struct ObservedNode: Hashable, Sendable {
 public struct Observations: Hashable, Sendable {
     /// The known nodes in any order. The planner uses the newest generation of each name.
     public var nodes: [ObservedNode]
-    public var promotions: [LearnerPromotion]
+    public var promotions: [LearnerPromotion] = []
     /// The promotion requests whose new replicas (learners) have since failed, even if gossip reports their nodes as
     /// alive. Each one requires a new view even without other changes, because the primary's commits would otherwise
     /// wait for the learner forever.
-    public var failedPromotions: [LearnerPromotion]
-    public var unreachableSecondaries: [UnreachableSecondary]
-    public var drainedLedgers: [DrainedLedger]
+    public var failedPromotions: [LearnerPromotion] = []
+    public var unreachableSecondaries: [UnreachableSecondary] = []
+    public var drainedLedgers: [DrainedLedger] = []
     /// The requested settings changes.
-    public var changes: [SettingsChange]
-    public var shippedShards: [ShippedShards]
+    public var changes: [SettingsChange] = []
+    public var shippedShards: [ShippedShards] = []
     /// The log positions of the replicas that `ViewPlanner.replicasToQuery` returned, as reported by the processes in
     /// `nodes`.
-    public var positions: [ReplicaPosition]
+    public var positions: [ReplicaPosition] = []
     /// The random registry key that a new two-voter view can use to detect data loss in the registry when it breaks
     /// ties (see `TieBreaker`). Nil if no such key is available.
     public var tieMarker: UInt64?
-    public var isTieMarkerLost: Bool
+    public var isTieMarkerLost = false
     public var handovers: [LedgerHandover] = []
     /// The members that have asked to be marked as impaired, and those that have asked to return to service.
     public var impaired: [NodeID] = []
@@ -175,21 +175,7 @@ public struct Observations: Hashable, Sendable {
     /// The wall-clock time, which dates the new entries of `View.missing` and never causes a view.
     public var time = Timestamp(milliseconds: 0)
 
-    public init(
-        nodes: [ObservedNode] = [], promotions: [LearnerPromotion] = [], failedPromotions: [LearnerPromotion] = [],
-        unreachableSecondaries: [UnreachableSecondary] = [], drainedLedgers: [DrainedLedger] = [],
-        changes: [SettingsChange] = [], shippedShards: [ShippedShards] = [], positions: [ReplicaPosition] = [],
-        tieMarker: UInt64? = nil, isTieMarkerLost: Bool = false
-    ) {
+    public init(nodes: [ObservedNode] = []) {
         self.nodes = nodes
-        self.promotions = promotions
-        self.failedPromotions = failedPromotions
-        self.unreachableSecondaries = unreachableSecondaries
-        self.drainedLedgers = drainedLedgers
-        self.changes = changes
-        self.shippedShards = shippedShards
-        self.positions = positions
-        self.tieMarker = tieMarker
-        self.isTieMarkerLost = isTieMarkerLost
     }
 }

@@ -11,7 +11,7 @@ public struct ClusterSettings: Hashable, Sendable {
     /// The schedules, sorted by name. At most `Limits.schedules`, with a total size of at most `Limits.schedulesBytes`.
     public var schedules: [ScheduleSettings]
     /// The task types that have non-default settings, sorted by name. At most `Limits.configuredTypes`.
-    public var types: [TypeSettings]
+    public var types: [TypeSettings] = []
     /// The app declarations, sorted by name. At most `Limits.apps`, with a total size of at most `Limits.appsBytes`.
     public var apps: [AppSettings]
     /// The API tokens, sorted by name. At most `Limits.tokens`, with a total size of at most `Limits.tokensBytes`.
@@ -29,14 +29,12 @@ public struct ClusterSettings: Hashable, Sendable {
 
     public init(
         copies: UInt8 = 2, queues: [QueueSettings] = [], subscriptions: [Subscription] = [],
-        schedules: [ScheduleSettings] = [], types: [TypeSettings] = [], apps: [AppSettings] = [],
-        applied: [AppliedChange] = []
+        schedules: [ScheduleSettings] = [], apps: [AppSettings] = [], applied: [AppliedChange] = []
     ) {
         self.copies = copies
         self.queues = queues
         self.subscriptions = subscriptions
         self.schedules = schedules
-        self.types = types
         self.apps = apps
         self.applied = applied
     }

@@ -15,9 +15,8 @@ public struct NodeStatus: Hashable, Sendable {
         /// The counts of all tasks that the ledger has ever held. Nil if the node runs an earlier release.
         public var counts: TaskCounts?
 
-        public init(id: LedgerID, unfinished: UInt64, counts: TaskCounts? = nil) {
+        public init(id: LedgerID, unfinished: UInt64) {
             self.id = id
-            self.counts = counts
             self.unfinished = unfinished
         }
     }

@@ -7,9 +7,10 @@ public struct TLSFailure: Error, Hashable, Sendable, CustomStringConvertible {
     init(_ description: String) { self.description = description }
 
     /// Returns the first error in this thread's OpenSSL error queue, and clears the queue.
-    static func fromErrorQueue(fallbackMessage: String = "unknown OpenSSL error") -> TLSFailure {
+    static func fromErrorQueue() -> TLSFailure {
         defer { ERR_clear_error() }
-        return TLSFailure(ERR_reason_error_string(ERR_peek_error()).map { String(cString: $0) } ?? fallbackMessage)
+        return TLSFailure(
+            ERR_reason_error_string(ERR_peek_error()).map { String(cString: $0) } ?? "unknown OpenSSL error")
     }
 
     /// Throws unless an OpenSSL function returned 1.

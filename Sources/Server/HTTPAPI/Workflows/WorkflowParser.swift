@@ -85,15 +85,12 @@ struct WorkflowParser {
     }
 
     /// Parses and validates a workflow.
-    ///
-    /// - Parameter existingStepIDs: The IDs of the workflow's existing steps, keyed by ref. Nil for a new workflow.
     static func parse(
-        _ body: [UInt8], now: Timestamp, idempotencyKey: String? = nil, settings: ClusterSettings? = nil,
-        existingStepIDs: [String: TaskID]? = nil
+        _ body: [UInt8], now: Timestamp, idempotencyKey: String? = nil, settings: ClusterSettings? = nil
     ) throws(Problem) -> WorkflowDraft {
         var workflow = try WorkflowParser(
-            body, now: now, idempotencyKey: idempotencyKey, settings: settings, isExtension: existingStepIDs != nil)
-        return try workflow.validatedDraft(requestBody: body, existingStepIDs: existingStepIDs ?? [:])
+            body, now: now, idempotencyKey: idempotencyKey, settings: settings, isExtension: false)
+        return try workflow.validatedDraft(requestBody: body, existingStepIDs: [:])
     }
 
     /// Returns the validation errors in the payload of a nested workflow task.

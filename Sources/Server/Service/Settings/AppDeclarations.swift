@@ -4,18 +4,12 @@ public import ApusViews
 /// The task types, queues and schedules that an app declares in its code. See `AppSettings`.
 public struct AppDraft: Sendable, Hashable {
     public var name: String
-    public var types: [AppSettings.TaskType]
-    public var queues: [AppSettings.Queue]
-    public var schedules: [ScheduleDraft]
+    public var types: [AppSettings.TaskType] = []
+    public var queues: [AppSettings.Queue] = []
+    public var schedules: [ScheduleDraft] = []
 
-    public init(
-        name: String, types: [AppSettings.TaskType] = [], queues: [AppSettings.Queue] = [],
-        schedules: [ScheduleDraft] = []
-    ) {
+    public init(name: String) {
         self.name = name
-        self.types = types
-        self.queues = queues
-        self.schedules = schedules
     }
 }
 

@@ -117,7 +117,7 @@ public struct Explanation: Sendable, Hashable {
     /// When the wait ends. Nil if unknown.
     public var until: Timestamp?
     /// The unfinished tasks that this task depends on.
-    public var waitsFor: [TaskID]
+    public var waitsFor: [TaskID] = []
     /// The wait reason under which statistics count this task. Nil if the task is not waiting.
     public var waiting: WaitReason?
     /// The tasks, signals and limits that keep the task from running, at most `Limits.blockers`.
@@ -125,13 +125,10 @@ public struct Explanation: Sendable, Hashable {
     /// The parts from which `detail` was built. Nil unless `detail` names other tasks.
     var sentence: BlockerSentence?
 
-    public init(
-        reason: Reason, detail: String, ahead: Int? = nil, until: Timestamp? = nil, waitsFor: [TaskID] = []
-    ) {
+    public init(reason: Reason, detail: String, ahead: Int? = nil, until: Timestamp? = nil) {
         self.reason = reason
         self.detail = detail
         self.ahead = ahead
         self.until = until
-        self.waitsFor = waitsFor
     }
 }

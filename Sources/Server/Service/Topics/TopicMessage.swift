@@ -11,14 +11,10 @@ public struct TopicMessage: Sendable, Hashable {
     public var priority: Priority?
     public var idempotency: TaskSpec.Idempotency?
 
-    public init(
-        topic: String, payload: [UInt8] = Array("null".utf8), priority: Priority? = nil,
-        idempotency: TaskSpec.Idempotency? = nil
-    ) {
+    public init(topic: String, payload: [UInt8] = Array("null".utf8), priority: Priority? = nil) {
         self.topic = topic
         self.payload = payload
         self.priority = priority
-        self.idempotency = idempotency
     }
 }
 

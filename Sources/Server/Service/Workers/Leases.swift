@@ -130,11 +130,11 @@ public struct TaskTypeReport: Sendable {
     /// Statistics summed over all owners that responded. Nil if the type has had no recent tasks.
     public var stats: TypeStats?
 
-    public init(name: String, nodes: [NodeName] = [], lastServedAt: Timestamp? = nil, settings: TypeSettings? = nil) {
+    public init(name: String, nodes: [NodeName] = [], lastServedAt: Timestamp? = nil) {
         self.name = name
         self.nodes = nodes
         self.lastServedAt = lastServedAt
-        self.settings = settings ?? TypeSettings(name: name)
+        settings = TypeSettings(name: name)
     }
 }
 
