@@ -132,7 +132,7 @@ struct HeadParser {
 
     /// Splits an absolute-form target, as sent by proxy clients, into the path and the host.
     private static func splitRequestTarget(_ text: String) -> (target: String, host: String?) {
-        guard !text.hasPrefix("/"), let scheme = text.range(of: "://") else { return (text, nil) }
+        guard !text.hasPrefix("/"), let scheme = text.firstRange(of: "://") else { return (text, nil) }
         let remaining = text[scheme.upperBound...]
         let end = remaining.firstIndex { $0 == "/" || $0 == "?" } ?? remaining.endIndex
         let path = remaining[end...]
@@ -175,9 +175,4 @@ struct HeadParser {
             return line
         }
     }
-}
-
-extension String {
-    /// Returns the range of the first occurrence of `substring`.
-    fileprivate func range(of substring: String) -> Range<String.Index>? { firstRange(of: substring) }
 }

@@ -27,7 +27,7 @@ actor DrillRunner {
     private let logEvent: @Sendable (String) async -> Void
     private var plan: DrillPlan
     private var record = DrillRecord()
-    private var isStopRequested = false
+    private(set) var isStopRequested = false
     private var unchecked: [TaskID] = []
 
     /// Creates a runner for the given local nodes.
@@ -56,7 +56,6 @@ actor DrillRunner {
 
     /// Stops generating load and injecting faults.
     func stop() { isStopRequested = true }
-    var isStopping: Bool { isStopRequested }
 
     /// Generates load and injects faults until `duration` elapses or `stop` is called.
     func run(for duration: Duration) async throws {
@@ -121,13 +120,11 @@ actor DrillRunner {
                 record.unexpectedExits.append(node.name)
                 await logEvent(
                     "          \(node.name) exited unexpectedly; last log lines:\n"
-                        + logExcerpt(of: logPath(of: node), lineCount: 5))
+                        + logExcerpt(of: faults.home.logFile(of: node), lineCount: 5))
                 _ = try await faults.startNode(number: node.index)
             }
         }
     }
-
-    private func logPath(of node: LocalClusterState.Node) -> String { faults.home.logFile(of: node) }
 
     // MARK: Load
 

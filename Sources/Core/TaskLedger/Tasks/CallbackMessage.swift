@@ -7,9 +7,7 @@ import ApusPrimitives
 ///
 /// Every attempt sends `message` byte for byte.
 struct CallbackMessage {
-    private var bytes: [UInt8] = []
-
-    var payload: [UInt8] { bytes }
+    private(set) var bytes: [UInt8] = []
 
     /// Encodes the message for a finished task.
     init(of record: TaskRecord, to url: String) {

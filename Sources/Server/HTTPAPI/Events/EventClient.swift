@@ -62,10 +62,8 @@ final class EventClient {
     /// Proxies close connections that are idle for a minute or less, and a vanished client is only detected when a
     /// write goes unacknowledged.
     func sendKeepAliveIfIdle(for idleTime: Duration) {
-        guard !isDismissed, request.isAllowed() else { return closeStream() }
+        guard !isDismissed, request.isAllowed() else { return stream.end() }
         guard scheduler.now - writtenAt >= idleTime, !stream.isBehind else { return }
         write(request.transport.keepAliveBytes)
     }
-
-    func closeStream() { stream.end() }
 }

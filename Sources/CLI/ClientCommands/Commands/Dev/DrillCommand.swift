@@ -75,7 +75,7 @@ struct DrillCommand: AsyncParsableCommand {
         let signals = terminationSignals()
         let listener = Task {
             for await number in signals {
-                if await !drill.isStopping { await drill.stop() } else { _exit(128 + number) }
+                if await !drill.isStopRequested { await drill.stop() } else { _exit(128 + number) }
             }
         }
         let ticker = Task { [json = output.json] in

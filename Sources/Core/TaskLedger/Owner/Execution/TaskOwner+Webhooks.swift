@@ -87,7 +87,7 @@ extension TaskRecord {
     fileprivate func makeWebhookTask(at now: Instant) -> Acceptance? {
         guard let url = spec.callbackURL, let id = deliveryID else { return nil }
         var delivery = TaskSpec(
-            type: TaskSpec.deliveryType, payload: CallbackMessage(of: self, to: url).payload, priority: spec.priority,
+            type: TaskSpec.deliveryType, payload: CallbackMessage(of: self, to: url).bytes, priority: spec.priority,
             queue: TaskSpec.deliveryQueue, retry: TaskSpec.deliveryRetry, timeout: TaskSpec.deliveryTimeout,
             resultTTL: spec.resultTTL,
             metadata: [TaskSpec.Label(key: TaskSpec.deliveryLabel, value: self.id.description)])
