@@ -6,7 +6,7 @@ public enum DurableFile {
     /// The suffix of the temporary file to which new content is written.
     public static let temporarySuffix = ".new"
 
-    /// The minimum disk space reserved for the next version of a file that is replaced with `reservesSpace`.
+    /// The minimum disk space reserved for the next version of a file that `replaceFile` writes.
     package static let reservedBytes = 64 << 10
 
     /// Atomically replaces or creates a file.
@@ -14,40 +14,29 @@ public enum DurableFile {
     /// On return, `bytes` are durable. If this function throws, the old content remains, unless only the directory sync
     /// failed; in that case either version may survive. Two threads must not replace the same file concurrently.
     ///
-    /// - Parameter reservesSpace: Keeps the old file and its disk space under the temporary name, so that the next
-    ///   replacement succeeds even on a full disk.
-    public static func replaceFile(at path: String, with bytes: [UInt8], reservesSpace: Bool = false)
-        throws(SystemError)
-    {
+    /// The old file and its disk space are kept under the temporary name, so that the next replacement succeeds even on
+    /// a full disk. For the same reason, the temporary file remains after an error.
+    public static func replaceFile(at path: String, with bytes: [UInt8]) throws(SystemError) {
         let temporary = path + temporarySuffix
-        let descriptor = try openDescriptor(
-            at: temporary, flags: O_WRONLY | O_CREAT | (reservesSpace ? 0 : O_TRUNC) | O_CLOEXEC)
+        let descriptor = try openDescriptor(at: temporary, flags: O_WRONLY | O_CREAT | O_CLOEXEC)
         do throws(SystemError) {
-            do throws(SystemError) {
-                try write(bytes, to: descriptor, path: temporary)
-                if reservesSpace {
-                    try truncateIfLonger(descriptor, to: bytes.count, path: temporary)
-                    // Ignore a failed reservation. The space is only for a future version of the file, and the current
-                    // content is already written.
-                    _ = reserveSpace(bytes: max(reservedBytes, 2 * bytes.count), for: descriptor)
-                }
-                try runSystemCallOrThrow("sync \(temporary)") { fdatasync(descriptor) }
-            } catch {
-                close(descriptor)
-                throw error
-            }
-            // Network file systems may report write errors only on close.
-            try runSystemCallOrThrow("close \(temporary)") { close(descriptor) }
-            if !reservesSpace || apus_exchange(temporary, path) != 0 {
-                try runSystemCallOrThrow("rename \(temporary) to \(path)") { rename(temporary, path) }
-            }
+            try write(bytes, to: descriptor, path: temporary)
+            try truncateIfLonger(descriptor, to: bytes.count, path: temporary)
+            // Ignore a failed reservation. The space is only for a future version of the file, and the current content
+            // is already written.
+            _ = reserveSpace(bytes: max(reservedBytes, 2 * bytes.count), for: descriptor)
+            try runSystemCallOrThrow("sync \(temporary)") { fdatasync(descriptor) }
         } catch {
-            // With `reservesSpace`, the temporary file keeps its disk space for the next attempt.
-            if !reservesSpace { unlink(temporary) }
+            close(descriptor)
             throw error
         }
+        // Network file systems may report write errors only on close.
+        try runSystemCallOrThrow("close \(temporary)") { close(descriptor) }
+        if apus_exchange(temporary, path) != 0 {
+            try runSystemCallOrThrow("rename \(temporary) to \(path)") { rename(temporary, path) }
+        }
         try syncParentDirectory(of: path)
-        if reservesSpace, access(temporary, F_OK) != 0 { createFileWithReservedSpace(at: temporary) }
+        if access(temporary, F_OK) != 0 { createFileWithReservedSpace(at: temporary) }
     }
 
     /// Truncates the file only if it is longer than `length`, because truncation also releases reserved disk space.

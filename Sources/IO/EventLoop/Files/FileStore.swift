@@ -21,7 +21,7 @@ public final class FileStore {
 
     public init(on loop: EventLoop) { self.loop = loop }
 
-    /// Atomically replaces a file by running `DurableFile.replaceFile` with `reservesSpace` on libuv's thread pool.
+    /// Atomically replaces a file by running `DurableFile.replaceFile` on libuv's thread pool.
     /// `completion` runs once on the loop, after this method returns.
     public func replaceFile(_ path: String, with bytes: [UInt8], completion: @escaping Completion) {
         loop.assertOnLoop()
@@ -40,7 +40,7 @@ public final class FileStore {
 
     private func startWrite(to path: String, bytes: [UInt8], completions: [Completion]) {
         loop.offload {
-            Result { () throws(SystemError) in try DurableFile.replaceFile(at: path, with: bytes, reservesSpace: true) }
+            Result { () throws(SystemError) in try DurableFile.replaceFile(at: path, with: bytes) }
         } completion: { [self] result in
             if let next = files[path]?.next {
                 files[path]?.next = nil

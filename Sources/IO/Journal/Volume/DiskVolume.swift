@@ -79,7 +79,7 @@ public final class DiskVolume: Volume {
     }
 
     public func replaceBlocking(_ fileName: String, with bytes: [UInt8]) throws(SystemError) {
-        try DurableFile.replaceFile(at: files.path(of: fileName), with: bytes, reservesSpace: true)
+        try DurableFile.replaceFile(at: files.path(of: fileName), with: bytes)
     }
 
     // MARK: - On the loop
