@@ -1,5 +1,4 @@
 import ApusAPIModel
-import ApusPrimitives
 
 /// An error with an actionable message for the user. The process exits with `code`.
 package struct CommandFailure: Error, CustomStringConvertible {

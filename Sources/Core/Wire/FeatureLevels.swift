@@ -1,5 +1,4 @@
 public import ApusPrimitives
-import ApusViews
 
 /// Feature levels: version numbers that state which newer messages and ledger entries a node can read. A node rejects a
 /// view whose level is higher than its own.

@@ -1,5 +1,4 @@
 import ApusPrimitives
-import ApusWire
 
 /// The range of protocol versions that a node supports.
 public struct VersionRange: Hashable, Sendable, CustomStringConvertible {

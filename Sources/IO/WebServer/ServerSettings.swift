@@ -1,5 +1,3 @@
-import ApusPrimitives
-
 /// The limits and timeouts of the HTTP server.
 ///
 /// Transferring a request body or a response may take `transferGrace` plus the time for its bytes at `minimumRate`. A

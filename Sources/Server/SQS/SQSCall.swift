@@ -1,4 +1,3 @@
-import ApusPrimitives
 import ApusService
 import ApusTaskLedger
 import ApusViews

@@ -1,5 +1,3 @@
-import ApusPrimitives
-
 /// The limits of the built-in handlers. Each limit has a test that reaches it.
 enum HandlerLimits {
     /// The maximum duration of a `sleep` task (one day).

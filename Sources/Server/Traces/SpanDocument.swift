@@ -1,4 +1,3 @@
-import ApusAPIModel
 import ApusPrimitives
 
 /// The JSON encoding of an OTLP `ExportTraceServiceRequest`.

@@ -1,5 +1,3 @@
-import ApusPrimitives
-
 /// A 16-byte trace ID.
 struct TraceID: Hashable, Sendable {
     var high: UInt64

@@ -1,4 +1,3 @@
-import ApusAPIModel
 public import ApusPrimitives
 public import ApusTaskLedger
 public import ApusWebClient

@@ -1,5 +1,4 @@
 import ApusPrimitives
-import ApusTaskLedger
 
 /// Decides which tasks are traced, as configured by `OTEL_TRACES_SAMPLER`.
 public struct TraceSampler: Hashable, Sendable {

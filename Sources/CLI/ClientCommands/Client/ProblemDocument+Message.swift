@@ -1,5 +1,4 @@
 import ApusAPIModel
-import ApusPrimitives
 
 extension ProblemDocument {
     /// Formats the problem as an error message. Each invalid request field is shown under the name of the command-line

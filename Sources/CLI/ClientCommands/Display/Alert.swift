@@ -1,4 +1,3 @@
-import ApusAPIModel
 import ApusPrimitives
 
 /// An entry of `GET /api/alerts`, reduced to the fields that `status` shows.

@@ -1,4 +1,3 @@
-import ApusAPIModel
 import ApusAPIReports
 
 /// The ready task of a cluster that has been waiting the longest.

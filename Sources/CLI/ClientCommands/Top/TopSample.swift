@@ -1,4 +1,3 @@
-import ApusAPIModel
 import ApusAPIReports
 
 /// A snapshot of the cluster's nodes, queues, workers and task types.

@@ -1,4 +1,3 @@
-import ApusClientCommands
 import ApusHTTPAPI
 import ApusNodeCore
 import ApusSecurity

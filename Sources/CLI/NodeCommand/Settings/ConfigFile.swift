@@ -1,5 +1,4 @@
 import ApusClientCommands
-import ApusPrimitives
 
 /// The syntax of the file given with `--config`.
 ///

@@ -1,7 +1,4 @@
 import ApusClientCommands
-import ApusEventLoop
-import ApusNodeCore
-import ApusPrimitives
 import ApusRegistry
 import ApusSecurity
 import ApusTaskHandlers

@@ -3,7 +3,6 @@ import ApusEventLoop
 import ApusNodeCore
 import ApusPrimitives
 import ApusRegistry
-import ApusTaskHandlers
 import Foundation
 
 /// The unparsed value of one setting.

@@ -1,5 +1,3 @@
-import ApusPrimitives
-
 /// The contribution of one task to its ledger's counters and indexes.
 struct TaskTotals: Equatable {
     enum Kind {

@@ -1,5 +1,3 @@
-import ApusPrimitives
-
 extension Journal {
     /// Returns whether the journal has grown enough, relative to the live state, to justify a snapshot:
     ///

@@ -1,4 +1,3 @@
-import ApusEventLoop
 import ApusPrimitives
 
 /// The journal's in-memory model of its segment files.

@@ -1,4 +1,3 @@
-import ApusPrimitives
 import ApusService
 import ApusWebServer
 import HTTPTypes

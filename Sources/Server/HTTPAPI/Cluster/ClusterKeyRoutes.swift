@@ -1,5 +1,4 @@
 import ApusAPIReports
-import ApusPrimitives
 import ApusService
 import ApusViews
 import ApusWebServer

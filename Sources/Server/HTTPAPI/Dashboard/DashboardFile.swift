@@ -1,4 +1,3 @@
-import ApusAPIModel
 import ApusDashboard
 import ApusDigests
 import ApusPrimitives

@@ -1,4 +1,3 @@
-import ApusAPIModel
 import ApusAPIReports
 import ApusEventLoop
 import ApusPrimitives

@@ -1,4 +1,3 @@
-import ApusAPIModel
 import ApusAPIReports
 import ApusPrimitives
 import ApusSQS

@@ -1,7 +1,6 @@
 import ApusAPIReports
 import ApusPrimitives
 import ApusService
-import ApusTaskLedger
 import ApusViews
 import ApusWebServer
 import HTTPTypes

@@ -1,4 +1,3 @@
-import ApusAPIModel
 import ApusEventLoop
 import ApusPrimitives
 import ApusService

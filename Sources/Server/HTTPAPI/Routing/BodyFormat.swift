@@ -1,4 +1,3 @@
-import ApusWebServer
 import HTTPTypes
 
 /// The format of a request body, according to its `Content-Type` header.

@@ -1,5 +1,3 @@
-import ApusPrimitives
-
 /// The fixed limits of the HTTP API.
 enum APILimits {
     /// The maximum number of validation errors reported for one task. Further errors are reported once the client has

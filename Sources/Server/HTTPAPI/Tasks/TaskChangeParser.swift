@@ -1,6 +1,4 @@
-import ApusAPIModel
 import ApusPrimitives
-import ApusService
 import ApusTaskLedger
 
 /// Parses the body of `PATCH /api/tasks/{id}`, which must set `priority`, `run_at` or both. A null `run_at` makes the

@@ -2,7 +2,6 @@ import ApusAPIModel
 import ApusAPIReports
 import ApusPrimitives
 import ApusService
-import ApusTaskLedger
 
 extension Schemas {
     static let taskSchemas: [String: JSONValue] = [

@@ -1,4 +1,3 @@
-import ApusPrimitives
 import ApusWebServer
 import HTTPTypes
 import Logging

@@ -4,7 +4,6 @@ import ApusSecurity
 import ApusService
 import ApusTaskLedger
 import ApusViews
-import ApusWebServer
 import HTTPTypes
 
 /// An authenticated client: the holder of an API token that the node has verified.

@@ -2,7 +2,6 @@ import ApusAPIModel
 import ApusPrimitives
 import ApusService
 import ApusTaskLedger
-import ApusViews
 
 /// The schemas of the worker protocol's requests and responses.
 extension Schemas {

@@ -1,7 +1,6 @@
 import ApusAPIModel
 import ApusPrimitives
 import ApusService
-import ApusTaskLedger
 
 extension Schemas {
     static let workflowSchemas: [String: JSONValue] = [

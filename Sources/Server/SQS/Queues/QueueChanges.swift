@@ -1,6 +1,5 @@
 import ApusPrimitives
 import ApusService
-import ApusTaskLedger
 import ApusViews
 
 /// The actions that create, change and delete queues. A change is in effect on every node when its response is sent.

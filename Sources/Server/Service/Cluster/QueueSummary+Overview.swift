@@ -1,5 +1,4 @@
 import ApusPrimitives
-import ApusTaskLedger
 
 extension [QueueSummary] {
     /// The few queues that an overview of the cluster needs, in their present order, which must be by name.

@@ -1,4 +1,3 @@
-import ApusPrimitives
 import ApusTaskExecution
 import ApusWebClient
 import HTTPTypes

@@ -1,4 +1,3 @@
-import ApusPrimitives
 import ApusTaskLedger
 
 /// Builds the `Apus-Awaited` request header, which lists the tasks and signals that earlier attempts of a task have

@@ -2,7 +2,6 @@ import ApusCChild
 import ApusEventLoop
 import ApusPrimitives
 import ApusTaskExecution
-import ApusTaskLedger
 import Foundation
 import Synchronization
 

@@ -1,4 +1,3 @@
-import ApusPrimitives
 public import ApusTaskExecution
 import Foundation
 

@@ -1,6 +1,5 @@
 import ApusPrimitives
 import ApusTaskExecution
-import ApusTaskLedger
 import ApusWire
 
 /// A request from an attempt's subprocess to the cluster, which the node performs on its behalf.

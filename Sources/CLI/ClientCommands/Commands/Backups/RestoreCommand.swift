@@ -1,4 +1,3 @@
-import ApusPrimitives
 import ApusService
 import ArgumentParser
 import Foundation

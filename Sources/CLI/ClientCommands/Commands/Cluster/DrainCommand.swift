@@ -1,4 +1,3 @@
-import ApusAPIModel
 import ApusAPIReports
 import ArgumentParser
 import Foundation

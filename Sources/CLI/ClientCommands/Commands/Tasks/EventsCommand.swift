@@ -1,6 +1,5 @@
 import ApusAPIModel
 import ApusAPIReports
-import ApusPrimitives
 import ApusTaskLedger
 import ArgumentParser
 import Foundation

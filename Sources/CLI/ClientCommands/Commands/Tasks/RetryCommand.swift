@@ -1,5 +1,4 @@
 import ApusAPIModel
-import ApusPrimitives
 import ArgumentParser
 import Foundation
 

@@ -1,6 +1,5 @@
 import ApusAPIModel
 import ApusPrimitives
-import ApusTaskLedger
 
 /// Parses and applies the defaults that an app declares for a task type. A default applies if the submission omits that
 /// field or sets it to null.
