@@ -60,7 +60,7 @@ import Testing
         let (network, nodes) = (cluster.world.network, cluster.world.nodes)
         let peer = nodes[1].name
         network.setDropsLargePackets(true, from: 0, to: 1)
-        nodes[0].inspect { $0.context.components.queue.onLoop { $0.linkProber.suspectLink(to: peer) } }
+        nodes[0].inspect { $0.context.queue.onLoop { $0.linkProber.suspectLink(to: peer) } }
         try cluster.wait(for: "the probes") { nodes[0].inspect { $0.context.links.isLossy(peer) } == true }
         let before = try #require(nodes[1].inspect { $0.context.capabilities.announcementCount })
         network.cutPath(from: 0, to: 2)

@@ -1,11 +1,7 @@
-import ApusEventLoop
+import Synchronization
 
-/// The components of a node: the actors, and the classes that support them. The classes are accessed only on the
-/// event loop.
-///
-/// This type is a class because every call between components reads it, and copying a struct would retain each
-/// reference.
-final class NodeComponents: Sendable {
+/// The actors of a node, and the `NodeCore` that starts and stops them.
+struct NodeComponents: Sendable {
     let membership: GossipActor
     let views: ViewDriver
     let queue: OwnedQueue
@@ -14,81 +10,34 @@ final class NodeComponents: Sendable {
     let scrubber: DataScrubber
     let fence: PermitManager
     let slots: SlotPool
-    let registry: RegistryActor
+    let registryActor: RegistryActor
     let results: ResultStore
     let workerRequests: WorkerRequests
     let activity: LiveStatsRecorder
     let history: HistoryRecorder
     let featureLevels: PeerFeatureLevels
-    let lender: CreditLender
-    let schedules: ScheduleRunner
-    let health: HealthMonitor
-    let slices: SliceRunner
-    let node: NodeCore
-
-    init(
-        membership: GossipActor, views: ViewDriver, queue: OwnedQueue, replicas: Replicas, ledgerWriter: LedgerWriter,
-        scrubber: DataScrubber, fence: PermitManager, slots: SlotPool, registry: RegistryActor, results: ResultStore,
-        workerRequests: WorkerRequests,
-        activity: LiveStatsRecorder, history: HistoryRecorder, node: NodeCore
-    ) {
-        self.membership = membership
-        self.views = views
-        self.queue = queue
-        self.replicas = replicas
-        self.ledgerWriter = ledgerWriter
-        self.scrubber = scrubber
-        self.fence = fence
-        self.slots = slots
-        self.registry = registry
-        self.results = results
-        self.workerRequests = workerRequests
-        self.activity = activity
-        self.history = history
-        featureLevels = PeerFeatureLevels(node.context)
-        lender = CreditLender(node.context)
-        schedules = ScheduleRunner(node.context)
-        health = HealthMonitor(node.context)
-        slices = SliceRunner(on: node.context.scheduler)
-        self.node = node
-    }
+    let core: NodeCore
 }
 
-// Accessors for the components that are not actors. They may be used only on the event loop, which debug builds assert.
 extension NodeContext {
-    var views: ViewDriver { componentsOnLoop.views }
-    var fence: PermitManager { componentsOnLoop.fence }
-    var ledgerWriter: LedgerWriter { componentsOnLoop.ledgerWriter }
-    var replicas: Replicas { componentsOnLoop.replicas }
-    var results: ResultStore { componentsOnLoop.results }
-    var outcomes: OutcomeWriter { componentsOnLoop.registry.outcomes }
-    var activity: LiveStatsRecorder { componentsOnLoop.activity }
-    var history: HistoryRecorder { componentsOnLoop.history }
-    var featureLevels: PeerFeatureLevels { componentsOnLoop.featureLevels }
-    var lender: CreditLender { componentsOnLoop.lender }
-    var schedules: ScheduleRunner { componentsOnLoop.schedules }
-    var health: HealthMonitor { componentsOnLoop.health }
-    var slices: SliceRunner { componentsOnLoop.slices }
+    var membership: GossipActor { component { $0?.membership } }
+    var views: ViewDriver { component { $0?.views } }
+    var queue: OwnedQueue { component { $0?.queue } }
+    var replicas: Replicas { component { $0?.replicas } }
+    var ledgerWriter: LedgerWriter { component { $0?.ledgerWriter } }
+    var scrubber: DataScrubber { component { $0?.scrubber } }
+    var fence: PermitManager { component { $0?.fence } }
+    var slots: SlotPool { component { $0?.slots } }
+    var registryActor: RegistryActor { component { $0?.registryActor } }
+    var results: ResultStore { component { $0?.results } }
+    var workerRequests: WorkerRequests { component { $0?.workerRequests } }
+    var activity: LiveStatsRecorder { component { $0?.activity } }
+    var history: HistoryRecorder { component { $0?.history } }
+    var featureLevels: PeerFeatureLevels { component { $0?.featureLevels } }
+    var core: NodeCore { component { $0?.core } }
 
-    private var componentsOnLoop: NodeComponents {
-        #if DEBUG
-        loop.assertIsolated("accessed off the event loop; use `loop.run`")
-        #endif
-        return components
+    private func component<Component: Sendable>(_ select: (NodeComponents?) -> Component?) -> Component {
+        guard let component = components.withLock({ select($0) }) else { preconditionFailure("not yet composed") }
+        return component
     }
-}
-
-/// A stateless actor that lets async code run on the event loop, in order to call components that are not actors.
-actor NodeLoop {
-    nonisolated let unownedExecutor: UnownedSerialExecutor
-
-    init(_ scheduler: any Scheduler) { unownedExecutor = scheduler.serialExecutor }
-
-    func run<Value: Sendable>(_ body: @Sendable () throws -> Value) rethrows -> Value { try body() }
-}
-
-extension Actor {
-    /// Calls an actor on the same event loop synchronously. Traps if the caller is not on the event loop.
-    @inline(__always)
-    nonisolated func onLoop<Value: Sendable>(_ body: (isolated Self) -> Value) -> Value { assumeIsolated(body) }
 }

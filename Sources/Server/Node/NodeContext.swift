@@ -12,7 +12,6 @@ final class NodeContext: Sendable {
     let configuration: NodeConfiguration
     let platform: NodePlatform
     let scheduler: any Scheduler
-    let loop: NodeLoop
     let logger: Logger
     let profile: MemberProfile
     let meters: NodeMeters
@@ -47,24 +46,22 @@ final class NodeContext: Sendable {
         var seeds: [Seed]
     }
     private let shared: Mutex<Shared>
-    /// The storage behind `components`. It has no lock, because every call between components reads it. That is safe
-    /// because it is set before any component runs and cleared after all have stopped.
-    nonisolated(unsafe) private var storedComponents: NodeComponents?
+    /// The node's actors. Set before any of them runs. They retain this context, so clear them to deallocate the node.
+    let components = Mutex<NodeComponents?>(nil)
 
     init(
         configuration: NodeConfiguration, identity: NodeID, profile: MemberProfile, platform: NodePlatform,
-        logger: Logger
+        dataRepairs: Int, logger: Logger
     ) {
         self.configuration = configuration
         self.profile = profile
         scheduler = platform.scheduler
-        loop = NodeLoop(platform.scheduler)
         startedAt = platform.scheduler.now
         self.platform = platform
         self.logger = logger
         links = LinkTable(clock: platform.scheduler)
         capabilities = ClusterCapabilities(clock: platform.scheduler)
-        meters = NodeMeters(maxMeteredQueues: configuration.metricsQueues, at: startedAt)
+        meters = NodeMeters(maxMeteredQueues: configuration.metricsQueues, dataRepairs: dataRepairs, on: scheduler)
         ignored = IgnoredErrors(logger: logger)
         shared = Mutex(Shared(identity: identity, seeds: configuration.seeds))
     }
@@ -125,18 +122,6 @@ final class NodeContext: Sendable {
         set { shared.withLock { $0.settings = newValue } }
     }
 
-    /// The node's components. Set once, before any of them runs.
-    var components: NodeComponents {
-        get {
-            guard let storedComponents else { preconditionFailure("not yet composed") }
-            return storedComponents
-        }
-        set { storedComponents = newValue }
-    }
-
-    /// Breaks the reference cycle between the context and the components, so that they can be deallocated.
-    func releaseComponents() { storedComponents = nil }
-
     // MARK: Peers
 
     /// Sends requests and messages to other nodes, and to this node itself.
@@ -180,12 +165,11 @@ final class NodeContext: Sendable {
     func withTimeout<Value: Sendable>(
         _ timeout: Duration, fallback: Value, _ completion: @escaping @Sendable (Value) -> Void
     ) -> @Sendable (Value) -> Void {
-        let isDone = Atomic(false)
-        let finish: @Sendable (Value) -> Void = { if !isDone.exchange(true, ordering: .relaxed) { completion($0) } }
-        let timer = scheduler.schedule(after: timeout) { finish(fallback) }
-        return { value in
+        var completion = Optional(completion)
+        let timer = scheduler.schedule(after: timeout) { completion.take()?(fallback) }
+        return scheduler.bind { value in
             timer.cancel()
-            finish(value)
+            completion.take()?(value)
         }
     }
 }

@@ -43,9 +43,8 @@ package final class NodeCore: Sendable {
             slots: UInt16(clamping: configuration.slots))
         context = NodeContext(
             configuration: configuration, identity: Self.nodeID(for: configuration, storedState: stored),
-            profile: profile,
-            platform: platform, logger: logger)
-        context.components = NodeComponents(
+            profile: profile, platform: platform, dataRepairs: stored.repairs.count, logger: logger)
+        let components = NodeComponents(
             membership: GossipActor(context, storedView: stored.record.view, seed: random.next()),
             views: ViewDriver(
                 context, record: stored.record, previousGeneration: stored.previousGeneration, seed: random.next()),
@@ -55,11 +54,14 @@ package final class NodeCore: Sendable {
             scrubber: DataScrubber(context, stored: stored),
             fence: PermitManager(context, storedView: stored.record.view),
             slots: SlotPool(context, handlers: handlers, seed: random.next()),
-            registry: RegistryActor(context, candidate: ClusterID(high: random.next(), low: random.next())),
+            registryActor: RegistryActor(context, candidate: ClusterID(high: random.next(), low: random.next())),
             results: ResultStore(context, files: stored.results),
             workerRequests: WorkerRequests(context, types: stored.workerTypes), activity: LiveStatsRecorder(context),
             history: HistoryRecorder(context, on: platform.history, recovered: stored.ledgers),
-            node: self)
+            featureLevels: PeerFeatureLevels(context), core: self)
+        context.components.withLock { $0 = components }
+        let startJournal = { @Sendable [context] in context.ledgerWriter.onLoop { $0.journal.start() } }
+        if platform.scheduler.isCurrent { startJournal() } else { platform.scheduler.execute(startJournal) }
     }
 
     package var service: any ClusterService { NodeService(context) }
@@ -70,35 +72,34 @@ package final class NodeCore: Sendable {
     /// Starts listening for peers and gossip, and begins to join. Returns before the node is a member; see
     /// `HealthService.notReadyReason`.
     package func start() async throws {
-        await context.components.ledgerWriter.open(on: context.loop)
+        await context.ledgerWriter.open()
         // Give the replicas the stored view (cluster configuration) before the transport starts. The replicas need the
         // view to reject messages from outdated primaries, which may arrive at once.
         await runOnEventLoop { [context] in
-            context.authenticator.onRejection = { [weak context] reason in
+            context.authenticator.state.onRejection = { [weak context] reason in
                 context?.ignore(reason, at: .clusterKey, effect: "the connection was closed", raisesWarning: false)
             }
             guard let view = context.view else { return }
-            context.replicas.restoreView(view)
+            context.replicas.onLoop { $0.restoreView(view) }
         }
         _ = try await context.transport.start(delegate: RPCDispatcher(context))
-        try await runOnEventLoop { [self] in
-            let actors = context.components
+        try await runOnEventLoop { [context] in
             let channel = try context.platform.openGossip(
-                { bytes, address in actors.membership.onLoop { $0.receive(bytes, from: address) } },
-                { address in actors.membership.onLoop { $0.handle(.portUnreachable(address)) } })
+                { bytes, address in context.membership.onLoop { $0.receive(bytes, from: address) } },
+                { address in context.membership.onLoop { $0.handle(.portUnreachable(address)) } })
             context.platform.observePauses(Limits.permitPauseThreshold) { [context] gap in
-                context.fence.revokePermitAfterProcessPause(lasting: gap)
+                context.fence.onLoop { $0.revokePermitAfterProcessPause(lasting: gap) }
             }
-            actors.membership.onLoop { $0.start(channel) }
-            context.views.start()
-            context.fence.start()
-            actors.queue.onLoop { $0.start() }
-            actors.slots.onLoop { $0.start() }
-            actors.registry.onLoop { $0.start() }
-            context.results.start()
-            actors.workerRequests.onLoop { $0.start() }
-            context.activity.start()
-            context.history.start()
+            context.membership.onLoop { $0.start(channel) }
+            context.views.onLoop { $0.start() }
+            context.fence.onLoop { $0.start() }
+            context.queue.onLoop { $0.start() }
+            context.slots.onLoop { $0.start() }
+            context.registryActor.onLoop { $0.start() }
+            context.results.onLoop { $0.start() }
+            context.workerRequests.onLoop { $0.start() }
+            context.activity.onLoop { $0.start() }
+            context.history.onLoop { $0.start() }
             for notice in context.unauthenticatedNotices { context.logger.warning("\(notice)") }
         }
         context.logger.info("node started", metadata: ["generation": "\(context.identity.generation)"])
@@ -106,8 +107,8 @@ package final class NodeCore: Sendable {
 
     func setSeeds(_ seeds: [Seed]) {
         context.seeds = seeds
-        context.scheduler.execute { [actors = context.components] in
-            actors.membership.onLoop { $0.handle(.join(seeds: seeds.flatMap(\.addresses))) }
+        context.scheduler.execute { [context] in
+            context.membership.onLoop { $0.handle(.join(seeds: seeds.flatMap(\.addresses))) }
         }
     }
 
@@ -117,14 +118,13 @@ package final class NodeCore: Sendable {
     ///
     /// - Parameter beforeLeaving: Runs while the node is still a member and can still forward requests.
     package func leave(within timeout: Duration, beforeLeaving: () async -> Void = {}) async {
-        let actors = context.components
         let deadline = context.now + timeout
-        await runOnEventLoop {
-            actors.queue.onLoop {
+        await runOnEventLoop { [context] in
+            context.queue.onLoop {
                 $0.isLeaving = true
                 $0.drain()
             }
-            actors.slots.onLoop { $0.drain() }
+            context.slots.onLoop { $0.drain() }
         }
         // Leave only after two consecutive checks find no remaining work. A single check is not enough, because a voter
         // that does not know of the drain yet may be about to assign this node a new ledger.
@@ -133,42 +133,41 @@ package final class NodeCore: Sendable {
             let isDone = await runOnEventLoop { [context] in
                 // If no peer is alive, task outcomes cannot be committed. In that case, wait only until the running
                 // handlers have returned.
-                let isSettled = actors.slots.onLoop {
-                    $0.isIdle || !$0.isBusy && !context.views.hasLivePeer
+                let isSettled = context.slots.onLoop {
+                    $0.isIdle || !$0.isBusy && !context.views.onLoop { $0.hasLivePeer }
                 }
-                return isSettled && !context.views.isNeeded && actors.registry.onLoop { $0.isIdle }
-                    && (context.results.count == 0 || !actors.queue.onLoop { $0.isHandingOver })
+                return isSettled && !context.views.onLoop { $0.isNeeded } && context.registryActor.onLoop { $0.isIdle }
+                    && (context.results.onLoop { $0.count } == 0 || !context.queue.onLoop { $0.isHandingOver })
             }
             idleChecks = isDone ? idleChecks + 1 : 0
             // Polling every 50 ms is fast enough for a shutdown.
-            await sleep(for: .milliseconds(50))
+            await context.scheduler.sleep(for: .milliseconds(50))
         }
         // After a fatal failure, do not announce that this node is leaving. Its peers then detect the failure as if the
         // process had been killed.
         guard fatalFailure == nil else { return }
         await beforeLeaving()
-        await actors.membership.leave()
+        await context.membership.leave()
         context.logger.info("left the cluster")
     }
 
     /// Stops the components, flushes the journal and closes the links. The event loop must keep running until this
     /// method returns.
     package func stop() async {
-        let actors = context.components
         await runOnEventLoop { [context] in
-            actors.registry.onLoop { $0.stop() }
-            context.results.stop()
-            actors.workerRequests.onLoop { $0.stop() }
-            context.activity.stop()
-            actors.slots.onLoop { $0.stop() }
-            context.fence.stop()
-            actors.queue.onLoop { $0.stop() }
-            context.views.stop()
-            actors.membership.onLoop { $0.stop() }
+            context.registryActor.onLoop { $0.stop() }
+            context.results.onLoop { $0.stop() }
+            context.workerRequests.onLoop { $0.stop() }
+            context.activity.onLoop { $0.stop() }
+            context.slots.onLoop { $0.stop() }
+            context.fence.onLoop { $0.stop() }
+            context.queue.onLoop { $0.stop() }
+            context.views.onLoop { $0.stop() }
+            context.membership.onLoop { $0.stop() }
             context.registry.stop()
         }
-        await actors.ledgerWriter.close(on: context.loop)
-        await actors.history.close(on: context.loop)
+        await context.ledgerWriter.close()
+        await context.history.close()
         await context.transport.shutdown()
     }
 
@@ -215,17 +214,9 @@ package final class NodeCore: Sendable {
 
     /// Breaks the reference cycles of a stopped node. Only the simulator needs this, because it stops thousands of
     /// nodes in one process.
-    package func releaseComponents() { context.releaseComponents() }
+    package func releaseComponents() { _ = context.components.withLock { $0.take() } }
 
     // MARK: Event loop helpers
-
-    private func sleep(for duration: Duration) async {
-        await withCheckedContinuation { continuation in
-            context.scheduler.execute { [context] in
-                _ = context.scheduler.schedule(after: duration) { continuation.resume() }
-            }
-        }
-    }
 
     private func runOnEventLoop<Value: Sendable>(_ body: @escaping @Sendable () -> Value) async -> Value {
         await withCheckedContinuation { continuation in
@@ -250,37 +241,37 @@ extension NodeCore {
     /// The installed view, or nil if this node has not joined a cluster.
     package var view: View? { context.view }
 
-    package var isConfirmed: Bool { context.views.isConfirmed }
+    package var isConfirmed: Bool { context.views.onLoop { $0.isConfirmed } }
 
     /// Whether the node may start a task now: it is in the current view, a majority of the voters has recently
     /// confirmed it, and it is not draining.
     package var mayStart: Bool {
-        isConfirmed && !context.components.queue.onLoop { $0.isDraining }
-            && context.fence.isValid
+        isConfirmed && !context.queue.onLoop { $0.isDraining }
+            && context.fence.onLoop { $0.isValid }
     }
 
     /// The ledgers that this node is the primary of, with their terms, commit positions and tasks.
     package var servedLedgers: [ServedLedger] {
-        context.components.queue.onLoop { queue in
+        context.queue.onLoop { queue in
             queue.owner.ownedLedgers.compactMap { queue.owner.primaryState(of: $0) }
         }
     }
 
     /// Returns whether the ledger starts no tasks, because it is about to move to another owner.
     package func isQuiescing(_ ledger: LedgerID) -> Bool {
-        context.components.queue.onLoop { $0.mover.isQuiescing(ledger) }
+        context.queue.onLoop { $0.mover.isQuiescing(ledger) }
     }
 
     /// The number of fairness keys for which this node keeps the state of a limit.
-    package var limitedKeyCount: Int { context.components.queue.onLoop { $0.owner.limitedKeyCount } }
+    package var limitedKeyCount: Int { context.queue.onLoop { $0.owner.limitedKeyCount } }
 
     /// A description of the first internal invariant that the queue's state violates, or nil if all invariants hold.
     /// See `TaskOwner.firstInvariantViolation`.
-    package var derivedFault: String? { context.components.queue.onLoop { $0.owner.firstInvariantViolation() } }
+    package var derivedFault: String? { context.queue.onLoop { $0.owner.firstInvariantViolation() } }
 
     /// Returns why a task is not running, or nil if this node does not own the task.
     package func waitCause(of id: TaskID) -> WaitCause? {
-        context.components.queue.onLoop { queue in
+        context.queue.onLoop { queue in
             queue.owner.task(id).map { queue.owner.waitCause(of: $0, at: context.now) }
         }
     }
@@ -288,23 +279,23 @@ extension NodeCore {
     /// Returns the problem that blocks a schedule's next run. Nil if there is none, or if another node runs the
     /// schedule.
     package func problemBlockingNextRun(ofSchedule name: String) -> String? {
-        context.schedules.statuses(ofScheduleNamed: name).first?.problem
+        context.queue.onLoop { $0.schedules.statuses(ofScheduleNamed: name) }.first?.problem
     }
 
     /// The secondaries on this node, sorted by ledger ID.
-    package var copies: [LedgerCopy] { context.replicas.copies }
+    package var copies: [LedgerCopy] { context.replicas.onLoop { $0.copies } }
 
     /// Journal bytes that are buffered but not yet written.
-    package var unwrittenBytes: Int { context.ledgerWriter.journal.status.bufferedBytes }
+    package var unwrittenBytes: Int { context.ledgerWriter.onLoop { $0.journal.status.bufferedBytes } }
 
     /// All known members, including this node, and whether each is alive.
     package var knownMembers: [(id: NodeID, isLiving: Bool)] {
-        context.components.membership.onLoop { membership in membership.members.map { ($0.id, $0.state.isLiving) } }
+        context.membership.onLoop { membership in membership.members.map { ($0.id, $0.state.isLiving) } }
     }
 
     /// The current size of each collection that grows and shrinks with the workload, by name.
     package var collectionSizes: [String: Int] {
-        let queue = context.components.queue.onLoop { queue in
+        let queue = context.queue.onLoop { queue in
             Dictionary(
                 TableReport(of: queue).tables.map { ($0.name, $0.entries) }, uniquingKeysWith: { first, _ in first }
             ).merging(
@@ -319,13 +310,13 @@ extension NodeCore {
         }
         let others = [
             "copied tasks": copies.reduce(0) { $0 + $1.state.tasks.count }, "ledgers": view?.ledgers.count ?? 0,
-            "journal bytes": context.ledgerWriter.journal.status.bytesOnDisk,
+            "journal bytes": context.ledgerWriter.onLoop { $0.journal.status.bytesOnDisk },
         ]
         return queue.merging(others, uniquingKeysWith: { first, _ in first })
     }
 
     /// The names of the nodes that have contacted this node from a different cluster with the same cluster name.
     package var foreignNodeNames: [NodeName] {
-        context.components.membership.onLoop { $0.foreignNodes.map(\.name) }
+        context.membership.onLoop { $0.foreignNodes.map(\.name) }
     }
 }

@@ -56,7 +56,7 @@ import Testing
         redis.founder = NodeName("gone")
         for node in cluster.world.nodes { node.start() }
         cluster.world.run(for: .seconds(11))
-        let blocker = cluster.world.nodes[0].inspect { $0.context.components.registry.onLoop { $0.discoveryBlocker } }
+        let blocker = cluster.world.nodes[0].inspect { $0.context.registryActor.onLoop { $0.discoveryBlocker } }
         #expect(blocker??.hasPrefix("gone began to bootstrap") == true && blocker??.hasSuffix(":founder") == true)
         redis.founder = nil
         #expect(cluster.waitUntilConverged(timeout: .seconds(10)))
@@ -109,7 +109,7 @@ import Testing
         nodes[1].inspect { core in
             let request = AppendRequest(
                 ledger: ledger.id, term: ledger.term, previous: .start, entries: [], committed: 0, offerAfter: 0)
-            core.context.replicas.handle(request) { received.all.append($0) }
+            core.context.replicas.onLoop { $0.handle(request) { received.all.append($0) } }
         }
         cluster.world.run(for: .seconds(1))
         #expect(received.all == [.sealed(ledger.term.next)])

@@ -82,7 +82,7 @@ import Testing
             lines.withLock { $0.contains { $0.hasPrefix(expectedText) && $0.hasSuffix(label) } }
         }
         func injectWarnings(_ injectedWarnings: [HealthWarning]) {
-            node.inspect { $0.context.components.queue.onLoop { $0.node.health.injectedWarnings = injectedWarnings } }
+            node.inspect { $0.context.queue.onLoop { $0.health.injectedWarnings = injectedWarnings } }
         }
         func metric() throws -> Metric.Value? {
             let all = try cluster.call(at: 0) { await $0.monitoring.metrics() }
@@ -90,7 +90,7 @@ import Testing
                 .value
         }
         let checkedKinds = node.inspect {
-            $0.context.components.queue.onLoop { $0.node.health.warningTextsByKind(on: $0).map(\.0) }
+            $0.context.queue.onLoop { $0.health.warningTextsByKind(on: $0).map(\.0) }
         }
         #expect(checkedKinds?.contains(kind) == true, "no check detects this warning")
 

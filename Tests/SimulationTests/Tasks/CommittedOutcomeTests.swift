@@ -35,7 +35,7 @@ import Testing
 
     private static func isCommitted(_ cluster: ClusterFixture, _ id: TaskID) -> Bool {
         cluster.world.nodes[0].inspect { core in
-            core.context.components.queue.onLoop { queue in
+            core.context.queue.onLoop { queue in
                 queue.owner.task(id).map { queue.owner.isVisible($0) } ?? true
             }
         } ?? true
@@ -102,7 +102,7 @@ import Testing
         #expect(!Self.isCommitted(cluster, id))
         let received = ResponseBox<[TaskRecord]>()
         cluster.world.nodes[0].inspect { core in
-            core.context.components.queue.onLoop { queue in
+            core.context.queue.onLoop { queue in
                 queue.listTasks(ListRequest(TaskQuery(limit: 10), limit: 10)) { received.value = $0.tasks }
             }
         }
@@ -115,7 +115,7 @@ import Testing
         let cluster = ClusterFixture(WorldSettings(seed: 5, nodes: 3))
         #expect(cluster.waitUntilConverged())
         func journalGroupCount() -> UInt64 {
-            cluster.world.nodes[0].inspect { $0.context.ledgerWriter.status.groups } ?? 0
+            cluster.world.nodes[0].inspect { $0.context.ledgerWriter.onLoop { $0.status.groups } } ?? 0
         }
         let before = journalGroupCount()
         for _ in 0..<100 {
@@ -135,11 +135,10 @@ import Testing
         cluster.world.run(for: .milliseconds(20))
         let id = try #require(cluster.world.observations.runs.first).task
         let isEnqueued = cluster.world.nodes[0].inspect { core in
-            let actors = core.context.components
-            guard let record = actors.queue.onLoop({ $0.owner.task(id) }), record.status == .completed else {
+            guard let record = core.context.queue.onLoop({ $0.owner.task(id) }), record.status == .completed else {
                 return false
             }
-            core.context.outcomes.enqueue(record)
+            core.context.registryActor.onLoop { $0.outcomes.enqueue(record) }
             return true
         }
         #expect(isEnqueued == true)

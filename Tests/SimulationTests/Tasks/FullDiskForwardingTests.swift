@@ -22,7 +22,9 @@ import Testing
             node.disk.settings.capacity = node.disk.usedBytes
             node.callService({ await $0.submission.submit([large]) }) { _ in }
         }
-        func isFull(_ node: Int) -> Bool { world.nodes[node].inspect { $0.context.ledgerWriter.isFull } == true }
+        func isFull(_ node: Int) -> Bool {
+            world.nodes[node].inspect { $0.context.ledgerWriter.onLoop { $0.isFull } } == true
+        }
         let areFull = cluster.waitUntil(timeout: .seconds(10)) { isFull(0) && isFull(1) }
         try #require(areFull)
         func isAccepted() throws -> Bool {

@@ -12,12 +12,12 @@ import Testing
 
     init() throws {
         try #require(cluster.waitUntilConverged())
-        cluster.world.nodes[0].inspect { $0.context.components.queue.onLoop { $0.stop() } }
+        cluster.world.nodes[0].inspect { $0.context.queue.onLoop { $0.stop() } }
     }
 
     @Test func waitForACommitFails() {
         let isCommitted = cluster.world.nodes[0].inspect { core in
-            core.context.components.queue.onLoop { queue in
+            core.context.queue.onLoop { queue in
                 var isCommitted: Bool?
                 queue.whenCommitted(requestNumber: queue.commits.nextRequestNumber()) { isCommitted = $0 }
                 return isCommitted
@@ -29,7 +29,7 @@ import Testing
     @Test(arguments: [1, Limits.acceptedPerTurn + 1]) func submissionIsRejected(taskCount: Int) {
         let specs = Array(repeating: TaskSpec(type: SimulatedHandler.taskType, payload: [49]), count: taskCount)
         let isRejected = cluster.world.nodes[0].inspect { core in
-            core.context.components.queue.onLoop { queue in
+            core.context.queue.onLoop { queue in
                 var isRejected = false
                 queue.acceptTasks(specs, ids: nil) { if case .failure(.notAnOwner) = $0 { isRejected = true } }
                 return isRejected

@@ -10,7 +10,7 @@ public enum TaskPayload: Hashable, Sendable {
     case onDisk(PayloadReference)
 
     /// Returns the payload that should replace that of a task, or nil to leave the task unchanged.
-    public typealias Update = (TaskSpec) -> TaskPayload?
+    public typealias Update = @Sendable (TaskSpec) -> TaskPayload?
 
     /// The JSON that replaces a payload of which no intact copy is left. A task with this payload fails without running.
     public static let lostMarker = Array(#"{"apus:lost":true}"#.utf8)

@@ -47,7 +47,7 @@ extension NodeBackupService {
         .map(\.name)
         let newGeneration =
             lines.cluster == node.view?.cluster.description
-            ? await node.components.queue.makeLeaseGeneration().rawValue : nil
+            ? await node.queue.makeLeaseGeneration().rawValue : nil
         func operationToRestore(_ setting: BackupSetting) -> SettingsOperation {
             setting.operationForRestore(
                 into: node.settings, generationOfDeletedQueue: newGeneration,

@@ -33,10 +33,11 @@ extension OwnedQueue {
     func restoreBackupEntries(
         _ request: LedgerRequest<BackupEntry>, reply: @escaping @Sendable (RestoreDecision) -> Void
     ) {
-        guard canServeBackupRequests(inView: request.view), !isDraining, !node.ledgerWriter.isCongested else {
+        guard canServeBackupRequests(inView: request.view), !isDraining, !node.ledgerWriter.onLoop({ $0.isCongested })
+        else {
             return reply(.retryLater)
         }
-        guard !node.ledgerWriter.isFull else { return reply(.full) }
+        guard !node.ledgerWriter.onLoop({ $0.isFull }) else { return reply(.full) }
         let number = commits.nextRequestNumber()
         let decision = owner.restore(
             request.elements, into: request.ledger, requestID: number, at: node.now, timestamp: node.timestamp)

@@ -53,7 +53,7 @@ final class CapacityMonitor {
             let recentBytes = min(
                 Limits.recentBytes, MemoryBudget.fairShare(of: budget.recentEntryBytes, among: sizes.map(\.recent)))
             queue.owner.limitRecentEntries(toBytes: recentBytes)
-            node.replicas.freeMemory(keepingRecentBytes: recentBytes)
+            node.replicas.onLoop { $0.freeMemory(keepingRecentBytes: recentBytes) }
         }
         peers = peers.filter { node.links.peers[$0.key.name] == $0.key }
         measure(on: queue)
@@ -86,7 +86,9 @@ final class CapacityMonitor {
         }
         applyAllowances(on: queue)
         // Only the peers need this, because this node rejects submissions with the more precise error for a full disk.
-        if node.ledgerWriter.isShortOfSpace { (allowance.freeBytes, allowance.continuationBytes) = (0, 0) }
+        if node.ledgerWriter.onLoop({ $0.isShortOfSpace }) {
+            (allowance.freeBytes, allowance.continuationBytes) = (0, 0)
+        }
         let last = reported ?? StorageAllowance()
         if abs(allowance.freeBytes - last.freeBytes) > max(last.freeBytes / 8, (budget?.admissionBytes ?? 0) / 128)
             || (allowance.freeBytes == 0) != (last.freeBytes == 0)
@@ -102,9 +104,10 @@ final class CapacityMonitor {
         reported = allowance
         guard node.view?.member(node.name) != nil else { return }
         for peer in node.links.peers.values.sorted() {
-            node.featureLevels.queryWhetherPeer(peer.name, supportsFeatureLevel: Limits.taskFilesFeatureLevel) {
-                [node, allowance] in
-                if $0 { node.rpc.notify(.storageAllowance, allowance, to: peer) }
+            node.featureLevels.onLoop { [node, allowance] levels in
+                levels.queryWhetherPeer(peer.name, supportsFeatureLevel: Limits.taskFilesFeatureLevel) {
+                    if $0 { node.rpc.notify(.storageAllowance, allowance, to: peer) }
+                }
             }
         }
     }
@@ -136,8 +139,8 @@ final class CapacityMonitor {
     /// ledger for a while, so that the primary chooses another node.
     func admitsPart(ofCopy ledger: LedgerID, on queue: isolated OwnedQueue) -> Bool {
         let isFull = budget.map { usedBytes > $0.storageBytes || residentBytes > $0.residentBytesForReplicas } ?? false
-        guard isFull || node.ledgerWriter.isShortOfSpace else { return true }
-        let receivedBytes = node.replicas.replicas[ledger]?.incoming?.state.memoryCost ?? 0
+        guard isFull || node.ledgerWriter.onLoop({ $0.isShortOfSpace }) else { return true }
+        let receivedBytes = node.replicas.onLoop { $0.replicas[ledger]?.incoming?.state.memoryCost } ?? 0
         refused[ledger] = (node.now + Limits.refusedCopyDelay, (usedBytes - receivedBytes) / 4 * 3)
         return false
     }
@@ -158,7 +161,7 @@ final class CapacityMonitor {
             (deadLetters > 0 ? deadLetters + keptOutcomes : 0, "retry or purge dead letters"),
         ]
         let advice = (remedies.first { $0.0 > usedBytes / 3 }?.1 ?? "add workers") + ", add nodes or raise the limit"
-        if !refused.isEmpty, !node.ledgerWriter.isShortOfSpace {
+        if !refused.isEmpty, !node.ledgerWriter.onLoop({ $0.isShortOfSpace }) {
             return "\(limit) and has no room for another replica; \(advice)"
         }
         guard

@@ -19,7 +19,7 @@ struct StorageUsage: Sendable {
 extension OwnedQueue {
     /// All ledger copies on this node, in no particular order. Keeping them would make their next change copy them.
     var storedCopies: [LedgerCopy] {
-        let replicas = node.replicas.replicas.values
+        let replicas = node.replicas.onLoop { $0.replicas.values }
         return owner.ownedLedgers.compactMap { owner.ledgerCopy(of: $0) } + replicas.map(\.copy)
             + replicas.compactMap(\.incoming)
     }

@@ -14,7 +14,7 @@ extension Call {
     /// request is unsupported.
     static var adminRequest: Call<NodeAdminRequest, Bool> {
         .init(.order, from: .members, .nodeAdminRequest, .bool, by: \.queue) { queue, request, _ in
-            queue.node.components.node.executeIfSupported(request)
+            queue.node.core.executeIfSupported(request)
         }
     }
 
@@ -22,7 +22,7 @@ extension Call {
     /// receiving node runs.
     static var schedules: Call<String?, [ScheduleStatus]> {
         .init(.schedules, from: .members, .scheduleName, .scheduleStatuses, by: \.queue) { queue, name, _ in
-            queue.node.schedules.statuses(ofScheduleNamed: name)
+            queue.schedules.statuses(ofScheduleNamed: name)
         }
     }
 
@@ -36,21 +36,21 @@ extension Call {
     /// Requests a short-lived permit from a voter, which the caller needs in order to start tasks. If the caller's view
     /// is outdated, the reply names the newer view.
     static var permit: Call<PermitRequest, PermitReply> {
-        .init(.permit, from: .anyNode, .permitRequest, .permitReply, in: \.fence) { fence, request, caller in
+        .init(.permit, from: .anyNode, .permitRequest, .permitReply, by: \.fence) { fence, request, caller in
             fence.handlePermitRequest(request, from: caller)
         }
     }
 
     /// Replies once the receiving node has installed the view with this number, or a later view.
     static var awaitView: Call<UInt64, Void> {
-        .init(.installed, from: .members, .number, .none, deferredIn: \.views) { views, number, _, reply in
+        .init(.installed, from: .members, .number, .none, deferredBy: \.views) { views, number, _, reply in
             views.propagation.whenViewInstalled(number: number) { reply(()) }
         }
     }
 
     /// Delivers a message of the view agreement protocol.
     static var view: Call<ViewMessage, Void> {
-        .init(.view, from: .anyNode, .viewMessage, .none, in: \.views) { views, message, _ in
+        .init(.view, from: .anyNode, .viewMessage, .none, by: \.views) { views, message, _ in
             views.handleViewMessage(message)
         }
     }
@@ -58,7 +58,7 @@ extension Call {
     /// Sends a voter a request to change the view (the cluster configuration), for example to promote a replica or to
     /// change a setting.
     static var evidence: Call<ViewChangeRequest, Void> {
-        .init(.evidence, from: .members, .evidence, .none, in: \.views) { views, evidence, _ in
+        .init(.evidence, from: .members, .evidence, .none, by: \.views) { views, evidence, _ in
             views.recordViewChangeRequest(evidence)
         }
     }

@@ -36,7 +36,7 @@ extension NodeContext {
     /// The members that gossip reports as alive, but to which this node has had no connection for longer than
     /// `Limits.missingLinkWarningDelay`.
     var longMissingLinks: [(peer: MemberProfile, name: NodeName, gap: MissingLinks.Gap)] {
-        components.membership.onLoop { $0.members }.compactMap { record in
+        membership.onLoop { $0.members }.compactMap { record in
             guard record.state == .alive, links.peers[record.id.name] == record.id,
                 !links.isLinked(record.id),
                 let gap = links.missing.linkOutage(to: record.id.name),

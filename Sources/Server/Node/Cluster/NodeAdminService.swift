@@ -9,20 +9,19 @@ import Logging
 struct NodeAdminService: AdminService {
     let node: NodeContext
 
-    private var components: NodeComponents { node.components }
     private var fanOut: ClusterFanOut { ClusterFanOut(node: node) }
 
     func drain(thenLeave: Bool) async {
-        await components.queue.drain()
-        await components.slots.drain()
-        if thenLeave { components.node.requestStop(reason: NodeCore.leaveRequestedByClient) }
+        await node.queue.drain()
+        await node.slots.drain()
+        if thenLeave { node.core.requestStop(reason: NodeCore.leaveRequestedByClient) }
     }
 
     /// Drains a member, and then makes it leave the cluster if `thenLeave` is true. A member that is already dead and
     /// removed from the view cannot be drained. For such a member, `thenLeave` instead notifies all nodes that the
     /// member will not return.
     func drainNode(_ name: NodeName, thenLeave: Bool) async -> NodeAdminOutcome {
-        let record = await components.membership.members.first { $0.id.name == name }
+        let record = await node.membership.members.first { $0.id.name == name }
         let missing = node.view?.missing.members.first { $0.id.name == name }?.id
         let dead = record == nil || record?.state == .dead ? record?.id ?? missing : nil
         guard thenLeave, let dead, node.view?.member(name) == nil else {
@@ -38,7 +37,7 @@ struct NodeAdminService: AdminService {
     }
 
     private func sendAdminRequest(to name: NodeName, _ request: NodeAdminRequest) async -> NodeAdminOutcome {
-        let gossipMembers = await components.membership.members.map(\.id.name)
+        let gossipMembers = await node.membership.members.map(\.id.name)
         let members = node.view?.members.map(\.id.name) ?? []
         let known = Set([node.name] + gossipMembers + members)
         guard known.contains(name) else { return .unknownNode(known.sorted()) }
@@ -49,7 +48,7 @@ struct NodeAdminService: AdminService {
         }
     }
 
-    func recoveryReport() async -> RecoveryPreview? { await node.loop.run { node.views.recoveryPreview() } }
+    func recoveryReport() async -> RecoveryPreview? { await node.views.recoveryPreview() }
 
     func forceRecovery(abandoningLedgers: Bool) async -> RecoveryOutcome {
         // Build the recovery report before forcing the new view, because that view no longer lists the voters and
@@ -58,7 +57,7 @@ struct NodeAdminService: AdminService {
             return .unavailable("\(node.name) has not joined a cluster yet")
         }
         let result = await node.awaitCallbackOnLoop { [node] done in
-            node.views.forceView(abandoningLedgers: abandoningLedgers, completion: done)
+            node.views.onLoop { $0.forceView(abandoningLedgers: abandoningLedgers, completion: done) }
         }
         switch result {
         case .success(let view): return .forced(viewNumber: view.number, report)

@@ -7,9 +7,9 @@ extension NodeCore {
     /// Executes a command, and returns false if this node does not support it. Must be called on the event loop.
     func executeIfSupported(_ command: NodeAdminRequest) -> Bool {
         switch command {
-        case .drain: context.components.queue.onLoop { $0.drain() }
+        case .drain: context.queue.onLoop { $0.drain() }
         case .leave:
-            context.components.queue.onLoop { $0.drain() }
+            context.queue.onLoop { $0.drain() }
             requestStop(reason: Self.leaveRequestedByClient)
         case .log(let name, let time):
             guard let shared = context.configuration.logLevel, let level = Logger.Level(rawValue: name) else {
@@ -19,7 +19,7 @@ extension NodeCore {
             context.logger.notice("log level changed", metadata: ["level": "\(level)"])
         case .dismiss(let process):
             context.markPermanentlyGone(process)
-            context.views.planNextViewIfNeeded()
+            context.views.onLoop { $0.planNextViewIfNeeded() }
         }
         return true
     }

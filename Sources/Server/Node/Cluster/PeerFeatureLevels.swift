@@ -5,10 +5,8 @@ import ApusWire
 /// Determines which requests a peer understands while nodes of different releases share a cluster.
 ///
 /// A peer's feature level is requested on first use and then cached, because it is fixed for the life of a process.
-///
-/// `@unchecked`: accessed only on the event loop.
-final class PeerFeatureLevels: @unchecked Sendable {
-    private let node: NodeContext
+actor PeerFeatureLevels: NodeActor {
+    nonisolated let node: NodeContext
     /// The feature level that each process has reported.
     private var levels: [NodeID: UInt64] = [:]  // Bound: at most one entry per member.
 

@@ -16,10 +16,8 @@ import ApusViews
 ///
 /// Once the node drains, `gate` stays closed, because peers take over its ledgers without a fencing delay
 /// (`FencingDelays`).
-///
-/// `@unchecked`: accessed only on the event loop.
-final class PermitManager: @unchecked Sendable {
-    let node: NodeContext
+actor PermitManager: NodeActor {
+    nonisolated let node: NodeContext
 
     /// A thread-safe copy of whether this node may start tasks. A thread checks it right before calling a handler.
     let gate = PermitWindow()
@@ -83,7 +81,7 @@ final class PermitManager: @unchecked Sendable {
                         voters: voters)
                 }
                 if reply.disk == voter.store, let path = reply.directory {
-                    node.views.voterDirectories.paths[voter] = path
+                    node.views.onLoop { $0.voterDirectories.paths[voter] = path }
                 }
                 handlePermitReply(reply, from: voter.name)
             }
@@ -99,17 +97,17 @@ final class PermitManager: @unchecked Sendable {
             break
         case .outdated(let newest):
             guard let address = view?.member(name)?.profile.peer else { return }
-            node.views.handleAdvertisedViewNumber(newest, from: name, address: address)
+            node.views.onLoop { $0.handleAdvertisedViewNumber(newest, from: name, address: address) }
         }
     }
 
     /// Returns this voter's reply to a member's permit request.
     func handlePermitRequest(_ request: PermitRequest, from peer: NodeID) -> PermitReply {
-        var reply = node.views.permitReply(to: request)
+        var reply = node.views.onLoop { $0.permitReply(to: request) }
         if request.requester != peer { reply.verdict = .withheld }
         reply.supportsSuccession = true
         reply.time = node.timestamp
-        if node.views.isNameListedInView(peer) { reply.directory = node.platform.directories.ownPath }
+        if node.isNameListedInView(peer) { reply.directory = node.platform.directories.ownPath }
         return reply
     }
 
@@ -119,7 +117,7 @@ final class PermitManager: @unchecked Sendable {
         // dictionary could otherwise grow forever.
         knowsSuccessions = knowsSuccessions.filter { node.links.peers[$0.key] != nil }
         knowsSuccessions[process.name] = (process, isSo)
-        node.views.planNextViewIfNeeded()
+        node.views.onLoop { $0.planNextViewIfNeeded() }
     }
 
     func successionSupport(in view: View) -> SuccessionSupport {
@@ -145,8 +143,8 @@ final class PermitManager: @unchecked Sendable {
             node.logger.warning(
                 "quorum lost; this node does not accept or start tasks until a majority of voters responds")
         }
-        node.components.slots.onLoop { $0.handlePermitChange(isValid: isValid) }
-        node.components.queue.onLoop { $0.handleReadinessChange() }
+        node.slots.onLoop { $0.handlePermitChange(isValid: isValid) }
+        node.queue.onLoop { $0.handleReadinessChange() }
     }
 
     /// Revokes this node's permit to start tasks after the event loop stalled, and requests a new one. The cluster may
@@ -185,7 +183,7 @@ final class PermitManager: @unchecked Sendable {
     /// that the view takes away from other nodes. Call this before `OwnedQueue` installs the view, because `OwnedQueue`
     /// reads these delays.
     func install(_ view: View) {
-        let members = node.components.membership.onLoop { $0.members }
+        let members = node.membership.onLoop { $0.members }
         fencingDelays.install(view, at: node.now) { process in
             members.contains { $0.id == process && ($0.isExitProven || $0.load.isDraining) }
         }
@@ -210,7 +208,7 @@ final class PermitManager: @unchecked Sendable {
                 // Dropped: the error, because the delay then ends by itself.
                 guard case .success = result, !isStopped else { return }
                 fencingDelays.clearDelay(of: ledger.id, inTerm: ledger.term, for: process)
-                node.components.queue.onLoop { $0.applyShortenedFencingDelays() }
+                node.queue.onLoop { $0.applyShortenedFencingDelays() }
             }
         }
     }
@@ -228,7 +226,7 @@ final class PermitManager: @unchecked Sendable {
     /// Ends the post-failover waits (fencing delays) for members that gossip has proven to have exited.
     func endFencingDelaysOfExitedMembers() {
         endFencingDelays(
-            ofStoppedProcesses: node.components.membership.onLoop { $0.members }.filter(\.isExitProven).map(\.id))
+            ofStoppedProcesses: node.membership.onLoop { $0.members }.filter(\.isExitProven).map(\.id))
     }
 
     /// Ends the post-failover waits (fencing delays) for processes that can no longer start tasks, because they exited
@@ -236,6 +234,6 @@ final class PermitManager: @unchecked Sendable {
     func endFencingDelays(ofStoppedProcesses processes: [NodeID]) {
         var hasChanged = false
         for process in processes where fencingDelays.clearDelaysIfAny(for: process, at: node.now) { hasChanged = true }
-        if hasChanged { node.components.queue.onLoop { $0.applyShortenedFencingDelays() } }
+        if hasChanged { node.queue.onLoop { $0.applyShortenedFencingDelays() } }
     }
 }

@@ -4,9 +4,7 @@ import ApusViews
 
 /// Uses the registry as the tiebreaker of a two-voter cluster, by driving the `TieBreaker` state machine for
 /// `ViewDriver`.
-///
-/// `@unchecked`: accessed only on the event loop.
-final class RegistryTieBreaker: @unchecked Sendable {
+final class RegistryTieBreaker {
     private let node: NodeContext
     private var machine: TieBreaker
     private var isRegistryConnected = false
@@ -66,7 +64,7 @@ final class RegistryTieBreaker: @unchecked Sendable {
             case .granted(let number):
                 node.logger.warning(
                     "won the Redis tiebreaker; continuing without the other node", metadata: ["view": "\(number)"])
-                node.views.handle(.claimGranted(number: number))
+                node.views.onLoop { $0.handle(.claimGranted(number: number)) }
             case .taken(let number, let name):
                 // Log a lost tiebreak only once per view, because this node keeps retrying the tiebreak in Redis.
                 guard lastLoggedLostClaim != number else { break }
@@ -75,10 +73,10 @@ final class RegistryTieBreaker: @unchecked Sendable {
                     "the other node won the Redis tiebreaker; this node waits until it can reach that node again",
                     metadata: ["view": "\(number)", "node": "\(name)"])
             case .changed:
-                node.views.planNextViewIfNeeded()
+                node.views.onLoop { $0.planNextViewIfNeeded() }
             }
         }
-        node.views.setAlarmForNextDeadline()
+        node.views.onLoop { $0.setAlarmForNextDeadline() }
     }
 
     private func handleClaimResponse(to query: TieBreaker.Query, result: Result<NodeName, RegistryError>) {

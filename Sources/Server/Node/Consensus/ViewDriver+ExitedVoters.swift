@@ -24,7 +24,7 @@ extension ViewDriver {
     func deliver(_ message: ViewMessage, to voter: ExitedVoter) {
         // A draining node does not become the only voter, because it is about to leave. If the other nodes return
         // later, they should continue from the last view that they shared with this node.
-        guard !node.components.queue.onLoop({ $0.isDraining }) else { return }
+        guard !node.queue.onLoop({ $0.isDraining }) else { return }
         guard let path = voterDirectories.paths[voter.voter] else {
             return logUnreachableDirectory(of: voter, reason: "it has not reported its data directory")
         }

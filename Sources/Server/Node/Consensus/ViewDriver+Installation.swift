@@ -17,7 +17,9 @@ extension ViewDriver {
         voterDirectories.paths = voterDirectories.paths.filter { view.voters.contains($0.key) }
         overridingSince = nil
         if view.member(node.identity) != nil { hasBeenMember = true }
-        if let known = previous ?? node.replicas.view { logDiscardedSettings(of: known, replacedBy: view) }
+        if let known = previous ?? node.replicas.onLoop({ $0.view }) {
+            logDiscardedSettings(of: known, replacedBy: view)
+        }
         planning = PlanningState(salt: random.next())
         node.logger.info(
             "applied a new cluster configuration",
@@ -34,23 +36,23 @@ extension ViewDriver {
             ])
         if previous?.cluster != view.cluster { publishJoinedClusterID(view.cluster) }
         let wasListed = previous?.member(node.identity) != nil
-        node.replicas.install(view)
-        node.fence.install(view)
+        node.replicas.onLoop { $0.install(view) }
+        node.fence.onLoop { $0.install(view) }
         // A removed member may have been crashed by one of its running tasks, so report those tasks as suspects. The
         // report is normally sent when the member's connection closes. However, a crashing process may hang while it
         // prints a backtrace, and then the connection stays open.
         for member in previous?.members ?? [] where view.member(member.id) == nil {
             node.reportCrashSuspects(of: member.id)
         }
-        node.components.queue.onLoop { $0.install(view, after: previous) }
-        node.components.slots.onLoop { $0.install(view) }
-        node.results.install(view, after: previous)
-        node.history.handleViewChange()
-        node.components.workerRequests.onLoop { $0.handleViewInstalled() }
-        updatePeerConnections(for: node.components.membership.onLoop { $0.members })
-        node.fence.updatePermit(forInstalledView: view)
-        node.components.membership.onLoop { $0.handle(.viewChanged(number: view.number, of: view.cluster)) }
-        if wasListed, view.member(node.identity) == nil, !node.components.queue.onLoop({ $0.isDraining }) {
+        node.queue.onLoop { $0.install(view, after: previous) }
+        node.slots.onLoop { $0.install(view) }
+        node.results.onLoop { $0.install(view, after: previous) }
+        node.history.onLoop { $0.handleViewChange() }
+        node.workerRequests.onLoop { $0.handleViewInstalled() }
+        updatePeerConnections(for: node.membership.onLoop { $0.members })
+        node.fence.onLoop { $0.updatePermit(forInstalledView: view) }
+        node.membership.onLoop { $0.handle(.viewChanged(number: view.number, of: view.cluster)) }
+        if wasListed, view.member(node.identity) == nil, !node.queue.onLoop({ $0.isDraining }) {
             rejoinWithNewGeneration()
         }
         stopIfReplacedByLiveNode()
@@ -60,7 +62,7 @@ extension ViewDriver {
         resolvePendingSettingsChanges(with: view)
         propagation.notifyWaiters(ofInstalledView: view)
         // The requests of impaired members have just expired. Other effects of the same event may still be pending.
-        node.scheduler.execute { [self] in if !isStopped { updateVoterLiveness() } }
+        node.scheduler.executeLater { [self] in if !isStopped { updateVoterLiveness() } }
         planNextViewIfNeeded()
     }
 
@@ -78,16 +80,16 @@ extension ViewDriver {
         node.logger.critical("\(StoredNode.outdatedCopyExitReason)")
         // Stop voting at once. The next start finds the mark on disk, and repairs the directory.
         stop()
-        node.components.scrubber.onLoop { scrubber in
+        node.scrubber.onLoop { scrubber in
             scrubber.markDirectoryOutdated { [node] in
-                node.components.node.requestStop(reason: StoredNode.outdatedCopyExitReason)
+                node.core.requestStop(reason: StoredNode.outdatedCopyExitReason)
             }
         }
     }
 
     private func publishJoinedClusterID(_ cluster: ClusterID) {
         node.transport.setIdentity(node.identity, cluster: cluster)
-        node.components.registry.onLoop { $0.registerAsMember(of: cluster) }
+        node.registryActor.onLoop { $0.registerAsMember(of: cluster) }
     }
 
     /// Rejoins the cluster under a new generation number, because a generation that was removed or declared dead can
@@ -96,7 +98,7 @@ extension ViewDriver {
     /// The node gives up all its ledgers, which now have other owners. It keeps its Paxos promises and its data
     /// directory. Running tasks continue, and report their outcomes to the ledgers' new primaries.
     func rejoinWithNewGeneration(above previousGeneration: Generation = Generation(0)) {
-        guard !isRejoining, !isStopped, !node.components.queue.onLoop({ $0.isDraining }) else { return }
+        guard !isRejoining, !isStopped, !node.queue.onLoop({ $0.isDraining }) else { return }
         isRejoining = true
         var record = agreement.record
         // Increment the generation number instead of deriving it from the clock, as a new process does. Another process
@@ -112,7 +114,7 @@ extension ViewDriver {
     private func finishRejoin(as generation: Generation, writeResult result: Result<Void, SystemError>) {
         isRejoining = false
         guard case .success = result else {
-            return node.components.node.requestStop(
+            return node.core.requestStop(
                 reason: "cannot write this node's new generation number to disk: \(result)")
         }
         // Read the voter record again instead of reusing the one that was written, because this node may have made
@@ -129,10 +131,10 @@ extension ViewDriver {
             myself: Member(id: identity, profile: node.profile), record: newest, installed: agreement.installed,
             settings: Self.agreementSettings(for: node.configuration), seed: random.next())
         node.transport.setIdentity(identity, cluster: newest.view?.cluster)
-        node.fence.revokePermitForRejoin()
-        node.components.queue.onLoop { $0.releaseLedgersAndRejoin(as: identity) }
-        node.components.slots.onLoop { $0.releaseUnstartedLeases() }
-        node.components.membership.onLoop { $0.handle(.restart(identity)) }
+        node.fence.onLoop { $0.revokePermitForRejoin() }
+        node.queue.onLoop { $0.releaseLedgersAndRejoin(as: identity) }
+        node.slots.onLoop { $0.releaseUnstartedLeases() }
+        node.membership.onLoop { $0.handle(.restart(identity)) }
         handleMembershipChange()
         setAlarmForNextDeadline()
     }

@@ -19,7 +19,7 @@ extension ViewDriver {
     /// probe. If the name is not taken, or the other process has exited, this node joins the cluster instead. Call this
     /// once a peer has confirmed that this node has the newest view.
     func stopIfReplacedByLiveNode() {
-        guard let replacement else { return node.components.membership.onLoop { $0.joinIfDeferred() } }
+        guard let replacement else { return node.membership.onLoop { $0.joinIfDeferred() } }
         guard !isProbingReplacement, !isStopped else { return }
         isProbingReplacement = true
         node.transport.request(
@@ -44,7 +44,7 @@ extension ViewDriver {
             case .success, .failure:
                 // The process that took this node's name has exited, or a different process now has its address. The
                 // name is free again, so join the cluster.
-                node.components.membership.onLoop { $0.joinIfDeferred() }
+                node.membership.onLoop { $0.joinIfDeferred() }
             }
         }
     }
@@ -62,7 +62,7 @@ extension ViewDriver {
     func stopAsReplaced(by replacement: NodeID, at address: Address?) {
         node.logger.critical("this node was replaced", metadata: ["by": "\(replacement)"])
         let location = address.map { " at \($0)" } ?? ""
-        node.components.node.requestStop(
+        node.core.requestStop(
             reason:
                 "\(node.name) was replaced by a newer node\(location) with the same name and a different data directory; "
                 + "stop that node first, or start this one with its own --name and data directory")

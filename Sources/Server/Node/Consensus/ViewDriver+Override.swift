@@ -23,7 +23,7 @@ extension ViewDriver {
             !hasJustRestarted(in: view, asSideNoLargerThan: otherView),
             canHaveQuorum(in: view, withoutForcedViewFrom: sender)
         else { return false }
-        if node.fence.isValid || overridingSince == nil { overridingSince = node.now }
+        if node.fence.onLoop({ $0.isValid }) || overridingSince == nil { overridingSince = node.now }
         return node.now - (overridingSince ?? node.now) < Limits.coldStartTimeout
     }
 
@@ -31,7 +31,7 @@ extension ViewDriver {
     /// `view`, which do not count for it.
     private func hasJustRestarted(in view: View, asSideNoLargerThan otherView: View) -> Bool {
         guard starts != nil, absence.isShortlyAfterColdStart(at: node.now) else { return false }
-        let members = node.components.membership.onLoop { $0.members }
+        let members = node.membership.onLoop { $0.members }
         let otherSide = otherView.voters.count { voter in
             !view.voters.contains(voter)
                 || !members.contains { $0.id.name == voter.name && $0.state.isLiving && $0.viewNumber == view.number }
@@ -42,7 +42,7 @@ extension ViewDriver {
     /// Returns whether a majority of the voters may still use `view`. A voter that gossip considers dead may only be
     /// paused, so it counts, unless the forced view comes from this node's own side.
     private func canHaveQuorum(in view: View, withoutForcedViewFrom sender: ViewMessage.Sender) -> Bool {
-        let members = node.components.membership.onLoop { $0.members }
+        let members = node.membership.onLoop { $0.members }
         let isFromOwnSide = view.members.contains { $0.voter == sender.voter }
         let remaining = view.voters.count { voter in
             guard voter != sender.voter else { return false }

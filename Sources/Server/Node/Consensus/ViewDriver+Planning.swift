@@ -7,17 +7,17 @@ import ApusWire
 /// Plans the next view.
 extension ViewDriver {
     func handleMembershipChange() {
-        let members = node.components.membership.onLoop { $0.members }
+        let members = node.membership.onLoop { $0.members }
         updateVoterLiveness()
         updatePeerConnections(for: members)
-        node.fence.endFencingDelaysOfExitedMembers()
+        node.fence.onLoop { $0.endFencingDelaysOfExitedMembers() }
         planNextViewIfNeeded()
     }
 
     /// Tells `ViewAgreement` which voters can be expected to vote. An impaired one cannot, so that the other of two
     /// voters uses the tiebreak.
     func updateVoterLiveness() {
-        let members = node.components.membership.onLoop { $0.members }
+        let members = node.membership.onLoop { $0.members }
         handle(
             .peers(
                 members.map {
@@ -44,7 +44,7 @@ extension ViewDriver {
         node.links.setPeers(
             Dictionary(peers.map { ($0.id.name, $0.id) }, uniquingKeysWith: { first, _ in first }), stores: stores)
         node.transport.setPeers(peers)
-        node.components.slots.onLoop { $0.refreshStealVictims() }
+        node.slots.onLoop { $0.refreshStealVictims() }
     }
 
     /// Repeats the unanswered queries for log positions, and plans again, because the peer may now be admitted.
@@ -64,7 +64,7 @@ extension ViewDriver {
     /// Returns this node's current observations of the cluster, such as the state of each member. The planner computes
     /// the next view from them.
     func plannerObservations(for view: View) -> Observations {
-        let members = node.components.membership.onLoop { $0.members }
+        let members = node.membership.onLoop { $0.members }
         var observed = Observations()
         observed.nodes = members.map { record in
             let condition: ObservedNode.Condition =
@@ -92,7 +92,7 @@ extension ViewDriver {
         observed.dismissed = dismissedMembers(of: view)
         observed.tieMarker = tieBreaker.marker.available
         observed.isTieMarkerLost = tieBreaker.marker.isLost
-        observed.successions = node.fence.successionSupport(in: view)
+        observed.successions = node.fence.onLoop { $0.successionSupport(in: view) }
         observed.spareLedgers = node.configuration.spareLedgers
         return observed
     }
@@ -109,7 +109,7 @@ extension ViewDriver {
     /// Returns whether the member's draining flag has changed since the last plan.
     func hasDrainStateChanged(of name: NodeName) -> Bool {
         guard let known = planning.lastPlan?.observed.nodes.first(where: { $0.id.name == name }),
-            let record = node.components.membership.onLoop({ $0.members }).first(where: { $0.id.name == name })
+            let record = node.membership.onLoop({ $0.members }).first(where: { $0.id.name == name })
         else { return false }
         return known.isDraining != record.load.isDraining
     }
@@ -143,14 +143,14 @@ extension ViewDriver {
     private func planInputVersions(for view: View) -> PlanInputs.Basis {
         PlanInputs.Basis(
             epoch: recordWriter.epoch, view: view.number, isConfirmed: agreement.isConfirmed,
-            isDraining: node.components.queue.onLoop { $0.isDraining },
-            members: node.components.membership.onLoop { $0.version }, links: node.links.changeCount,
+            isDraining: node.queue.onLoop { $0.isDraining },
+            members: node.membership.onLoop { $0.version }, links: node.links.changeCount,
             zones: node.capabilities.announcementCount,
             evidence: planning.evidenceCount, positions: positionSurvey.updateCount,
             overriding: agreement.numberToOutbid, dismissed: dismissedMembers(of: view).count,
             tieMark: tieBreaker.marker.available,
             isTieMarkLost: tieBreaker.marker.isLost, treatsAbsentAsGone: mayTreatAbsentAsGone,
-            successions: node.fence.successionSupport(in: view))
+            successions: node.fence.onLoop { $0.successionSupport(in: view) })
     }
 }
 

@@ -77,17 +77,17 @@ extension ViewDriver {
 
     /// Probes the dead members over TCP, since gossip may be wrong. `completion` receives the first member that
     /// responds, or nil if none does.
-    private func probeDeadMembers(of view: View, _ completion: @escaping @Sendable (Member?) -> Void) {
-        let living = Set(node.components.membership.onLoop { $0.members }.filter { $0.state.isLiving }.map(\.id.name))
+    private func probeDeadMembers(of view: View, _ completion: @escaping (Member?) -> Void) {
+        let living = Set(node.membership.onLoop { $0.members }.filter { $0.state.isLiving }.map(\.id.name))
         let dead = view.members.filter { !living.contains($0.id.name) }
         guard !dead.isEmpty else { return completion(nil) }
-        let collector = ProbeCollector(awaited: dead.count, completion)
+        var (awaited, completion) = (dead.count, Optional(completion))
         for member in dead {
             node.transport.request(viewRequest, at: member.profile.peer, within: Limits.deadMemberProbeTimeout) {
                 result in
-                collector.recordProbeResult(
-                    // Dropped: the probe's error. Any failure means that the member counts as dead.
-                    respondingMember: (try? result.get())?.peer.name == member.id.name ? member : nil)
+                let hasResponded = (try? result.get())?.peer.name == member.id.name
+                awaited -= 1
+                if hasResponded || awaited == 0 { completion.take()?(hasResponded ? member : nil) }
             }
         }
     }
@@ -109,7 +109,7 @@ extension ViewDriver {
     }
 
     private func reasonToRejectForcedRecovery(after view: View, abandoningLedgers isGivingUp: Bool) -> ForceRejection? {
-        let members = node.components.membership.onLoop { $0.members }
+        let members = node.membership.onLoop { $0.members }
         if let ahead = members.first(where: { $0.state.isLiving && $0.viewNumber > view.number }) {
             return .behind(number: ahead.viewNumber, at: ahead.id.name)
         }
@@ -155,26 +155,6 @@ extension ViewDriver {
         guard let completion = forcedRecovery?.completion else { return }
         forcedRecovery = nil
         completion(result)
-    }
-}
-
-/// Calls its completion with the first member that responds, or with nil once all probes have failed.
-///
-/// `@unchecked`: accessed only on the event loop.
-private final class ProbeCollector: @unchecked Sendable {
-    private var awaited: Int
-    private var completion: (@Sendable (Member?) -> Void)?
-
-    init(awaited: Int, _ completion: @escaping @Sendable (Member?) -> Void) {
-        self.awaited = awaited
-        self.completion = completion
-    }
-
-    func recordProbeResult(respondingMember member: Member?) {
-        awaited -= 1
-        guard member != nil || awaited == 0, let completion else { return }
-        self.completion = nil
-        completion(member)
     }
 }
 

@@ -30,7 +30,7 @@ extension ViewDriver {
 
     private func requestPositions(of ledgers: [LedgerID], from member: ObservedNode) {
         guard member.id != node.identity else {
-            return record(node.replicas.report(on: ledgers, for: node.name), about: ledgers, from: member)
+            return record(node.replicas.onLoop { $0.report(on: ledgers, for: node.name) }, about: ledgers, from: member)
         }
         node.rpc.call(.replicaReport, ledgers, at: member.id, within: Limits.positionQueryTimeout) { [self] result in
             // Dropped: the RPC error. A starting node rejects queries until it has a current view, and they are repeated.

@@ -14,10 +14,8 @@ import ApusWire
 ///
 /// The planner runs when one of its inputs changes. One alarm covers the deadlines of the state machines, and a slow
 /// periodic check catches missed events.
-///
-/// `@unchecked`: accessed only on the event loop.
-final class ViewDriver: @unchecked Sendable {
-    let node: NodeContext
+actor ViewDriver: NodeActor {
+    nonisolated let node: NodeContext
 
     var agreement: ViewAgreement
     let tieBreaker: RegistryTieBreaker
@@ -65,7 +63,7 @@ final class ViewDriver: @unchecked Sendable {
         agreement = ViewAgreement(
             myself: Member(id: node.identity, profile: node.profile), record: record,
             settings: Self.agreementSettings(for: node.configuration), seed: random.next())
-        node.view = view
+        node.view = agreement.installed
     }
 
     /// Returns the settings for `ViewAgreement`. With `joinsFirstView` set to false, a new node installs only a view
@@ -77,18 +75,13 @@ final class ViewDriver: @unchecked Sendable {
 
     /// The installed view, or nil if this node has not joined a cluster.
     var view: View? { agreement.installed }
-    /// Returns whether the installed view has a member with the name of `process`. The generation is not compared,
-    /// because after a restart the view still lists the node's old generation until the next view change.
-    func isNameListedInView(_ process: NodeID) -> Bool {
-        agreement.installed?.members.contains { $0.id.name == process.name } == true
-    }
     /// Whether a majority has confirmed that this node's view is current, and that view lists this process.
     var isConfirmed: Bool { agreement.isConfirmed && view?.members.contains { $0.id == node.identity } == true }
 
     /// Whether enough voters are alive, according to gossip, to choose a new view.
     var canDecide: Bool {
         guard let view else { return false }
-        let members = node.components.membership.onLoop { $0.members }
+        let members = node.membership.onLoop { $0.members }
         let living = view.voters.count { voter in
             members.contains {
                 $0.id.name == voter.name && $0.profile.disk == voter.store && $0.state.isLiving
@@ -99,7 +92,7 @@ final class ViewDriver: @unchecked Sendable {
 
     /// Whether another member of the view is alive.
     var hasLivePeer: Bool {
-        node.components.membership.onLoop { $0.members }.contains { record in
+        node.membership.onLoop { $0.members }.contains { record in
             record.state == .alive && record.id.name != node.name && view?.member(record.id) != nil
         }
     }
@@ -109,7 +102,7 @@ final class ViewDriver: @unchecked Sendable {
     /// - A majority of the voters has not installed the current view yet.
     var isNeeded: Bool {
         guard let view = node.uninstalledView ?? view else { return false }
-        let members = node.components.membership.onLoop { $0.members }
+        let members = node.membership.onLoop { $0.members }
         let others = members.count { record in
             record.state == .alive && !record.load.isDraining && view.member(record.id)?.isImpaired == false
                 && record.id.name != node.name
@@ -138,7 +131,7 @@ final class ViewDriver: @unchecked Sendable {
             tieBreaker.handle(.installed(view, isVoter: agreement.isVoter))
             // Register this node in Redis as a cluster member right away, before a majority has confirmed its view. A
             // node with an empty data directory then sees that the cluster exists, and does not bootstrap a second one.
-            node.components.registry.onLoop { $0.registerAsMember(of: view.cluster) }
+            node.registryActor.onLoop { $0.registerAsMember(of: view.cluster) }
             if replacement != nil { stopIfReplacedByLiveNode() }
         }
         handleMembershipChange()
@@ -188,7 +181,7 @@ final class ViewDriver: @unchecked Sendable {
 
     /// Fetches the newest view that gossip advertises, in case its announcement was lost.
     private func fetchMissedView() {
-        let members = node.components.membership.onLoop { $0.members }
+        let members = node.membership.onLoop { $0.members }
         guard let best = members.filter({ $0.state.isLiving }).max(by: { $0.viewNumber < $1.viewNumber }) else {
             return
         }
@@ -223,7 +216,7 @@ final class ViewDriver: @unchecked Sendable {
                     "the whole cluster was down; waiting for the other voters to start",
                     metadata: ["atMost": "\(coldUntil - node.now)"])
             }
-            node.components.queue.onLoop { $0.handleReadinessChange() }
+            node.queue.onLoop { $0.handleReadinessChange() }
             planNextViewIfNeeded()
         case .coldStartEnded:
             absence.recordColdStart()
@@ -242,7 +235,7 @@ final class ViewDriver: @unchecked Sendable {
             "view message", metadata: ["to": "\(name)", "about": "\(message.number)", "what": "\(message.body.brief)"])
         // Use the existing connection to `name` only if gossip still shows that name at `address`. A process at another
         // address may have taken over the name.
-        let isAtAddress = node.components.membership.onLoop { $0.members }.contains {
+        let isAtAddress = node.membership.onLoop { $0.members }.contains {
             $0.id.name == name && $0.profile.peer == address
         }
         if isAtAddress, let id = node.links.peers[name], node.rpc.isReachable(id) {
@@ -279,8 +272,18 @@ final class ViewDriver: @unchecked Sendable {
         settings.requiresClusterKey = node.configuration.keys != nil
         settings.requiresTokens = settings.requiresClusterKey
         // The journal holds ledgers only if an operator has reset the file `view`.
-        let stored = node.replicas.copies.sorted { ($1.state.keys.cost, $0.id) < ($0.state.keys.cost, $1.id) }
+        let stored = node.replicas.onLoop { $0.copies }.sorted {
+            ($1.state.keys.cost, $0.id) < ($0.state.keys.cost, $1.id)
+        }
         handle(.found(cluster, settings, storedLedgers: stored.map { ($0.id, $0.highestTerm) }))
+    }
+}
+
+extension NodeContext {
+    /// Returns whether the installed view has a member with the name of `process`. The generation is not compared,
+    /// because after a restart the view still lists the node's old generation until the next view change.
+    func isNameListedInView(_ process: NodeID) -> Bool {
+        views.onLoop { $0.agreement.installed?.members.contains { $0.id.name == process.name } == true }
     }
 }
 

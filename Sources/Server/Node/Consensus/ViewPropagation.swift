@@ -3,14 +3,12 @@ import ApusViews
 
 /// Tracks which nodes may still act on an earlier view, and serves requests that wait until this node has a given view.
 /// A settings change uses both to determine when it is in effect everywhere.
-///
-/// `@unchecked`: accessed only on the event loop.
-final class ViewPropagation: @unchecked Sendable {
+final class ViewPropagation {
     /// A caller that waits until this node has installed a given view.
     private struct Waiter {
         var number: UInt64
         var deadline: Instant
-        var completion: @Sendable () -> Void
+        var completion: () -> Void
     }
 
     private let node: NodeContext
@@ -29,8 +27,8 @@ final class ViewPropagation: @unchecked Sendable {
 
     /// Calls `completion` once a view with at least this number is installed. If the view does not arrive soon,
     /// `completion` may never be called, so the caller must retry.
-    func whenViewInstalled(number: UInt64, _ completion: @escaping @Sendable () -> Void) {
-        if let view = node.views.view, view.number >= number { return completion() }
+    func whenViewInstalled(number: UInt64, _ completion: @escaping () -> Void) {
+        if let view = node.views.onLoop({ $0.view }), view.number >= number { return completion() }
         guard waiters.count < Limits.awaitedViews else { return }
         waiters.append(
             Waiter(number: number, deadline: node.now + Limits.changeInterval, completion: completion))
@@ -61,7 +59,7 @@ final class ViewPropagation: @unchecked Sendable {
     func propagationProgress(of view: View, informedProcesses informed: Set<NodeID>) -> (
         isEverybodyInformed: Bool, isMajorityInformed: Bool
     ) {
-        let members = (node.views.view ?? view).members
+        let members = (node.views.onLoop { $0.view } ?? view).members
         let voters = members.count { informed.contains($0.id) && view.voters.contains($0.voter) }
         let lastDepartureAt = former.values.reduce(lastViewGapAt, max)
         return (

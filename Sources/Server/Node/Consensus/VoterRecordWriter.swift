@@ -4,9 +4,7 @@ import ApusViews
 import Glibc
 
 /// Writes the voter record for `ViewAgreement`. Retries while the disk is full, and stops the node on any other error.
-///
-/// `@unchecked`: accessed only on the event loop.
-final class VoterRecordWriter: @unchecked Sendable {
+final class VoterRecordWriter {
     private let node: NodeContext
     /// A counter that increases each time the `ViewAgreement` instance is replaced. A write does not call its
     /// completion if this counter has changed since the write started.
@@ -30,7 +28,7 @@ final class VoterRecordWriter: @unchecked Sendable {
     func abandonEarlierWrites() { epoch += 1 }
 
     /// Writes the voter record to disk, and calls `onDurable` once it is durable.
-    func write(_ record: VoterRecord, ticket: UInt64, onDurable: @escaping @Sendable () -> Void) {
+    func write(_ record: VoterRecord, ticket: UInt64, onDurable: @escaping () -> Void) {
         newestTicket = ticket
         replaceFile(with: record) { [self, epoch] result in
             if self.epoch == epoch {
@@ -43,7 +41,7 @@ final class VoterRecordWriter: @unchecked Sendable {
     var recordOnDisk: VoterRecord? { writesInProgress == 0 ? lastWritten : nil }
 
     /// Writes both copies of the file once, without retries.
-    func replaceFile(with record: VoterRecord, completion: @escaping @Sendable (Result<Void, SystemError>) -> Void) {
+    func replaceFile(with record: VoterRecord, completion: @escaping (Result<Void, SystemError>) -> Void) {
         writesInProgress += 1
         writeCount += 1
         node.platform.volume.replaceBothCopies(of: StoredNode.viewFile, with: record.encodedFileContents()) {
@@ -56,7 +54,7 @@ final class VoterRecordWriter: @unchecked Sendable {
 
     private func finishOrRetryWrite(
         of record: VoterRecord, ticket: UInt64, result: Result<Void, SystemError>,
-        onDurable: @escaping @Sendable () -> Void
+        onDurable: @escaping () -> Void
     ) {
         switch result {
         case .success:
@@ -79,7 +77,7 @@ final class VoterRecordWriter: @unchecked Sendable {
         case .failure(let error):
             // Without a durable record, the node can neither vote nor install views, so it must stop.
             node.logger.critical("cannot write the cluster configuration to disk", metadata: ["error": "\(error)"])
-            node.components.node.requestStop(reason: "\(error)")
+            node.core.requestStop(reason: "\(error)")
         }
     }
 }

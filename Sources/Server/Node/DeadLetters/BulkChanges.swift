@@ -4,9 +4,7 @@ import ApusWire
 
 /// One request to retry or purge all matching dead letters. Runs in slices, and yields to the event loop between
 /// slices.
-///
-/// `@unchecked`: accessed only on the event loop.
-final class BulkDeadLetterChange: @unchecked Sendable {
+final class BulkDeadLetterChange {
     private let request: DeadLetterChangeRequest
     private let reply: @Sendable (DeadLetterChangeReply) -> Void
     private let tally: CommitTally
@@ -58,7 +56,7 @@ final class BulkDeadLetterChange: @unchecked Sendable {
         }
         if progress.done > before { queue.scheduleTurn() }
         guard progress.isComplete else {
-            return node.scheduler.execute { [self] in queue.onLoop { runSlice(on: $0) } }
+            return node.scheduler.executeLater { [self] in runSlice(on: queue) }
         }
         let covered = queue.ledgersStillOwned(inTerms: tally.terms)
         tally.whenAllCommitsFinish { [progress, reply] isCommitted in
@@ -123,7 +121,8 @@ final class BulkCancellation {
         guard found.isEmpty else { return false }
         // Stop early if the journal cannot keep up with writes or the time limit has passed. The reply contains the
         // position at which the search stopped, so that the caller can continue from there.
-        let shouldYield = queue.node.now - startedAt > Limits.bulkCancelTimeLimit || queue.node.ledgerWriter.isCongested
+        let shouldYield =
+            queue.node.now - startedAt > Limits.bulkCancelTimeLimit || queue.node.ledgerWriter.onLoop { $0.isCongested }
         if !isSearchOver, queue.isStopped || (!isDryRun || filter.readsPayloads) && shouldYield {
             search.stop()
             isSearchOver = true
@@ -168,8 +167,8 @@ final class BulkCancellation {
     }
 }
 
-/// Waits for the commits of all parts of a bulk change. Accessed only on the event loop.
-private final class CommitTally: @unchecked Sendable {
+/// Waits for the commits of all parts of a bulk change.
+private final class CommitTally {
     let startedAt: Timestamp
     let terms: [LedgerID: Term]
     private var pendingCommits = 0

@@ -49,16 +49,16 @@ extension NodeContext {
     ///   - isInboundLink: Whether the ended connection is the one on which the peer sent its leases. If so, no more
     ///     leases can arrive.
     func reportCrashSuspects(of peer: NodeID, wasClosedByPeer: Bool = false, isInboundLink: Bool = false) {
-        guard platform.suspects != nil, !isInboundLink || views.isNameListedInView(peer) else { return }
+        guard platform.suspects != nil, !isInboundLink || isNameListedInView(peer) else { return }
         let others = links.peers.values.filter { $0 != peer && links.isLinked($0) }.sorted()
-        if wasClosedByPeer, views.isNameListedInView(peer) {
+        if wasClosedByPeer, isNameListedInView(peer) {
             updateCrashInvestigation(about: peer) {
                 $0.recordLostLink(to: peer, awaitingReportsFrom: Set(others + [identity]))
             }
         }
         let begun =
-            replicas.copies.flatMap { $0.state.startedTasks(by: peer) }
-            + components.queue.onLoop { $0.owner.inspector.startedTasks(by: peer) }
+            replicas.onLoop { $0.copies }.flatMap { $0.state.startedTasks(by: peer) }
+            + queue.onLoop { $0.owner.inspector.startedTasks(by: peer) }
         let digests = Array(Set(begun.lazy.map(WorkDigest.compute)).prefix(Limits.suspects))
         guard isInboundLink || !digests.isEmpty else { return }
         let crashReport = CrashReport(subject: peer, digests: digests, isComplete: isInboundLink)
@@ -69,7 +69,7 @@ extension NodeContext {
     fileprivate func handleCrashReport(_ crashReport: CrashReport, from reporter: NodeID) {
         let subject = crashReport.subject
         platform.suspects?.addSuspects(taskDigests: crashReport.digests)
-        if crashReport.isComplete, views.isNameListedInView(subject) {
+        if crashReport.isComplete, isNameListedInView(subject) {
             updateCrashInvestigation(about: subject) { $0.recordReport(about: subject, from: reporter) }
         }
         guard !crashReport.digests.isEmpty else { return }

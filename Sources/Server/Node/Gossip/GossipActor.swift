@@ -7,9 +7,8 @@ import ApusWire
 
 /// Drives the `GossipProtocol` state machine: sends and receives its datagrams, runs its timer, performs push-pull
 /// synchronization over TCP, and notifies the other components of membership changes.
-actor GossipActor {
+actor GossipActor: NodeActor {
     nonisolated let node: NodeContext
-    nonisolated var unownedExecutor: UnownedSerialExecutor { node.scheduler.serialExecutor }
 
     private var machine: GossipProtocol
     private let codec: GossipCodec
@@ -65,7 +64,7 @@ actor GossipActor {
         guard isJoinDeferred else { return handle(.join(seeds: contacts)) }
         _ = node.scheduler.schedule(after: Limits.deferredJoinTimeout) { [self] in
             // Do not join while this node is still probing another node that has taken its name.
-            onLoop { actor in if actor.node.views.replacement == nil { actor.joinIfDeferred() } }
+            if node.views.onLoop({ $0.replacement }) == nil { joinIfDeferred() }
         }
     }
 
@@ -151,7 +150,7 @@ actor GossipActor {
         guard !isStopped else { return }
         // Do not join while another node holds this node's name, even if Redis discovery requests a join. Gossiping now
         // would take the name away from that node.
-        if case .join = event, isJoinDeferred, node.views.replacement != nil { return }
+        if case .join = event, isJoinDeferred, node.views.onLoop({ $0.replacement }) != nil { return }
         var effects: [GossipProtocol.Effect] = []
         machine.handle(event, at: node.now, into: &effects)
         for effect in effects { perform(effect) }
@@ -160,7 +159,7 @@ actor GossipActor {
 
     private func setAlarmForNextDeadline() {
         let due = machine.nextDeadline
-        alarm.set(for: due, after: due - node.now) { [self] in onLoop { $0.handle(.tick) } }
+        alarm.set(for: due, after: due - node.now) { [self] in handle(.tick) }
     }
 
     private func perform(_ effect: GossipProtocol.Effect) {
@@ -175,15 +174,15 @@ actor GossipActor {
             node.logger.info(
                 "member \(record.state)",
                 metadata: ["member": "\(record.id)", "was": "\(was.map { "\($0)" } ?? "unknown")"])
-            node.views.handleMembershipChange()
+            node.views.onLoop { $0.handleMembershipChange() }
         case .loadChanged(let id, let load, let viewNumber):
-            node.components.slots.onLoop { $0.recordLoad(load, of: id) }
+            node.slots.onLoop { $0.recordLoad(load, of: id) }
             if load.isDraining {
                 version += 1
-                node.fence.endFencingDelays(ofStoppedProcesses: [id])
+                node.fence.onLoop { $0.endFencingDelays(ofStoppedProcesses: [id]) }
             }
             if let profile = machine.member(named: id.name)?.profile {
-                node.views.handleAdvertisedViewNumber(viewNumber, from: id.name, address: profile.peer)
+                node.views.onLoop { $0.handleAdvertisedViewNumber(viewNumber, from: id.name, address: profile.peer) }
             }
         case .pushPull(let id):
             exchangeMemberLists(with: id)
@@ -191,7 +190,7 @@ actor GossipActor {
             node.links.roundTripTimes.recordRoundTrip(duration, to: id.name)
         case .declaredDead(let accuser):
             node.logger.warning("another node declared this node dead", metadata: ["by": "\(accuser)"])
-            node.views.rejoinWithNewGeneration()
+            node.views.onLoop { $0.rejoinWithNewGeneration() }
         case .laterGenerationEnded(let former):
             node.logger.warning(
                 "the system clock moved backward: a previous process of this node has a later start time",
@@ -199,10 +198,12 @@ actor GossipActor {
             // The earlier process with this node's name may still be alive behind a partition, and would rejoin by
             // incrementing its generation number. Skip several numbers ahead, so that the two processes never have the
             // same generation.
-            node.views.rejoinWithNewGeneration(above: Generation(former.generation.rawValue + Limits.generationLead))
+            node.views.onLoop {
+                $0.rejoinWithNewGeneration(above: Generation(former.generation.rawValue + Limits.generationLead))
+            }
         case .nameTaken(let other):
             let address = node.view?.member(other)?.profile.peer
-            node.views.stopAsReplaced(by: other, at: address)
+            node.views.onLoop { $0.stopAsReplaced(by: other, at: address) }
         case .left:
             resumeLeaveWaiters()
         }

@@ -49,7 +49,7 @@ extension NodeContext {
     /// The seeds, other than this node, that have not reported their view number since `start`. A seed that is known only
     /// from a rumor does not count, because it may belong to a cluster. Must be read on the event loop.
     func missingSeeds(since start: Instant) -> [Seed] {
-        let heard = components.membership.onLoop { $0.members }.filter { $0.reportedAt.map { $0 >= start } ?? false }
+        let heard = membership.onLoop { $0.members }.filter { $0.reportedAt.map { $0 >= start } ?? false }
         let living = Set(heard.filter(\.state.isLiving).map(\.profile.gossip))
         let own = ownSeedIndex
         return seeds.indices.filter { $0 != own && living.isDisjoint(with: seeds[$0].addresses) }.map { seeds[$0] }

@@ -6,7 +6,7 @@ import ApusWire
 extension Call {
     /// Returns a node's history segments and annotations for a time range.
     static var historySegments: Call<HistoryQuery, HistoryInventory> {
-        .init(.historyInventory, from: .members, .packableCodec(), .packableCodec(), deferredIn: \.history) {
+        .init(.historyInventory, from: .members, .packableCodec(), .packableCodec(), deferredBy: \.history) {
             recorder, query, _, reply in
             recorder.runJob(
                 in: .history, failureEffect: omittedDataEffect,
@@ -17,7 +17,7 @@ extension Call {
 
     /// Returns the part of a history segment that follows the bytes that the caller already has.
     static var historySegmentPart: Call<HistorySegmentFile, HistorySegmentChunk> {
-        .init(.historyChunk, from: .members, .packableCodec(), .packableCodec(), deferredIn: \.history) {
+        .init(.historyChunk, from: .members, .packableCodec(), .packableCodec(), deferredBy: \.history) {
             recorder, file, _, reply in
             recorder.runJob(
                 in: .history, failureEffect: omittedDataEffect,
@@ -27,7 +27,7 @@ extension Call {
     }
 
     static var historySums: Call<HistoryAggregateRequest, HistoryAggregate> {
-        .init(.historyAggregate, from: .members, .packableCodec(), .packableCodec(), deferredIn: \.history) {
+        .init(.historyAggregate, from: .members, .packableCodec(), .packableCodec(), deferredBy: \.history) {
             recorder, share, _, reply in
             let running = recorder.currentRow()
             recorder.runJob(
@@ -38,7 +38,7 @@ extension Call {
     }
 
     static var archivedTasks: Call<ArchiveQuery, ArchivePage> {
-        .init(.searchArchive, from: .members, .packableCodec(), .packableCodec(), deferredIn: \.history) {
+        .init(.searchArchive, from: .members, .packableCodec(), .packableCodec(), deferredBy: \.history) {
             recorder, query, _, reply in
             recorder.searchArchive({ try $0.readPage(matching: query) }, completion: reply)
         }
@@ -48,7 +48,7 @@ extension Call {
     /// true, the node hides the runs in the request. Otherwise, the node replies with the subset of those runs that it
     /// already hides.
     static var hiddenRuns: Call<HiddenRunsRequest, HiddenRuns> {
-        .init(.hidden, from: .members, .hiddenRunsRequest, .packableCodec(), deferredIn: \.history) {
+        .init(.hidden, from: .members, .hiddenRunsRequest, .packableCodec(), deferredBy: \.history) {
             recorder, hiddenRunsRequest, _, reply in
             guard hiddenRunsRequest.isPurge else {
                 return recorder.searchArchive({ try $0.hiddenRuns(among: hiddenRunsRequest.runs) }, completion: reply)

@@ -28,7 +28,7 @@ extension HistoryRecorder {
             replication.isDue = false
             let members = Set(node.view?.members.map(\.id) ?? []).subtracting([node.identity])
             replication.contacted.formIntersection(members)
-            node.featureLevels.removeProcesses(notIn: members)
+            node.featureLevels.onLoop { $0.removeProcesses(notIn: members) }
             let shared = node.view?.ledgers.filter { $0.hasReplica(on: node.name) } ?? []
             let peersToQuery = members.filter { member in
                 !replication.contacted.contains(member) || shared.contains { $0.hasReplica(on: member.name) }
@@ -39,18 +39,21 @@ extension HistoryRecorder {
 
     /// Replicates from the peers one at a time, so that no segment is fetched twice.
     private func replicateHistory(from peers: ArraySlice<NodeID>) {
-        guard !isStopped, let peer = peers.first, !node.ledgerWriter.isFull else {
+        guard !isStopped, let peer = peers.first, !node.ledgerWriter.onLoop({ $0.isFull }) else {
             replication.isInProgress = false
             if replication.isDue { scheduleReplication() }
             return
         }
-        let completion: @Sendable () -> Void = { [self] in replicateHistory(from: peers.dropFirst()) }
-        node.featureLevels.queryWhetherPeer(peer.name, supportsFeatureLevel: Limits.historyFeatureLevel) { [self] in
-            if $0 { fetchMissingSegments(from: peer, then: completion) } else { completion() }
+        let completion: () -> Void = { [self] in replicateHistory(from: peers.dropFirst()) }
+        let fetch = node.scheduler.bind { [self] (isSupported: Bool) in
+            if isSupported { fetchMissingSegments(from: peer, then: completion) } else { completion() }
+        }
+        node.featureLevels.onLoop {
+            $0.queryWhetherPeer(peer.name, supportsFeatureLevel: Limits.historyFeatureLevel, completion: fetch)
         }
     }
 
-    private func fetchMissingSegments(from peer: NodeID, then completion: @escaping @Sendable () -> Void) {
+    private func fetchMissingSegments(from peer: NodeID, then completion: @escaping () -> Void) {
         let now = node.timestamp
         let week = HistoryQuery(
             from: now - .seconds(3600 * (Limits.quarterRetentionHours - 1)), until: now, resolution: .hour)
@@ -79,7 +82,7 @@ extension HistoryRecorder {
 
     /// Fetches the missing parts of the segments, newest first.
     private func fetchSegments(
-        _ files: ArraySlice<HistorySegmentFile>, from peer: NodeID, then completion: @escaping @Sendable () -> Void
+        _ files: ArraySlice<HistorySegmentFile>, from peer: NodeID, then completion: @escaping () -> Void
     ) {
         guard !isStopped, let file = files.last else { return completion() }
         node.rpc.call(.historySegmentPart, file, at: peer, within: Limits.historyRequestTimeout) { [self] result in
@@ -105,14 +108,16 @@ extension HistoryRecorder {
     /// message is harmless, because an archive search omits a task if at least one node hides it.
     func broadcastPurge(_ purgedRuns: HiddenRuns) {
         for peer in node.links.peers.values.sorted() {
-            node.featureLevels.queryWhetherPeer(peer.name, supportsFeatureLevel: Limits.historyFeatureLevel) {
-                [node] isSupported in
-                guard isSupported else { return }
-                node.rpc.call(
-                    .hiddenRuns, HiddenRunsRequest(runs: purgedRuns, isPurge: true), at: peer,
-                    within: Limits.historyRequestTimeout
-                ) { _ in
-                    // Dropped: any RPC error. This node hides the purged tasks itself, which is enough for queries.
+            node.featureLevels.onLoop {
+                $0.queryWhetherPeer(peer.name, supportsFeatureLevel: Limits.historyFeatureLevel) {
+                    [node] isSupported in
+                    guard isSupported else { return }
+                    node.rpc.call(
+                        .hiddenRuns, HiddenRunsRequest(runs: purgedRuns, isPurge: true), at: peer,
+                        within: Limits.historyRequestTimeout
+                    ) { _ in
+                        // Dropped: any RPC error. This node hides the purged tasks itself, which is enough for queries.
+                    }
                 }
             }
         }

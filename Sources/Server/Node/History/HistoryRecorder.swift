@@ -15,17 +15,36 @@ import Synchronization
 ///
 /// Files are read and written in lanes off the event loop. I/O errors lose history rows and archive entries, but never
 /// stop the node.
-///
-/// `@unchecked`: accessed only on the event loop, except for state guarded by a `Mutex`.
-final class HistoryRecorder: @unchecked Sendable {
+actor HistoryRecorder: NodeActor {
     /// The history events and archive entries derived from uncommitted entries of one ledger.
     private struct Uncommitted {
         var last: UInt64
         var events: [HistoryEvent]
         var archiveBatch = ArchiveBatch()
+
+        /// Returns nil if there is nothing to record.
+        init?(
+            _ entries: [LedgerEntry], events: [HistoryEvent], archives: Bool, isPurging: Bool,
+            lookUpTask: (TaskID) -> TaskRecord?
+        ) {
+            guard let last = entries.last?.position.sequence else { return nil }
+            (self.last, self.events) = (last, events)
+            for entry in entries where archives || isPurging {
+                switch entry.event {
+                case .completed(let id, _, _, _, _), .failed(let id, _, _, _, _), .cancelled(let id, _),
+                    .expired(let id, _), .dependencyEnded(let id, _, _, _):
+                    if let archivedTask = lookUpTask(id).flatMap(ArchiveEntry.init) { archiveBatch.add(archivedTask) }
+                case .retried(let id, let run, _, _, _):
+                    archiveBatch.hidden.entries.append(.init(id, upTo: max(run, 1) - 1))
+                case .evicted(let id) where isPurging: archiveBatch.hidden.entries.append(.init(id))
+                default: break
+                }
+            }
+            if events.isEmpty, archiveBatch.isEmpty { return nil }
+        }
     }
 
-    let node: NodeContext
+    nonisolated let node: NodeContext
     /// Identifies this process in its history segments.
     let process: UInt64
     let store: Mutex<HistoryStore>
@@ -64,9 +83,10 @@ final class HistoryRecorder: @unchecked Sendable {
         writer = Mutex(ArchiveWriter(in: platform.directory, capacity: node.configuration.archiveBytes))
         row = HistoryRow(at: HistoryResolution.minute.start(of: node.timestamp))
         for copy in recovered {
-            bufferUntilCommitted(.entries(copy.id, .held, copy.uncommitted, committed: copy.committed)) {
-                copy.state[$0]
-            }
+            let pending = Uncommitted(
+                copy.uncommitted, events: [], archives: node.configuration.archiveBytes > 0, isPurging: false,
+                lookUpTask: { copy.state[$0] })
+            if let pending { uncommitted[copy.id] = [pending] }
         }
     }
 
@@ -76,7 +96,7 @@ final class HistoryRecorder: @unchecked Sendable {
     }
 
     /// Writes all buffered data and stops recording. Returns once the writes have reached the operating system.
-    func close(on _: isolated NodeLoop) async {
+    func close() async {
         guard !isStopped else { return }
         writeRowAndStartNext()
         flushArchive()
@@ -93,47 +113,25 @@ final class HistoryRecorder: @unchecked Sendable {
     ///
     /// - Parameters:
     ///   - events: The events that the ledger's primary counted for the record. Empty on a secondary.
-    ///   - lookUpTask: Returns a task's state after the record.
-    func bufferUntilCommitted(_ record: JournalRecord, events: [HistoryEvent] = [], lookUpTask: (TaskID) -> TaskRecord?)
-    {
+    ///   - lookUpTask: Returns a task's state after the record. It reads the calling actor's state, which is why this
+    ///     method is not isolated.
+    nonisolated func bufferUntilCommitted(
+        _ record: JournalRecord, events: [HistoryEvent] = [], lookUpTask: (TaskID) -> TaskRecord?
+    ) {
         switch record {
         case .entries(let ledger, .held, let entries, _):
-            guard let last = entries.last?.position.sequence else { return }
-            var pending = Uncommitted(last: last, events: events)
-            if node.configuration.archiveBytes > 0 || isPurging {
-                for entry in entries {
-                    addArchiveEntry(for: entry.event, to: &pending.archiveBatch, lookUpTask: lookUpTask)
-                }
-            }
-            if !events.isEmpty || !pending.archiveBatch.isEmpty { uncommitted[ledger, default: []].append(pending) }
-        case .copyEnds(let ledger, _, _, _, _), .dropped(let ledger): uncommitted[ledger] = nil
+            let pending = Uncommitted(
+                entries, events: events, archives: node.configuration.archiveBytes > 0,
+                isPurging: onLoop { $0.isPurging }, lookUpTask: lookUpTask)
+            if let pending { onLoop { $0.uncommitted[ledger, default: []].append(pending) } }
+        case .copyEnds(let ledger, _, _, _, _), .dropped(let ledger): onLoop { $0.uncommitted[ledger] = nil }
         case .entries, .seen, .copyBegins, .copyTail, .copyRecords, .copyKeys, .opened: break
         }
     }
 
-    private func addArchiveEntry(
-        for event: LedgerEvent, to archiveBatch: inout ArchiveBatch, lookUpTask: (TaskID) -> TaskRecord?
-    ) {
-        switch event {
-        case .completed(let id, _, _, _, _), .failed(let id, _, _, _, _), .cancelled(let id, _), .expired(let id, _),
-            .dependencyEnded(let id, _, _, _):
-            if let archivedTask = lookUpTask(id).flatMap(ArchiveEntry.init) { archiveBatch.add(archivedTask) }
-        case .retried(let id, let run, _, _, _): archiveBatch.hidden.entries.append(.init(id, upTo: max(run, 1) - 1))
-        case .evicted(let id) where isPurging: archiveBatch.hidden.entries.append(.init(id))
-        default: break
-        }
-    }
+    var ledgersWithUncommittedEntries: [LedgerID] { uncommitted.compactMap { $1.isEmpty ? nil : $0 }.sorted() }
 
-    /// Moves the buffered data of all committed ledger entries into the history and the archive.
-    ///
-    /// - Parameter commitSequence: Returns a ledger's last committed sequence number, or nil if it is unknown.
-    func applyCommittedEntries(upTo commitSequence: (LedgerID) -> UInt64?) {
-        guard uncommitted.values.contains(where: { !$0.isEmpty }) else { return }
-        for ledger in uncommitted.keys.sorted() {
-            if let committed = commitSequence(ledger) { applyCommittedEntries(of: ledger, upTo: committed) }
-        }
-    }
-
+    /// Moves the buffered data of a ledger's committed entries into the history and the archive.
     func applyCommittedEntries(of ledger: LedgerID, upTo committed: UInt64) {
         while let pending = uncommitted[ledger]?.first, pending.last <= committed {
             uncommitted[ledger]?.removeFirst()
@@ -183,7 +181,7 @@ final class HistoryRecorder: @unchecked Sendable {
     }
 
     /// Returns the row of the current minute so far, with the current queue depths.
-    func currentRow() -> HistoryRow { node.components.queue.onLoop { [row] in $0.addingQueueDepths(to: row) } }
+    func currentRow() -> HistoryRow { node.queue.onLoop { [row] in $0.addingQueueDepths(to: row) } }
 
     /// Writes the current row of the metrics history and starts a new row.
     ///
@@ -213,12 +211,12 @@ final class HistoryRecorder: @unchecked Sendable {
     }
 
     /// Adds a deploy annotation for the version of a worker that requests tasks. Callable from any thread.
-    func addDeployAnnotation(workerVersion: String, taskTypes types: [String]) {
+    nonisolated func addDeployAnnotation(workerVersion: String, taskTypes types: [String]) {
         let key = [workerVersion] + types.prefix(1)
         guard versions.withLock({ $0.count < Limits.historyAnnotations && $0.insert(key).inserted }) else { return }
         let deploy = HistoryAnnotation(
             .deploy, key: workerVersion, text: workerVersion, at: node.timestamp, taskTypes: types)
-        node.scheduler.execute { [self] in addAnnotations([deploy]) }
+        node.scheduler.execute { [self] in onLoop { $0.addAnnotations([deploy]) } }
     }
 
     // MARK: Archive
@@ -252,7 +250,7 @@ final class HistoryRecorder: @unchecked Sendable {
     private func runWriteJob(
         in lane: HistoryPlatform.Lane, failureEffect: String, _ job: @escaping @Sendable () throws -> Void
     ) {
-        guard !node.ledgerWriter.isFull else {
+        guard !node.ledgerWriter.onLoop({ $0.isFull }) else {
             return node.ignore("the disk is full", at: .history, effect: failureEffect, raisesWarning: false)
         }
         // Dropped: the job's error, which `runJob` has logged.
@@ -263,7 +261,7 @@ final class HistoryRecorder: @unchecked Sendable {
     /// nil if the job threw, the queue is full or the recorder has stopped.
     func runJob<Value: Sendable>(
         in lane: HistoryPlatform.Lane, maxQueuedJobs: Int = Limits.pendingHistoryReads, failureEffect: String,
-        _ job: @escaping @Sendable () throws -> Value, completion: @escaping @Sendable (Value?) -> Void
+        _ job: @escaping @Sendable () throws -> Value, completion: @escaping (Value?) -> Void
     ) {
         guard !isStopped else { return completion(nil) }
         guard pendingJobs[lane.rawValue] < maxQueuedJobs else {
@@ -273,12 +271,13 @@ final class HistoryRecorder: @unchecked Sendable {
             return completion(nil)
         }
         pendingJobs[lane.rawValue] += 1
-        platform.run(lane) { [self] in
+        let finish = node.scheduler.bind { [self] (result: Result<Value, any Error>) in
+            pendingJobs[lane.rawValue] -= 1
+            completion(node.valueOrLogError(result, at: .history, effect: failureEffect))
+        }
+        platform.run(lane) { [node] in
             let result = Result(catching: job)
-            node.scheduler.execute { [self] in
-                pendingJobs[lane.rawValue] -= 1
-                completion(node.valueOrLogError(result, at: .history, effect: failureEffect))
-            }
+            node.scheduler.execute { finish(result) }
         }
     }
 }

@@ -4,14 +4,14 @@ import ApusWire
 // RPCs that collect live statistics while a client is monitoring the cluster.
 extension Call {
     static var liveStats: Call<Void, NodeLiveStats> {
-        .init(.liveStats, from: .members, .none, .nodeLiveStats, in: \.activity) { activity, _, _ in
+        .init(.liveStats, from: .members, .none, .nodeLiveStats, by: \.activity) { activity, _, _ in
             activity.liveStats()
         }
     }
 
     /// Returns the per-second samples for the requested number of seconds.
     static var samples: Call<UInt64, [NodeStatsSample]> {
-        .init(.statsSamples, from: .members, .number, .nodeStatsSamples, in: \.activity) { activity, seconds, _ in
+        .init(.statsSamples, from: .members, .number, .nodeStatsSamples, by: \.activity) { activity, seconds, _ in
             activity.recentSamples(seconds: Int(clamping: seconds))
         }
     }

@@ -74,7 +74,7 @@ struct ClusterReportBuilder: Sendable {
             copies: Int(view?.settings.copies ?? 0), members: members, ledgers: ledgers,
             failovers: failovers, losses: losses, deadLetters: deadLetterTotals(from: statuses),
             retention: retentionTotals(from: statuses), warnings: warnings)
-        report.notices += await node.loop.run { [node] in node.unauthenticatedNotices }
+        report.notices += await node.membership.run { $0.node.unauthenticatedNotices }
         for (index, member) in members.enumerated() {
             report.members[index].zone = node.zone(of: member.name)
             report.members[index].isImpaired = view?.member(member.name)?.isImpaired == true

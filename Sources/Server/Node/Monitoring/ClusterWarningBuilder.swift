@@ -8,7 +8,6 @@ import ApusViews
 struct ClusterWarningBuilder: Sendable {
     let node: NodeContext
 
-    private var components: NodeComponents { node.components }
     private var healthService: NodeHealthService { NodeHealthService(node: node) }
 
     func clusterWarnings(
@@ -18,7 +17,7 @@ struct ClusterWarningBuilder: Sendable {
             return [await healthService.notReadyReason()].compactMap(\.self)
                 + (statuses.responses[node.name]?.warnings ?? [])
         }
-        let registryWarning = await components.registry.warning
+        let registryWarning = await node.registryActor.warning
         let foreignNodes = await warningsAboutNodesOfOtherClusters()
         // Deduplicate warnings that several nodes report.
         let nodeWarnings = Set(statuses.responses.values.flatMap(\.warnings)).filter { !Self.isApplicationProblem($0) }
@@ -97,7 +96,7 @@ struct ClusterWarningBuilder: Sendable {
     }
 
     private func warningsAboutNodesOfOtherClusters() async -> [String] {
-        let foreignNodes = await components.membership.foreignNodes
+        let foreignNodes = await node.membership.foreignNodes
         guard !foreignNodes.isEmpty else { return [] }
         let names = foreignNodes.map { "\($0.name) at \($0.address)" }.joined(separator: ", ")
         return [

@@ -6,9 +6,7 @@ import ApusWire
 
 /// Tracks the recent failovers in which this node became the owner of a ledger, and their progress. Also tracks the
 /// ledgers that the cluster recently declared lost.
-///
-/// `@unchecked`: accessed only on the event loop.
-final class FailoverHistory: @unchecked Sendable {
+final class FailoverHistory {
     private let node: NodeContext
     private var all: [Failover] = []
     /// Whether some failover has recovered tasks but has not started any of them yet.
@@ -25,10 +23,10 @@ final class FailoverHistory: @unchecked Sendable {
         func wallClockTime(of instant: Instant) -> Timestamp {
             Timestamp(milliseconds: node.timestamp.milliseconds - (node.now - instant).milliseconds)
         }
-        node.history.addFailoverAnnotation(from: previousOwner, inView: view.number)
+        node.history.onLoop { $0.addFailoverAnnotation(from: previousOwner, inView: view.number) }
         node.meters.onLoop.failovers += 1
         node.meters.onLoop.recovered += UInt64(record.recovered)
-        let member = node.components.membership.onLoop { $0.members.last { $0.id.name == previousOwner } }
+        let member = node.membership.onLoop { $0.members.last { $0.id.name == previousOwner } }
         // A node that shuts down gracefully hands its ledgers over. That is not a failover, so it is not reported as
         // one.
         guard view.member(previousOwner)?.isDraining != true, member?.state != .left else { return }

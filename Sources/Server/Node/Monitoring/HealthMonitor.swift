@@ -5,9 +5,7 @@ import ApusTaskLedger
 import ApusViews
 
 /// Collects the health warnings of all of a node's components, and logs when a kind of warning starts or clears.
-///
-/// `@unchecked`: accessed only on the event loop.
-final class HealthMonitor: @unchecked Sendable {
+final class HealthMonitor {
     private let node: NodeContext
     /// The kinds of warnings that are currently logged as active.
     private var loggedKinds: Set<HealthWarning.Kind> = []  // Bound: at most one entry per kind of warning.
@@ -28,16 +26,18 @@ final class HealthMonitor: @unchecked Sendable {
 
     /// Returns the current warning texts of each kind. Nil texts are ignored.
     func warningTextsByKind(on queue: isolated OwnedQueue) -> [(HealthWarning.Kind, [String?])] {
-        let actors = node.components
-        let results = (full: node.results.warnings, short: node.results.replicationWarnings())
-        let registry = actors.registry.onLoop { $0.isConnected == false ? $0.problem ?? "no response" : nil }
+        let results = (
+            full: node.results.onLoop { $0.warnings }, short: node.results.onLoop { $0.replicationWarnings() }
+        )
+        let registry = node.registryActor.onLoop { $0.isConnected == false ? $0.problem ?? "no response" : nil }
         let workers = node.workerPresence.snapshots(at: node.now)
         return [
-            (.notReady, [queue.isDraining ? nil : queue.notReadyReason]), (.closedLedger, node.replicas.warnings),
-            (.damagedData, [actors.scrubber.onLoop { $0.warning }, queue.payloads.warning(for: node)]),
+            (.notReady, [queue.isDraining ? nil : queue.notReadyReason]),
+            (.closedLedger, node.replicas.onLoop { $0.warnings }),
+            (.damagedData, [node.scrubber.onLoop { $0.warning }, queue.payloads.warning(for: node)]),
             (.rejectedReplica, queue.replication.rejectionWarnings),
             (.fullTable, TableReport(of: queue).warnings(for: node.name)),
-            (.missedSchedule, node.schedules.warnings),
+            (.missedSchedule, queue.schedules.warnings),
             (.missingLink, node.linkWarnings), (.clusterKey, node.keyWarnings), (.fullResults, results.full),
             (.underReplicatedResults, results.short),
             (.workFiles, [node.platform.workFiles?.diskUsageWarning(for: node.name)]),
@@ -47,12 +47,15 @@ final class HealthMonitor: @unchecked Sendable {
             ),
             (
                 .fullDisk,
-                [node.ledgerWriter.isFull ? "the disk is full, so new tasks are rejected; free up disk space" : nil]
+                [
+                    node.ledgerWriter.onLoop { $0.isFull }
+                        ? "the disk is full, so new tasks are rejected; free up disk space" : nil
+                ]
             ),
             (.fullMemory, [queue.capacity.warning(on: queue)]),
             (.slowDisk, [queue.disk.slowWarning]), (.stalledDisk, [queue.disk.stallWarning]),
             (.packetLoss, [queue.linkProber.warning]),
-            (.wrongClock, [node.fence.clockSkew.skewWarning(forLocalNode: node.name)]),
+            (.wrongClock, [node.fence.onLoop { $0.clockSkew }.skewWarning(forLocalNode: node.name)]),
             (.unreadLog, [node.configuration.logLoss?().warning(for: node.name)]),
             (.registry, [registry.map { "Redis is unavailable: \($0)" }]),
             (.hangingWorkers, WorkerWarnings.stuckHandlerWarnings(for: workers)),
@@ -106,7 +109,7 @@ final class HealthMonitor: @unchecked Sendable {
     /// Returns a warning if tasks of built-in types are waiting in queues that no node serves, otherwise nil.
     private func unservedQueuesWarning(on queue: isolated OwnedQueue) -> String? {
         guard let served = node.queuesServedByNodes else { return nil }
-        let unserved = queue.owner.queuesWithReadyTasks(ofTypes: Set(node.components.slots.taskTypes)).subtracting(
+        let unserved = queue.owner.queuesWithReadyTasks(ofTypes: Set(node.slots.taskTypes)).subtracting(
             served
         )
         .sorted()
@@ -119,7 +122,7 @@ final class HealthMonitor: @unchecked Sendable {
     /// Returns a warning for each declared task type that has ready tasks, but that no worker has served within
     /// `Limits.firstWorkerGracePeriod` of its declaration.
     private func unservedTypeWarnings(on queue: isolated OwnedQueue) -> [String] {
-        let declared = node.components.workerRequests.onLoop { $0.types.all }.filter {
+        let declared = node.workerRequests.onLoop { $0.types.all }.filter {
             $0.isDeclared && !$0.isDeleted && node.timestamp - $0.at > Limits.firstWorkerGracePeriod
         }
         return declared.filter { queue.owner.mayHaveReadyTasks(ofTypes: [$0.name]) }.prefix(Limits.typesPerWarning).map

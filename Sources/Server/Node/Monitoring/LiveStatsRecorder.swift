@@ -6,10 +6,8 @@ import DequeModule
 
 /// Provides this node's live statistics, and records a sample every second for the last ten minutes, even if no client
 /// is watching.
-///
-/// `@unchecked Sendable` because this class is used only on the event loop.
-final class LiveStatsRecorder: @unchecked Sendable {
-    let node: NodeContext
+actor LiveStatsRecorder: NodeActor {
+    nonisolated let node: NodeContext
 
     private var samples: Deque<NodeStatsSample> = []
     private var previousCounters: TaskOwner.Counters?
@@ -18,7 +16,7 @@ final class LiveStatsRecorder: @unchecked Sendable {
     init(_ node: NodeContext) { self.node = node }
 
     func start() {
-        previousCounters = node.components.queue.onLoop { $0.owner.counters }
+        previousCounters = node.queue.onLoop { $0.owner.counters }
         scheduleNextSample()
     }
 
@@ -34,7 +32,7 @@ final class LiveStatsRecorder: @unchecked Sendable {
     }
 
     private func recordSample() {
-        let (counters, load) = node.components.queue.onLoop { ($0.owner.counters, $0.loadDigestForMonitoring()) }
+        let (counters, load) = node.queue.onLoop { ($0.owner.counters, $0.loadDigestForMonitoring()) }
         // Compute the Unix second that has just ended. Adding 100 ms allows for a timer that fires slightly early.
         let second = (node.timestamp.milliseconds + 100) / 1000 - 1
         defer { previousCounters = counters }
@@ -45,7 +43,7 @@ final class LiveStatsRecorder: @unchecked Sendable {
                 second: second, accepted: UInt32(clamping: counters.accepted &- previousCounters.accepted),
                 completed: UInt32(clamping: counters.completed &- previousCounters.completed),
                 failed: UInt32(clamping: counters.failed &- previousCounters.failed), ready: load.ready,
-                running: UInt32(clamping: node.components.slots.onLoop { $0.running.count }), oldestAge: load.oldestAge)
+                running: UInt32(clamping: node.slots.onLoop { $0.running.count }), oldestAge: load.oldestAge)
         )
         if samples.count > Limits.statsSamples { samples.removeFirst() }
     }
@@ -54,9 +52,8 @@ final class LiveStatsRecorder: @unchecked Sendable {
     func recentSamples(seconds: Int) -> [NodeStatsSample] { Array(samples.suffix(seconds)) }
 
     func liveStats() -> NodeLiveStats {
-        let components = node.components
         var stats = NodeLiveStats(node: node.identity, slots: UInt32(node.configuration.slots))
-        components.queue.onLoop { queue in
+        node.queue.onLoop { queue in
             stats.load = queue.loadDigestForMonitoring()
             let counters = queue.owner.counters
             (stats.accepted, stats.completed, stats.failed) = (counters.accepted, counters.completed, counters.failed)
@@ -65,7 +62,7 @@ final class LiveStatsRecorder: @unchecked Sendable {
             stats.ledgers = queue.servedLedgers.map { NodeLiveStats.Ledger(id: $0.id, unfinished: $0.unfinished) }
             stats.failovers = queue.failoverReports.suffix(Limits.liveStatsFailovers)
         }
-        components.slots.onLoop { slots in
+        node.slots.onLoop { slots in
             stats.running = totalsByOwner(slots.running.map { slots.owner(of: $0.assignment.ledger) }.map { ($0, 1) })
             stats.stolen = totalsByOwner(slots.tasksRunByOwner.map { ($0.key, $0.value) })
         }
@@ -73,7 +70,7 @@ final class LiveStatsRecorder: @unchecked Sendable {
     }
 
     /// Sums the task counts for each owner node, and sorts the result by name. A nil owner means this node.
-    private func totalsByOwner(_ counts: [(NodeName?, UInt64)]) -> [NodeLiveStats.OwnerCount] {
+    private nonisolated func totalsByOwner(_ counts: [(NodeName?, UInt64)]) -> [NodeLiveStats.OwnerCount] {
         var sums: [NodeName: UInt64] = [:]
         for (owner, count) in counts { sums[owner ?? node.name, default: 0] += count }
         return sums.sorted { $0.key < $1.key }.prefix(Limits.members).map {

@@ -7,11 +7,9 @@ import Synchronization
 struct NodeHealthService: HealthService {
     let node: NodeContext
 
-    private var components: NodeComponents { node.components }
-
     func nodeHealth() async -> HealthDocument {
-        let members = await components.membership.members
-        let queue = components.queue
+        let members = await node.membership.members
+        let queue = node.queue
         let pending = await queue.currentLoadDigest()
         let others = members.filter { $0.state.isLiving && $0.id.name != node.name }
         let unready = await notReadyReason()
@@ -29,14 +27,14 @@ struct NodeHealthService: HealthService {
 
     func isLive() async -> Bool { node.now - node.platform.lastTurn() < .seconds(1) }
 
-    func notReadyReason() async -> String? { await components.queue.notReadyReason }
+    func notReadyReason() async -> String? { await node.queue.notReadyReason }
 
-    func replicaShortage() async -> String? { await components.queue.replicaShortage }
+    func replicaShortage() async -> String? { await node.queue.replicaShortage }
 
     func waitForStartup(untilUptime limit: Duration) async {
         while !node.hasStarted.load(ordering: .relaxed), node.now - node.startedAt < limit {
             let isReady = await notReadyReason() == nil ? await replicaShortage() == nil : false
-            if await components.queue.isDraining || isReady { return node.hasStarted.store(true, ordering: .relaxed) }
+            if await node.queue.isDraining || isReady { return node.hasStarted.store(true, ordering: .relaxed) }
             await node.scheduler.sleep(for: .milliseconds(20))
         }
     }

@@ -1,3 +1,4 @@
+import ApusEventLoop
 import ApusPrimitives
 import ApusService
 import ApusTaskLedger
@@ -38,12 +39,17 @@ final class NodeMeters: Sendable {
     }
 
     /// The counters that are accessed only on the event loop, and therefore need no lock.
-    nonisolated(unsafe) var onLoop: LoopMeters
+    var onLoop: LoopMeters {
+        get { loopMeters.value }
+        _modify { yield &loopMeters.value }
+    }
+    private let loopMeters: LoopBound<LoopMeters>
     let forwarded = Counter()
     private let rejectionCounters = RejectionReason.allCases.map { _ in Counter() }
 
-    init(maxMeteredQueues: Int, at now: Instant) {
-        onLoop = LoopMeters(tasks: TaskMeter(maxMeteredQueues: maxMeteredQueues, at: now))
+    init(maxMeteredQueues: Int, dataRepairs: Int, on scheduler: any Scheduler) {
+        let tasks = TaskMeter(maxMeteredQueues: maxMeteredQueues, at: scheduler.now)
+        loopMeters = LoopBound(sending: LoopMeters(tasks: tasks, dataRepairs: UInt64(dataRepairs)), to: scheduler)
     }
 
     var rejections: [(RejectionReason, UInt64)] {

@@ -10,7 +10,6 @@ struct NodeMonitoringService: MonitoringService {
     let node: NodeContext
 
     private var blockerFinder: BlockerFinder { BlockerFinder(node: node) }
-    private var components: NodeComponents { node.components }
     private var deadLetterService: NodeDeadLetterService { NodeDeadLetterService(node: node) }
     private var fanOut: ClusterFanOut { ClusterFanOut(node: node) }
     private var metricsBuilder: MetricsBuilder { MetricsBuilder(node: node) }
@@ -38,10 +37,10 @@ struct NodeMonitoringService: MonitoringService {
     func workerList() async -> WorkerList { await fanOut.collectStatuses().workerList }
 
     func metrics() async -> [Metric] {
-        var stats = await components.queue.nodeStats()
+        var stats = await node.queue.nodeStats()
         stats.waiting = stats.waiting.markingUnserved(
             await waitReasons.unservedKinds(among: stats.waiting.presumedServed))
-        return metricsBuilder.metrics(from: stats) + (await node.loop.run { [node] in node.history.types }).metrics
+        return metricsBuilder.metrics(from: stats) + (await node.history.types).metrics
             + stats.backups.metrics + ProcessStats.metrics
     }
 
@@ -88,7 +87,7 @@ struct NodeMonitoringService: MonitoringService {
 
     func liveStats() async -> ClusterLiveStats {
         let (responses, _) = await fanOut.callAllNodes(.liveStats, (), within: Limits.liveStatsTimeout)
-        let members = await components.membership.members
+        let members = await node.membership.members
         let view = node.view
         return ClusterLiveStats(
             at: node.timestamp, cluster: node.configuration.cluster, clusterID: view?.cluster,
@@ -107,7 +106,7 @@ struct NodeMonitoringService: MonitoringService {
     }
 
     func memberHTTPAddresses() async -> [Address] {
-        let members = await components.membership.members.map(\.profile.http)
+        let members = await node.membership.members.map(\.profile.http)
         return members + (node.view?.members.map(\.profile.http) ?? [])
     }
 

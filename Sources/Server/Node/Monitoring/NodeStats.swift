@@ -70,28 +70,29 @@ struct NodeStats: Sendable {
 
 extension OwnedQueue {
     func nodeStats() -> NodeStats {
-        let components = node.components
         let (queues, together) = queueStatsForMetrics()
         return NodeStats(
             counted: node.meters.onLoop, queues: queues, aggregatedQueueCount: together,
             tables: TableReport(of: self).tables, storageMetrics: capacity.metrics(on: self) + [payloads.metric],
             counters: owner.counters, keys: owner.inspector.keySummary,
-            stolen: components.slots.onLoop { $0.stolenCount },
-            busySlots: components.slots.onLoop { $0.running.count },
+            stolen: node.slots.onLoop { $0.stolenCount },
+            busySlots: node.slots.onLoop { $0.running.count },
             cluster: NodeStats.Cluster(
-                members: components.membership.onLoop { $0.members }, view: view, mayStart: !owner.isPaused,
-                reachesMajority: node.fence.isValid,
+                members: node.membership.onLoop { $0.members }, view: view, mayStart: !owner.isPaused,
+                reachesMajority: node.fence.onLoop { $0.isValid },
                 isUnauthenticated: node.acceptsUnauthenticatedPeers || node.unauthenticatedAPIAddress != nil,
                 links: node.links.peers.values.count { node.links.isLinked($0) },
                 missingLinks: node.longMissingLinks.count),
             storage: NodeStats.Storage(
-                journal: node.ledgerWriter.status, syncTimes: node.ledgerWriter.journal.syncTimes,
-                underReplicatedResults: node.results.underReplicatedCount, resultCapacity: node.results.capacity),
+                journal: node.ledgerWriter.onLoop { $0.status },
+                syncTimes: node.ledgerWriter.onLoop { $0.journal.syncTimes },
+                underReplicatedResults: node.results.onLoop { $0.underReplicatedCount },
+                resultCapacity: node.results.onLoop { $0.capacity }),
             registry: NodeStats.Registry(
-                isConnected: components.registry.onLoop { $0.isConnected },
+                isConnected: node.registryActor.onLoop { $0.isConnected },
                 unwrittenResults: node.registry.storesResults ? owner.unwrittenCount : 0,
-                memoryEstimate: node.outcomes.memoryEstimate.estimatedBytes(at: node.now)),
-            lateSchedules: node.schedules.lateCount, healthWarnings: node.health.warnings(on: self),
+                memoryEstimate: node.registryActor.onLoop { $0.outcomes.memoryEstimate }.estimatedBytes(at: node.now)),
+            lateSchedules: schedules.lateCount, healthWarnings: health.warnings(on: self),
             workers: workerStats, waiting: owner.waitingTaskCounts(), backups: BackupHealth.forLocalSchedules(on: self))
     }
 

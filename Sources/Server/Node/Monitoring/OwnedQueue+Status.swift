@@ -12,12 +12,12 @@ extension OwnedQueue {
         LoadDigest(
             ready: UInt32(clamping: owner.readyCount), unfinished: UInt32(clamping: owner.unfinishedCount),
             headPriority: owner.bestPriority?.rawValue ?? 0, isDraining: isDrainAnnounced,
-            freeSlots: UInt16(clamping: node.components.slots.onLoop { $0.freeSlots }),
+            freeSlots: UInt16(clamping: node.slots.onLoop { $0.freeSlots }),
             oldestAge: UInt32(clamping: owner.nextReadyTaskWaitTime(at: node.now).milliseconds / 100))
     }
 
     func currentNodeStatus() -> NodeStatus {
-        let slots = node.components.slots
+        let slots = node.slots
         let running = slots.onLoop { $0.running }
         let turns = node.platform.turns()
         var status = NodeStatus(
@@ -31,7 +31,7 @@ extension OwnedQueue {
             }, taskTypes: slots.taskTypes, completed: owner.counters.completed, failed: owner.counters.failed,
             duplicatesDiscarded: owner.counters.duplicatesDiscarded, stolen: slots.onLoop { $0.stolenCount },
             unwrittenResults: node.registry.storesResults ? UInt64(owner.unwrittenCount) : 0,
-            isRegistryConnected: node.components.registry.onLoop { $0.isConnected },
+            isRegistryConnected: node.registryActor.onLoop { $0.isConnected },
             ledgers: servedLedgers,
             queues: queueStatuses, failovers: failoverReports, disk: diskStatus, readiness: readiness,
             deadLetters: deadLetterStats,
@@ -52,7 +52,7 @@ extension OwnedQueue {
         }
         status.ran = slots.onLoop { $0.completedCount }
         status.types = taskTypeStats()
-        status.warnings = node.health.warnings(on: self).filter {
+        status.warnings = health.warnings(on: self).filter {
             !$0.kind.isReportedClusterWide && !$0.kind.isApplicationProblem
         }.map(
             \.text)
@@ -63,10 +63,10 @@ extension OwnedQueue {
             status.ledgers[index].counts = owner.ledgerCopy(of: ledger.id)?.state.counts ?? TaskCounts()
         }
         status.featureLevel = Limits.featureLevel
-        status.isRepairingResults = node.results.underReplicatedCount > 0
-        status.newTypes = node.components.workerRequests.onLoop { $0.newTypes }
-        status.registryProblem = node.components.registry.onLoop { $0.problem }
-        let files = node.results.capacity
+        status.isRepairingResults = node.results.onLoop { $0.underReplicatedCount } > 0
+        status.newTypes = node.workerRequests.onLoop { $0.newTypes }
+        status.registryProblem = node.registryActor.onLoop { $0.problem }
+        let files = node.results.onLoop { $0.capacity }
         status.files = NodeStatus.Files(
             count: UInt64(files.count), bytes: UInt64(files.bytes), limit: UInt64(files.limit))
         let keys = owner.inspector.keySummary
@@ -104,7 +104,7 @@ extension OwnedQueue {
     }
 
     private var diskStatus: NodeStatus.Disk {
-        let status = node.ledgerWriter.status
+        let status = node.ledgerWriter.onLoop { $0.status }
         return NodeStatus.Disk(
             journalBytes: UInt64(status.bytesOnDisk), isFull: status.isFull, sync: node.configuration.sync.setting,
             sinceSync: status.lastSync.map { node.now - $0 }, worstSync: status.maxSyncTime,

@@ -13,19 +13,18 @@ struct TableReport {
 
     init(of queue: isolated OwnedQueue) {
         let node = queue.node
-        let actors = node.components
         let meter = node.meters.onLoop.tasks
         let own = [
             TableStats(
                 "queues_with_metrics", entries: meter.queues.count - 1, limit: node.configuration.metricsQueues),
             queue.replication.tableStats, node.workerPresence.tableStats(at: node.now),
-            actors.membership.onLoop { $0.tableStats },
-            node.results.tableStats, node.tokenless.tableStats(at: node.now),
+            node.membership.onLoop { $0.tableStats },
+            node.results.onLoop { $0.tableStats }, node.tokenless.tableStats(at: node.now),
             queue.workers.notifier.quickWorkers.tableStats,
         ]
         let cluster = Self.clusterWideTableStats(in: queue.view?.settings ?? ClusterSettings(), of: node)
         let others =
-            actors.workerRequests.onLoop { $0.tableStats } + node.tableStats + cluster
+            node.workerRequests.onLoop { $0.tableStats } + node.tableStats + cluster
             + node.authenticator.policy.tableStats(at: node.now)
         tables = (own + others).sorted { $0.name < $1.name }
         clusterWide = Set(cluster.map(\.name))
@@ -41,7 +40,7 @@ struct TableReport {
 
     private static func clusterWideTableStats(in settings: ClusterSettings, of node: NodeContext) -> [TableStats] {
         [
-            node.components.workerRequests.onLoop { $0.typeTableStats },
+            node.workerRequests.onLoop { $0.typeTableStats },
             TableStats(
                 "queue_settings", entries: settings.queues.count, limit: Limits.configuredQueues,
                 remedy: "reset the settings of unused queues (PATCH /api/queues/NAME)"),

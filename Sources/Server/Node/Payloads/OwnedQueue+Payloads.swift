@@ -44,12 +44,12 @@ extension OwnedQueue {
 
     /// Returns this node's copy of a ledger, whether the node is its primary or not.
     func storedCopy(of ledger: LedgerID) -> LedgerCopy? {
-        owner.ledgerCopy(of: ledger) ?? node.replicas.ledgerCopy(of: ledger)
+        owner.ledgerCopy(of: ledger) ?? node.replicas.onLoop { $0.ledgerCopy(of: ledger) }
     }
 
     /// Changes how a task's payload is stored, in every copy of the ledger that this node holds.
     func updatePayload(of task: TaskID, in ledger: LedgerID, _ update: TaskPayload.Update) {
         owner.updatePayload(of: task, in: ledger, update)
-        node.replicas.updatePayload(of: task, in: ledger, update)
+        node.replicas.onLoop { $0.updatePayload(of: task, in: ledger, update) }
     }
 }

@@ -3,6 +3,7 @@ import ApusPrimitives
 import ApusTaskLedger
 import DequeModule
 import Glibc
+import Synchronization
 
 /// Decides which large payloads stay in memory, and replaces the others with references into the journal.
 ///
@@ -82,16 +83,16 @@ struct PayloadCache: Sendable {
     ) {
         for payload in written {
             let location = (position.segment, position.offset + payload.offset)
-            var isInMemory = false
+            let isInMemory = Atomic(false)
             ledgers(payload.key.task, payload.key.ledger) { spec in
                 if let reference = spec.payloadReference {
                     if reference.matches(payload.bytes) { reference.move(to: location) }
                 } else if !spec.needsPayloadInMemory {
-                    isInMemory = true
+                    isInMemory.store(true, ordering: .relaxed)
                 }
                 return nil
             }
-            guard isInMemory else { continue }
+            guard isInMemory.load(ordering: .relaxed) else { continue }
             let replaced = payloads.updateValue((payload.bytes, location), forKey: payload.key)
             usedBytes += payload.bytes.count - (replaced?.bytes.count ?? 0)
             if replaced == nil { oldestFirst.append(payload.key) }

@@ -2,6 +2,7 @@ import ApusPrimitives
 import ApusTaskLedger
 import ApusViews
 import ApusWire
+import Synchronization
 
 /// Asks other nodes, one at a time, for a payload whose local copy is damaged.
 ///
@@ -38,12 +39,10 @@ struct PayloadFetch: Sendable {
         guard let peer = queue.node.links.peers[name] else { return skipNode(hasResponded: false, on: queue) }
         let key = PayloadCache.Key(ledger: reference.ledger, task: reference.task)
         queue.node.rpc.call(.fetchPayload, key, at: peer, within: .seconds(2)) { result in
-            queue.onLoop { queue in
-                switch result {
-                case .success(let bytes) where reference.matches(bytes): completion(queue, bytes)
-                case .success: skipNode(hasResponded: true, on: queue)
-                case .failure: skipNode(hasResponded: false, on: queue)
-                }
+            switch result {
+            case .success(let bytes) where reference.matches(bytes): completion(queue, bytes)
+            case .success: skipNode(hasResponded: true, on: queue)
+            case .failure: skipNode(hasResponded: false, on: queue)
             }
         }
     }
@@ -65,12 +64,13 @@ struct PayloadFetch: Sendable {
             queue.payloads.lastUnavailable = (reference.task, node.now)
             return completion(queue, nil)
         }
-        var isInLedger = false
+        let wasReplaced = Atomic(false)
         queue.updatePayload(of: reference.task, in: reference.ledger) { spec in
             guard spec.payloadReference == reference else { return nil }
-            isInLedger = true
+            wasReplaced.store(true, ordering: .relaxed)
             return .inMemory(TaskPayload.lostMarker)
         }
+        let isInLedger = wasReplaced.load(ordering: .relaxed)
         // Only the primary knows that the task is current. Another replica may have a task that no longer exists.
         if isInLedger, queue.owner.term(of: reference.ledger) != nil {
             node.logger.error(

@@ -44,7 +44,7 @@ final class PayloadLoader {
         lastNumber += 1
         let number = lastNumber
         let timer = queue.node.scheduler.schedule(after: Limits.payloadLoadTimeout) {
-            queue.onLoop { $0.payloads.finishLoad(number) }
+            queue.payloads.finishLoad(number)
         }
         loads[number] = Load(remaining: references.count, timer: timer, completion: completion)
         readCounts[reason, default: 0] += UInt64(references.count)

@@ -55,8 +55,10 @@ final class PayloadReader {
                 running[lastNumber, default: []].append((read, position))
                 end = position.offset + read.reference.byteCount
             }
-            queue.node.ledgerWriter.journal.read(end - start.offset, at: start) { [number = lastNumber] result in
-                queue.onLoop { $0.payloads.reader.finishRead(number, from: start.offset, result: result, on: $0) }
+            let finish = queue.node.scheduler.bind { [self, number = lastNumber] result in
+                finishRead(number, from: start.offset, result: result, on: queue)
+            }
+            queue.node.ledgerWriter.onLoop { [end] in $0.journal.read(end - start.offset, at: start, completion: finish)
             }
         }
     }
@@ -83,14 +85,16 @@ final class PayloadReader {
     }
 
     private func repeatOrReportDamage(_ read: Read, at position: JournalPosition, on queue: isolated OwnedQueue) {
-        let journal = queue.node.ledgerWriter.journal
+        let (writer, task) = (queue.node.ledgerWriter, read.reference.task)
         guard read.suspectPosition == read.reference.position else {
             return waiting.prepend(
                 Read(reference: read.reference, suspectPosition: position, completion: read.completion))
         }
         // A snapshot does not move the payload of a task that has left the ledger.
-        guard position.segment >= journal.firstSegment else { return read.completion(.unavailable) }
-        journal.reportDamage("the payload of task \(read.reference.task) fails its checksum", at: position)
+        guard position.segment >= writer.onLoop({ $0.journal.firstSegment }) else {
+            return read.completion(.unavailable)
+        }
+        writer.onLoop { $0.journal.reportDamage("the payload of task \(task) fails its checksum", at: position) }
         read.completion(.damaged)
     }
 }

@@ -25,18 +25,18 @@ final class DiskMonitor {
 
     /// How long the oldest unfinished operation has been waiting.
     private var waitTime: Duration {
-        node.now - min(node.ledgerWriter.status.pendingSince ?? node.now, probeStart ?? node.now)
+        node.now - min(node.ledgerWriter.onLoop { $0.status.pendingSince } ?? node.now, probeStart ?? node.now)
     }
 
     var condition: PlacementReport.Disk {
         if isStalled { return .stalled }
         if waitTime > Limits.replicaTimeout { return .late }
-        if node.ledgerWriter.isFull { return .full }
+        if node.ledgerWriter.onLoop({ $0.isFull }) { return .full }
         return isProbeSlow ?? (slowSyncTime != nil) ? .slow : .working
     }
 
     func check(on queue: isolated OwnedQueue) {
-        let (now, status) = (node.now, node.ledgerWriter.status)
+        let (now, status) = (node.now, node.ledgerWriter.onLoop { $0.status })
         // After a pause of the process, a finished operation may not have been reported yet.
         isStalled = waitTime >= Limits.diskStallThreshold && (isStalled || now - lastCheck < Limits.diskProbeInterval)
         lastCheck = now
@@ -48,7 +48,7 @@ final class DiskMonitor {
         guard queue.view?.members.count ?? 0 > 1 else { return }
         probeStart = now
         // Dropped: the error. A disk that reports one is not stalled, and the journal reports its own errors.
-        node.platform.volume.replace(Self.probeFile, with: [0x0A]) { _ in queue.onLoop { $0.disk.finishProbe() } }
+        node.platform.volume.replace(Self.probeFile, with: [0x0A]) { _ in queue.disk.finishProbe() }
     }
 
     private func finishProbe() {
@@ -58,13 +58,15 @@ final class DiskMonitor {
 
     /// Whether the last probe, which syncs twice, was slow. Nil if the journal has synced since.
     private var isProbeSlow: Bool? {
-        guard let lastProbe, lastProbe.at > node.ledgerWriter.status.lastSync ?? .zero else { return nil }
+        guard let lastProbe, lastProbe.at > node.ledgerWriter.onLoop({ $0.status.lastSync }) ?? .zero else {
+            return nil
+        }
         return lastProbe.duration > Limits.slowResponseThreshold * 2
     }
 
     /// The journal's mean sync time, if it is slow and still describes the disk.
     private var slowSyncTime: Duration? {
-        let status = node.ledgerWriter.status
+        let status = node.ledgerWriter.onLoop { $0.status }
         guard status.averageSyncTime > Limits.slowResponseThreshold, let last = status.lastSync,
             node.now - last < Limits.slowSyncMaxAge
         else { return nil }

@@ -20,7 +20,7 @@ final class ImpairmentMonitor {
 
     init(_ node: NodeContext) { self.node = node }
 
-    private var decidedView: View? { node.views.agreement.record.view }
+    private var decidedView: View? { node.views.onLoop { $0.agreement.record.view } }
 
     /// Returns whether a view that this impaired node has yet to install ends the ledger's term.
     func isSuperseded(_ ledger: LedgerID, term: Term) -> Bool {
@@ -70,13 +70,13 @@ final class ImpairmentMonitor {
     private func releaseUnstartedWork(on queue: isolated OwnedQueue) {
         queue.payloads.endPendingLoads()
         queue.owner.revokeUncommittedLeases(timestamp: node.timestamp)
-        node.components.slots.onLoop { $0.releaseUnstartedLeases() }
+        node.slots.onLoop { $0.releaseUnstartedLeases() }
     }
 
     private func giveUpWork(accordingTo view: View, on queue: isolated OwnedQueue) {
         node.uninstalledView = view
         queue.stepDown(from: queue.owner.terms.filter { isSuperseded($0.key, term: $0.value) }.keys.sorted())
-        node.components.slots.onLoop { $0.interruptRepeatableAttempts(accordingTo: view) }
+        node.slots.onLoop { $0.interruptRepeatableAttempts(accordingTo: view) }
     }
 
     private func considerHandover(in view: View, on queue: isolated OwnedQueue) async {
@@ -88,7 +88,7 @@ final class ImpairmentMonitor {
             : voters.map { _ in .working }
         nextRequest = node.now + Limits.viewTick
         // One of two voters can decide alone if the other asks for it, by winning the tiebreak.
-        let hasTiebreak = view.tieMarker != nil && node.views.agreement.isVoter && queue.disk.isStalled
+        let hasTiebreak = view.tieMarker != nil && node.views.onLoop { $0.agreement.isVoter } && queue.disk.isStalled
         guard policy.shouldHandOver(to: peers, quorum: hasTiebreak ? 1 : view.majority, at: node.now),
             queue.faultReason != nil, !queue.isStopped
         else { return }

@@ -141,7 +141,7 @@ final class LedgerMover {
             queue.owner.isAtRest(ledger, isLinked: { node.links.isLinked($0) })
         else {
             let delay = Duration.milliseconds(2)
-            return alarm.set(for: node.now + delay, after: delay) { queue.onLoop { $0.mover.advance(on: $0) } }
+            return alarm.set(for: node.now + delay, after: delay) { queue.mover.advance(on: queue) }
         }
         current?.phase = .steppedDown(at: node.now)
         queue.stepDown(from: [ledger])

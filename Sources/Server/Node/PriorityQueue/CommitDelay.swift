@@ -5,9 +5,7 @@ import ApusPrimitives
 /// A commit costs far more than an entry: a disk sync on each replica, and two messages per secondary. Entries are
 /// held back only while *all* unwritten entries may wait, and no other request waits for a commit. Their effects still
 /// follow their commit (rule R5).
-///
-/// `@unchecked`: accessed only on the event loop.
-final class CommitDelay: @unchecked Sendable {
+final class CommitDelay {
     /// The unwritten entries that may wait, and until when.
     struct Held {
         fileprivate var count = 0
@@ -46,7 +44,7 @@ final class CommitDelay: @unchecked Sendable {
         guard held.count > 0, held.count == queue.owner.unwrittenEntryCount, node.now < held.deadline,
             !queue.owner.hasMoreToCopy
         else { return false }
-        alarm.set(for: held.deadline, after: held.deadline - node.now) { queue.onLoop { $0.commitDelayedEntries() } }
+        alarm.set(for: held.deadline, after: held.deadline - node.now) { queue.commitDelayedEntries() }
         return true
     }
 }

@@ -3,12 +3,10 @@ import ApusPrimitives
 import ApusTaskLedger
 
 /// The clients that wait for tasks to finish. Each client is notified once.
-///
-/// `@unchecked`: accessed only on the event loop.
-final class OutcomeWaiters: @unchecked Sendable {
+final class OutcomeWaiters {
     /// A callback that receives the task, or nil if the task is no longer on this node or its outcome is not committed
     /// yet.
-    typealias Completion = @Sendable (TaskRecord?) -> Void
+    typealias Completion = (TaskRecord?) -> Void
 
     private struct Waiter {
         let done: Completion
@@ -24,7 +22,7 @@ final class OutcomeWaiters: @unchecked Sendable {
     /// Calls `done` when the task finishes, or `onTimeout` instead if `timeout` passes first.
     func addWaiter(
         for id: TaskID, timeout: Duration, completion done: @escaping Completion,
-        onTimeout: @escaping @Sendable () -> Void
+        onTimeout: @escaping () -> Void
     ) {
         lastKey += 1
         let timer = scheduler.schedule(after: timeout) { [self, key = lastKey] in

@@ -28,12 +28,12 @@ extension OwnedQueue {
                 if record.status != .completed, record.spec.type == TaskSpec.nestedType {
                     cancelNestedWorkflow(awaitedBy: record)
                 }
-                node.outcomes.enqueue(record)
+                node.registryActor.onLoop { $0.outcomes.enqueue(record) }
                 node.meters.onLoop.retries.recordFinishedTask(record)
                 if record.spec.type == TaskSpec.backupType { recordScheduledBackupOutcome(of: record) }
                 node.configuration.onTaskFinished?(record, node.timestamp)
             case .cancelWorkflow(let id): cancelWorkflow(id, retryingFor: Limits.parentPollInterval)
-            case .deposed(let copy): node.replicas.keepDeposedLedgerAsReplica(copy)
+            case .deposed(let copy): node.replicas.onLoop { $0.keepDeposedLedgerAsReplica(copy) }
             case .ship(let shipment): transferIdempotencyKeys(shipment)
             case .shardsShipped(let ledger, let term, let moves, let view):
                 notifyVoters(.shardsShipped(ShippedShards(ledger: ledger, view: view, term: term, moves: moves)))
@@ -50,11 +50,11 @@ extension OwnedQueue {
             // Flush the outgoing messages, which include the new leases, before the tasks start. If a task crashes this
             // process before its lease commits, peers then still know that the task was running.
             if node.platform.suspects != nil,
-                starts.contains(where: { node.components.slots.isolableTypes.contains($0.spec.type) })
+                starts.contains(where: { node.slots.isolableTypes.contains($0.spec.type) })
             {
                 node.transport.flush()
             }
-            node.components.slots.onLoop { $0.acceptAssignments(starts) }
+            node.slots.onLoop { $0.acceptAssignments(starts) }
         }
         for executor in settled.keys.sorted() {
             guard let attempts = settled[executor] else { continue }
@@ -68,7 +68,7 @@ extension OwnedQueue {
     func convertDeposedLedgersToReplicas() {
         guard effects.contains(where: { if case .deposed = $0 { true } else { false } }) else { return }
         writePendingRecordsToJournal()
-        for case .deposed(let copy) in effects { node.replicas.keepDeposedLedgerAsReplica(copy) }
+        for case .deposed(let copy) in effects { node.replicas.onLoop { $0.keepDeposedLedgerAsReplica(copy) } }
         effects.removeAll { if case .deposed = $0 { true } else { false } }
     }
 
@@ -77,7 +77,7 @@ extension OwnedQueue {
     func reportUnreadableLedgers(in view: View) {
         let me = StoreHolder(name: node.name, store: node.profile.store)
         for ledger in view.ledgers where ledger.primary == me && !ledger.secondaries.isEmpty {
-            guard node.replicas.isReplicaUnreadable(ledger.id) else { continue }
+            guard node.replicas.onLoop({ $0.isReplicaUnreadable(ledger.id) }) else { continue }
             notifyVoters(
                 .unreachable(
                     UnreachableSecondary(ledger: ledger.id, view: view.number, term: ledger.term, secondary: me)))

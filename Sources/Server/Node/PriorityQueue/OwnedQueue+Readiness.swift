@@ -11,12 +11,12 @@ extension OwnedQueue {
     }
 
     /// Whether a majority of the voters has recently granted this node permission to start tasks.
-    private var hasPermit: Bool { node.fence.isValid }
+    private var hasPermit: Bool { node.fence.onLoop { $0.isValid } }
 
     /// Whether this node's state is known to be current, because a majority of the voters has recently confirmed the
     /// node. No other node can have newer state, because a successor must wait for that confirmation to expire before
     /// it serves anything.
-    var isAuthoritative: Bool { node.views.isConfirmed && hasPermit }
+    var isAuthoritative: Bool { node.views.onLoop { $0.isConfirmed } && hasPermit }
 
     /// The cluster settings, or nil if this node cannot be sure that its settings are current.
     var currentSettings: ClusterSettings? { isAuthoritative ? view?.settings : nil }
@@ -61,12 +61,12 @@ extension OwnedQueue {
     var notAuthoritativeReason: String? {
         if isAuthoritative { return nil }
         guard let voters else {
-            let blocker = node.components.registry.onLoop { $0.discoveryBlocker }
+            let blocker = node.registryActor.onLoop { $0.discoveryBlocker }
             return "\(node.name) has not joined a cluster yet and is looking for one through its seeds or Redis"
                 + (blocker.map { "; \($0)" } ?? "")
         }
         if voters.available.count < voters.needed { return noQuorumMessage(for: voters) }
-        return node.views.isConfirmed
+        return node.views.onLoop { $0.isConfirmed }
             ? "\(node.name) has had no contact with a quorum (or its process was frozen) for "
                 + "\(Limits.permitLifetime.components.seconds)s; it accepts and starts tasks again once a majority of voters responds"
             : "\(node.name) is waiting for a majority of voters to confirm its membership; "
@@ -104,7 +104,7 @@ extension OwnedQueue {
     /// The voters of the installed view, grouped by their availability according to gossip. Nil if there is no view.
     private var voters: VoterAvailability? {
         guard let view = node.view else { return nil }
-        let members = node.components.membership.onLoop { $0.members }
+        let members = node.membership.onLoop { $0.members }
         var voters = VoterAvailability(needed: view.majority)
         for voter in view.voters {
             var disks = members.filter { $0.id.name == voter.name && $0.state == .alive }.map(\.profile.disk)

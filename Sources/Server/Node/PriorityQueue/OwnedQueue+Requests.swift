@@ -28,8 +28,8 @@ extension OwnedQueue {
         }
         // Reject new tasks when the disk is nearly full, because the remaining space is reserved for the outcomes of
         // running tasks.
-        guard !node.ledgerWriter.isFull else { return completion(.failure(.diskFull)) }
-        guard !node.ledgerWriter.isCongested else {
+        guard !node.ledgerWriter.onLoop({ $0.isFull }) else { return completion(.failure(.diskFull)) }
+        guard !node.ledgerWriter.onLoop({ $0.isCongested }) else {
             logDiskCongestion()
             return completion(.failure(.full))
         }
@@ -108,7 +108,7 @@ extension OwnedQueue {
     /// Returns how many of these tasks, counted from the first, this node can accept. Returns 0 while the journal is
     /// congested.
     func acceptableTaskCount(of specs: [TaskSpec]) -> Int {
-        node.ledgerWriter.isCongested ? 0 : owner.prefixLengthWithinCapacity(of: specs)
+        node.ledgerWriter.onLoop { $0.isCongested } ? 0 : owner.prefixLengthWithinCapacity(of: specs)
     }
 
     func secondsUntilCapacityIsAvailable(for specs: [TaskSpec]) -> Int { owner.secondsUntilCapacity(for: specs) }
@@ -138,7 +138,7 @@ extension OwnedQueue {
     func lookUpTask(_ id: TaskID, waitingUpTo timeout: Duration, reply: @escaping @Sendable (LookupReply) -> Void) {
         guard let record = owner.task(id) else {
             if isAuthoritative, owner.hasEvicted(id) { return reply(.evicted) }
-            if node.replicas.isRecoveringTask(id) { return reply(.unsettled) }
+            if node.replicas.onLoop({ $0.isRecoveringTask(id) }) { return reply(.unsettled) }
             return reply(.unknown(viewNumber: servesAllAssignedLedgers ? view?.number ?? 0 : 0))
         }
         // Do not report the task's state unless a majority of the voters has recently confirmed this node. Another node
@@ -148,8 +148,8 @@ extension OwnedQueue {
             return reply(.evicted)
         }
         let sendReply: OutcomeWaiters.Completion = { [self] latest in
-            if latest == nil, onLoop({ $0.owner.task(id) == nil }) { return reply(.unknown(viewNumber: 0)) }
-            reply(latest.map { record in .found(onLoop { $0.owner.recordWithLatestProgress(record) }) } ?? .unsettled)
+            if latest == nil, owner.task(id) == nil { return reply(.unknown(viewNumber: 0)) }
+            reply(latest.map { record in .found(owner.recordWithLatestProgress(record)) } ?? .unsettled)
         }
         guard timeout > .zero, !record.status.isFinal, owner.isVisible(record) else {
             return replyOnceOutcomeIsCommitted(of: id, sendReply)
@@ -157,7 +157,7 @@ extension OwnedQueue {
         workers.notifier.quickWorkers.recordUrgentWork(on: self)
         // The timeout may pass between the end of the task and the commit of its outcome.
         outcomeWaiters.addWaiter(for: id, timeout: timeout, completion: sendReply) { [self] in
-            onLoop { $0.replyOnceOutcomeIsCommitted(of: id, sendReply) }
+            replyOnceOutcomeIsCommitted(of: id, sendReply)
         }
     }
 
@@ -174,18 +174,18 @@ extension OwnedQueue {
 
     /// Replies with the task's record. If the task has an uncommitted outcome, waits for the commit first. The reply is
     /// nil if the task is not on this node or the commit times out.
-    func replyOnceOutcomeIsCommitted(of id: TaskID, _ reply: @escaping @Sendable (TaskRecord?) -> Void) {
+    func replyOnceOutcomeIsCommitted(of id: TaskID, _ reply: @escaping (TaskRecord?) -> Void) {
         guard let record = owner.task(id), !owner.isVisible(record) else { return reply(owner.task(id)) }
         commitDelayedEntries()
         outcomeWaiters.addWaiter(for: id, timeout: Limits.outcomeCommitTimeout, completion: reply) { [self] in
-            reply(onLoop { queue in queue.owner.task(id).flatMap { queue.owner.isVisible($0) ? $0 : nil } })
+            reply(owner.task(id).flatMap { owner.isVisible($0) ? $0 : nil })
         }
     }
 
     func cancel(_ id: TaskID, _ reply: @escaping @Sendable (CancelReply) -> Void) {
         let number = commits.nextRequestNumber()
         let decision = owner.cancel(id, requestID: number, timestamp: node.timestamp, into: &effects)
-        let sendReply = { @Sendable (record: TaskRecord?) in reply(CancelReply(decision: decision, record: record)) }
+        let sendReply = { (record: TaskRecord?) in reply(CancelReply(decision: decision, record: record)) }
         switch decision {
         case .cancelled, .requested:
             // Reply once the cancellation is committed. If the commit fails, another node owns the task now, so the

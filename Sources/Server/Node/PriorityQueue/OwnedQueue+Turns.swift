@@ -18,7 +18,7 @@ extension OwnedQueue {
     func scheduleTurn() {
         guard !isDecisionDue, !isStopped else { return }
         isDecisionDue = true
-        node.scheduler.execute(in: .decide) { [self] in onLoop { $0.runDecidePhase() } }
+        node.scheduler.execute(in: .decide) { [self] in runDecidePhase() }
     }
 
     /// Schedules the dispatch phase, which sends new ledger entries and performs the effects of committed ones, if
@@ -32,7 +32,7 @@ extension OwnedQueue {
 
     private func runDecidePhase() {
         guard !isStopped else { return }
-        let slots = node.components.slots
+        let slots = node.slots
         // Collect the outcomes of finished attempts before leasing new tasks, so that the outcomes and the new leases
         // are written in one journal record.
         slots.onLoop { $0.reportStartsAndOutcomes() }
@@ -66,7 +66,7 @@ extension OwnedQueue {
     private func scheduleDispatchPhase() {
         guard !isDispatchDue else { return }
         isDispatchDue = true
-        node.scheduler.execute(in: .dispatch) { [self] in onLoop { if $0.isDispatchDue { $0.runDispatchPhase() } } }
+        node.scheduler.execute(in: .dispatch) { [self] in if isDispatchDue { runDispatchPhase() } }
     }
 
     private func runDispatchPhase() {
@@ -91,7 +91,7 @@ extension OwnedQueue {
         // Schedule another turn if work remains. For example, a finished task may have unblocked tasks that depend on
         // it.
         if owner.readyCount > ready || hasMoreToDecide { scheduleTurn() }
-        node.components.slots.onLoop { $0.reportAttemptsAndStealWork() }
+        node.slots.onLoop { $0.reportAttemptsAndStealWork() }
         maintenance.shortenIntervalIfBusy(on: self)
     }
 
@@ -113,7 +113,10 @@ extension OwnedQueue {
                 isLinked: { node.links.isLinked($0) }, includingFullCopyChunk: includingFullCopies, into: &effects)
         }
         owner.applyCommittedActions(into: &effects)
-        node.history.applyCommittedEntries { owner.ledgerCopy(of: $0)?.committed }
+        for ledger in node.history.onLoop({ $0.ledgersWithUncommittedEntries }) {
+            guard let committed = owner.ledgerCopy(of: ledger)?.committed else { continue }
+            node.history.onLoop { $0.applyCommittedEntries(of: ledger, upTo: committed) }
+        }
     }
 
     /// Writes the owner's new records to the journal. Must be called before any other component writes records for the
@@ -121,25 +124,22 @@ extension OwnedQueue {
     func writePendingRecordsToJournal() {
         workers.commitDelay.end()
         let records = takeUnwrittenRecords()
-        if !records.isEmpty { node.ledgerWriter.write(records) }
+        if !records.isEmpty { node.ledgerWriter.onLoop { $0.write(records) } }
         let marks = owner.awaitingDurability
         guard !marks.isEmpty, marks != durabilityMarks else { return }
         durabilityMarks = marks
-        node.ledgerWriter.whenDurable { [self] in
-            onLoop {
-                $0.owner.markDurable(marks)
-                $0.scheduleDispatchIfWorkIsPending()
-            }
+        let markDurable = node.scheduler.bind { [self] in
+            owner.markDurable(marks)
+            scheduleDispatchIfWorkIsPending()
         }
+        node.ledgerWriter.onLoop { $0.whenDurable(markDurable) }
     }
 
     private func setAlarmForNextDeadline() {
         guard let due = owner.nextTimerDeadline else { return }
         alarm.set(for: due, after: due - node.now) { [self] in
-            onLoop {
-                $0.owner.fireDueTimers(at: $0.node.now, timestamp: $0.node.timestamp)
-                $0.scheduleTurn()
-            }
+            owner.fireDueTimers(at: node.now, timestamp: node.timestamp)
+            scheduleTurn()
         }
     }
 
@@ -149,11 +149,8 @@ extension OwnedQueue {
         let records = owner.takeUnwrittenJournalRecords()
         for record in records {
             node.meters.onLoop.tasks.countTaskEvents(in: CollectionOfOne(record), at: node.now) { owner.task($0) }
-            node.history.bufferUntilCommitted(
-                record, events: exchange(&node.meters.onLoop.tasks.historyEvents, with: [])
-            ) {
-                owner.task($0)
-            }
+            let events = exchange(&node.meters.onLoop.tasks.historyEvents, with: [])
+            node.history.bufferUntilCommitted(record, events: events) { owner.task($0) }
         }
         node.meters.onLoop.errors.recordFailures(in: records) { owner.task($0) }
         return records

@@ -14,9 +14,8 @@ import ApusWire
 ///
 /// Work that has state of its own belongs to a helper class, such as `SubmissionBatches` or `ReplicationSender`. A helper
 /// keeps its fields private and receives the queue as an `isolated` parameter, so it runs synchronously on this actor.
-actor OwnedQueue {
+actor OwnedQueue: NodeActor {
     nonisolated let node: NodeContext
-    nonisolated var unownedExecutor: UnownedSerialExecutor { node.scheduler.serialExecutor }
 
     var owner: TaskOwner
     private(set) var view: View?
@@ -57,6 +56,10 @@ actor OwnedQueue {
     let disk: DiskMonitor
     let linkProber: LinkProber
     let impairment: ImpairmentMonitor
+    let lender: CreditLender
+    let schedules: ScheduleRunner
+    let health: HealthMonitor
+    let slices: SliceRunner
 
     /// Creates the queue in the paused state.
     ///
@@ -81,6 +84,10 @@ actor OwnedQueue {
         disk = DiskMonitor(node)
         linkProber = LinkProber(node)
         impairment = ImpairmentMonitor(node)
+        lender = CreditLender(node)
+        schedules = ScheduleRunner(node)
+        health = HealthMonitor(node)
+        slices = SliceRunner(on: node.scheduler)
         var settings = TaskOwner.Settings(
             slots: node.configuration.slots, maxQueued: node.configuration.maxQueued,
             maxQueuedBytes: node.configuration.maxQueuedBytes, hasRegistry: node.registry.storesResults)
@@ -103,8 +110,8 @@ actor OwnedQueue {
         isStopped = true
         alarm.cancel()
         workers.notifier.stop()
-        node.lender.stop()
-        node.schedules.stop()
+        lender.stop()
+        schedules.stop()
         maintenance.stop()
         commits.failAll()
         batches.failAll()
@@ -134,26 +141,31 @@ actor OwnedQueue {
             !isListed
             ? []
             : view.ledgers.filter { ledger in
-                ledger.primary == me && !node.replicas.isReplicaUnreadable(ledger.id)
+                ledger.primary == me && !node.replicas.onLoop { $0.isReplicaUnreadable(ledger.id) }
                     && !mover.hasSteppedDown(from: ledger.id) && !impairment.isSuperseded(ledger.id, term: ledger.term)
-            }.map {
+            }.map { ledger in
                 LedgerRole(
-                    ledger: $0.id, term: $0.term, secondaries: $0.secondaries, isHome: homes[me] == $0.id,
-                    retainsOutcomes: remembered.contains($0.id),
-                    fencedUntil: node.fence.fencingDeadline(ofLedger: $0.id),
-                    shards: view.shards(of: $0.id), moves: view.shardMoves(from: $0.id),
-                    incomingShards: view.shards(movingTo: $0.id),
+                    ledger: ledger.id, term: ledger.term, secondaries: ledger.secondaries,
+                    isHome: homes[me] == ledger.id,
+                    retainsOutcomes: remembered.contains(ledger.id),
+                    fencedUntil: node.fence.onLoop { $0.fencingDeadline(ofLedger: ledger.id) },
+                    shards: view.shards(of: ledger.id), moves: view.shardMoves(from: ledger.id),
+                    incomingShards: view.shards(movingTo: ledger.id),
                     // Other nodes keep unlisted replicas only while a ledger has too few. A cluster that has only ever
                     // had one ledger has only ever had one node.
-                    mayLackEntries: !node.replicas.verification.isVerified($0.id) && $0.term > .first
-                        && $0.replicas.count < Int(view.settings.copies) && view.nextLedger > LedgerID(2))
+                    mayLackEntries: !node.replicas.onLoop { $0.verification.isVerified(ledger.id) }
+                        && ledger.term > .first
+                        && ledger.replicas.count < Int(view.settings.copies) && view.nextLedger > LedgerID(2))
             }
         let newFailovers = owner.install(
             viewNumber: view.number, roles: roles, members: Set(view.members.map(\.id)),
-            removedHolderDeadline: { [node] holder in node.fence.fencingDeadline(forLeaseHeldBy: holder) },
-            formerHolderDeadline: { [node] name in node.fence.fencingDeadline(forLeaseHeldByFormerMember: name) },
+            removedHolderDeadline: { [node] holder in node.fence.onLoop { $0.fencingDeadline(forLeaseHeldBy: holder) }
+            },
+            formerHolderDeadline: { [node] name in
+                node.fence.onLoop { $0.fencingDeadline(forLeaseHeldByFormerMember: name) }
+            },
             at: node.now, timestamp: node.timestamp,
-            takeReplica: { id in node.replicas.takeReplicaForPromotion(of: id) }, into: &effects
+            takeReplica: { id in node.replicas.onLoop { $0.takeReplicaForPromotion(of: id) } }, into: &effects
         )
         convertDeposedLedgersToReplicas()
         // Clients that wait for a task that has moved must retry at its new owner.
@@ -171,7 +183,7 @@ actor OwnedQueue {
                 ])
             failovers.recordFailover(failover, from: from, in: view)
         }
-        node.schedules.install(view, on: self)
+        schedules.install(view, on: self)
         handleReadinessChange()
     }
 
@@ -186,14 +198,14 @@ actor OwnedQueue {
         let wasPaused = owner.isPaused
         defer { if wasPaused, !owner.isPaused { owner.renewAllWorkerLeases(at: node.now) } }
         owner.isPaused =
-            isDraining || disk.isStalled || !node.views.isConfirmed
-            || !node.fence.isValid
+            isDraining || disk.isStalled || !node.views.onLoop { $0.isConfirmed }
+            || !node.fence.onLoop { $0.isValid }
     }
 
     /// Lets tasks start earlier after a failover. A new owner normally waits until the replaced node can no longer
     /// start tasks (the fencing delay). Called when that node is already known to have stopped starting tasks.
     func applyShortenedFencingDelays() {
-        owner.shortenFencingDelays(to: { node.fence.fencingDeadline(ofLedger: $0) }, at: node.now)
+        owner.shortenFencingDelays(to: { id in node.fence.onLoop { $0.fencingDeadline(ofLedger: id) } }, at: node.now)
         scheduleTurn()
     }
 
@@ -203,8 +215,8 @@ actor OwnedQueue {
         isDraining = true
         // Stop starting tasks before any peer learns of the drain. A node that takes over a ledger from a draining node
         // starts its tasks at once, without the usual failover wait.
-        node.fence.stopTaskStartsForDrain()
-        node.components.slots.onLoop { $0.drain() }
+        node.fence.onLoop { $0.stopTaskStartsForDrain() }
+        node.slots.onLoop { $0.drain() }
         if !wasDraining { announceDrain(afterRequest: commits.lastRequest, by: node.now + Limits.drainCommitTimeout) }
         handleReadinessChange()
     }
@@ -215,7 +227,7 @@ actor OwnedQueue {
         guard !isStopped else { return }
         guard node.now >= deadline || !commits.hasWaiter(upToRequest: request) else {
             _ = node.scheduler.schedule(after: .milliseconds(5)) { [self] in
-                onLoop { $0.announceDrain(afterRequest: request, by: deadline) }
+                announceDrain(afterRequest: request, by: deadline)
             }
             return
         }

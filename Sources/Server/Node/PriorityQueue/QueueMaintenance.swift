@@ -5,9 +5,7 @@ import ApusTaskLedger
 import ApusViews
 
 /// Runs the periodic work of `OwnedQueue`, at a longer interval while the node is idle.
-///
-/// `@unchecked`: accessed only on the event loop.
-final class QueueMaintenance: @unchecked Sendable {
+final class QueueMaintenance {
     private let node: NodeContext
     private var timer: (any ScheduledAction)?
     /// Whether the timer uses the longer interval because the node was idle when the timer was set.
@@ -58,7 +56,7 @@ final class QueueMaintenance: @unchecked Sendable {
                 queue.thieves.verifyLeases(attempts, of: holder, on: queue)
             }
         }
-        node.health.logWarningChanges(on: queue)
+        queue.health.logWarningChanges(on: queue)
         queue.commits.failExpiredRequests(at: node.now)
         queue.placement.endStartupIfReplicated(on: queue)
         let wallClock = wallClock
@@ -87,7 +85,7 @@ final class QueueMaintenance: @unchecked Sendable {
         timer = node.scheduler.schedule(
             after: isSlow ? Limits.idleMaintenanceInterval : Limits.maintenanceInterval
         ) { [self] in
-            queue.onLoop { self.run(on: $0) }
+            self.run(on: queue)
         }
     }
 
@@ -96,7 +94,7 @@ final class QueueMaintenance: @unchecked Sendable {
     private func isIdle(_ queue: isolated OwnedQueue) -> Bool {
         queue.commits.isEmpty && queue.effects.isEmpty && !queue.isDraining && queue.mover.move == nil
             && queue.owner.isIdle { node.links.isLinked($0) }
-            && !node.components.slots.onLoop { $0.isBusy }
+            && !node.slots.onLoop { $0.isBusy }
             && !queue.owner.hasExpiredOutcomes(by: node.timestamp + Limits.idleMaintenanceInterval)
     }
 
@@ -104,7 +102,7 @@ final class QueueMaintenance: @unchecked Sendable {
         let load = queue.currentLoadDigest()
         guard load != publishedLoad else { return }
         publishedLoad = load
-        node.components.membership.onLoop { $0.handle(.loadChanged(load)) }
+        node.membership.onLoop { $0.handle(.loadChanged(load)) }
     }
 
     /// Makes the next call to `publishLoadToGossip` publish the load even if the load is unchanged.

@@ -4,9 +4,7 @@ import ApusTaskLedger
 import DequeModule
 
 /// Accepts large submissions in parts of `Limits.acceptedPerTurn` tasks, so that no turn of the event loop takes long.
-///
-/// `@unchecked`: accessed only on the event loop.
-final class SubmissionBatches: @unchecked Sendable {
+final class SubmissionBatches {
     private let node: NodeContext
     private var batches: Deque<PartialSubmission> = []
 
@@ -32,7 +30,7 @@ final class SubmissionBatches: @unchecked Sendable {
     /// Accepts the next part of a large batch. The parts are appended to one ledger in order, so committing the last
     /// part commits them all.
     func acceptNextPart(on queue: isolated OwnedQueue) {
-        guard var batch = batches.popFirst() else { return }
+        guard let batch = batches.popFirst() else { return }
         guard queue.owner.home == batch.home, !queue.owner.isPaused else {
             // This node can no longer accept the rest of the batch. Report the batch as unconfirmed instead of
             // rejected, because the parts that were already accepted may survive in a ledger that another node now
@@ -56,39 +54,40 @@ final class SubmissionBatches: @unchecked Sendable {
             return batch.done(.failure(.unconfirmed(batch.accepted + batch.ids)))
         }
         guard batch.specs.isEmpty else { return batches.prepend(batch) }
-        queue.placement.whenReplicated(requestNumber: request, in: batch.home, on: queue) { [batch] isCommitted in
+        queue.placement.whenReplicated(requestNumber: request, in: batch.home, on: queue) { isCommitted in
             guard isCommitted else { return batch.done(.failure(.unconfirmed(batch.accepted))) }
-            self.buildAndSendReceipts(for: batch, accumulatingIn: Receipts(), on: queue)
+            self.buildAndSendReceipts(for: batch, on: queue)
         }
     }
 
     /// Builds the per-task receipts of a committed batch over several slices, and then passes them to the batch's
     /// completion.
-    private func buildAndSendReceipts(
-        for batch: PartialSubmission, accumulatingIn receipts: Receipts, on queue: isolated OwnedQueue
-    ) {
-        receipts.tasks += queue.makeReceipts(
-            for: batch.accepted.dropFirst(receipts.tasks.count).prefix(Limits.acceptedPerTurn))
-        guard receipts.tasks.count < batch.accepted.count else { return batch.done(.success(receipts.tasks)) }
-        node.scheduler.execute { [self] in
-            queue.onLoop { buildAndSendReceipts(for: batch, accumulatingIn: receipts, on: $0) }
+    private func buildAndSendReceipts(for batch: PartialSubmission, on queue: isolated OwnedQueue) {
+        batch.receipts += queue.makeReceipts(
+            for: batch.accepted.dropFirst(batch.receipts.count).prefix(Limits.acceptedPerTurn))
+        guard batch.receipts.count < batch.accepted.count else { return batch.done(.success(batch.receipts)) }
+        node.scheduler.executeLater { [self] in
+            buildAndSendReceipts(for: batch, on: queue)
         }
     }
 }
 
-/// The per-task receipts that have been built so far for the response to a large batch. Accessed only on the event
-/// loop.
-private final class Receipts: @unchecked Sendable {
-    var tasks: [AcceptedTask] = []
-}
-
-/// A submission that is too large for one slice and is accepted in parts. Accessed only on the event loop.
-private struct PartialSubmission: @unchecked Sendable {
+/// A submission that is too large for one slice and is accepted in parts.
+private final class PartialSubmission {
     /// The ledger that must accept all parts of the batch: this node's own ledger when the batch arrived, or nil if it
     /// had none.
     let home: LedgerID?
     var specs: ArraySlice<TaskSpec>
     var ids: ArraySlice<TaskID>
     var accepted: [TaskID] = []
+    /// The part of the response that has been built so far.
+    var receipts: [AcceptedTask] = []
     let done: (Result<[AcceptedTask], OwnerRejection>) -> Void
+
+    init(
+        home: LedgerID?, specs: ArraySlice<TaskSpec>, ids: ArraySlice<TaskID>,
+        done: @escaping (Result<[AcceptedTask], OwnerRejection>) -> Void
+    ) {
+        (self.home, self.specs, self.ids, self.done) = (home, specs, ids, done)
+    }
 }

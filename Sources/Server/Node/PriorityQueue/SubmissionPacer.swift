@@ -71,7 +71,7 @@ extension OwnedQueue {
         pacer.admitDueBatches(isBusy: node.isBusy, at: node.now)
         guard pacer.hasWaitingBatches else { return }
         pacingAlarm.set(for: node.now + Limits.pacingInterval, after: Limits.pacingInterval) { [self] in
-            onLoop { $0.admitDueBatches() }
+            admitDueBatches()
         }
     }
 }

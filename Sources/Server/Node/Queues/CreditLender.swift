@@ -4,9 +4,7 @@ import ApusViews
 
 /// Enforces the cluster-wide rate and concurrency limits of the queues that this node coordinates. Other nodes request
 /// credits here, and each credit allows one task to start. The decisions are made by the `QueueHome` state machine.
-///
-/// `@unchecked`: accessed only on the event loop.
-final class CreditLender: @unchecked Sendable {
+final class CreditLender {
     /// Identifies a pending credit request by its queue and the requesting node.
     private struct Claimant: Hashable {
         var queue: String

@@ -31,7 +31,7 @@ struct MessageCounter: Sendable {
         }
         let counted = parts.flatMap { $0?.ledgers ?? [] }
         // An outdated view may lack ledgers.
-        guard counted.sorted() == view.ledgers.map(\.id).sorted(), await node.components.queue.isAuthoritative else {
+        guard counted.sorted() == view.ledgers.map(\.id).sorted(), await node.queue.isAuthoritative else {
             return nil
         }
         return parts.compactMap { $0?.counts }.reduce(into: MessageCounts()) { $0.add($1) }

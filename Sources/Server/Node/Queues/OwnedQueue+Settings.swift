@@ -9,7 +9,7 @@ extension OwnedQueue {
     func installSettings(of view: View) {
         owner.setQueueRules(queueRules(in: view))
         owner.setTypeRules(typeRules(in: view))
-        node.lender.install(view)
+        lender.install(view)
     }
 
     /// Returns the rules that this node enforces for each configured queue.
@@ -64,7 +64,7 @@ extension OwnedQueue {
             let ledger = view.homeLedger(ofQueue: request.queue),
             self.owner.term(of: ledger.id) == ledger.term, self.owner.fencingDelayEnd(of: ledger.id) == nil
         else { return reply(CreditGrant(number: request.number, credits: 0, shortage: .noHome)) }
-        node.lender.grantCredits(for: request, to: owner, reply)
+        lender.grantCredits(for: request, to: owner, reply)
     }
 
     // MARK: Claiming credits
@@ -90,21 +90,19 @@ extension OwnedQueue {
                     nil, forQueue: queue, requestNumber: requestNumber, requestSentAt: requestedAt, at: requestedAt)
                 continue
             }
-            let sendClaim = { @Sendable [self, request] in
+            let sendClaim = { [self, request] in
                 node.rpc.call(.requestCredits, request, at: home, within: Limits.creditWaitTimeout * 2) {
                     [self] result in
                     let grant = node.valueOrLogError(
                         result, at: .request,
                         effect: "the rate and concurrency limit check for queue \(queue) will be retried")
-                    onLoop {
-                        $0.applyCreditGrant(
-                            grant, forQueue: queue, requestNumber: requestNumber, requestedAt: requestedAt)
-                    }
+                    applyCreditGrant(
+                        grant, forQueue: queue, requestNumber: requestNumber, requestedAt: requestedAt)
                 }
             }
             // If this node itself coordinates the queue's limits, send the credit request later. A local call could
             // reply immediately, in the middle of the current scheduling pass.
-            if home == node.identity { node.scheduler.execute(sendClaim) } else { sendClaim() }
+            if home == node.identity { node.scheduler.executeLater(sendClaim) } else { sendClaim() }
         }
     }
 

@@ -9,7 +9,6 @@ import ApusWire
 struct WaitReasonResolver: Sendable {
     let node: NodeContext
 
-    private var components: NodeComponents { node.components }
     private var fanOut: ClusterFanOut { ClusterFanOut(node: node) }
 
     /// Returns the counts of waiting tasks from all nodes that responded. Tasks that no node or worker can run get the
@@ -24,7 +23,7 @@ struct WaitReasonResolver: Sendable {
     func unservedKinds(among kinds: Set<TaskKind>) async -> Set<TaskKind> {
         let servedQueues = node.configuration.servedQueues
         let others = kinds.filter {
-            !components.slots.hasHandler(forTaskType: $0.type) || !servedQueues.includesQueue($0.queue)
+            !node.slots.hasHandler(forTaskType: $0.type) || !servedQueues.includesQueue($0.queue)
         }
         return others.isEmpty ? [] : unservedKinds(among: others, from: await fanOut.collectStatuses())
     }

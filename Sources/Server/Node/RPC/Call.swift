@@ -31,12 +31,12 @@ struct Call<Request: Sendable, Reply: Sendable>: Sendable {
     let request: Codec<Request>
     let reply: Codec<Reply>
     /// Handles a request on the receiving node's event loop. The `NodeID` identifies the caller.
-    let handler: @Sendable (NodeComponents, Request, NodeID, @escaping Completion) -> Void
+    let handler: @Sendable (NodeContext, Request, NodeID, @escaping Completion) -> Void
 
     /// Defines a call that `actor` handles synchronously.
-    init<Target: Actor>(
+    init<Target: NodeActor>(
         _ tag: MessageTag, from senderPolicy: SenderPolicy, _ request: Codec<Request>, _ reply: Codec<Reply>,
-        by actor: @escaping @Sendable (NodeComponents) -> Target,
+        by actor: @escaping @Sendable (NodeContext) -> Target,
         _ handler: @escaping @Sendable (isolated Target, Request, NodeID) -> Reply
     ) {
         self.init(tag, from: senderPolicy, request, reply, deferredBy: actor) { $3(handler($0, $1, $2)) }
@@ -44,35 +44,17 @@ struct Call<Request: Sendable, Reply: Sendable>: Sendable {
 
     /// Defines a call to which `actor` replies asynchronously. If a node can send this call to itself, the handler must
     /// always call its completion. A local call has no timeout, so its caller would otherwise wait forever.
-    init<Target: Actor>(
+    init<Target: NodeActor>(
         _ tag: MessageTag, from senderPolicy: SenderPolicy, _ request: Codec<Request>, _ reply: Codec<Reply>,
-        deferredBy actor: @escaping @Sendable (NodeComponents) -> Target,
+        deferredBy actor: @escaping @Sendable (NodeContext) -> Target,
         _ handler: @escaping @Sendable (isolated Target, Request, NodeID, @escaping Completion) -> Void
-    ) {
-        self.init(tag, from: senderPolicy, request, reply, deferredIn: actor) { actor, request, caller, completion in
-            actor.onLoop { handler($0, request, caller, completion) }
-        }
-    }
-
-    /// Defines a call that is handled synchronously by a component that is not an actor.
-    init<Component: Sendable>(
-        _ tag: MessageTag, from senderPolicy: SenderPolicy, _ request: Codec<Request>, _ reply: Codec<Reply>,
-        in component: @escaping @Sendable (NodeComponents) -> Component,
-        _ handler: @escaping @Sendable (Component, Request, NodeID) -> Reply
-    ) {
-        self.init(tag, from: senderPolicy, request, reply, deferredIn: component) { $3(handler($0, $1, $2)) }
-    }
-
-    /// Defines a call to which a component that is not an actor replies asynchronously.
-    init<Component: Sendable>(
-        _ tag: MessageTag, from senderPolicy: SenderPolicy, _ request: Codec<Request>, _ reply: Codec<Reply>,
-        deferredIn component: @escaping @Sendable (NodeComponents) -> Component,
-        _ handler: @escaping @Sendable (Component, Request, NodeID, @escaping Completion) -> Void
     ) {
         self.tag = tag
         self.senderPolicy = senderPolicy
         self.request = request
         self.reply = reply
-        self.handler = { handler(component($0), $1, $2, $3) }
+        self.handler = { node, request, caller, completion in
+            actor(node).onLoop { handler($0, request, caller, completion) }
+        }
     }
 }

@@ -23,7 +23,7 @@ enum CallTable {
                     throw .invalid("request sent as a one-way message")
                 }
                 let request = try call.request.decode(frame, at: node.now)
-                call.handler(node.components, request, peer) { response in
+                call.handler(node, request, peer) { response in
                     if let response {
                         reply?(node.rpc.encodeFrame(call.reply, call.tag, response))
                     } else if node.zoneAnnouncement(of: peer).isAnnounced {

@@ -5,8 +5,6 @@ import ApusWire
 struct ClusterFanOut: Sendable {
     let node: NodeContext
 
-    private var components: NodeComponents { node.components }
-
     /// Sends a request to all nodes, including this node.
     ///
     /// - Returns: the responses, and the nodes whose tasks they do not cover: nodes that did not respond, and the
@@ -66,7 +64,7 @@ struct ClusterFanOut: Sendable {
         // All ledgers in this node's view are covered, but the view may be outdated, and unknown nodes may own ledgers
         // by now. Unless a majority has recently confirmed the view, return this node's name to mark the result as
         // incomplete.
-        return await components.queue.isAuthoritative ? [] : [node.name]
+        return await node.queue.isAuthoritative ? [] : [node.name]
     }
 
     /// Sends a bulk change to all nodes, each of which applies it to its own matching tasks.
@@ -85,7 +83,7 @@ struct ClusterFanOut: Sendable {
     func collectStatuses(within timeout: Duration = Limits.statusTimeout) async -> NodeStatuses {
         let (responses, missing) = await callAllNodes(.status, (), within: timeout)
         return NodeStatuses(
-            responses: responses, missing: missing, view: node.view, members: await components.membership.members)
+            responses: responses, missing: missing, view: node.view, members: await node.membership.members)
     }
 }
 

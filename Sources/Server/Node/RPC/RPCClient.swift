@@ -76,8 +76,10 @@ struct RPCClient: Sendable {
     /// Returns whether a node understands the requests of `featureLevel`. An older version never responds to a request
     /// that it does not know, so the caller would wait until its timeout.
     func peerSupports(_ name: NodeName, featureLevel: UInt64 = Limits.historyFeatureLevel) async -> Bool {
-        await node.awaitCallbackOnLoop { [self] in
-            node.featureLevels.queryWhetherPeer(name, supportsFeatureLevel: featureLevel, completion: $0)
+        await node.awaitCallbackOnLoop { [node] done in
+            node.featureLevels.onLoop {
+                $0.queryWhetherPeer(name, supportsFeatureLevel: featureLevel, completion: done)
+            }
         }
     }
 
@@ -88,10 +90,10 @@ struct RPCClient: Sendable {
     @inline(never) @_semantics("optimize.sil.specialize.generic.never")
     func call<Request, Reply>(
         _ call: Call<Request, Reply>, _ request: Request, at process: NodeID, within timeout: Duration,
-        _ completion: @escaping @Sendable (Result<Reply, PeerError>) -> Void
+        _ completion: @escaping (Result<Reply, PeerError>) -> Void
     ) {
         guard process != node.identity else {
-            return callLocally(call, request) { completion(Self.resultOfLocalCall(reply: $0)) }
+            return callLocally(call, request, node.scheduler.bind { completion(Self.resultOfLocalCall(reply: $0)) })
         }
         self.sendRequest(encodeFrame(call.request, call.tag, request), to: process, within: timeout) { [self] in
             completion(decodeReply($0, to: call, from: process))
@@ -145,7 +147,7 @@ struct RPCClient: Sendable {
             do throws(WireError) {
                 _ = try codec.decode(frame, at: node.now)
             } catch {
-                node.components.node.requestStop(
+                node.core.requestStop(
                     reason: "internal error: encoded a `\(tag)` message that cannot be decoded: \(error)")
             }
         }
@@ -161,10 +163,10 @@ struct RPCClient: Sendable {
         _ call: Call<Request, Reply>, _ request: Request, _ completion: @escaping @Sendable (Reply?) -> Void
     ) {
         guard node.configuration.verifiesEncoding else {
-            return call.handler(node.components, request, node.identity, completion)
+            return call.handler(node, request, node.identity, completion)
         }
         _ = encodeFrame(call.request, call.tag, request)
-        call.handler(node.components, request, node.identity) { [self] reply in
+        call.handler(node, request, node.identity) { [self] reply in
             if let reply { _ = encodeFrame(call.reply, call.tag, reply) }
             completion(reply)
         }

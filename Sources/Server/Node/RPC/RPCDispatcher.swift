@@ -56,8 +56,8 @@ final class RPCDispatcher: PeerDelegate {
     private func isSenderAllowed(_ peer: NodeID, for row: CallTable.Row) -> Bool {
         return switch row.senderPolicy {
         case .anyNode: true
-        case .knownPeers: node.views.isNameListedInView(peer) || isKnownPeer(peer)
-        case .members: node.views.isNameListedInView(peer) || node.view == nil && isKnownPeer(peer)
+        case .knownPeers: node.isNameListedInView(peer) || isKnownPeer(peer)
+        case .members: node.isNameListedInView(peer) || node.view == nil && isKnownPeer(peer)
         }
     }
 
@@ -69,7 +69,7 @@ final class RPCDispatcher: PeerDelegate {
         reply?(RemoteError.notMember(peer.name, rejectedBy: node.name).frame)
         // If gossip knows the sender, log the rejection only at debug level. Such messages are normal: a joining node
         // may send too early, and a removed node may not know of its removal yet.
-        guard !components.membership.onLoop({ $0.members }).contains(where: { $0.id.name == peer.name }) else {
+        guard !node.membership.onLoop({ $0.members }).contains(where: { $0.id.name == peer.name }) else {
             return node.logger.debug(
                 "rejected a message from a node that is not currently a member",
                 metadata: ["from": "\(peer)", "tag": "\(tag)"])
@@ -89,8 +89,6 @@ final class RPCDispatcher: PeerDelegate {
 
     // MARK: Links
 
-    private var components: NodeComponents { node.components }
-
     func linkDidOpen(to peer: NodeID, protocolVersion: UInt16) {
         node.logger.debug("peer connected", metadata: ["peer": "\(peer)", "version": "\(protocolVersion)"])
         node.links.recordLinkUp(to: peer)
@@ -101,14 +99,14 @@ final class RPCDispatcher: PeerDelegate {
         node.rpc.notify(
             .capabilities,
             NodeCapabilities(
-                types: components.slots.taskTypes, queues: node.configuration.servedQueues,
+                types: node.slots.taskTypes, queues: node.configuration.servedQueues,
                 zone: .announced(node.configuration.zone)),
             to: peer)
-        components.workerRequests.onLoop { $0.sendTypes(to: peer) }
-        node.fence.requestPermitIfInvalid()
-        node.views.handleLinkOpened()
-        components.slots.onLoop { $0.refreshStealVictims() }
-        components.queue.onLoop { $0.scheduleTurn() }
+        node.workerRequests.onLoop { $0.sendTypes(to: peer) }
+        node.fence.onLoop { $0.requestPermitIfInvalid() }
+        node.views.onLoop { $0.handleLinkOpened() }
+        node.slots.onLoop { $0.refreshStealVictims() }
+        node.queue.onLoop { $0.scheduleTurn() }
     }
 
     func linkDidClose(to peer: NodeID, reason: LinkEnd) {
@@ -120,15 +118,15 @@ final class RPCDispatcher: PeerDelegate {
         if reason != .goodbye, reason != .closed {
             node.reportCrashSuspects(of: peer, wasClosedByPeer: reason == .lost)
         }
-        if reason == .silent { components.queue.onLoop { $0.linkProber.suspectLink(to: peer.name) } }
-        components.queue.onLoop { $0.handleLinkDown(to: peer) }
-        components.slots.onLoop { $0.refreshStealVictims() }
-        components.membership.onLoop { $0.handle(.connectionLost(peer)) }
+        if reason == .silent { node.queue.onLoop { $0.linkProber.suspectLink(to: peer.name) } }
+        node.queue.onLoop { $0.handleLinkDown(to: peer) }
+        node.slots.onLoop { $0.refreshStealVictims() }
+        node.membership.onLoop { $0.handle(.connectionLost(peer)) }
     }
 
     func peerProcessExited(_ peer: NodeID) {
         node.logger.warning("peer process exited", metadata: ["peer": "\(peer)"])
-        components.membership.onLoop { $0.handle(.exitProof(peer)) }
+        node.membership.onLoop { $0.handle(.exitProof(peer)) }
     }
 
     func handlePeerEvent(_ event: PeerEvent) {

@@ -73,7 +73,7 @@ extension RPCClient {
         else {
             return nil
         }
-        let isAlive = node.components.membership.onLoop {
+        let isAlive = node.membership.onLoop {
             $0.members.contains { $0.id == process && $0.state == .alive }
         }
         return isAlive ? node.links.nextRelayNode(to: process) : nil

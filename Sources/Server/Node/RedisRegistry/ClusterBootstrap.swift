@@ -7,9 +7,7 @@ import ApusRegistry
 /// has no seeds bootstraps at once. A node with seeds must be the first seed, reach a majority of the seeds, and have
 /// seen no cluster for a while. The majority prevents a first seed that restarts with an empty disk during a partition
 /// from bootstrapping a second cluster.
-///
-/// `@unchecked`: accessed only on the event loop.
-final class ClusterBootstrap: @unchecked Sendable {
+final class ClusterBootstrap {
     private let node: NodeContext
     private var hasJoined = false
     let candidate: ClusterID
@@ -53,13 +51,15 @@ final class ClusterBootstrap: @unchecked Sendable {
         } else {
             let count = node.seeds.count
             guard count > 1 else {
-                if count == 0 || node.isFirstSeed { node.views.bootstrapCluster(candidate) }
+                if count == 0 || node.isFirstSeed {
+                    node.views.onLoop { [candidate] in $0.bootstrapCluster(candidate) }
+                }
                 return
             }
             if node.isFirstSeed, node.now - startedAt > Limits.bootstrapDelay,
                 count - node.missingSeeds(since: startedAt).count > count / 2
             {
-                node.views.bootstrapCluster(candidate)
+                node.views.onLoop { [candidate] in $0.bootstrapCluster(candidate) }
             }
         }
     }
@@ -68,7 +68,7 @@ final class ClusterBootstrap: @unchecked Sendable {
     /// that cluster instead of bootstrapping a new one.
     private var knowsCluster: Bool {
         if !hasSeenCluster {
-            hasSeenCluster = node.components.membership.onLoop { $0.members }.contains {
+            hasSeenCluster = node.membership.onLoop { $0.members }.contains {
                 $0.id.name != node.name && $0.viewNumber > 0
             }
         }
@@ -78,14 +78,14 @@ final class ClusterBootstrap: @unchecked Sendable {
     private func bootstrapIfClaimWasWon(_ result: Result<BootstrapClaim, RegistryError>) {
         switch result {
         case .success(.held(by: node.name)):
-            if !knowsCluster { node.views.bootstrapCluster(candidate) }
+            if !knowsCluster { node.views.onLoop { [candidate] in $0.bootstrapCluster(candidate) } }
         case .success(.held(let holder)):
             // Keep claiming, because an operator may delete the claim of a node that will not return.
             if !hasJoined { awaited = .held(by: holder) }
         case .success(.clusterExists(let cluster)):
             recordExistingCluster(cluster)
         case .failure(let error):
-            node.components.registry.onLoop { $0.recordWriteResult(of: .cluster, result: .failure(error)) }
+            node.registryActor.onLoop { $0.recordWriteResult(of: .cluster, result: .failure(error)) }
         }
     }
 

@@ -10,9 +10,7 @@ import ApusTaskLedger
 /// Outcomes are written in batches, up to 20 ms after their commit, with at most `Limits.registryWrites` in flight.
 /// Failed writes are retried when the registry is back. An outcome stays in its ledger until it is written, and does
 /// not count against the node's task capacity in the meantime.
-///
-/// `@unchecked`: accessed only on the event loop.
-final class OutcomeWriter: @unchecked Sendable {
+final class OutcomeWriter {
     private let node: NodeContext
     var cluster: ClusterID?
     private var isStopped = false
@@ -48,7 +46,7 @@ final class OutcomeWriter: @unchecked Sendable {
 
     func enqueue(_ record: TaskRecord) {
         guard node.registry.storesResults else { return }
-        waiting.append(record.id) { id in node.components.queue.onLoop { $0.owner.task(id) != nil } }
+        waiting.append(record.id) { id in node.queue.onLoop { $0.owner.task(id) != nil } }
         scheduleWrite()
     }
 
@@ -86,14 +84,13 @@ final class OutcomeWriter: @unchecked Sendable {
 
     private func writeOutcome(of record: TaskRecord, clusterID cluster: ClusterID) {
         if record.spec.payloadReference != nil {
-            node.components.queue.onLoop { queue in
-                queue.loadPayload(of: record) { [self] loaded in
-                    countWrite(payloadBytes: record.spec.payloadByteCount, sign: -1)
-                    guard let loaded, !isStopped else { return awaitingResult.append(record.id) }
-                    countWrite(payloadBytes: loaded.spec.payloadByteCount, sign: 1)
-                    writeOutcome(of: loaded, clusterID: cluster)
-                }
+            let write = node.scheduler.bind { [self] (loaded: TaskRecord?) in
+                countWrite(payloadBytes: record.spec.payloadByteCount, sign: -1)
+                guard let loaded, !isStopped else { return awaitingResult.append(record.id) }
+                countWrite(payloadBytes: loaded.spec.payloadByteCount, sign: 1)
+                writeOutcome(of: loaded, clusterID: cluster)
             }
+            node.queue.onLoop { $0.loadPayload(of: record, write) }
         } else if record.detachedResult == nil {
             writeOutcome(of: record, result: record.result, clusterID: cluster)
         } else {
@@ -104,7 +101,7 @@ final class OutcomeWriter: @unchecked Sendable {
     /// Returns whether this node has indexed the steps of workflow `id`. Indexing takes a while after a failover.
     /// Returns true if the task is not a workflow.
     private func areWorkflowStepsIndexed(for id: TaskID) -> Bool {
-        node.components.queue.onLoop { queue in
+        node.queue.onLoop { queue in
             queue.owner.task(id)?.spec.isWorkflow != true || queue.owner.workflowRecords(forRoot: id) != nil
         }
     }
@@ -112,7 +109,7 @@ final class OutcomeWriter: @unchecked Sendable {
     /// Returns the task's record if the task has finished and its outcome is committed. Returns nil otherwise. The
     /// caller can then skip the task, because the task is queued for writing again when its outcome commits.
     private func committedRecord(of id: TaskID) -> TaskRecord? {
-        node.components.queue.onLoop { queue in
+        node.queue.onLoop { queue in
             guard let record = queue.owner.task(id), record.status.isFinal else { return nil }
             return queue.owner.isVisible(record) ? record : nil
         }
@@ -122,10 +119,11 @@ final class OutcomeWriter: @unchecked Sendable {
     /// registry must contain the whole result.
     private func fetchLargeResultAndWriteOutcome(of record: TaskRecord) {
         let client = LargeResultClient(node: node)
-        Task.detached(executorPreference: node.handlerExecutor) { [self] in
+        let write = node.scheduler.bind { self.writeOutcome(of: record, withFetchedResult: $0) }
+        Task.detached(executorPreference: node.handlerExecutor) { [node] in
             guard let (id, detached) = record.detachedResult else { return }
             let loaded = await client.loadLargeResult(id, location: detached)
-            node.scheduler.execute { self.writeOutcome(of: record, withFetchedResult: loaded) }
+            node.scheduler.execute { write(loaded) }
         }
     }
 
@@ -148,7 +146,7 @@ final class OutcomeWriter: @unchecked Sendable {
         let (id, token, payloadBytes) = (record.id, record.resultToken, record.spec.payloadByteCount)
         // The result's TTL counts from the time when the task finished, so subtract the time that has passed since
         // then. A late write, or a write that is repeated after a failover, then does not extend the TTL.
-        let now = node.components.queue.onLoop { $0.maintenance.wallClock }
+        let now = node.queue.onLoop { $0.maintenance.wallClock }
         let age = max(0, record.finishedAt.map { (now - $0).milliseconds } ?? 0)
         let stored = StoredResult(
             id: id, token: token, document: encodeTaskDocument(for: record, result: result, clusterID: cluster),
@@ -163,10 +161,10 @@ final class OutcomeWriter: @unchecked Sendable {
     }
 
     private func finishOrRequeueWrite(of id: TaskID, token: FencingToken, result: Result<WriteOutcome, RegistryError>) {
-        node.components.registry.onLoop { $0.recordWriteResult(of: .result, result: result.map { _ in true }) }
+        node.registryActor.onLoop { $0.recordWriteResult(of: .result, result: result.map { _ in true }) }
         switch result {
         case .success:
-            if written.isEmpty { node.scheduler.execute { [self] in reportWrittenOutcomes() } }
+            if written.isEmpty { node.scheduler.executeLater { [self] in reportWrittenOutcomes() } }
             written.append((id, token))
         case .failure(let error):
             waiting.requeue([id])
@@ -184,7 +182,7 @@ final class OutcomeWriter: @unchecked Sendable {
     private func reportWrittenOutcomes() {
         let outcomes = written
         written.removeAll()
-        node.components.queue.onLoop { $0.markOutcomesStoredInRegistry(outcomes) }
+        node.queue.onLoop { $0.markOutcomesStoredInRegistry(outcomes) }
     }
 
     /// Returns the document that `GET /api/tasks/{id}` would return, with the cluster ID as its first field.
@@ -203,7 +201,7 @@ final class OutcomeWriter: @unchecked Sendable {
             snapshot.markResultLost()
         }
         guard record.spec.isWorkflow,
-            let workflow = node.components.queue.onLoop({ $0.snapshot(ofWorkflow: record.id) })
+            let workflow = node.queue.onLoop({ $0.snapshot(ofWorkflow: record.id) })
         else {
             let size = 1024 + record.cost + (result?.byteCount ?? 0)
             var complete = JSONWriter.encodedBytes(of: TaskDocument(snapshot), reserving: size)

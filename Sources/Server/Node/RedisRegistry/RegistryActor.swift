@@ -4,9 +4,8 @@ import ApusRegistry
 
 /// Registers this node in the Redis registry and discovers other nodes there. Also drives `ClusterBootstrap` and
 /// `OutcomeWriter`.
-actor RegistryActor {
+actor RegistryActor: NodeActor {
     nonisolated let node: NodeContext
-    nonisolated var unownedExecutor: UnownedSerialExecutor { node.scheduler.serialExecutor }
 
     private var cluster: ClusterID?
     /// The latest rejection for each kind of write. A successful write clears its entry.
@@ -15,7 +14,7 @@ actor RegistryActor {
     private var isStopped = false
     private var timer: (any ScheduledAction)?
     private let bootstrap: ClusterBootstrap
-    nonisolated let outcomes: OutcomeWriter
+    let outcomes: OutcomeWriter
     /// Why the registry is unreachable. Nil if it is connected or no connection has been attempted.
     private var outage: String?
     /// The cluster ID stored in the registry if it differs from this node's cluster, otherwise nil.
@@ -59,7 +58,7 @@ actor RegistryActor {
 
     func start() {
         isStarted = true
-        node.registry.start { [self] event in onLoop { $0.handleRegistryEvent(event) } }
+        node.registry.start { [self] event in handleRegistryEvent(event) }
         runMaintenance()
     }
 
@@ -79,7 +78,7 @@ actor RegistryActor {
     }
 
     private func handleRegistryEvent(_ event: RegistryEvent) {
-        node.views.tieBreaker.handleRegistryEvent(event)
+        node.views.onLoop { $0.tieBreaker.handleRegistryEvent(event) }
         switch event {
         case .connected(let isFresh):
             bootstrap.delayBootstrapAfterRegistryConnects()
@@ -88,13 +87,13 @@ actor RegistryActor {
             node.logger.info("connected to Redis", metadata: ["fresh": "\(isFresh)"])
             if let cluster { storeOrVerifyClusterID(cluster) } else { fetchClusterID() }
             registerNode()
-            if isFresh { node.components.queue.onLoop { $0.rewriteOutcomesToRegistry() } }
+            if isFresh { node.queue.onLoop { $0.rewriteOutcomesToRegistry() } }
             outcomes.writeQueuedOutcomes()
         case .emptied:
             node.logger.warning("Redis lost its data; rewriting the results that this node still holds")
             if let cluster { storeOrVerifyClusterID(cluster) }
             registerNode()
-            node.components.queue.onLoop { $0.rewriteOutcomesToRegistry() }
+            node.queue.onLoop { $0.rewriteOutcomesToRegistry() }
         case .disconnected(let error):
             outage = "\(error)"
             node.logger.warning("disconnected from Redis", metadata: ["reason": "\(error)"])
@@ -109,7 +108,7 @@ actor RegistryActor {
                 node.valueOrLogError(
                     result, at: .registry,
                     effect: "this node looks for its cluster through the seed addresses only, without Redis") ?? nil
-            node.components.membership.onLoop { $0.joinCluster(registeredAs: cluster) }
+            node.membership.onLoop { $0.joinCluster(registeredAs: cluster) }
         }
     }
 
@@ -123,7 +122,7 @@ actor RegistryActor {
         outcomes.retryDeferredWrites()
         timer = node.scheduler.schedule(after: cluster == nil ? .milliseconds(250) : Limits.registryInterval) {
             [self] in
-            onLoop { $0.runMaintenance() }
+            runMaintenance()
         }
     }
 
@@ -134,7 +133,7 @@ actor RegistryActor {
             cluster: cluster, name: identity.name, generation: identity.generation, gossip: node.profile.gossip,
             peer: node.profile.peer, http: node.profile.http)
         node.registry.register(member, ttl: Limits.registryInterval * 4) { [self] result in
-            onLoop { $0.recordWriteResult(of: .member, result: result.map { _ in true }) }
+            recordWriteResult(of: .member, result: result.map { _ in true })
         }
     }
 
@@ -152,7 +151,7 @@ actor RegistryActor {
 
     private func discoverMembers() {
         guard node.registry.isConnected else { return }
-        node.registry.listMembers { [self] result in onLoop { $0.contactListedMembers(result) } }
+        node.registry.listMembers { [self] result in contactListedMembers(result) }
     }
 
     private func contactListedMembers(_ result: Result<MemberListing, RegistryError>) {
@@ -167,7 +166,7 @@ actor RegistryActor {
                 bootstrap.recordExistingCluster(other)
             }
             let seeds = listing.members.filter { $0.name != node.name }.map(\.gossip)
-            if !seeds.isEmpty { node.components.membership.onLoop { $0.handle(.join(seeds: seeds)) } }
+            if !seeds.isEmpty { node.membership.onLoop { $0.handle(.join(seeds: seeds)) } }
         case .failure(let error):
             node.ignore("\(error)", at: .registry, effect: "node discovery will be retried", raisesWarning: false)
         }
@@ -188,23 +187,21 @@ actor RegistryActor {
     private func storeOrVerifyClusterID(_ cluster: ClusterID) {
         guard node.registry.isConnected else { return }
         node.registry.confirmClusterID(cluster) { [self] result in
-            onLoop { link in
-                link.recordWriteResult(of: .cluster, result: result.map { _ in true })
-                // Dropped: the error, which `recordWriteResult` has logged.
-                guard case .success(let other) = result else { return }
-                let hasChanged = link.otherCluster != other
-                link.otherCluster = other == cluster ? nil : other
-                if other != cluster, hasChanged {
-                    link.node.logger.error(
-                        "Redis is registered to a different cluster with the same name",
-                        metadata: ["ours": "\(cluster)", "theirs": "\(other)"])
-                    let isAlone = link.node.view?.members.count == 1
-                    if isAlone, cluster == link.bootstrap.candidate {
-                        link.node.components.node.requestStop(
-                            reason:
-                                "this node bootstrapped a new cluster, but one with the same name already exists (\(other)); delete this node's "
-                                + "data directory and restart it to join the existing cluster")
-                    }
+            recordWriteResult(of: .cluster, result: result.map { _ in true })
+            // Dropped: the error, which `recordWriteResult` has logged.
+            guard case .success(let other) = result else { return }
+            let hasChanged = otherCluster != other
+            otherCluster = other == cluster ? nil : other
+            if other != cluster, hasChanged {
+                node.logger.error(
+                    "Redis is registered to a different cluster with the same name",
+                    metadata: ["ours": "\(cluster)", "theirs": "\(other)"])
+                let isAlone = node.view?.members.count == 1
+                if isAlone, cluster == bootstrap.candidate {
+                    node.core.requestStop(
+                        reason:
+                            "this node bootstrapped a new cluster, but one with the same name already exists (\(other)); delete this node's "
+                            + "data directory and restart it to join the existing cluster")
                 }
             }
         }

@@ -7,7 +7,7 @@ import ApusWire
 // catching up).
 extension Call {
     static var copyLedger: Call<CopyRequest, ReplicaReply> {
-        .init(.copy, from: .members, .copyRequest, .replicaReply, deferredIn: \.replicas) {
+        .init(.copy, from: .members, .copyRequest, .replicaReply, deferredBy: \.replicas) {
             replicas, request, _, reply in
             replicas.handle(request, reply)
         }
@@ -26,7 +26,7 @@ extension Call {
     static var replicaReport: Call<[LedgerID], ReplicaReport> {
         .init(
             .positions, from: .members, .array(of: .ledgerID, upTo: Limits.ledgers, fieldName: "ledgers"),
-            .replicaReport, in: \.replicas
+            .replicaReport, by: \.replicas
         ) { replicas, ledgers, caller in replicas.report(on: ledgers, for: caller.name) }
     }
 
@@ -42,7 +42,7 @@ extension Call {
 extension Call<AppendRequest, ReplicaReply> {
     /// Appends entries to a replica. The reply is sent once the entries are durable, so it is withheld while the disk
     /// lags.
-    static let appendEntries = Call(.append, from: .members, .appendRequest, .replicaReply, deferredIn: \.replicas) {
+    static let appendEntries = Call(.append, from: .members, .appendRequest, .replicaReply, deferredBy: \.replicas) {
         replicas, request, _, reply in
         replicas.handle(request, reply)
     }

@@ -11,9 +11,7 @@ import ApusViews
 /// - A newly started node waits until its ledger has as many replicas as its peers can provide. During this wait, the
 ///   node reports that it is not ready, and delays its responses to submissions. The node waits only at startup.
 ///   Otherwise, the loss of one node would make all remaining nodes unready.
-///
-/// `@unchecked`: accessed only on the event loop.
-final class ReplicaPlacement: @unchecked Sendable {
+final class ReplicaPlacement {
     /// The members that can hold replicas. The `alive` and `suspect` lists are cached, and become outdated when the
     /// cluster view number (`view`) or the gossip membership version (`version`) changes.
     struct Candidates {
@@ -43,7 +41,7 @@ final class ReplicaPlacement: @unchecked Sendable {
 
     /// Returns the members that can hold a replica, split into those that gossip reports as alive and as suspect.
     func replicaCandidates(in view: View) -> Candidates {
-        let (members, version) = node.components.membership.onLoop { ($0.members, $0.version) }
+        let (members, version) = node.membership.onLoop { ($0.members, $0.version) }
         if let cached, cached.view == view.number, cached.version == version { return cached }
         func candidateHolders(inState state: MemberState) -> [StoreHolder] {
             view.members.filter { member in
@@ -71,7 +69,8 @@ final class ReplicaPlacement: @unchecked Sendable {
         // A request can wait for two syncs, so a replica whose disk is as fast as this node's must not count as slow.
         let now = node.now
         guard
-            now - sentAt <= Limits.slowResponseThreshold || now - sentAt > node.ledgerWriter.status.averageSyncTime * 3
+            now - sentAt <= Limits.slowResponseThreshold
+                || now - sentAt > node.ledgerWriter.onLoop({ $0.status.averageSyncTime }) * 3
         else { return }
         queue.owner.recordResponseTime(ofReplica: name, of: ledger, sentAt: sentAt, at: now)
     }
@@ -88,7 +87,7 @@ final class ReplicaPlacement: @unchecked Sendable {
             return false
         }
         // Count peers from gossip, because gossip knows a new peer before a view lists it.
-        let available = node.components.membership.onLoop { $0.members }.count {
+        let available = node.membership.onLoop { $0.members }.count {
             $0.state == .alive && !$0.load.isDraining && view.member($0.id)?.isImpaired != true
         }
         return queue.owner.homeLedgerReplicaNodes().count < min(Int(view.settings.copies), available)
@@ -118,9 +117,7 @@ final class ReplicaPlacement: @unchecked Sendable {
     }
 
     /// A response to a submission that a newly started node delays until its ledger has its first secondaries.
-    ///
-    /// `@unchecked`: accessed only on the event loop.
-    private struct HeldResponse: @unchecked Sendable {
+    private struct HeldResponse {
         let ledger: LedgerID?
         let deadline: Instant
         let done: (Bool) -> Void
@@ -133,7 +130,7 @@ final class ReplicaPlacement: @unchecked Sendable {
             return heldResponse.done(hasMinimumReplicas(heldResponse.ledger, on: queue))
         }
         _ = node.scheduler.schedule(after: Limits.ownerRetryDelay) { [self] in
-            queue.onLoop { self.respondWhenReplicated(heldResponse, on: $0) }
+            self.respondWhenReplicated(heldResponse, on: queue)
         }
     }
 

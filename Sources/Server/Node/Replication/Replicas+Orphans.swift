@@ -38,7 +38,7 @@ extension Replicas {
             metadata: ["ledger": "\(id)", "tasks": "\(replicas[id]?.copy.state.tasks.count ?? 0)"])
         orphans[id] = OrphanedCopy()
         // Start each recovery in its own event loop job, because there may be many replicas to recover.
-        node.scheduler.execute { [self] in sendNextPart(ofOrphanedReplica: id) }
+        node.scheduler.executeLater { [self] in sendNextPart(ofOrphanedReplica: id) }
     }
 
     /// Returns whether the task is in a local replica that no view lists, and whose tasks are being moved to other
@@ -122,7 +122,7 @@ extension Replicas {
         guard let parts else { return retrySendingPart(ofOrphanedReplica: id) }
         guard !parts.isEmpty else {
             orphans[id] = orphan
-            return node.scheduler.execute { [self] in sendNextPart(ofOrphanedReplica: id) }
+            return node.scheduler.executeLater { [self] in sendNextPart(ofOrphanedReplica: id) }
         }
         // Look up the primaries of all target ledgers before sending any request. Otherwise, a failed lookup and a
         // failed request could each schedule a retry of the same batch of tasks.
@@ -134,47 +134,32 @@ extension Replicas {
             let tail = events.map { LedgerEntry(position: copy.last, event: $0) }
             requests.append((primary, OfferRequest(ledger: successor, tail: tail, sourceLedger: id)))
         }
-        let pendingResponses = PendingResponses(remaining: requests.count)
-        for (primary, request) in requests {
-            sendOffer(request, to: primary) { [self, orphan] result in
-                continueRecovery(
-                    ofOrphanedReplica: id, nextState: orphan, pendingResponses: pendingResponses, result: result)
+        var remaining = requests.count
+        let handleResponse = node.scheduler.bind { [self, orphan] (result: Result<Bool, PeerError>) in
+            guard orphans[id] != nil, remaining > 0 else { return }
+            guard case .success(true) = result else {
+                remaining = 0
+                return retrySendingPart(ofOrphanedReplica: id)
             }
+            remaining -= 1
+            guard remaining == 0 else { return }
+            orphans[id] = orphan
+            // Send the next part in a later slice to avoid recursion, because the response is synchronous if this node
+            // owns the target ledger.
+            node.scheduler.executeLater { self.sendNextPart(ofOrphanedReplica: id) }
         }
+        for (primary, request) in requests { sendOffer(request, to: primary, handleResponse) }
     }
 
     private func sendOffer(
         _ request: OfferRequest, to primary: NodeID, _ completion: @escaping @Sendable (Result<Bool, PeerError>) -> Void
     ) {
-        node.components.queue.onLoop { [node] queue in
+        node.queue.onLoop { [node] queue in
             queue.loadPayloads(of: request, for: .replication) { @Sendable request in
                 guard let request else { return completion(.success(false)) }
                 node.rpc.call(.offerEntries, request, at: primary, within: .seconds(2), completion)
             }
         }
-    }
-
-    /// Counts the outstanding responses for one batch of recovered tasks. Accessed only on the event loop.
-    private final class PendingResponses: @unchecked Sendable {
-        var remaining: Int
-        init(remaining: Int) { self.remaining = remaining }
-    }
-
-    private func continueRecovery(
-        ofOrphanedReplica id: LedgerID, nextState: OrphanedCopy, pendingResponses: PendingResponses,
-        result: Result<Bool, PeerError>
-    ) {
-        guard orphans[id] != nil, pendingResponses.remaining > 0 else { return }
-        guard case .success(true) = result else {
-            pendingResponses.remaining = 0
-            return retrySendingPart(ofOrphanedReplica: id)
-        }
-        pendingResponses.remaining -= 1
-        guard pendingResponses.remaining == 0 else { return }
-        orphans[id] = nextState
-        // Send the next part in a later slice to avoid recursion, because the response is synchronous if this node owns
-        // the target ledger.
-        node.scheduler.execute { [self] in sendNextPart(ofOrphanedReplica: id) }
     }
 
     /// Ends the recovery of an orphaned replica (one that the view does not list) after other ledgers have stored all

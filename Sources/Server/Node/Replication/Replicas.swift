@@ -6,10 +6,8 @@ import ApusWire
 
 /// Manages the secondaries of ledgers that this node stores. These include the local copies of ledgers for which
 /// this node used to be the primary.
-///
-/// `@unchecked`: accessed only on the event loop.
-final class Replicas: @unchecked Sendable {
-    let node: NodeContext
+actor Replicas: NodeActor {
+    nonisolated let node: NodeContext
 
     /// The replicas by ledger ID. Sort the keys before iterating, to keep the order deterministic.
     private(set) var replicas: [LedgerID: Replica] = [:]  // Bound: one entry per current or not yet dropped ledger.
@@ -75,7 +73,7 @@ final class Replicas: @unchecked Sendable {
     }
 
     func writeToJournal(_ records: [JournalRecord]) {
-        if !records.isEmpty { node.ledgerWriter.write(records) }
+        if !records.isEmpty { node.ledgerWriter.onLoop { $0.write(records) } }
     }
 
     func updatePayload(of task: TaskID, in ledger: LedgerID, _ update: TaskPayload.Update) {
@@ -123,7 +121,7 @@ final class Replicas: @unchecked Sendable {
 
     /// Returns whether a new replica may keep growing. If not, discards the incomplete copy.
     private func admitsPart(ofCopy id: LedgerID) -> Bool {
-        if node.components.queue.onLoop({ $0.capacity.admitsPart(ofCopy: id, on: $0) }) { return true }
+        if node.queue.onLoop({ $0.capacity.admitsPart(ofCopy: id, on: $0) }) { return true }
         node.platform.discard(DeferredRelease(replicas[id]?.incoming))
         replicas[id]?.discardIncomingCopy()
         return false
@@ -142,8 +140,8 @@ final class Replicas: @unchecked Sendable {
     /// response, so the primary picks another secondary.
     private func mayAcceptPrimaryRequest(_ id: LedgerID, in term: Term) -> Bool {
         guard orphans[id] == nil, !mustAwaitView(forLedger: id, beforeFollowing: term) else { return false }
-        guard !node.components.queue.onLoop({ $0.capacity.refusesLedger(id) }) else { return false }
-        guard node.ledgerWriter.isCongested else { return true }
+        guard !node.queue.onLoop({ $0.capacity.refusesLedger(id) }) else { return false }
+        guard node.ledgerWriter.onLoop({ $0.isCongested }) else { return true }
         node.ignore(
             "the disk of \(node.name) cannot keep up with writes", at: .replica,
             effect: "other nodes will store their replicas on a different node")
@@ -153,13 +151,13 @@ final class Replicas: @unchecked Sendable {
     private func replyWhenDurable(_ response: ReplicaReply, _ reply: @escaping @Sendable (ReplicaReply) -> Void) {
         switch response {
         case .held, .sealed, .mismatch:
-            node.ledgerWriter.whenDurable { reply(response) }
+            node.ledgerWriter.onLoop { $0.whenDurable { reply(response) } }
         case .copying:
             // An intermediate part of a full copy does not need to be durable before the reply. If the disk has a write
             // backlog, wait anyway, to slow the sender down. A growing backlog would delay this node's acknowledgements
             // to other primaries, and they would move their replicas to another node.
-            let isBehind = node.ledgerWriter.isBehind
-            if isBehind { node.ledgerWriter.whenDurable { reply(response) } } else { reply(response) }
+            let isBehind = node.ledgerWriter.onLoop { $0.isBehind }
+            if isBehind { node.ledgerWriter.onLoop { $0.whenDurable { reply(response) } } } else { reply(response) }
         }
     }
 
@@ -171,7 +169,7 @@ final class Replicas: @unchecked Sendable {
     ) -> ReplicaReply {
         // Reject the request if this node is itself the ledger's primary. A request from another node cannot make this
         // node give up that role; only a new cluster view can.
-        if let own = node.components.queue.onLoop({ $0.owner.term(of: id) }) { return .sealed(own) }
+        if let own = node.queue.onLoop({ $0.owner.term(of: id) }) { return .sealed(own) }
         // Reject the request if the ledger has been removed from the cluster view. The removal is permanent, so the
         // sender is an outdated primary.
         if let view, view.ledger(id) == nil, id < view.nextLedger { return .sealed(term.next) }
@@ -187,7 +185,8 @@ final class Replicas: @unchecked Sendable {
         requestCounts[id, default: 0] += 1
         let response = applyRequest(&replicas[id, default: Replica(id: id)], &records)
         for record in records { node.history.bufferUntilCommitted(record) { replicas[id]?.copy.state[$0] } }
-        node.history.applyCommittedEntries(of: id, upTo: replicas[id]?.copy.committed ?? 0)
+        let committed = replicas[id]?.copy.committed ?? 0
+        node.history.onLoop { $0.applyCommittedEntries(of: id, upTo: committed) }
         if replicas[id]?.hasSuperseded == true {
             node.platform.discard(DeferredRelease(replicas[id]?.takeSupersededCopy()))
         }
@@ -316,23 +315,21 @@ final class Replicas: @unchecked Sendable {
 
     /// Returns this node's state of the ledgers, whether it is their primary or holds a replica.
     func report(on ledgers: [LedgerID], for caller: NodeName) -> ReplicaReport {
-        node.components.queue.onLoop { queue in
-            var report = ReplicaReport(positions: [], primaries: [])
-            for id in ledgers {
-                let owned = queue.owner.ledgerCopy(of: id)
-                let last = (owned ?? replicas[id]?.copy)?.last ?? .start
-                report.positions.append(
-                    ReplicaPosition(
-                        ledger: id, replica: StoreHolder(name: node.name, store: node.profile.store), term: last.term,
-                        sequence: last.sequence, isVerified: verification.isVerified(id) && closed[id] == nil))
-                guard let owned, let term = queue.owner.term(of: id) else { continue }
-                report.primaries?.append(
-                    ReplicaReport.Primary(
-                        ledger: id, term: term, isCallerFollower: queue.owner.isReplicating(id, to: caller),
-                        gaps: owned.gaps))
+        var report = ReplicaReport(positions: [], primaries: [])
+        for id in ledgers {
+            let (owned, term, isFollower) = node.queue.onLoop {
+                ($0.owner.ledgerCopy(of: id), $0.owner.term(of: id), $0.owner.isReplicating(id, to: caller))
             }
-            return report
+            let last = (owned ?? replicas[id]?.copy)?.last ?? .start
+            report.positions.append(
+                ReplicaPosition(
+                    ledger: id, replica: StoreHolder(name: node.name, store: node.profile.store), term: last.term,
+                    sequence: last.sequence, isVerified: verification.isVerified(id) && closed[id] == nil))
+            guard let owned, let term else { continue }
+            report.primaries?.append(
+                ReplicaReport.Primary(ledger: id, term: term, isCallerFollower: isFollower, gaps: owned.gaps))
         }
+        return report
     }
 }
 

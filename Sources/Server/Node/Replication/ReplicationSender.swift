@@ -8,9 +8,7 @@ import DequeModule
 
 /// Sends the entries of owned ledgers to their secondaries, passes the replies to `TaskOwner`, and tracks the errors
 /// of each replica for logs and warnings.
-///
-/// `@unchecked`: accessed only on the event loop.
-final class ReplicationSender: @unchecked Sendable {
+final class ReplicationSender {
     private let node: NodeContext
     /// Replicas that cannot decode this node's entries, with the latest reason.
     private var rejections = BoundedTable<NodeName, (ledger: LedgerID, reason: String)>(
@@ -70,23 +68,23 @@ final class ReplicationSender: @unchecked Sendable {
                 queue.owner.isCurrentEpoch(
                     stream.epoch, ofFollower: stream.holder, in: stream.ledger, term: stream.term)
             else { return delayed[stream] = nil }
-            guard let chunk else {
-                // Report the failure after a delay, because the copy starts again at once.
-                _ = node.scheduler.schedule(after: .seconds(1)) { [self] in
-                    queue.onLoop { queue in
-                        guard queue.owner.term(of: stream.ledger) == stream.term else { return }
-                        handleReplicaReply(
-                            .failure(.timedOut(sent: false)), ledger: stream.ledger, from: stream.holder.name,
-                            epoch: stream.epoch, on: queue)
-                    }
-                    delayed[stream] = nil
-                }
-                return
-            }
+            guard let chunk else { return reportFailureLater(of: stream, on: queue) }
             sendToReplica(
                 stream.holder, call: .copyLedger, request: chunk, ledger: stream.ledger, epoch: stream.epoch,
                 within: .seconds(10), on: queue)
             for effect in delayed.removeValue(forKey: stream) ?? [] { perform(effect, on: queue) }
+        }
+    }
+
+    /// Reports a failed copy after a delay, because the copy starts again at once.
+    private func reportFailureLater(of stream: Stream, on queue: isolated OwnedQueue) {
+        _ = node.scheduler.schedule(after: .seconds(1)) { [self] in
+            if queue.owner.term(of: stream.ledger) == stream.term {
+                handleReplicaReply(
+                    .failure(.timedOut(sent: false)), ledger: stream.ledger, from: stream.holder.name,
+                    epoch: stream.epoch, on: queue)
+            }
+            delayed[stream] = nil
         }
     }
 
@@ -101,28 +99,25 @@ final class ReplicationSender: @unchecked Sendable {
             // Report the failure after a delay. An immediate report would make `TaskOwner` repeat the request in the
             // same turn of the event loop.
             _ = node.scheduler.schedule(after: Limits.maintenanceInterval) {
-                queue.onLoop {
-                    $0.owner.handleReplicationRequestFailure(of: ledger, toReplica: name, epoch: epoch, at: $0.node.now)
-                }
+                queue.owner.handleReplicationRequestFailure(
+                    of: ledger, toReplica: name, epoch: epoch, at: queue.node.now)
             }
             return
         }
         let begin = node.now
         node.rpc.call(call, request, at: id, within: timeout) { [self] result in
             if case .success(.held) = result { node.meters.onLoop.replication.add(node.now - begin) }
-            queue.onLoop { queue in
-                queue.placement.recordResponse(result, of: ledger, from: name, sentAt: begin, on: queue)
-                if errors.count >= Limits.members { errors = [:] }
-                errors[name] = if case .failure(let error) = result { error } else { nil }
-                guard case .failure(.refused(let remoteError)) = result else {
-                    return handleReplicaReply(result, ledger: ledger, from: name, epoch: epoch, on: queue)
-                }
-                recordReplicaRejection(ofLedger: ledger, by: name, error: remoteError)
-                // Report the rejection after a delay. Otherwise, the same request would be resent and rejected again in
-                // the same turn of the event loop.
-                _ = node.scheduler.schedule(after: Limits.maintenanceInterval) {
-                    queue.onLoop { self.handleReplicaReply(result, ledger: ledger, from: name, epoch: epoch, on: $0) }
-                }
+            queue.placement.recordResponse(result, of: ledger, from: name, sentAt: begin, on: queue)
+            if errors.count >= Limits.members { errors = [:] }
+            errors[name] = if case .failure(let error) = result { error } else { nil }
+            guard case .failure(.refused(let remoteError)) = result else {
+                return handleReplicaReply(result, ledger: ledger, from: name, epoch: epoch, on: queue)
+            }
+            recordReplicaRejection(ofLedger: ledger, by: name, error: remoteError)
+            // Report the rejection after a delay. Otherwise, the same request would be resent and rejected again in
+            // the same turn of the event loop.
+            _ = node.scheduler.schedule(after: Limits.maintenanceInterval) {
+                self.handleReplicaReply(result, ledger: ledger, from: name, epoch: epoch, on: queue)
             }
         }
     }

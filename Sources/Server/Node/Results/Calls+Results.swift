@@ -7,7 +7,7 @@ extension Call {
     /// Stores one part of a large result. A true reply confirms that the part was received. For the last part, it also
     /// confirms that the whole result is durable.
     static var storeResult: Call<StoreResultRequest, Bool> {
-        .init(.keep, from: .members, .keepRequest, .bool, deferredIn: \.results) { results, request, _, reply in
+        .init(.keep, from: .members, .keepRequest, .bool, deferredBy: \.results) { results, request, _, reply in
             results.receivePart(request, reply: reply)
         }
     }
@@ -15,7 +15,7 @@ extension Call {
     /// Reads one part of a large result. The reply is nil if the node does not have the result. No reply is sent if the
     /// disk read fails or stalls.
     static var readResult: Call<FetchResultRequest, [UInt8]?> {
-        .init(.read, from: .members, .readRequest, .resultPart, deferredIn: \.results) { results, request, _, reply in
+        .init(.read, from: .members, .readRequest, .resultPart, deferredBy: \.results) { results, request, _, reply in
             let reply = results.node.withTimeout(Limits.resultPartTimeout, fallback: .none, reply)
             results.readPart(of: request.id, fromOffset: Int(request.offset)) { part in
                 if case .success(let bytes) = part { reply(.some(bytes)) } else { reply(.none) }
@@ -25,7 +25,7 @@ extension Call {
 
     /// Reads a node's replica of a result, and verifies its size and checksum.
     static var scrubResult: Call<ScrubResultRequest, CopyState> {
-        .init(.scrub, from: .members, .scrubRequest, .copyState, deferredIn: \.results) { results, request, _, reply in
+        .init(.scrub, from: .members, .scrubRequest, .copyState, deferredBy: \.results) { results, request, _, reply in
             results.verifyLocalReplica(request, completion: reply)
         }
     }
@@ -44,7 +44,7 @@ extension Call {
 
     /// Notifies the node that owns a task that a replica of the task's large result is corrupt or missing.
     static var reportBadReplica: Call<ResultID, Void> {
-        .init(.doubt, from: .members, .resultID, .none, in: \.results) { results, id, _ in
+        .init(.doubt, from: .members, .resultID, .none, by: \.results) { results, id, _ in
             results.scheduleVerification(ofResult: id)
         }
     }

@@ -9,15 +9,13 @@ import ApusWire
 struct LargeResultClient: Sendable {
     let node: NodeContext
 
-    private var components: NodeComponents { node.components }
-
     /// Stores a large result on several nodes, up to the cluster's replica count. Among equally placed nodes, prefers
     /// this node, and then the nodes that replicate the task's ledger. Uses fewer nodes if too few have disk space.
     ///
     /// - Returns: The result's location, or nil if no node could store it.
     func storeLargeResult(_ bytes: [UInt8], of attempt: AttemptID) async -> DetachedResult? {
         let id = ResultID(task: attempt.id, token: attempt.token)
-        let (members, copies) = await components.queue.resultPlacement
+        let (members, copies) = await node.queue.resultPlacement
         let ledger = node.view?.ledger(attempt.ledger)
         let preferred = [node.name] + (ledger.map { [$0.primary.name] + $0.secondaries.map(\.name) } ?? [])
         func preferenceRank(of holder: StoreHolder) -> Int { preferred.firstIndex(of: holder.name) ?? preferred.count }
@@ -26,8 +24,10 @@ struct LargeResultClient: Sendable {
         if holders.isEmpty {
             // Waiting for this node's disk, even a stalled one, is better than failing the task. A draining node would
             // take the only replica with it, so it is used only if it is the last node.
-            guard await !components.queue.isDraining || candidates.isEmpty,
-                await node.awaitCallbackOnLoop({ [node] in node.results.writeResult(bytes, as: id, completion: $0) })
+            guard await !node.queue.isDraining || candidates.isEmpty,
+                await node.awaitCallbackOnLoop({ done in
+                    node.results.onLoop { $0.writeResult(bytes, as: id, completion: done) }
+                })
             else { return nil }
             holders = [StoreHolder(name: node.name, store: node.profile.store)]
         }
@@ -53,8 +53,10 @@ struct LargeResultClient: Sendable {
     private func trySendResult(_ bytes: [UInt8], id: ResultID, to holder: StoreHolder) async -> Bool {
         if holder.name == node.name {
             return await node.awaitCallbackOnLoop { [node] done in
-                node.results.writeResult(
-                    bytes, as: id, completion: node.withTimeout(Limits.resultPartTimeout, fallback: false, done))
+                node.results.onLoop {
+                    $0.writeResult(
+                        bytes, as: id, completion: node.withTimeout(Limits.resultPartTimeout, fallback: false, done))
+                }
             }
         }
         var offset = 0
@@ -82,12 +84,12 @@ struct LargeResultClient: Sendable {
     private func fetchResultFromAnyReplica(
         _ id: ResultID, location result: DetachedResult
     ) async -> (result: LoadedResult, hasBadReplica: Bool) {
-        await components.results.acquireLoadSlot(on: node.loop)
+        await node.results.acquireLoadSlot()
         var loaded: [UInt8]?
         var isAnyHolderUnreachable = false
         var hasBadReplica = false
         // Try this node's own disk first, and the nodes that would probably time out last.
-        let alive = await components.queue.resultHolders?.alive ?? []
+        let alive = await node.queue.resultHolders?.alive ?? []
         func rank(of holder: StoreHolder) -> Int { !alive.contains(holder) ? 2 : holder.name == node.name ? 0 : 1 }
         for holder in result.holders.sorted(by: { (rank(of: $0), $0) < (rank(of: $1), $1) }) where loaded == nil {
             switch await fetchResult(id, byteCount: Int(result.byteCount), from: holder) {
@@ -98,10 +100,10 @@ struct LargeResultClient: Sendable {
                 hasBadReplica = true
             case .lost: hasBadReplica = true
             case .unreachable:
-                if await node.loop.run({ !node.results.isPermanentlyLost(holder) }) { isAnyHolderUnreachable = true }
+                if await !node.results.isPermanentlyLost(holder) { isAnyHolderUnreachable = true }
             }
         }
-        await node.loop.run { node.results.releaseLoadSlot() }
+        await node.results.releaseLoadSlot()
         if let loaded { return (.available(loaded), hasBadReplica) }
         return (isAnyHolderUnreachable ? .unreachable : .lost, hasBadReplica)
     }

@@ -41,14 +41,14 @@ extension ResultStore {
             $0.primary.name == node.name && previousView?.ledger($0.id)?.term != $0.term
         }
         guard hasFailedOver || !restarted.isEmpty else { return }
-        let results = node.components.queue.onLoop { $0.owner.inspector.detachedResults }
+        let results = node.queue.onLoop { $0.owner.inspector.detachedResults }
         verifySoon(results.filter { hasFailedOver || $0.result.holders.contains(where: restarted.contains) }.map(\.id))
     }
 
     /// Returns whether an unresponsive node that stores results counts as permanently lost, because its store has been
     /// absent from the cluster view for longer than `Limits.resultHolderTimeout`.
     func isPermanentlyLost(_ holder: StoreHolder) -> Bool {
-        let (view, isAuthoritative) = node.components.queue.onLoop { ($0.view, $0.isAuthoritative) }
+        let (view, isAuthoritative) = node.queue.onLoop { ($0.view, $0.isAuthoritative) }
         guard let view, isAuthoritative, view.member(holder.name)?.replica != holder else {
             absences[holder] = nil
             return false

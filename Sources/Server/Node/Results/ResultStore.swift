@@ -18,10 +18,8 @@ import DequeModule
 /// is draining or has restarted with an empty disk, the result is copied to another node and the ledger is updated
 /// (`LargeResultClient.repairResult`). Replicas are also verified against their checksums periodically (`ScrubPlan`),
 /// and a corrupt or missing replica is replaced in the same way.
-///
-/// `@unchecked`: accessed only on the event loop.
-final class ResultStore: @unchecked Sendable {
-    let node: NodeContext
+actor ResultStore: NodeActor {
+    nonisolated let node: NodeContext
 
     private struct StoredEntry {
         var byteCount: Int
@@ -115,7 +113,7 @@ final class ResultStore: @unchecked Sendable {
     // MARK: Storing
 
     /// Receives one part of a result from another node, and stores the result after the last part.
-    func receivePart(_ request: StoreResultRequest, reply: @escaping @Sendable (Bool) -> Void) {
+    func receivePart(_ request: StoreResultRequest, reply: @escaping (Bool) -> Void) {
         guard scrubsInProgress[request.id] == nil else { return reply(false) }
         if stored[request.id] != nil {
             renewRetention(of: request.id)
@@ -143,7 +141,7 @@ final class ResultStore: @unchecked Sendable {
     ///
     /// - Parameter completion: Receives false if there is no space, the write fails, or the existing replica is being
     ///   verified and may be corrupt.
-    func writeResult(_ bytes: [UInt8], as id: ResultID, completion: @escaping @Sendable (Bool) -> Void) {
+    func writeResult(_ bytes: [UInt8], as id: ResultID, completion: @escaping (Bool) -> Void) {
         guard !isStopped, scrubsInProgress[id] == nil, capacity.hasSpace(forBytes: bytes.count) else {
             return completion(false)
         }
@@ -162,7 +160,7 @@ final class ResultStore: @unchecked Sendable {
     private func finishStoringResult(
         _ id: ResultID, byteCount count: Int, partialFileName part: String,
         writeResult result: Result<Void, FileFailure>,
-        completion: @Sendable (Bool) -> Void
+        completion: (Bool) -> Void
     ) {
         switch result {
         case .success where stored[id] == nil:
@@ -212,7 +210,7 @@ final class ResultStore: @unchecked Sendable {
     /// Reads the part of a result that starts at byte `offset`. `completion` receives nil if this node does not store
     /// the result or `offset` is past its end. A read error does not mean that the result is missing.
     func readPart(
-        of id: ResultID, fromOffset offset: Int, completion: @escaping @Sendable (Result<[UInt8]?, SystemError>) -> Void
+        of id: ResultID, fromOffset offset: Int, completion: @escaping (Result<[UInt8]?, SystemError>) -> Void
     ) {
         guard let file = stored[id], offset < file.byteCount else { return completion(.success(nil)) }
         node.platform.results.readRange(
@@ -228,7 +226,7 @@ final class ResultStore: @unchecked Sendable {
 
     /// Waits until another result may be loaded into memory. Concurrency is limited because results can be large. Each
     /// call must be paired with `releaseLoadSlot`.
-    func acquireLoadSlot(on _: isolated NodeLoop) async {
+    func acquireLoadSlot() async {
         guard loads >= Limits.resultLoads else {
             loads += 1
             return
@@ -268,7 +266,7 @@ final class ResultStore: @unchecked Sendable {
         node.platform.results.fetchFreeBytes { [self] freeBytes in
             capacity.recordFreeBytes(freeBytes)
             let capacity = capacity
-            node.components.queue.onLoop { queue in
+            node.queue.onLoop { queue in
                 queue.owner.fileQuota = capacity.fileQuota(
                     replicaCount: queue.desiredReplicaCount, isAlsoInRegistry: node.registry.storesResults)
             }
@@ -294,7 +292,7 @@ final class ResultStore: @unchecked Sendable {
     }
 
     private func queryOwnersForUnneededResults() {
-        let isLeaving = node.components.queue.onLoop { $0.isDraining }
+        let isLeaving = node.queue.onLoop { $0.isDraining }
         // When disk space is low, query the task owners sooner. They may have evicted results to free space, and this
         // node can then delete the files.
         let latest =
@@ -308,7 +306,9 @@ final class ResultStore: @unchecked Sendable {
         let queriedAt = node.now
         Task.detached(executorPreference: node.handlerExecutor) { [self] in
             let retentionDecisions = await client.queryRetentionDecisions(for: Array(due))
-            node.scheduler.execute { self.deleteUnneededResults(accordingTo: retentionDecisions, queriedAt: queriedAt) }
+            node.scheduler.execute {
+                self.onLoop { $0.deleteUnneededResults(accordingTo: retentionDecisions, queriedAt: queriedAt) }
+            }
         }
     }
 
@@ -331,7 +331,7 @@ final class ResultStore: @unchecked Sendable {
     /// be checked for repair. Nil if no check is needed: either this node has no cluster view, or the state has not
     /// changed since all results were last fully replicated.
     private var basisToRepair: RepairBasis? {
-        let now = node.components.queue.onLoop { queue in
+        let now = node.queue.onLoop { queue in
             queue.resultHolders.map {
                 RepairBasis(members: $0, copies: queue.desiredReplicaCount, changes: queue.owner.detachedChanges)
             }
@@ -342,7 +342,7 @@ final class ResultStore: @unchecked Sendable {
     private func resultsToRepair(given now: RepairBasis) -> [(id: ResultID, result: DetachedResult)] {
         // Many results share their holders.
         var verdicts: [[StoreHolder]: Bool] = [:]
-        return node.components.queue.onLoop { $0.owner.inspector.detachedResults }.filter { _, result in
+        return node.queue.onLoop { $0.owner.inspector.detachedResults }.filter { _, result in
             if let known = verdicts[result.holders] { return known }
             let needsRepair = now.members.repair(of: result.holders, copies: now.copies) != nil
             verdicts[result.holders] = needsRepair
@@ -393,19 +393,20 @@ final class ResultStore: @unchecked Sendable {
         Task.detached(executorPreference: node.handlerExecutor) { [self, node] in
             for (id, result) in batch {
                 let holders = await repairAndReturnHolders(id, result)
-                if let holders { node.scheduler.execute { self.setHolders(ofResult: id, to: holders) } }
+                if let holders { node.scheduler.execute { self.onLoop { $0.setHolders(ofResult: id, to: holders) } } }
             }
             node.scheduler.execute {
-                self.isRepairing = false
-                self.repairing = []
-                self.scheduleVerificationOfUnverifiedResults()
+                self.onLoop {
+                    ($0.isRepairing, $0.repairing) = (false, [])
+                    $0.scheduleVerificationOfUnverifiedResults()
+                }
             }
         }
     }
 
     private func setHolders(ofResult id: ResultID, to holders: [StoreHolder]) {
         node.logger.debug("a result moved to other nodes", metadata: ["task": "\(id.task)", "holders": "\(holders)"])
-        node.components.queue.onLoop { queue in
+        node.queue.onLoop { queue in
             queue.owner.updateResultHolders(id, to: holders)
             queue.scheduleTurn()
         }
@@ -431,16 +432,16 @@ final class ResultStore: @unchecked Sendable {
     }
 
     private func verifyNextResultBatch() {
-        let (members, copies) = node.components.queue.onLoop { ($0.resultHolders, $0.desiredReplicaCount) }
+        let (members, copies) = node.queue.onLoop { ($0.resultHolders, $0.desiredReplicaCount) }
         guard !isRepairing, let members else { return }
         var batch: [(id: ResultID, result: DetachedResult)] = []
         var bytes = 0
         while batch.count < Limits.scrubbedResults, bytes < Limits.scrubbedBytes {
             let next = plan.nextResultToVerify(at: node.now) {
-                node.components.queue.onLoop { $0.owner.inspector.detachedResults.map(\.id) }
+                node.queue.onLoop { $0.owner.inspector.detachedResults.map(\.id) }
             }
             guard let next else { break }
-            let known = node.components.queue.onLoop { $0.owner.task(next.task)?.detachedResult }
+            let known = node.queue.onLoop { $0.owner.task(next.task)?.detachedResult }
             guard let known, known.id == next else { continue }
             batch.append(known)
             bytes += Int(known.result.byteCount)
@@ -449,7 +450,7 @@ final class ResultStore: @unchecked Sendable {
         let client = LargeResultClient(node: node)
         repairBatch(batch) { [self, node] id, result in
             let (without, haveAllResponded) = await client.findBadReplicas(of: id, location: result, among: members)
-            if !haveAllResponded { node.scheduler.execute { self.plan.verifyAgainLater(id) } }
+            if !haveAllResponded { node.scheduler.execute { self.onLoop { $0.plan.verifyAgainLater(id) } } }
             guard !without.isEmpty else { return nil }
             return await client.repairResult(
                 id, location: result, among: members, replicaCount: copies, badReplicas: without)
@@ -457,7 +458,7 @@ final class ResultStore: @unchecked Sendable {
     }
 
     /// Verifies the size and checksum of the local replica of a result, and deletes the replica if it is corrupt.
-    func verifyLocalReplica(_ request: ScrubResultRequest, completion: @escaping @Sendable (CopyState) -> Void) {
+    func verifyLocalReplica(_ request: ScrubResultRequest, completion: @escaping (CopyState) -> Void) {
         guard let file = stored[request.id] else { return completion(.lost) }
         guard file.byteCount == Int(request.byteCount) else {
             deleteCorruptReplica(of: request.id)
@@ -473,7 +474,7 @@ final class ResultStore: @unchecked Sendable {
 
     private func verifyLocalReplica(
         _ request: ScrubResultRequest, fromOffset offset: Int, checksumSoFar checksum: CRC32C,
-        completion: @escaping @Sendable (CopyState) -> Void
+        completion: @escaping (CopyState) -> Void
     ) {
         readPart(of: request.id, fromOffset: offset) { [self] result in
             guard case .success(let part) = result else { return completion(.unreadable) }

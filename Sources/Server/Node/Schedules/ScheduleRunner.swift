@@ -13,9 +13,7 @@ import ApusWire
 /// `Timetable` determines the next firing, and `TaskOwner` records the decision about each firing as an entry in that
 /// ledger. Schedules follow this node's wall clock. A timer wakes this runner when the next schedule is due, and at
 /// least every `Limits.scheduleAlarm` in case the clock was changed.
-///
-/// `@unchecked`: accessed only on the event loop.
-final class ScheduleRunner: @unchecked Sendable {
+final class ScheduleRunner {
     private let node: NodeContext
     private let alarm: Alarm<Timestamp>
     private var timetable = Timetable()
@@ -61,7 +59,7 @@ final class ScheduleRunner: @unchecked Sendable {
         guard let at = timetable.nextEvaluation else { return alarm.cancel() }
         let remaining = Duration.milliseconds(at.milliseconds - node.timestamp.milliseconds)
         let wait = min(max(remaining, .microseconds(100)), Limits.scheduleAlarm)
-        alarm.set(for: at, after: wait) { [self] in queue.onLoop { fireDueSchedules(on: $0) } }
+        alarm.set(for: at, after: wait) { [self] in fireDueSchedules(on: queue) }
     }
 
     private func fireDueSchedules(on queue: isolated OwnedQueue) {
@@ -115,8 +113,8 @@ final class ScheduleRunner: @unchecked Sendable {
         guard !queue.isDraining else { return "\(node.name) is draining" }
         if let fault = queue.faultReason { return fault }
         guard !queue.owner.isPaused else { return "\(node.name) cannot accept tasks without a quorum" }
-        guard !node.ledgerWriter.isFull else { return "the disk of \(node.name) is full" }
-        guard !node.ledgerWriter.isCongested else { return "the disk of \(node.name) is too slow" }
+        guard !node.ledgerWriter.onLoop({ $0.isFull }) else { return "the disk of \(node.name) is full" }
+        guard !node.ledgerWriter.onLoop({ $0.isCongested }) else { return "the disk of \(node.name) is too slow" }
         var spec: TaskSpec
         do throws(WireError) { spec = try TaskSpec(encoded: schedule.task) } catch {
             return "the schedule's task cannot be decoded: \(error)"

@@ -9,7 +9,6 @@ import ApusWire
 struct NodeSecurityService: SecurityService {
     let node: NodeContext
 
-    private var components: NodeComponents { node.components }
     private var fanOut: ClusterFanOut { ClusterFanOut(node: node) }
     private var settingsService: NodeSettingsService { NodeSettingsService(node: node) }
 
@@ -40,11 +39,11 @@ struct NodeSecurityService: SecurityService {
         var report = ClusterKeyReport(isRequired: view.settings.requiresClusterKey, members: members)
         // Also report the nodes that are down. They are no longer in the cluster view, but they need a valid cluster
         // key to rejoin.
-        let gone = await components.membership.members.filter {
+        let gone = await node.membership.members.filter {
             view.member($0.id.name) == nil && !node.isMarkedPermanentlyGone($0.id)
         }
         report.absent = Set(gone.map(\.id.name)).sorted()
-        (report.mismatches, report.openAPINotice) = await node.loop.run { [node] in
+        (report.mismatches, report.openAPINotice) = await node.membership.run { [node] _ in
             (
                 node.authenticator.policy.persistentKeyMismatches(at: node.now).map {
                     node.keyMismatchWarning(for: $0)

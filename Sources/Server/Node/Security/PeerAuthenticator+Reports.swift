@@ -10,7 +10,7 @@ import ApusWire
 extension Call {
     /// Returns the IDs of the keys in a node's key file.
     static var keys: Call<Void, [UInt64]> {
-        .init(.keys, from: .members, .none, .array(of: .number, upTo: KeyRing.capacity, fieldName: "keys"), in: \.views)
+        .init(.keys, from: .members, .none, .array(of: .number, upTo: KeyRing.capacity, fieldName: "keys"), by: \.views)
         {
             views, _, _ in (views.node.authenticator.policy.ring?.ids ?? []).map { UInt64($0.rawValue) }
         }
@@ -79,7 +79,7 @@ extension NodeContext {
     var keyWarnings: [String] {
         let policy = authenticator.policy
         var warnings = policy.persistentKeyMismatches(at: now).map { keyMismatchWarning(for: $0) }
-        if let problem = authenticator.fileProblem {
+        if let problem = authenticator.state.fileProblem {
             warnings.append("\(name) is still using its previous cluster keys, because the key file \(problem)")
         }
         if let old = policy.removedKeys.first {

@@ -12,9 +12,7 @@ package import ApusViews
 /// | no key | always |
 /// | a key and a view | unless the view requires the cluster key |
 /// | a key and no view | only with `isTrustedNetwork`, or an attacker could lead it into a fake cluster |
-///
-/// `@unchecked`: accessed only on the event loop, except in `init`.
-package final class PeerAuthenticator: @unchecked Sendable {
+package final class PeerAuthenticator: Sendable {
     package enum SetupError: Error, CustomStringConvertible {
         case noCipher
         case noKey
@@ -29,14 +27,24 @@ package final class PeerAuthenticator: @unchecked Sendable {
         }
     }
 
-    let policy: PeerAuthPolicy
+    final class State {
+        let policy: PeerAuthPolicy
+        /// Why the key file was rejected, or nil if it is valid.
+        var fileProblem: String?
+        /// Called with the reason when a connection is rejected.
+        var onRejection: ((String) -> Void)?
+        /// Closes the links whose encryption no longer matches the current keys. Nil if links are not encrypted.
+        var renewLinks: (() -> Void)?
+
+        init(policy: PeerAuthPolicy) { self.policy = policy }
+    }
+
     let scheduler: any Scheduler
-    /// Why the key file was rejected, or nil if it is valid.
-    var fileProblem: String?
-    /// Called with the reason when a connection is rejected.
-    var onRejection: ((String) -> Void)?
-    /// Closes the links whose encryption no longer matches the current keys. Nil if links are not encrypted.
-    var renewLinks: (() -> Void)?
+    let hasKeys: Bool
+    private let boundState: LoopBound<State>
+    /// The state, which the links and several actors share. Must be accessed on the event loop.
+    var state: State { boundState.value }
+    var policy: PeerAuthPolicy { state.policy }
 
     /// Creates the authenticator.
     ///
@@ -49,14 +57,15 @@ package final class PeerAuthenticator: @unchecked Sendable {
             throw .noKey
         }
         policy.requiresKey = view?.settings.requiresClusterKey ?? !configuration.isTrustedNetwork
-        self.policy = policy
+        hasKeys = policy.ring != nil
+        boundState = LoopBound(sending: State(policy: policy), to: scheduler)
         self.scheduler = scheduler
     }
 
     func install(_ view: View) {
         guard policy.requiresKey != view.settings.requiresClusterKey else { return }
         policy.requiresKey = view.settings.requiresClusterKey
-        renewLinks?()
+        state.renewLinks?()
     }
 }
 
@@ -65,9 +74,9 @@ extension NodeCore {
     package func applyReloadedClusterKeys(_ keys: Result<KeyRing, KeyRing.Invalid>) {
         let authenticator = context.authenticator
         switch keys {
-        case .failure(let error): authenticator.fileProblem = error.description
+        case .failure(let error): authenticator.state.fileProblem = error.description
         case .success(let ring):
-            authenticator.fileProblem = nil
+            authenticator.state.fileProblem = nil
             guard ring != authenticator.policy.ring else { return }
             context.logger.notice("cluster keys reloaded", metadata: ["keys": "\(ring)"])
             authenticator.policy.replaceKeyRing(ring, at: context.now)
@@ -83,12 +92,12 @@ extension NodeContext {
         if !authenticator.policy.removedKeys.isEmpty {
             authenticator.policy.discardUnneededKeys(for: otherMembers.map(\.address), at: now)
         }
-        authenticator.renewLinks?()
+        authenticator.state.renewLinks?()
     }
 
     /// The names and gossip addresses of the other members. Dead members are included, because they may be restarting.
     var otherMembers: [(name: NodeName, address: Address)] {
-        components.membership.onLoop { $0.members }.filter { $0.id.name != name }.map {
+        membership.onLoop { $0.members }.filter { $0.id.name != name }.map {
             ($0.id.name, $0.profile.gossip)
         }
     }

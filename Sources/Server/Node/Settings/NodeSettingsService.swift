@@ -16,7 +16,6 @@ struct NodeSettingsService: SettingsService {
     let node: NodeContext
 
     var healthService: NodeHealthService { NodeHealthService(node: node) }
-    private var components: NodeComponents { node.components }
     private var fanOut: ClusterFanOut { ClusterFanOut(node: node) }
 
     /// Returns whether the node `owner` reports a feature level below `featureLevel`, which means that it runs an older
@@ -31,7 +30,7 @@ struct NodeSettingsService: SettingsService {
     var lastSeen: ClusterSettings? { node.settings }
 
     func currentSettings() async -> ClusterSettings? {
-        return await components.queue.currentSettings
+        return await node.queue.currentSettings
     }
 
     func changeSettings(_ operation: SettingsOperation) async -> SettingsOutcome {
@@ -63,7 +62,7 @@ struct NodeSettingsService: SettingsService {
         }
         if let failure = await SettingsConflictFinder(node: node).failure(of: operation) { return failure }
         let outcome = await node.awaitCallbackOnLoop { [node, operation] done in
-            node.views.changeSettings(operation, done)
+            node.views.onLoop { $0.changeSettings(operation, done) }
         }
         guard case .applied = outcome, let view = node.view else { return outcome }
         return await confirmViewIsInEffect(view)
@@ -106,7 +105,7 @@ struct NodeSettingsService: SettingsService {
         // already read the new kinds of ledger entries. The recorded level only serves to keep older nodes from joining
         // later.
         let outcome = await node.awaitCallbackOnLoop { [node] done in
-            node.views.changeSettings(.featureLevel(level), done)
+            node.views.onLoop { $0.changeSettings(.featureLevel(level), done) }
         }
         if case .applied = outcome { return nil }
         // This request did not raise the feature level, but a concurrent request may still do so, so wait briefly and
@@ -140,8 +139,8 @@ struct NodeSettingsService: SettingsService {
         var informed: Set<NodeID> = [node.identity]
         var majorityReachedAt: Instant?
         while true {
-            let (isInstalledEverywhere, isMajority) = await node.loop.run { [informed] in
-                node.views.propagation.propagationProgress(of: view, informedProcesses: informed)
+            let (isInstalledEverywhere, isMajority) = await node.views.run { [informed] in
+                $0.propagation.propagationProgress(of: view, informedProcesses: informed)
             }
             if isInstalledEverywhere { return true }
             let now = node.now

@@ -16,9 +16,8 @@ struct DataRepair: Sendable {
 ///
 /// A pass reads 1 MiB of the journal per second, and is followed by a pause of ten times its duration, within
 /// `Limits.scrubPause`.
-actor DataScrubber {
+actor DataScrubber: NodeActor {
     nonisolated let node: NodeContext
-    nonisolated var unownedExecutor: UnownedSerialExecutor { node.scheduler.serialExecutor }
 
     private var identity: DiskIdentity
     private var passStartedAt: Instant?
@@ -29,7 +28,6 @@ actor DataScrubber {
         self.node = node
         identity = stored.identity
         nextPass = node.now + Limits.scrubPause.lowerBound
-        node.meters.onLoop.dataRepairs = UInt64(stored.repairs.count)
         lastRepair = stored.repairs.last.map { ($0, node.now) }
         for repair in stored.repairs { Self.log(repair, on: node) }
     }
@@ -64,8 +62,7 @@ actor DataScrubber {
 
     /// Performs the next slice of scrubbing. Must be called once per second.
     func continueScrubbing() {
-        let journal = node.ledgerWriter.journal
-        if let startedAt = passStartedAt, !journal.isScrubbing {
+        if let startedAt = passStartedAt, !node.ledgerWriter.onLoop({ $0.journal.isScrubbing }) {
             passStartedAt = nil
             let pause = (node.now - startedAt) * 10
             nextPass = node.now + min(max(pause, Limits.scrubPause.lowerBound), Limits.scrubPause.upperBound)
@@ -76,50 +73,48 @@ actor DataScrubber {
             verifyIdentityFiles()
             verifyViewFiles()
         }
-        journal.scrubNextPart()
+        node.ledgerWriter.onLoop { $0.journal.scrubNextPart() }
     }
 
     private func verifyIdentityFiles() {
         let bytes = identity.fileBytes()
-        forEachDamagedCopy(of: StoredNode.identityFile, expecting: bytes) { scrubber, name in
-            guard scrubber.identity.fileBytes() == bytes else { return }
-            scrubber.node.platform.volume.replace(name, with: bytes) { scrubber.finishRewrite(of: name, result: $0) }
+        forEachDamagedCopy(of: StoredNode.identityFile, expecting: bytes) { [self] name in
+            guard identity.fileBytes() == bytes else { return }
+            node.platform.volume.replace(name, with: bytes) { self.finishRewrite(of: name, result: $0) }
         }
     }
 
     private func verifyViewFiles() {
-        let writer = node.views.recordWriter
-        guard let record = writer.recordOnDisk else { return }
-        let writeCount = writer.writeCount
-        forEachDamagedCopy(of: StoredNode.viewFile, expecting: record.encodedFileContents()) { scrubber, name in
+        let (record, writeCount) = node.views.onLoop { ($0.recordWriter.recordOnDisk, $0.recordWriter.writeCount) }
+        guard let record else { return }
+        forEachDamagedCopy(of: StoredNode.viewFile, expecting: record.encodedFileContents()) { [self] name in
             // A write since the read began explains the difference, and has replaced the file anyway.
-            guard writer.writeCount == writeCount else { return }
-            writer.replaceFile(with: record) { scrubber.finishRewrite(of: name, result: $0) }
+            guard node.views.onLoop({ $0.recordWriter.writeCount }) == writeCount else { return }
+            let finish = node.scheduler.bind { self.finishRewrite(of: name, result: $0) }
+            node.views.onLoop { $0.recordWriter.replaceFile(with: record, completion: finish) }
         }
     }
 
-    private func forEachDamagedCopy(
-        of fileName: String, expecting bytes: [UInt8],
-        _ repair: @escaping @Sendable (isolated DataScrubber, String) -> Void
-    ) {
+    private func forEachDamagedCopy(of fileName: String, expecting bytes: [UInt8], _ repair: @escaping (String) -> Void)
+    {
         for name in NodeFiles.copies(of: fileName) {
-            node.platform.volume.readRange(of: name, from: 0, count: bytes.count + 1) { [self] result in
+            node.platform.volume.readRange(of: name, from: 0, count: bytes.count + 1) { result in
                 switch result {
-                case .success(let found): if found != bytes { onLoop { repair($0, name) } }
+                case .success(let found): if found != bytes { repair(name) }
                 // Other errors, such as a lack of file descriptors, say nothing about the data.
-                case .failure(let error): if error.code == EIO { onLoop { repair($0, name) } }
+                case .failure(let error): if error.code == EIO { repair(name) }
                 }
             }
         }
     }
 
-    private nonisolated func finishRewrite(of fileName: String, result: Result<Void, SystemError>) {
+    private func finishRewrite(of fileName: String, result: Result<Void, SystemError>) {
         let remedy =
             switch result {
             case .success: "rewrote it"
             case .failure(let error): "could not rewrite it (\(error))"
             }
-        onLoop { $0.recordRepair(of: "the file `\(fileName)` is damaged", by: remedy) }
+        recordRepair(of: "the file `\(fileName)` is damaged", by: remedy)
     }
 }
 

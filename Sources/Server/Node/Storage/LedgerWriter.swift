@@ -9,10 +9,8 @@ import ApusWire
 /// One journal holds all ledgers of the node, both owned ledgers and secondaries, so they share each disk sync. The
 /// writer periodically writes a snapshot, in parts and while the ledgers change, so that old segments can be deleted.
 /// Disk usage therefore follows the live tasks, not the history.
-///
-/// `@unchecked`: accessed only on the event loop.
-final class LedgerWriter: @unchecked Sendable {
-    let node: NodeContext
+actor LedgerWriter: NodeActor {
+    nonisolated let node: NodeContext
 
     let journal: Journal
     private let isNew: Bool
@@ -36,24 +34,24 @@ final class LedgerWriter: @unchecked Sendable {
                 sync: node.configuration.sync,
                 segmentBytes: min(
                     node.configuration.journalSegmentBytes, node.configuration.memoryBudget?.segmentBytes ?? .max)),
-            observe: { [node] event in node.ledgerWriter.handleJournalEvent(event) })
+            observe: { [node] event in node.ledgerWriter.onLoop { $0.handleJournalEvent(event) } })
     }
 
     /// Starts the writer, and returns once the journal exists on disk. The node must not announce its store ID to peers
     /// before this function returns.
-    func open(on _: isolated NodeLoop) async {
+    func open() async {
         if isNew {
             // The next start takes a journal without records for a damaged one.
             journal.syncNextWrite()
             write([.opened])
             await withCheckedContinuation { continuation in journal.whenDurable { _ in continuation.resume() } }
         }
-        node.components.queue.onLoop { $0.capacity.runMaintenance(on: $0) }
+        node.queue.onLoop { $0.capacity.runMaintenance(on: $0) }
         scheduleMaintenance()
     }
 
     /// Closes the journal. On return, all records are durable unless the journal has failed.
-    func close(on _: isolated NodeLoop) async {
+    func close() async {
         guard !isClosed else { return }
         isClosed = true
         maintenanceTimer?.cancel()
@@ -79,7 +77,7 @@ final class LedgerWriter: @unchecked Sendable {
         case .failed(let error):
             // After a failed sync, the disk's contents are unknown, so the process must not continue.
             node.logger.critical("cannot write the journal", metadata: ["error": "\(error)"])
-            node.components.node.requestStop(reason: "cannot write the journal: \(error)")
+            node.core.requestStop(reason: "cannot write the journal: \(error)")
         case .full(let error):
             node.logger.error("the disk is full; rejecting new tasks", metadata: ["error": "\(error)"])
         case .spaceAvailable:
@@ -89,7 +87,7 @@ final class LedgerWriter: @unchecked Sendable {
                 "cannot record a system clock change in the journal (\(error))", at: .journalDates,
                 effect: "task ages may be wrong after a restart")
         case .damaged(let damage):
-            node.components.scrubber.onLoop { $0.recordRepair(of: damage, by: "is rewriting its journal") }
+            node.scrubber.onLoop { $0.recordRepair(of: damage, by: "is rewriting its journal") }
         case .snapshotEnded(let superseded):
             space.liveBytesAtLastSnapshot = space.liveBytes
             node.logger.debug("snapshot written", metadata: ["superseded": "\(superseded)"])
@@ -102,7 +100,8 @@ final class LedgerWriter: @unchecked Sendable {
         guard !isClosed else { return }
         let liveBytes = space.liveBytes
         for record in records { appendInParts(record) }
-        node.components.queue.onLoop { $0.capacity.recordChange(bytes: space.liveBytes - liveBytes, on: $0) }
+        let growth = space.liveBytes - liveBytes
+        node.queue.onLoop { $0.capacity.recordChange(bytes: growth, on: $0) }
     }
 
     /// Calls `completion` once all records written so far are durable under the sync policy. `completion` is never
@@ -156,7 +155,7 @@ final class LedgerWriter: @unchecked Sendable {
         guard journal.status.failure == nil else { return }
         // The journal rejected the record, so stop the node before its in-memory state diverges from the journal. No
         // committed entry is lost, because all committed entries are already on disk.
-        node.components.node.requestStop(
+        node.core.requestStop(
             reason: writer.bytes.count > Limits.journalRecordBytes
                 ? "a record of \(writer.bytes.count) bytes exceeds the journal's record size limit"
                 : journal.isFull
@@ -165,12 +164,11 @@ final class LedgerWriter: @unchecked Sendable {
     }
 
     private func recordWrite(of written: [PayloadCache.EncodedPayload], at position: JournalPosition) {
-        node.components.queue.onLoop { queue in
-            payloads.recordWrite(of: written, at: position, firstSegment: journal.firstSegment) {
-                queue.updatePayload(of: $0, in: $1, $2)
-            }
-            queue.capacity.recordChange(bytes: written.reduce(0) { $0 + $1.bytes.count }, on: queue)
+        payloads.recordWrite(of: written, at: position, firstSegment: journal.firstSegment) { task, ledger, update in
+            node.queue.onLoop { $0.updatePayload(of: task, in: ledger, update) }
         }
+        let bytes = written.reduce(0) { $0 + $1.bytes.count }
+        node.queue.onLoop { $0.capacity.recordChange(bytes: bytes, on: $0) }
     }
 
     private func stopNodeUnlessDecodable(recordBytes bytes: [UInt8]) {
@@ -179,7 +177,7 @@ final class LedgerWriter: @unchecked Sendable {
             _ = try reader.readJournalRecord()
             try reader.skipFieldsAndRequireEnd()
         } catch {
-            node.components.node.requestStop(
+            node.core.requestStop(
                 reason: "internal error: encoded a journal record that cannot be decoded: \(error)")
         }
     }
@@ -189,10 +187,10 @@ final class LedgerWriter: @unchecked Sendable {
     private func runMaintenance() {
         guard !isClosed else { return }
         journal.recordWallClockAdjustmentIfNeeded()
-        node.replicas.releaseUnlistedReplicas()
-        node.components.scrubber.onLoop { $0.continueScrubbing() }
+        node.replicas.onLoop { $0.releaseUnlistedReplicas() }
+        node.scrubber.onLoop { $0.continueScrubbing() }
         measureSpace()
-        node.components.queue.onLoop { $0.capacity.runMaintenance(on: $0) }
+        node.queue.onLoop { $0.capacity.runMaintenance(on: $0) }
         if snapshot == nil, isSnapshotDue() { beginSnapshot() }
         scheduleMaintenance()
     }
@@ -206,7 +204,7 @@ final class LedgerWriter: @unchecked Sendable {
     }
 
     private func measureSpace() {
-        let usage = node.components.queue.onLoop { StorageUsage(on: $0) }
+        let usage = node.queue.onLoop { StorageUsage(on: $0) }
         space.liveBytes = usage.liveBytes
         guard usage.diskPayloadBytes > 0 else { return space.freeBytes = nil }
         guard !isMeasuringSpace else { return }
@@ -221,15 +219,15 @@ final class LedgerWriter: @unchecked Sendable {
     private func isSnapshotDue() -> Bool {
         // Take no snapshot while a replica has unreadable journal records. A snapshot would delete the old journal
         // segments that hold those records, and a later release may be able to read them.
-        guard node.replicas.warnings.isEmpty else { return false }
+        guard node.replicas.onLoop({ $0.warnings.isEmpty }) else { return false }
         // Take no snapshot while this node is receiving a full copy of a ledger. A snapshot would delete the old
         // journal segments that hold the first parts of that copy.
-        return !node.replicas.isReceiving && space.fitsSnapshot
+        return !node.replicas.onLoop { $0.isReceiving } && space.fitsSnapshot
             && journal.needsSnapshot(liveBytes: space.snapshotThresholdBytes, hasShrunk: space.hasShrunk)
     }
 
     private func beginSnapshot() {
-        node.components.queue.onLoop { $0.writePendingRecordsToJournal() }
+        node.queue.onLoop { $0.writePendingRecordsToJournal() }
         guard journal.tryBeginSnapshot() else { return }
         snapshot = SnapshotWriter()
         space.snapshotBytes = 0
@@ -250,7 +248,7 @@ final class LedgerWriter: @unchecked Sendable {
             return journal.abandonSnapshot()
         }
         // The snapshot reflects all entries so far, so those entries must precede it in the journal.
-        node.components.queue.onLoop { $0.writePendingRecordsToJournal() }
+        node.queue.onLoop { $0.writePendingRecordsToJournal() }
         let bound = Bound.journal.limited(toCount: node.configuration.tasksPerSlice)
         var advanced = snapshot
         let part = advanced?.nextRecords(ledgers: ledgers, within: bound, replicaOfLedger: { ledgerCopy(of: $0) })
@@ -266,21 +264,20 @@ final class LedgerWriter: @unchecked Sendable {
     }
 
     private func loadPayloadsAndContinueSnapshot(_ references: [PayloadReference]) {
-        node.components.queue.onLoop { queue in
-            queue.payloads.load(references, for: .snapshot, on: queue) { @Sendable [self] loaded in
-                if references.allSatisfy({ loaded[$0] != nil }) { return writeNextSnapshotPart(with: loaded) }
-                _ = node.scheduler.schedule(after: Limits.snapshotInterval) { [self] in writeNextSnapshotPart() }
-            }
+        let resume = node.scheduler.bind { [self] (loaded: PayloadLoader.Loaded) in
+            if references.allSatisfy({ loaded[$0] != nil }) { return writeNextSnapshotPart(with: loaded) }
+            _ = node.scheduler.schedule(after: Limits.snapshotInterval) { [self] in writeNextSnapshotPart() }
         }
+        node.queue.onLoop { $0.payloads.load(references, for: .snapshot, on: $0, resume) }
     }
 
     private var ledgers: [LedgerID] {
-        let owned = node.components.queue.onLoop { $0.owner.ownedLedgers }
-        return (owned + node.replicas.ledgers).sorted()
+        let owned = node.queue.onLoop { $0.owner.ownedLedgers }
+        return (owned + node.replicas.onLoop { $0.ledgers }).sorted()
     }
 
     private func ledgerCopy(of id: LedgerID) -> LedgerCopy? {
-        node.components.queue.onLoop { $0.storedCopy(of: id) }
+        node.queue.onLoop { $0.storedCopy(of: id) }
     }
 }
 

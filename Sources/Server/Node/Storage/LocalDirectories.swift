@@ -11,7 +11,7 @@ package protocol LocalDirectories: Sendable {
     /// the event loop, and receives an error if a process uses the directory.
     func withStoppedNodeDirectory(
         at path: String, _ body: @escaping @Sendable (any Volume) -> Result<ViewMessage?, SystemError>,
-        completion: @escaping @Sendable (Result<ViewMessage?, SystemError>) -> Void)
+        completion: @escaping (Result<ViewMessage?, SystemError>) -> Void)
 }
 
 struct DiskDirectories: LocalDirectories {
@@ -20,7 +20,7 @@ struct DiskDirectories: LocalDirectories {
 
     func withStoppedNodeDirectory(
         at path: String, _ body: @escaping @Sendable (any Volume) -> Result<ViewMessage?, SystemError>,
-        completion: @escaping @Sendable (Result<ViewMessage?, SystemError>) -> Void
+        completion: @escaping (Result<ViewMessage?, SystemError>) -> Void
     ) {
         loop.offload {
             Result { () throws(SystemError) in try DirectoryLock.borrow(path) { body(DiskVolume(path)) }.get() }

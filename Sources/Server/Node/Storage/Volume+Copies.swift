@@ -1,7 +1,6 @@
 import ApusEventLoop
 import ApusJournal
 import Glibc
-import Synchronization
 
 /// Writes the files that exist twice, `node` and `view`. No peer can restore them, so each has a second copy from which
 /// the node restores it (`NodeFiles`).
@@ -24,15 +23,11 @@ extension Volume {
     /// Writes the copies concurrently, so that the second one does not delay a vote. `completion` runs once both writes
     /// have ended, and receives the first error.
     func replaceBothCopies(
-        of fileName: String, with bytes: [UInt8], completion: @escaping @Sendable (Result<Void, SystemError>) -> Void
+        of fileName: String, with bytes: [UInt8], completion: @escaping (Result<Void, SystemError>) -> Void
     ) {
-        let first = Mutex<Result<Void, SystemError>?>(nil)
-        let finishWrite: @Sendable (Result<Void, SystemError>) -> Void = { result in
-            let earlier = first.withLock { stored in
-                defer { stored = result }
-                return stored
-            }
-            if let earlier { completion(earlier.flatMap { result }) }
+        var first: Result<Void, SystemError>?
+        func finishWrite(_ result: Result<Void, SystemError>) {
+            if let earlier = exchange(&first, with: result) { completion(earlier.flatMap { result }) }
         }
         let copy = NodeFiles.copies(of: fileName)[1]
         replace(fileName, with: bytes, completion: finishWrite)

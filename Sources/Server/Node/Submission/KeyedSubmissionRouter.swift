@@ -17,7 +17,6 @@ import ApusWire
 struct KeyedSubmissionRouter: Sendable {
     let node: NodeContext
 
-    private var components: NodeComponents { node.components }
     private var healthService: NodeHealthService { NodeHealthService(node: node) }
 
     /// One task or workflow that has a key. This is a class because submissions are copied while they are sorted into
@@ -124,7 +123,7 @@ struct KeyedSubmissionRouter: Sendable {
                 }
                 var sent: [Item] = []
                 let fresh = items.lazy.filter { $0.sent?.ledger != ledger }.reduce(0) { $0 + $1.count }
-                var ids = await components.queue.makeTaskIDs(for: ledger, count: fresh)[...]
+                var ids = await node.queue.makeTaskIDs(for: ledger, count: fresh)[...]
                 for var pendingSubmission in items {
                     if let before = pendingSubmission.sent, before.ledger != ledger, pendingSubmission.isResend,
                         pendingSubmission.spec.idempotency == nil
@@ -165,7 +164,7 @@ struct KeyedSubmissionRouter: Sendable {
             waiting = next
             guard !waiting.isEmpty, node.now < deadline, !Task.isCancelled else { break }
             // A stalled or isolated node would not learn where the key has moved.
-            if let fault = await components.queue.faultReason {
+            if let fault = await node.queue.faultReason {
                 reason = fault
                 break
             }

@@ -15,7 +15,6 @@ import ApusViews
 struct NodeSubmissionService: SubmissionService {
     let node: NodeContext
 
-    private var components: NodeComponents { node.components }
     private var dependencyResolver: DependencyResolver { DependencyResolver(node: node) }
     private var forwarder: SubmissionForwarder { SubmissionForwarder(node: node) }
     private var keyRouter: KeyedSubmissionRouter { KeyedSubmissionRouter(node: node) }
@@ -61,7 +60,7 @@ struct NodeSubmissionService: SubmissionService {
     }
 
     private func awaitAdmission(ofTaskCount count: Int) async {
-        if count >= Limits.pacedBatchTasks { await components.queue.awaitAdmission(ofBatchOf: count) }
+        if count >= Limits.pacedBatchTasks { await node.queue.awaitAdmission(ofBatchOf: count) }
     }
 
     func workflow(acceptedWith idempotency: TaskSpec.Idempotency?) async -> TaskID? {
@@ -93,7 +92,7 @@ struct NodeSubmissionService: SubmissionService {
         }
     }
 
-    func keyAdvice(after specs: [TaskSpec]) async -> KeyAdvice? { await components.queue.keyAdvice(after: specs) }
+    func keyAdvice(after specs: [TaskSpec]) async -> KeyAdvice? { await node.queue.keyAdvice(after: specs) }
 
     /// Marks the tasks whose limits per key require that they are stored at the home of their fairness key.
     private func routedByFairnessKey(_ specs: [TaskSpec]) -> [TaskSpec] {
@@ -147,7 +146,7 @@ struct NodeSubmissionService: SubmissionService {
     private func canAcceptWithoutLookup(_ spec: TaskSpec) -> Bool {
         spec.dependencies.isEmpty && spec.callbackURL == nil && !spec.hasExtendedFields
             && !spec.type.hasPrefix(TaskSpec.reservedTypePrefix)
-            && (components.slots.hasHandler(forTaskType: spec.type)
+            && (node.slots.hasHandler(forTaskType: spec.type)
                 || node.capabilities.taskTypesOfWorkers.contains(spec.type)
                 || node.settings?.isSQSTaskType(spec.type) == true)
             && !conflictsWithKeyLimits(spec)
@@ -168,7 +167,7 @@ struct NodeSubmissionService: SubmissionService {
     /// Accepts validated tasks on this node, and forwards those that it cannot accept to other nodes.
     private func acceptOrForward(_ specs: [TaskSpec]) async -> [SubmissionOutcome] {
         if specs.contains(where: { $0.homeShard != nil }) { return await submitKeyedAndUnkeyedTasks(specs) }
-        switch await components.queue.submit(specs) {
+        switch await node.queue.submit(specs) {
         case .success(let tasks): return tasks.map(SubmissionOutcome.accepted)
         case .failure(.unconfirmed(let ids)): return ids.map { .rejected(.unconfirmed($0)) }
         case .failure(.full): return await acceptUpToCapacityAndForwardRest(specs)
@@ -183,22 +182,22 @@ struct NodeSubmissionService: SubmissionService {
     }
 
     private func rejectionWhileNotAcceptingTasks() async -> SubmissionRejection {
-        .unavailable(await components.queue.notAcceptingReason)
+        .unavailable(await node.queue.notAcceptingReason)
     }
 
     /// Accepts as many leading tasks as this node has capacity for, and forwards the remainder.
     private func acceptUpToCapacityAndForwardRest(_ specs: [TaskSpec]) async -> [SubmissionOutcome] {
-        let count = await components.queue.acceptableTaskCount(of: specs)
+        let count = await node.queue.acceptableTaskCount(of: specs)
         guard count > 0, count < specs.count else {
             return await forwarder.forwardSubmission(
-                specs, after: .full(retryAfter: await components.queue.secondsUntilCapacityIsAvailable(for: specs)))
+                specs, after: .full(retryAfter: await node.queue.secondsUntilCapacityIsAvailable(for: specs)))
         }
         let first = await validateAndSubmit(Array(specs.prefix(count)))
         let remainder = Array(specs.dropFirst(count))
         return first
             + (await forwarder.forwardSubmission(
                 remainder,
-                after: .full(retryAfter: await components.queue.secondsUntilCapacityIsAvailable(for: remainder))))
+                after: .full(retryAfter: await node.queue.secondsUntilCapacityIsAvailable(for: remainder))))
     }
 
     private func submitKeyedAndUnkeyedTasks(_ specs: [TaskSpec]) async -> [SubmissionOutcome] {
@@ -251,12 +250,12 @@ struct NodeSubmissionService: SubmissionService {
         }
         if workflow.idempotency != nil { return await keyRouter.submitKeyed(workflow) }
         let reason: SubmissionRejection
-        switch await components.queue.submit(workflow) {
+        switch await node.queue.submit(workflow) {
         case .success(let tasks): return .accepted(tasks)
         case .failure(.unconfirmed(let ids)): return .rejected(.unconfirmed(ids[0]), step: nil)
         case .failure(.full):
             reason = .full(
-                retryAfter: await components.queue.secondsUntilCapacityIsAvailable(for: workflow.steps.map(\.spec)))
+                retryAfter: await node.queue.secondsUntilCapacityIsAvailable(for: workflow.steps.map(\.spec)))
         case .failure(.queueFull(let queue, _)): reason = .queueFull(queue, in: node.settings)
         case .failure(.diskFull):
             reason = .diskFull([FullDisk(node: node.name, directory: node.configuration.dataDirectory)])

@@ -11,8 +11,6 @@ import ApusViews
 struct SubmissionForwarder: Sendable {
     let node: NodeContext
 
-    private var components: NodeComponents { node.components }
-
     /// Forwards tasks to the least loaded member that accepts work, and offers any that do not fit to the next member.
     /// Members do not forward the tasks again.
     ///
@@ -45,7 +43,7 @@ struct SubmissionForwarder: Sendable {
             // If no peer was available and this node is handing its ledgers over to other nodes, retry until the
             // deadline. The handover changes the cluster view, so the peers may be unavailable only briefly.
             guard case .rejected(.unavailable)? = outcomes.first, node.now < deadline, !Task.isCancelled,
-                await components.queue.isHandingOver
+                await node.queue.isHandingOver
             else { return outcomes }
             await node.scheduler.sleep(for: Limits.ownerRetryDelay)
         }
@@ -110,7 +108,7 @@ struct SubmissionForwarder: Sendable {
     private func sendForwardRequest(
         forTasksAt range: Range<Int>, to target: Target, makeSpecs: (Range<Int>, [TaskID]) -> [TaskSpec]
     ) async -> ForwardOutcome {
-        let ids = await components.queue.makeTaskIDs(for: target.ledger, count: range.count)
+        let ids = await node.queue.makeTaskIDs(for: target.ledger, count: range.count)
         let specs = makeSpecs(range, ids)
         let unconfirmed = ForwardOutcome.settled(ids.map { .rejected(.unconfirmed($0)) })
         let request = ForwardRequest(ids: ids, specs: specs)
@@ -154,7 +152,7 @@ struct SubmissionForwarder: Sendable {
     /// Returns the members that have their own ledger and accept work, least loaded first.
     private func forwardingTargets() async -> [Target] {
         guard let view = node.view else { return [] }
-        let members = await components.membership.members
+        let members = await node.membership.members
         let loads = Dictionary(members.map { ($0.id, $0.load) }, uniquingKeysWith: { first, _ in first })
         let homes = view.homeLedgers
         return view.ledgers.compactMap { ledger -> (Target, UInt32)? in

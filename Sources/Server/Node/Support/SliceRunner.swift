@@ -2,9 +2,7 @@ import ApusEventLoop
 import DequeModule
 
 /// Runs long jobs, such as searches, in short slices, and yields to the event loop between slices.
-///
-/// `@unchecked`: accessed only on the event loop.
-final class SliceRunner: @unchecked Sendable {
+final class SliceRunner {
     private let scheduler: any Scheduler
     /// The unfinished jobs, in the order of their next slices.
     private var jobs: Deque<() -> Bool> = []
@@ -22,7 +20,7 @@ final class SliceRunner: @unchecked Sendable {
         if jobs.count == 1 { scheduleNextSlice() }
     }
 
-    private func scheduleNextSlice() { scheduler.execute { [self] in runNextSlice() } }
+    private func scheduleNextSlice() { scheduler.executeLater { [self] in runNextSlice() } }
 
     private func runNextSlice() {
         guard let slice = jobs.first else { return }

@@ -7,7 +7,6 @@ import ApusWire
 
 /// External completion of tasks by clients.
 extension NodeTaskService {
-    private var components: NodeComponents { node.components }
 
     func completeExternally(_ id: TaskID, with completion: ExternalCompletionRequest) async throws(TaskLookupError)
         -> ExternalCompletionOutcome
@@ -60,7 +59,7 @@ extension NodeTaskService {
     private func prepareCompletion(_ completion: ExternalCompletionRequest, for task: TaskSnapshot)
         async throws(TaskLookupError) -> (ExternalCompletion, FencingToken)
     {
-        let number = await components.queue.nextRandomNumber()
+        let number = await node.queue.nextRandomNumber()
         let token = FencingToken(run: task.run, term: Term(0), attempt: 1 + UInt32(number % (1 << 30)))
         switch completion {
         case .failure(let failure): return (.failure(failure), token)

@@ -38,8 +38,8 @@ extension OwnedQueue {
     /// Marks the start or end of a dead letter purge. Dead letters that are removed while `isPurging` is true are also
     /// hidden in the archive of finished tasks.
     func setPurging(_ isPurging: Bool) {
-        guard node.history.isPurging != isPurging else { return }
+        guard node.history.onLoop({ $0.isPurging }) != isPurging else { return }
         writePendingRecordsToJournal()
-        node.history.isPurging = isPurging
+        node.history.onLoop { $0.isPurging = isPurging }
     }
 }

@@ -15,9 +15,11 @@ extension OwnedQueue {
             return reply(.unavailable)
         }
         guard !mover.isQuiescing(request.home) else { return reply(.moving) }
-        guard !node.ledgerWriter.isFull else { return reply(.diskFull(directory: node.configuration.dataDirectory)) }
+        guard !node.ledgerWriter.onLoop({ $0.isFull }) else {
+            return reply(.diskFull(directory: node.configuration.dataDirectory))
+        }
         let retryAfter = UInt32(clamping: owner.secondsUntilCapacity(for: request.specs))
-        guard !node.ledgerWriter.isCongested else {
+        guard !node.ledgerWriter.onLoop({ $0.isCongested }) else {
             logDiskCongestion()
             return reply(.full(retryAfter: retryAfter))
         }
@@ -50,7 +52,9 @@ extension OwnedQueue {
         let shards = specs.compactMap { $0.orderingKey == nil ? $0.homeShard : nil }
         guard !shards.isEmpty else { return nil }
         let areAllLocal = shards.allSatisfy { ledgers.contains(view.shards[Int($0.rawValue)]) }
-        guard !node.ledgerWriter.isFull, owner.canOwnAllTasks(like: specs) else { return areAllLocal ? .random : nil }
+        guard !node.ledgerWriter.onLoop({ $0.isFull }), owner.canOwnAllTasks(like: specs) else {
+            return areAllLocal ? .random : nil
+        }
         guard !areAllLocal else { return nil }
         let local = Set(ledgers.flatMap(view.shards(of:)))
         return local.isEmpty ? .random : .shards(local)
@@ -78,7 +82,7 @@ extension OwnedQueue {
         node.rpc.call(.transferKeys, shipment, at: home, within: .seconds(2)) { [self] result in
             let isBound = node.valueOrLogError(
                 result, at: .keys, effect: "moving idempotency keys to \(home.name) will be retried")
-            onLoop { $0.finishKeyTransfer(shipment, succeeded: isBound ?? false) }
+            finishKeyTransfer(shipment, succeeded: isBound ?? false)
         }
     }
 

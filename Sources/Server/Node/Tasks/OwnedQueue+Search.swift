@@ -39,7 +39,7 @@ extension OwnedQueue {
         // incomplete until that scan ends.
         if request.isDeadLetterQuery, !owner.isRecovering {
             var search = DeadLetterSearch(before: request.before, since: request.since, limit: limit)
-            return node.slices.runUntilTrue { [self] in
+            return slices.runUntilTrue { [self] in
                 let isOver = owner.inspector.advanceDeadLetterSearch(&search) {
                     filter.matches($0, at: node.timestamp, on: self)
                 }
@@ -96,8 +96,8 @@ extension OwnedQueue {
     ///
     /// - Parameter slice: In a preview, it must pass its tasks to the filter without advancing the search.
     func runSearchSlices(with filter: TaskFilter, slice: @escaping (_ isPreview: Bool) -> Bool) {
-        guard filter.readsPayloads else { return node.slices.runUntilTrue { slice(false) } }
-        node.slices.runUntilTrue { self.loadPayloadsOrRunSlice(with: filter, slice: slice) }
+        guard filter.readsPayloads else { return slices.runUntilTrue { slice(false) } }
+        slices.runUntilTrue { self.loadPayloadsOrRunSlice(with: filter, slice: slice) }
     }
 
     /// Returns true if the search is over, or will continue after a disk read.
@@ -126,7 +126,7 @@ extension OwnedQueue {
     func collectErrorGroups(matching request: ListRequest, reply: @escaping @Sendable (ErrorsReply) -> Void) {
         var scan = ErrorGroupScan()
         let (terms, now) = (owner.terms, node.timestamp)
-        node.slices.runUntilTrue { [self] in
+        slices.runUntilTrue { [self] in
             guard owner.inspector.advanceErrorGroupScan(&scan, where: { request.matches($0, at: now) }) else {
                 return false
             }
@@ -143,7 +143,7 @@ extension OwnedQueue {
 
     func findStalledOrderingKeys(reply: @escaping @Sendable (StalledKeys) -> Void) {
         var scan = StalledKeyScan()
-        node.slices.runUntilTrue { [self] in
+        slices.runUntilTrue { [self] in
             let isFinished = owner.inspector.advanceStalledKeyScan(&scan, at: node.now, timestamp: node.timestamp)
             if isFinished { reply(scan.found) }
             return isFinished

@@ -10,7 +10,6 @@ struct TaskExplainer: Sendable {
     let node: NodeContext
 
     private var blockerFinder: BlockerFinder { BlockerFinder(node: node) }
-    private var components: NodeComponents { node.components }
     private var fanOut: ClusterFanOut { ClusterFanOut(node: node) }
     private var reportBuilder: ClusterReportBuilder { ClusterReportBuilder(node: node) }
 
@@ -133,7 +132,7 @@ struct TaskExplainer: Sendable {
     }
 
     private func anyNodeHasHandler(forTaskType type: String) async -> Bool {
-        if components.slots.taskTypes.contains(type) { return true }
+        if node.slots.taskTypes.contains(type) { return true }
         return await fanOut.collectStatuses().nodeSlots.contains { $0.taskTypes.contains(type) }
     }
 
@@ -148,7 +147,7 @@ struct TaskExplainer: Sendable {
             return (owner, node.valueOrLogError(response, at: .request, effect: Self.incompleteExplanation)?.offers)
         }
         var book = OfferBook(at: node.name)
-        book.setOwners(owners, queueWeights: await components.workerRequests.queueWeights)
+        book.setOwners(owners, queueWeights: await node.workerRequests.queueWeights)
         for (owner, offers) in responses {
             book.applyPollResult(offers, hasResponded: true, fromOwner: owner, at: node.now)
         }
@@ -296,7 +295,7 @@ struct TaskExplainer: Sendable {
     /// Returns an explanation for tasks of a declared type that no worker has served yet. Returns nil for any other
     /// type.
     private func messageIfDeclaredButNeverServed(taskType type: String) async -> String? {
-        guard let since = await components.workerRequests.types.declarationTime(ofType: type) else { return nil }
+        guard let since = await node.workerRequests.types.declarationTime(ofType: type) else { return nil }
         return
             "No worker has served type \"\(type)\" since it was declared \(MessageText.formatDuration(node.timestamp - since)) ago. Start a worker for it."
     }

@@ -10,8 +10,6 @@ import ApusWire
 struct TaskFinder: Sendable {
     let node: NodeContext
 
-    private var components: NodeComponents { node.components }
-
     /// Looks up a task in the ledgers and the registry, without fetching a large result.
     ///
     /// - Parameter needsCurrentRun: whether the lookup must not return a failure from before a manual retry. Such a
@@ -90,7 +88,7 @@ struct TaskFinder: Sendable {
             if let found = await queryNode(name, wait: .zero) { return .found(found) }
         }
         if changingCount > 0, changingCount == problems.count {
-            isViewChanging = await components.queue.isAuthoritative
+            isViewChanging = await node.queue.isAuthoritative
         }
         return await lookUpInRegistry(
             id, view: view, lookupProblems: problems, isEvicted: isEvicted,
@@ -103,7 +101,7 @@ struct TaskFinder: Sendable {
         needsCurrentRun: Bool = false
     ) async -> TaskLookup {
         var response = TaskLookup.unknown
-        switch await components.registry.readTaskDocument(id) {
+        switch await node.registryActor.readTaskDocument(id) {
         case .success(let document?):
             response = .archived(document)
             guard needsCurrentRun, ArchivedTask(document: document)?.status != .completed else { return response }
@@ -116,8 +114,8 @@ struct TaskFinder: Sendable {
         }
         // Report that the task does not exist only if this node is known to be up to date. That requires a current
         // cluster view and a valid permit from a quorum of voters.
-        if let reason = await components.queue.notAuthoritativeReason { return .unavailable(reason) }
-        if await components.queue.isTaskInRecentlyLostLedger(id) {
+        if let reason = await node.queue.notAuthoritativeReason { return .unavailable(reason) }
+        if await node.queue.isTaskInRecentlyLostLedger(id) {
             return .unavailable(
                 "a forced recovery just removed the owner of task \(id), and another node may still restore it; try again"
             )

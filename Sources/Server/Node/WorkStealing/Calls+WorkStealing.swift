@@ -16,7 +16,7 @@ extension Call {
         .init(.serves, from: .anyNode, .capabilities, .none, by: \.queue) { queue, capabilities, executor in
             queue.node.capabilities.recordCapabilities(
                 taskTypes: Set(capabilities.types), queues: capabilities.queues, zone: capabilities.zone, of: executor)
-            queue.node.views.planNextViewIfNeeded()
+            queue.node.views.onLoop { $0.planNextViewIfNeeded() }
             queue.scheduleTurn()
         }
     }

@@ -7,9 +7,8 @@ import ApusWorkStealing
 
 /// The execution slots of this node. The pool runs handlers, steals work from busier nodes, and resends each outcome
 /// until the task's owner confirms that the outcome is committed.
-actor SlotPool {
+actor SlotPool: NodeActor {
     nonisolated let node: NodeContext
-    nonisolated var unownedExecutor: UnownedSerialExecutor { node.scheduler.serialExecutor }
 
     private var holder: LeaseHolder
     private var thief: Thief
@@ -96,7 +95,7 @@ actor SlotPool {
         if let view { reportSchedule.lossyLinks.sendReports(of: holder, view: view) }
         reportAttemptsAndStealWork()
         maintenanceTimer = node.scheduler.schedule(after: Limits.reportInterval / 2) { [self] in
-            onLoop { $0.runMaintenance() }
+            runMaintenance()
         }
     }
 
@@ -272,7 +271,7 @@ actor SlotPool {
             case .stop(let attempt):
                 runs[attempt]?.task.cancel()
                 loadingAttempts.remove(attempt)
-            case .reportsReady: node.components.queue.onLoop { $0.scheduleTurn() }
+            case .reportsReady: node.queue.onLoop { $0.scheduleTurn() }
             }
         }
     }
@@ -284,13 +283,13 @@ actor SlotPool {
     private func loadPayloadAndStartAttempt(_ assignment: Assignment) {
         let (attempt, pass) = (assignment.attempt, node.fence.gate.pass)
         loadingAttempts.insert(attempt)
-        node.components.queue.onLoop { queue in
+        node.queue.onLoop { queue in
             queue.loadPayloads(forDeliveryOf: [assignment]) { @Sendable [self] loaded in
                 node.scheduler.execute {
                     self.onLoop { pool in
                         guard pool.loadingAttempts.remove(attempt) != nil, let loaded = loaded.first, !pool.isStopped,
                             !pool.pausedQueues.contains(loaded.spec.queue),
-                            pool.node.components.queue.onLoop({ $0.owner.term(of: attempt.ledger) })
+                            pool.node.queue.onLoop({ $0.owner.term(of: attempt.ledger) })
                                 == attempt.token.term,
                             pool.node.fence.gate.isOpen(for: pass, at: pool.node.scheduler.boottime)
                         else { return pool.finishAttempt(attempt, outcome: .released) }
@@ -348,7 +347,7 @@ actor SlotPool {
     private func scheduleTimeoutCheck(of attempt: AttemptID, spec: TaskSpec, after delay: Duration)
         -> any ScheduledAction
     {
-        node.scheduler.schedule(after: delay) { [self] in onLoop { $0.enforceTimeout(of: attempt, spec: spec) } }
+        node.scheduler.schedule(after: delay) { [self] in enforceTimeout(of: attempt, spec: spec) }
     }
 
     private func parentTasks(of assignment: Assignment) -> [ParentTask] {
@@ -393,15 +392,13 @@ actor SlotPool {
         run.task.cancel()
         let outcome = timeoutOutcome(for: spec)
         let grace = node.scheduler.schedule(after: Limits.cancellationGrace) { [self] in
-            onLoop { pool in
-                guard pool.runs[attempt] != nil else { return }
-                pool.node.logger.error(
-                    "a handler is still running after it was told to stop",
-                    metadata: ["task": "\(attempt.id)", "type": "\(spec.type)"])
-                var effects: [LeaseEffect] = []
-                pool.holder.abandonAttempt(attempt, reporting: outcome, into: &effects)
-                pool.perform(effects)
-            }
+            guard runs[attempt] != nil else { return }
+            node.logger.error(
+                "a handler is still running after it was told to stop",
+                metadata: ["task": "\(attempt.id)", "type": "\(spec.type)"])
+            var effects: [LeaseEffect] = []
+            holder.abandonAttempt(attempt, reporting: outcome, into: &effects)
+            perform(effects)
         }
         runs[attempt] = Run(
             task: run.task, timer: grace, dispatchedAt: run.dispatchedAt, attemptStart: run.attemptStart,
@@ -443,7 +440,7 @@ actor SlotPool {
         var effects: [LeaseEffect] = []
         holder.finishAttempt(attempt, outcome: outcome, timestamp: node.timestamp, into: &effects)
         perform(effects)
-        node.components.queue.onLoop { $0.scheduleTurn() }
+        node.queue.onLoop { $0.scheduleTurn() }
     }
 
     /// Releases an attempt whose handler was never called, for example because the permit expired just before the call.
@@ -451,7 +448,7 @@ actor SlotPool {
         var effects: [LeaseEffect] = []
         holder.finishAttempt(attempt, outcome: .released, timestamp: node.timestamp, into: &effects)
         perform(effects)
-        node.components.queue.onLoop { $0.scheduleTurn() }
+        node.queue.onLoop { $0.scheduleTurn() }
     }
 
     // MARK: Reports
@@ -514,7 +511,7 @@ actor SlotPool {
     }
 
     private func stealWork() {
-        let queue = node.components.queue.onLoop {
+        let queue = node.queue.onLoop {
             (ready: $0.owner.ownReadyCount, head: $0.owner.headPriority?.rawValue ?? 0, isPaused: $0.owner.isPaused)
         }
         let own = Thief.LocalLoad(

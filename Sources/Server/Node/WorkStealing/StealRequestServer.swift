@@ -6,9 +6,7 @@ import ApusWire
 import ApusWorkStealing
 
 /// Serves steal requests from other nodes (thieves). Requests wait here until `OwnedQueue` has ready tasks to grant.
-///
-/// `@unchecked`: accessed only on the event loop.
-final class StealRequestServer: @unchecked Sendable {
+final class StealRequestServer {
     private let node: NodeContext
     /// The task types that this node's slots can run.
     private let ownTypes: NameSet
@@ -71,7 +69,7 @@ final class StealRequestServer: @unchecked Sendable {
             let grant = Grant(load: queue.currentLoadDigest(), view: view, assignments: assignments)
             node.rpc.call(.grant, grant, at: thief, within: .seconds(1)) { result in
                 guard case .failure = result else { return }
-                queue.onLoop { $0.owner.markLeasesUnverified(of: assignments.map(\.attempt)) }
+                queue.owner.markLeasesUnverified(of: assignments.map(\.attempt))
             }
         }
     }
@@ -86,13 +84,11 @@ final class StealRequestServer: @unchecked Sendable {
             else {
                 return
             }
-            queue.onLoop { queue in
-                queue.owner.applyLeaseVerification(
-                    confirmed: response.held.filter(attempts.contains),
-                    notHeld: response.missing.filter(attempts.contains),
-                    at: queue.node.now, timestamp: queue.node.timestamp)
-                queue.scheduleTurn()
-            }
+            queue.owner.applyLeaseVerification(
+                confirmed: response.held.filter(attempts.contains),
+                notHeld: response.missing.filter(attempts.contains),
+                at: queue.node.now, timestamp: queue.node.timestamp)
+            queue.scheduleTurn()
         }
     }
 }

@@ -8,8 +8,6 @@ import ApusViews
 struct LeaseAcquirer: Sendable {
     let node: NodeContext
 
-    private var components: NodeComponents { node.components }
-
     /// One worker's lease request, and the owners' responses that have been collected so far.
     private struct LeaseRound {
         let request: LeaseRequest
@@ -105,7 +103,7 @@ struct LeaseAcquirer: Sendable {
             requests += 1
             var (selections, isTruncated) =
                 needsMore
-                ? await components.workerRequests.selectTasksByOwner(
+                ? await node.workerRequests.selectTasksByOwner(
                     upTo: wantedCount - round.tasks.count, for: request, with: interest)
                 : ([], false)
             needsMore = !selections.isEmpty
@@ -121,7 +119,7 @@ struct LeaseAcquirer: Sendable {
                 && round.tasks.count < wantedCount && requests < Limits.leaseRounds && !Task.isCancelled
         }
         // Owners that run an older version do not list their ready tasks, so request leases from them one at a time.
-        for owner in await components.workerRequests.ownersWithoutOffers(for: interest)
+        for owner in await node.workerRequests.ownersWithoutOffers(for: interest)
         where round.tasks.count < wantedCount {
             let selection = OfferBook.Selection(
                 owner: owner, wanted: wantedCount - round.tasks.count, offerLimit: Limits.offers.lowerBound)
@@ -171,7 +169,7 @@ struct LeaseAcquirer: Sendable {
         let undelivered = UndeliveredLeases(node: node, duration: round.request.leaseDuration)
         let grants = await concurrentMap(requests) { [self, view = round.view] selection, ownerRequest in
             var ownerRequest = ownerRequest
-            if selection.isLeasing { ownerRequest.generation = await components.queue.makeLeaseGeneration() }
+            if selection.isLeasing { ownerRequest.generation = await node.queue.makeLeaseGeneration() }
             let response = await node.rpc.call(
                 .acquireLeases, ownerRequest, at: selection.owner, within: Limits.ownerLeaseTimeout)
             if case .failure(let error) = response, error.mayHaveArrived, let generation = ownerRequest.generation {
@@ -182,7 +180,7 @@ struct LeaseAcquirer: Sendable {
                 response, at: .request,
                 effect: "this lease request gives the worker no tasks from node \(selection.owner)")
             if selection.isLeasing {
-                await components.workerRequests.recordLeaseResponse(to: selection, for: interest, grant: grant)
+                await node.workerRequests.recordLeaseResponse(to: selection, for: interest, grant: grant)
             }
             return grant
         }

@@ -7,7 +7,6 @@ import ApusTaskLedger
 struct NodeTaskTypeService: TaskTypeService {
     let node: NodeContext
 
-    private var components: NodeComponents { node.components }
     private var fanOut: ClusterFanOut { ClusterFanOut(node: node) }
     private var taskService: NodeTaskService { NodeTaskService(node: node) }
 
@@ -15,7 +14,7 @@ struct NodeTaskTypeService: TaskTypeService {
     /// cluster's internal use are excluded. Otherwise, a client could submit such a task to make the cluster sign
     /// arbitrary content.
     var names: [String] {
-        let localTypes = components.slots.taskTypes
+        let localTypes = node.slots.taskTypes
         // Include the task types that are configured with an HTTP endpoint. They can run as soon as that setting takes
         // effect, which happens on all nodes at once.
         let endpointTypes = (node.settings?.types ?? []).filter { $0.endpoint != nil }.map(\.name)
@@ -47,10 +46,10 @@ struct NodeTaskTypeService: TaskTypeService {
         // The libraries declare the type of every submission, and nearly always a worker already serves it.
         guard !types.allSatisfy(node.capabilities.taskTypesOfWorkers.contains) else { return true }
         let unknown = Set(types).subtracting(names).sorted()
-        return unknown.isEmpty ? true : await components.workerRequests.declareTypes(unknown)
+        return unknown.isEmpty ? true : await node.workerRequests.declareTypes(unknown)
     }
 
-    func deleteTaskType(_ name: String) async -> Bool { await components.workerRequests.deleteType(name) }
+    func deleteTaskType(_ name: String) async -> Bool { await node.workerRequests.deleteType(name) }
 
     func taskTypeReports() async -> [TaskTypeReport] { await taskTypeReports(from: await fanOut.collectStatuses()) }
 
@@ -62,7 +61,7 @@ struct NodeTaskTypeService: TaskTypeService {
                 reports[type, default: TaskTypeReport(name: type)].nodes.append(name)
             }
         }
-        for entry in await components.workerRequests.knownTypes {
+        for entry in await node.workerRequests.knownTypes {
             if entry.isDeclared {
                 reports[entry.name, default: TaskTypeReport(name: entry.name)].declaredAt = entry.at
             } else {

@@ -32,29 +32,31 @@ extension NodeWorkerService {
         guard let held = request.heldLeases, request.limit > held.count || request.prefetchesAhead,
             areQuickToRecord(outcomes),
             await healthService.notReadyReason() == nil,
-            await components.workerRequests.hasFreshLeaseCache(
+            await node.workerRequests.hasFreshLeaseCache(
                 for: request, matching: held + outcomes.map(\.lease)),
-            await components.workerRequests.registerServedTypes(request.taskTypes) == request.taskTypes,
-            let poll = await components.workerRequests.beginPoll(for: request.worker, with: request.interest)
+            await node.workerRequests.registerServedTypes(request.taskTypes) == request.taskTypes,
+            let poll = await node.workerRequests.beginPoll(for: request.worker, with: request.interest)
         else { return (await reportOutcomes(outcomes), []) }
 
         let requestID = node.workerPresence.recordRequest(request, at: node.now)
-        let pending = PendingVerdicts(on: node.scheduler)
+        let pending = PendingVerdicts(node)
         Task(executorPreference: node.scheduler.taskExecutor) { [self] in
             let verdicts = await reportOutcomes(outcomes, mayDelayCommit: request.mayWait)
-            node.scheduler.execute { pending.resolve(with: verdicts) }
+            node.scheduler.execute { pending.onLoop { $0.resolve(with: verdicts) } }
         }
         let tasks = await leaseTasks(request, heldLeases: held, whileUnchanged: poll)
         // From here on, the worker waits only for the verdicts. Its leases may have been committed before its outcomes.
-        await components.queue.commitDelayedEntries()
+        await node.queue.commitDelayedEntries()
         // The new leases are running out, so an unresponsive owner of the outcomes must not hold them up for long.
         let timeout = tasks.isEmpty ? nil : Limits.verdictTimeout
-        let verdicts = await node.awaitCallbackOnLoop { pending.whenResolved(orAfter: timeout, $0) }
+        let verdicts = await node.awaitCallbackOnLoop { done in
+            pending.onLoop { $0.whenResolved(orAfter: timeout, done) }
+        }
         if !tasks.isEmpty, verdicts != nil {
-            await components.workerRequests.cacheLeases(
+            await node.workerRequests.cacheLeases(
                 for: poll, heldLeases: held, granting: tasks, renewedExcept: nil)
         }
-        await components.workerRequests.endPoll(poll)
+        await node.workerRequests.endPoll(poll)
         node.workerPresence.recordResponse(requestID, isDisconnected: false, at: node.now)
         return (verdicts ?? outcomes.map { _ in .ownerUnreachable }, tasks)
     }
@@ -80,31 +82,29 @@ extension NodeWorkerService {
             worker: request.worker, interest: request.interest,
             wanted: max(0, request.limit - held.count), isIdle: held.isEmpty)
         let timeout = request.mayWait ? min(request.wait, Limits.verdictTimeout) : .zero
-        if request.prefetch > 0, timeout > .zero, await !components.workerRequests.hasOffers(for: entry.interest) {
-            await components.queue.awaitAccumulatedTasks(for: entry)
+        if request.prefetch > 0, timeout > .zero, await !node.workerRequests.hasOffers(for: entry.interest) {
+            await node.queue.awaitAccumulatedTasks(for: entry)
         }
         for misses in 1...Limits.eagerPollMisses {
             let tasks = await leaseAcquirer.leaseTasksFromOwners(
                 request, for: entry.interest, heldLeases: held, wantedCount: entry.wanted
             ).tasks
             guard tasks.isEmpty, timeout > .zero, misses < Limits.eagerPollMisses else { return tasks }
-            await components.workerRequests.waitForWakeup(poll, as: entry, atMost: timeout, misses: misses)
-            guard await components.workerRequests.isUnchanged(poll) else { break }
+            await node.workerRequests.waitForWakeup(poll, as: entry, atMost: timeout, misses: misses)
+            guard await node.workerRequests.isUnchanged(poll) else { break }
         }
         return []
     }
 }
 
 /// The verdicts on outcomes that are being recorded, for which one caller can wait with a timeout.
-///
-/// `@unchecked`: accessed only on the event loop.
-private final class PendingVerdicts: @unchecked Sendable {
-    private let scheduler: any Scheduler
+private actor PendingVerdicts: NodeActor {
+    nonisolated let node: NodeContext
     private var verdicts: [LeaseVerdict]?
     private var completion: (@Sendable ([LeaseVerdict]?) -> Void)?
     private var timer: (any ScheduledAction)?
 
-    init(on scheduler: any Scheduler) { self.scheduler = scheduler }
+    init(_ node: NodeContext) { self.node = node }
 
     func resolve(with verdicts: [LeaseVerdict]?) {
         self.verdicts = verdicts
@@ -116,7 +116,7 @@ private final class PendingVerdicts: @unchecked Sendable {
     func whenResolved(orAfter timeout: Duration?, _ completion: @escaping @Sendable ([LeaseVerdict]?) -> Void) {
         guard verdicts == nil else { return completion(verdicts) }
         self.completion = completion
-        timer = timeout.map { scheduler.schedule(after: $0) { [self] in resolve(with: nil) } }
+        timer = timeout.map { node.scheduler.schedule(after: $0) { [self] in resolve(with: nil) } }
     }
 }
 

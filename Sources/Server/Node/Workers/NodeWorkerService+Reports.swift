@@ -64,7 +64,7 @@ extension NodeWorkerService {
                 reports, mayDelayCommit: mayDelayCommit, storingVerdictsIn: &verdicts)
             return reports.isEmpty
         }
-        await components.workerRequests.removeFinishedLeases(
+        await node.workerRequests.removeFinishedLeases(
             zip(outcomes, verdicts).compactMap { entry, verdict in
                 if case .settled = verdict { entry.lease } else { nil }
             })
@@ -89,7 +89,7 @@ extension NodeWorkerService {
         let responses = await concurrentMap(parts) { [self] part in
             if mayDelayCommit, part.owner == node.name {
                 return await node.awaitCallbackOnLoop { [self] reply in
-                    components.queue.onLoop {
+                    node.queue.onLoop {
                         $0.workers.recordWorkerOutcomes(
                             part.reports.map(\.report), mayDelayCommit: true, on: $0, reply: reply)
                     }

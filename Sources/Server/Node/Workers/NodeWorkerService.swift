@@ -10,7 +10,6 @@ import ApusViews
 struct NodeWorkerService: WorkerService {
     let node: NodeContext
 
-    var components: NodeComponents { node.components }
     var healthService: NodeHealthService { NodeHealthService(node: node) }
     var leaseAcquirer: LeaseAcquirer { LeaseAcquirer(node: node) }
 
@@ -18,7 +17,7 @@ struct NodeWorkerService: WorkerService {
         guard !request.isFixed else { return await handleFixedLeaseRequest(request) }
         let requestID = node.workerPresence.recordRequest(request, at: node.now)
         if let app = request.info.app {
-            components.history.addDeployAnnotation(workerVersion: app, taskTypes: request.taskTypes.listed)
+            node.history.addDeployAnnotation(workerVersion: app, taskTypes: request.taskTypes.listed)
         }
         let response = await handleLeaseRequest(request)
         node.workerPresence.recordResponse(requestID, isDisconnected: Task.isCancelled, at: node.now)
@@ -27,37 +26,37 @@ struct NodeWorkerService: WorkerService {
 
     /// Serves a lease request. `leaseTasks(_:)` wraps this function to record the worker's presence for monitoring.
     private func handleLeaseRequest(_ request: LeaseRequest) async -> LeaseResponse {
-        if request.endsEarlierPoll { await components.workerRequests.endPollsOnAllNodes(of: request.worker) }
+        if request.endsEarlierPoll { await node.workerRequests.endPollsOnAllNodes(of: request.worker) }
         // A worker that wants tasks should move to another node, but a draining node can still relay renewals.
         let blocker =
-            request.limit > 0 ? await healthService.notReadyReason() : await components.queue.notAuthoritativeReason
+            request.limit > 0 ? await healthService.notReadyReason() : await node.queue.notAuthoritativeReason
         if let blocker { return .unavailable(blocker) }
         var request = request
-        let known = await components.workerRequests.registerServedTypes(
+        let known = await node.workerRequests.registerServedTypes(
             request.taskTypes, renewingTimestamps: !request.isForEndpoints)
         if known.isEmpty, !request.taskTypes.isEmpty { return .tooManyTypes }
         request.taskTypes = known
         // This request says nothing about the worker's leases, so it must not count as its return after a disconnect.
         guard !request.endsEarlierPoll else { return .tasks([], stopped: []) }
-        guard let poll = await components.workerRequests.beginPoll(for: request.worker, with: request.interest) else {
+        guard let poll = await node.workerRequests.beginPoll(for: request.worker, with: request.interest) else {
             return .unavailable("too many workers are polling this node; use another node")
         }
         let response = await pollForTasks(request, for: poll)
-        await components.workerRequests.endPoll(poll)
+        await node.workerRequests.endPoll(poll)
         if request.isForEndpoints, case .tasks(let tasks, _) = response, !tasks.isEmpty {
-            _ = await components.workerRequests.registerServedTypes(NameSet(tasks.map(\.spec.type)))
+            _ = await node.workerRequests.registerServedTypes(NameSet(tasks.map(\.spec.type)))
         }
         return response
     }
 
     private func handleFixedLeaseRequest(_ request: LeaseRequest) async -> LeaseResponse {
         // A draining node keeps relaying, because an SQS client knows only one address, and some exit on an error.
-        if let reason = await components.queue.notAuthoritativeReason { return .unavailable(reason) }
-        guard let poll = await components.workerRequests.beginAnonymousPoll(with: request.interest) else {
+        if let reason = await node.queue.notAuthoritativeReason { return .unavailable(reason) }
+        guard let poll = await node.workerRequests.beginAnonymousPoll(with: request.interest) else {
             return .unavailable("too many consumers are polling this node; use another node")
         }
         let response = await pollForTasks(request, for: poll)
-        await components.workerRequests.endPoll(poll)
+        await node.workerRequests.endPoll(poll)
         return response
     }
 
@@ -66,7 +65,7 @@ struct NodeWorkerService: WorkerService {
         var held = request.heldLeases ?? []
         // The task owners need not be contacted about the worker's leases if those leases were renewed recently and
         // have not changed since the worker's last request.
-        var mustContactOwners = await !components.workerRequests.hasFreshLeaseCache(
+        var mustContactOwners = await !node.workerRequests.hasFreshLeaseCache(
             for: request, matching: held)
         var isFullReport = request.heldLeases != nil && mustContactOwners && request.unstartedLeases.isEmpty
         // Even with a fresh cache, the held leases still need a renewal through this node. The worker may have polled
@@ -95,7 +94,7 @@ struct NodeWorkerService: WorkerService {
                 return await abandonPoll(poll, heldLeases: held, releasing: tasks, request: request)
             }
             if request.heldLeases != nil {
-                await components.workerRequests.cacheLeases(
+                await node.workerRequests.cacheLeases(
                     for: poll, heldLeases: held, granting: tasks,
                     renewedExcept: mustContactOwners && !isRenewalIncomplete ? request.unstartedLeases : nil)
             }
@@ -104,7 +103,7 @@ struct NodeWorkerService: WorkerService {
             let isShuttingDown = request.limit == 0 && held.isEmpty
             let remaining = deadline - node.now
             guard tasks.isEmpty, stopped.isEmpty, !isShuttingDown, request.mayWait, remaining > .zero,
-                await components.workerRequests.isCurrent(poll)
+                await node.workerRequests.isCurrent(poll)
             else {
                 return .tasks(tasks, stopped: stopped)
             }
@@ -114,8 +113,8 @@ struct NodeWorkerService: WorkerService {
             needsRenewal = mustContactOwners ? isRenewalIncomplete : needsRenewal
             let renewalInterval = request.isFixed ? remaining : request.leaseDuration / 3
             let timeout = min(remaining, renewalInterval, needsRenewal ? Limits.leaseCacheTTL : remaining)
-            await components.workerRequests.waitForWakeup(poll, as: entry, atMost: timeout, misses: misses)
-            let update = await components.workerRequests.takePollUpdates(poll)
+            await node.workerRequests.waitForWakeup(poll, as: entry, atMost: timeout, misses: misses)
+            let update = await node.workerRequests.takePollUpdates(poll)
             if !update.finished.isEmpty { misses = 0 }
             held.removeAll { update.finished.contains($0) }
             mustContactOwners = update.isUpdateDue
@@ -132,7 +131,7 @@ struct NodeWorkerService: WorkerService {
         _ poll: WorkerRequests.Poll, heldLeases held: [WorkerLease], releasing tasks: [LeasedTask],
         request: LeaseRequest
     ) async -> LeaseResponse {
-        await components.workerRequests.recordDisconnect(
+        await node.workerRequests.recordDisconnect(
             during: poll, heldLeases: held, leaseDuration: request.leaseDuration)
         await returnUndeliveredLeases(tasks.map(\.lease), of: request)
         return .tasks([], stopped: [])
@@ -143,8 +142,8 @@ struct NodeWorkerService: WorkerService {
     }
 
     func recordDisconnect(after request: LeaseRequest, holding leases: [WorkerLease]) {
-        node.scheduler.execute { [components] in
-            components.workerRequests.onLoop {
+        node.scheduler.execute { [node] in
+            node.workerRequests.onLoop {
                 $0.recordDisconnect(
                     betweenPollsOf: request.worker, heldLeases: leases, leaseDuration: request.leaseDuration)
             }

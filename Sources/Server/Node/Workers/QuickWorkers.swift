@@ -18,9 +18,7 @@ import ApusTaskLedger
 /// - Anything that depends on latency ends the accumulation (`recordUrgentWork`).
 ///
 /// This only affects when workers request tasks. The tasks stay ready, and any lease request gets them.
-///
-/// `@unchecked`: accessed only on the event loop.
-final class QuickWorkers: @unchecked Sendable {
+final class QuickWorkers {
     /// A worker that has just leased tasks, and is expected to request more.
     struct Expected {
         let worker: NodeName

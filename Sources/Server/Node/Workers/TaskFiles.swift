@@ -44,7 +44,7 @@ extension Call {
 
 extension OwnedQueue {
     fileprivate func createFile(_ request: TaskFileRequest, _ reply: @escaping @Sendable (TaskFileDecision?) -> Void) {
-        guard !node.ledgerWriter.status.isFull else { return reply(.full) }
+        guard !node.ledgerWriter.onLoop({ $0.status.isFull }) else { return reply(.full) }
         let number = commits.nextRequestNumber()
         let decision = owner.createFile(
             request.spec, for: request.lease, requestID: number, at: node.now,

@@ -53,7 +53,7 @@ struct UndeliveredLeases: Sendable {
         _ items: [Item], with attempt: @escaping @Sendable ([Item]) async -> [Item]
     ) {
         guard !items.isEmpty else { return }
-        let requests = node.components.workerRequests
+        let requests = node.workerRequests
         let deadline = node.now + max(duration, Limits.minimumRevocationPeriod)
         Task(executorPreference: node.scheduler.taskExecutor) {
             guard await requests.beginRevocation() else { return }

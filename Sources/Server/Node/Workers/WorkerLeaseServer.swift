@@ -2,9 +2,7 @@ import ApusPrimitives
 import ApusTaskLedger
 
 /// Leases this node's tasks to workers, which may be connected to any node.
-///
-/// `@unchecked`: accessed only on the event loop.
-final class WorkerLeaseServer: @unchecked Sendable {
+final class WorkerLeaseServer {
     private let node: NodeContext
     let notifier: WorkerNotifier
     let commitDelay: CommitDelay
@@ -63,20 +61,18 @@ final class WorkerLeaseServer: @unchecked Sendable {
             guard isCommitted else {
                 // The leases of a lost ledger may have reached its successor. Without a response, the worker's node
                 // revokes them there.
-                queue.onLoop { revokeLeases(tasks, on: $0) }
+                revokeLeases(tasks, on: queue)
                 return reply(nil)
             }
-            queue.onLoop { queue in
-                queue.loadPayloads(forDeliveryOf: tasks) { [self] tasks in
-                    queue.owner.restartDeadlines(of: tasks, grantedAt: grantedAt, deliveredAt: node.now)
-                    queue.failovers.recordTaskStarts(in: tasks.lazy.map(\.ledger), at: node.timestamp)
-                    let offers = readyTaskOffers(
-                        for: leaseRequest, from: workerNode, grantedCount: tasks.count, on: queue)
-                    reply(
-                        WorkerGrant(
-                            holder: holder, assignments: tasks, stopped: stopped, offers: offers,
-                            hasUnknownLeases: hasUnknownLeases))
-                }
+            queue.loadPayloads(forDeliveryOf: tasks) { [self] tasks in
+                queue.owner.restartDeadlines(of: tasks, grantedAt: grantedAt, deliveredAt: node.now)
+                queue.failovers.recordTaskStarts(in: tasks.lazy.map(\.ledger), at: node.timestamp)
+                let offers = readyTaskOffers(
+                    for: leaseRequest, from: workerNode, grantedCount: tasks.count, on: queue)
+                reply(
+                    WorkerGrant(
+                        holder: holder, assignments: tasks, stopped: stopped, offers: offers,
+                        hasUnknownLeases: hasUnknownLeases))
             }
         }
         guard !tasks.isEmpty else { return }
@@ -106,7 +102,7 @@ final class WorkerLeaseServer: @unchecked Sendable {
     /// Calls `completion` with whether the current entries of all these ledgers were committed. The list must not be
     /// empty, and this node must own the ledgers.
     private func whenAllCommitted(
-        _ ledgers: [LedgerID], on queue: isolated OwnedQueue, _ completion: @escaping @Sendable (Bool) -> Void
+        _ ledgers: [LedgerID], on queue: isolated OwnedQueue, _ completion: @escaping (Bool) -> Void
     ) {
         let collector = PartCollector(true, of: ledgers.count, completion)
         for ledger in ledgers {
@@ -229,7 +225,7 @@ extension OwnedQueue {
 
 /// Accumulates a fixed number of partial results, and then calls a completion with the combined value. Accessed only on
 /// the event loop.
-private final class PartCollector<Value>: @unchecked Sendable {
+private final class PartCollector<Value> {
     private var value: Value
     private var remaining: Int
     private let done: (Value) -> Void

@@ -10,9 +10,7 @@ import ApusTaskLedger
 /// 2. An idle worker of this node is woken before the new entries are written.
 /// 3. The subscribed nodes (`WaitingWorkerNodes`) are notified, one per ready task. While tasks remain, each further
 ///    round notifies twice as many nodes, because a subscriber's workers may all be busy.
-///
-/// `@unchecked`: accessed only on the event loop.
-final class WorkerNotifier: @unchecked Sendable {
+final class WorkerNotifier {
     private let node: NodeContext
     private var subscribers = WaitingWorkerNodes()
     private var watched = WatchedInterests()
@@ -77,7 +75,7 @@ final class WorkerNotifier: @unchecked Sendable {
         return watched.candidates.filter { interest in
             let isAwaited =
                 subscribers.hasSubscriber(to: interest, at: node.now)
-                || node.components.workerRequests.onLoop { $0.waiting.hasIdleWorker(for: interest) }
+                || node.workerRequests.onLoop { $0.waiting.hasIdleWorker(for: interest) }
             if isAwaited, queue.hasReadyTask(for: interest) { return true }
             watched.dismiss(interest)
             return false
@@ -96,7 +94,7 @@ final class WorkerNotifier: @unchecked Sendable {
 
     /// Called in the decide phase.
     func wakeIdleLocalWorkers(on queue: isolated OwnedQueue) {
-        let requests = node.components.workerRequests
+        let requests = node.workerRequests
         let idle = candidates(on: queue).filter { interest in
             requests.onLoop { $0.waiting.hasIdleWorker(for: interest) }
         }
@@ -146,7 +144,7 @@ final class WorkerNotifier: @unchecked Sendable {
         if expected.node == node.name {
             // A notification to this node could wake any of its workers, so wake the expected one directly.
             if workerNode == node.name {
-                node.components.workerRequests.onLoop { $0.wakeIfWaitingForTasks(expected.worker) }
+                node.workerRequests.onLoop { $0.wakeIfWaitingForTasks(expected.worker) }
             }
         } else if workerNode == node.name {
             return false
@@ -161,7 +159,7 @@ final class WorkerNotifier: @unchecked Sendable {
     }
 
     private func scheduleTurn(at time: Instant, on queue: isolated OwnedQueue) {
-        alarm.set(for: time, after: time - node.now) { queue.onLoop { $0.scheduleTurn() } }
+        alarm.set(for: time, after: time - node.now) { queue.scheduleTurn() }
     }
 
     private func notify(_ workerNode: NodeID, of interests: [OfferInterest], on queue: isolated OwnedQueue) {

@@ -35,7 +35,7 @@ extension WorkerRequests {
             }
             // The worker is about to wait for another owner, and must not wait for its delayed outcomes afterwards.
             if selections.contains(where: { $0.owner != node.name }) {
-                node.components.queue.onLoop { $0.commitDelayedEntries() }
+                node.queue.onLoop { $0.commitDelayedEntries() }
             }
             if !selections.isEmpty || !needsOffers { return (selections, needsOffers) }
         }
@@ -43,7 +43,7 @@ extension WorkerRequests {
     }
 
     func hasLocalTask(for worker: NodeName, with interest: OfferInterest) -> Bool {
-        node.components.queue.onLoop { $0.workers.notifier.hasTask(for: worker, with: interest, on: $0) }
+        node.queue.onLoop { $0.workers.notifier.hasTask(for: worker, with: interest, on: $0) }
     }
 
     func hasOffers(for interest: OfferInterest) -> Bool {
@@ -128,7 +128,7 @@ extension WorkerRequests {
             }
             node.rpc.call(.acquireLeases, offersRequest, at: owner, within: Limits.ownerLeaseTimeout) {
                 [self] response in
-                onLoop { $0.recordOffersAndWakeWaiters(response, from: name, for: interest) }
+                recordOffersAndWakeWaiters(response, from: name, for: interest)
             }
         }
         // Wait only for the owners whose requests are still in flight. If this node is one of the owners, its request
@@ -139,7 +139,7 @@ extension WorkerRequests {
             lastOfferWaitNumber += 1
             let number = lastOfferWaitNumber
             let timer = node.scheduler.schedule(after: longest) { [self] in
-                onLoop { $0.resumeRequestWaitingForOffers(waitNumber: number) }
+                resumeRequestWaitingForOffers(waitNumber: number)
             }
             offerWaits[number] = OfferWait(
                 interest: interest, awaited: awaited, continuation: continuation, timer: timer)

@@ -33,7 +33,7 @@ extension WorkerRequests {
     func scheduleSubscriptionRenewal() {
         guard demandRenewalTimer == nil, !isStopped, !waiting.isEmpty else { return }
         demandRenewalTimer = node.scheduler.schedule(after: Limits.demandRenewalInterval) { [self] in
-            onLoop { $0.renewSubscriptions() }
+            renewSubscriptions()
         }
     }
 

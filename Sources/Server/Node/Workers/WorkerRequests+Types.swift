@@ -85,7 +85,7 @@ extension WorkerRequests {
         node.capabilities.expireDepartedNodes(except: node.links.linkedNames)
         startDeletingIdleTypes()
         maintenanceTimer = node.scheduler.schedule(after: typeMaintenanceInterval) { [self] in
-            onLoop { $0.runMaintenance() }
+            runMaintenance()
         }
     }
 

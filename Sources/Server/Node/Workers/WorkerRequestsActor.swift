@@ -7,9 +7,8 @@ import ApusTaskLedger
 ///
 /// This actor grants no leases itself. It wakes waiting polls, which then request tasks from the owners
 /// (`NodeWorkerService.leaseTasks`).
-actor WorkerRequests {
+actor WorkerRequests: NodeActor {
     nonisolated let node: NodeContext
-    nonisolated var unownedExecutor: UnownedSerialExecutor { node.scheduler.serialExecutor }
 
     /// Identifies one lease request of a worker.
     struct Poll: Hashable, Sendable {
@@ -152,7 +151,7 @@ actor WorkerRequests {
                 }
                 polls[poll.worker]?.continuation = continuation
                 polls[poll.worker]?.timer = node.scheduler.schedule(after: limit) { [self] in
-                    onLoop { if $0.isCurrent(poll) { $0.wakeWorker(poll.worker, needsOwnerContact: true) } }
+                    if isCurrent(poll) { wakeWorker(poll.worker, needsOwnerContact: true) }
                 }
                 guard entry.wanted > 0 else { return }
                 let isEager = misses <= Limits.eagerPollMisses
@@ -160,7 +159,7 @@ actor WorkerRequests {
                 entry.isIdle = entry.isIdle && isEager
                 polls[poll.worker]?.entry = entry
                 waiting.insert(entry)
-                node.components.queue.onLoop { [entry] in $0.workers.notifier.watch(entry.interest) }
+                node.queue.onLoop { [entry] in $0.workers.notifier.watch(entry.interest) }
                 scheduleSubscriptionRenewal()
                 guard isEager else { return }
                 // A task may have become ready on this node while the poll was contacting other owners.

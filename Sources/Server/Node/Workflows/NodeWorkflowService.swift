@@ -10,7 +10,6 @@ import ApusWire
 struct NodeWorkflowService: WorkflowService {
     let node: NodeContext
 
-    private var components: NodeComponents { node.components }
     private var dependencyResolver: DependencyResolver { DependencyResolver(node: node) }
     private var finder: TaskFinder { TaskFinder(node: node) }
     private var settingsService: NodeSettingsService { NodeSettingsService(node: node) }
@@ -63,7 +62,7 @@ struct NodeWorkflowService: WorkflowService {
         guard let ledger = (ledgers.first { TaskID.tag(of: $0.id) == id.ledgerTag } ?? ledgers.first)?.id else {
             throw .movingWorkflow
         }
-        let ids = await components.queue.makeTaskIDs(for: ledger, count: additionalSteps.steps.count)
+        let ids = await node.queue.makeTaskIDs(for: ledger, count: additionalSteps.steps.count)
         var request = WorkflowExtensionRequest(
             workflow: id, ids: ids, specs: additionalSteps.stepSpecs(inWorkflow: id, stepIDs: ids))
         request.isLastPart = additionalSteps.isLastPart
@@ -77,7 +76,7 @@ struct NodeWorkflowService: WorkflowService {
         case .success(.full):
             return .rejected(
                 .full(
-                    retryAfter: await components.queue.secondsUntilCapacityIsAvailable(
+                    retryAfter: await node.queue.secondsUntilCapacityIsAvailable(
                         for: additionalSteps.steps.map(\.spec))), step: nil)
         case .failure(let error) where error.mayHaveArrived:
             throw .unconfirmed("the workflow's owner, \(owner), did not respond in time; the tasks may have been added")

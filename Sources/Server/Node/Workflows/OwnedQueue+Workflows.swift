@@ -63,7 +63,7 @@ extension OwnedQueue {
         var analyses: [WorkflowAnalysis] = []
         var causes: [WorkflowAnalysis.Lane: WaitCause] = [:]
         var unexplained: [TaskRecord] = []
-        node.slices.runUntilTrue { [self] in
+        slices.runUntilTrue { [self] in
             // Determine the wait reason for only one pair of queue and task type, and then yield to the event loop.
             // Finding a reason is slow, because it counts the tasks that are ahead in the queue.
             while let task = unexplained.popLast() {

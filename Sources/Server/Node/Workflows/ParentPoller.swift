@@ -8,9 +8,7 @@ import ApusWire
 ///
 /// This class polls other owners for the outcomes of the parents of this node's tasks. It also notifies other nodes
 /// when a task of this node that they wait for finishes. See `TaskOwner+Dependencies`.
-///
-/// `@unchecked`: accessed only on the event loop.
-final class ParentPoller: @unchecked Sendable {
+final class ParentPoller {
     private let node: NodeContext
     /// The nodes whose tasks depend on tasks of this node.
     private var watchers = ParentWatchers()
@@ -32,9 +30,9 @@ final class ParentPoller: @unchecked Sendable {
         let parents = queue.owner.takeParentsToPoll(at: node.now, timestamp: node.timestamp)
         guard !parents.isEmpty else { return }
         let resolver = DependencyResolver(node: node)
-        Task.detached(executorPreference: node.handlerExecutor) { [self] in
+        Task.detached(executorPreference: node.handlerExecutor) { [node] in
             let found = await resolver.lookUpParents(parents)
-            node.scheduler.execute { queue.onLoop { self.applyParentLookups(found, on: $0) } }
+            node.scheduler.execute { queue.onLoop { $0.parents.applyParentLookups(found, on: $0) } }
         }
     }
 
@@ -68,7 +66,7 @@ final class ParentPoller: @unchecked Sendable {
             return
         }
         let resolver = DependencyResolver(node: node)
-        Task.detached(executorPreference: node.handlerExecutor) { [self] in
+        Task.detached(executorPreference: node.handlerExecutor) { [node] in
             let tasks = await resolver.submitSignalTasks(lookups.flatMap(\.signals)).map { outcome -> TaskID? in
                 if case .accepted(let task) = outcome { task.id } else { nil }
             }

@@ -14,7 +14,7 @@ struct VirtualDirectories: LocalDirectories {
 
     func withStoppedNodeDirectory(
         at path: String, _ body: @escaping @Sendable (any Volume) -> Result<ViewMessage?, SystemError>,
-        completion: @escaping @Sendable (Result<ViewMessage?, SystemError>) -> Void
+        completion: @escaping (Result<ViewMessage?, SystemError>) -> Void
     ) {
         let end = process.timeline.now + node.disk.drawLatency(.syncDirectory)
         process.timeline.schedule(.disk, for: nil, node: process.index, at: end, detail: 0) {
