@@ -8,12 +8,12 @@ struct NodeComponents: Sendable {
     let replicas: Replicas
     let ledgerWriter: LedgerWriter
     let scrubber: DataScrubber
-    let fence: PermitManager
+    let permitManager: PermitManager
     let slots: SlotPool
     let registryActor: RegistryActor
     let results: ResultStore
     let workerRequests: WorkerRequests
-    let activity: LiveStatsRecorder
+    let liveStats: LiveStatsRecorder
     let history: HistoryRecorder
     let featureLevels: PeerFeatureLevels
     let core: NodeCore
@@ -26,12 +26,12 @@ extension NodeContext {
     var replicas: Replicas { component { $0?.replicas } }
     var ledgerWriter: LedgerWriter { component { $0?.ledgerWriter } }
     var scrubber: DataScrubber { component { $0?.scrubber } }
-    var fence: PermitManager { component { $0?.fence } }
+    var permitManager: PermitManager { component { $0?.permitManager } }
     var slots: SlotPool { component { $0?.slots } }
     var registryActor: RegistryActor { component { $0?.registryActor } }
     var results: ResultStore { component { $0?.results } }
     var workerRequests: WorkerRequests { component { $0?.workerRequests } }
-    var activity: LiveStatsRecorder { component { $0?.activity } }
+    var liveStats: LiveStatsRecorder { component { $0?.liveStats } }
     var history: HistoryRecorder { component { $0?.history } }
     var featureLevels: PeerFeatureLevels { component { $0?.featureLevels } }
     var core: NodeCore { component { $0?.core } }

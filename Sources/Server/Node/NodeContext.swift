@@ -22,7 +22,7 @@ final class NodeContext: Sendable {
     let tokenless = UnauthenticatedHosts()
     /// The period for which this node holds a permit: a recent confirmation by a majority of the voters that the node's
     /// view is current. Unlike `PermitManager.gate`, this window stays open while the node drains.
-    let permit = PermitWindow()
+    let permitWindow = PermitWindow()
     let unauthenticatedPeers = UnauthenticatedPeerLog()
     let startupReadiness = StartupReadiness()
     /// Whether a request has found the node ready, after which no request waits for its startup.

@@ -52,11 +52,11 @@ package final class NodeCore: Sendable {
             replicas: Replicas(context, recovered: stored.ledgers, closed: stored.closed),
             ledgerWriter: LedgerWriter(context, recovered: stored.journal, payloads: stored.payloads),
             scrubber: DataScrubber(context, stored: stored),
-            fence: PermitManager(context, storedView: stored.record.view),
+            permitManager: PermitManager(context, storedView: stored.record.view),
             slots: SlotPool(context, handlers: handlers, seed: random.next()),
             registryActor: RegistryActor(context, candidate: ClusterID(high: random.next(), low: random.next())),
             results: ResultStore(context, files: stored.results),
-            workerRequests: WorkerRequests(context, types: stored.workerTypes), activity: LiveStatsRecorder(context),
+            workerRequests: WorkerRequests(context, types: stored.workerTypes), liveStats: LiveStatsRecorder(context),
             history: HistoryRecorder(context, on: platform.history, recovered: stored.ledgers),
             featureLevels: PeerFeatureLevels(context), core: self)
         context.components.withLock { $0 = components }
@@ -88,17 +88,17 @@ package final class NodeCore: Sendable {
                 { bytes, address in context.membership.onLoop { $0.receive(bytes, from: address) } },
                 { address in context.membership.onLoop { $0.handle(.portUnreachable(address)) } })
             context.platform.observePauses(Limits.permitPauseThreshold) { [context] gap in
-                context.fence.onLoop { $0.revokePermitAfterProcessPause(lasting: gap) }
+                context.permitManager.onLoop { $0.revokePermitAfterProcessPause(lasting: gap) }
             }
             context.membership.onLoop { $0.start(channel) }
             context.views.onLoop { $0.start() }
-            context.fence.onLoop { $0.start() }
+            context.permitManager.onLoop { $0.start() }
             context.queue.onLoop { $0.start() }
             context.slots.onLoop { $0.start() }
             context.registryActor.onLoop { $0.start() }
             context.results.onLoop { $0.start() }
             context.workerRequests.onLoop { $0.start() }
-            context.activity.onLoop { $0.start() }
+            context.liveStats.onLoop { $0.start() }
             context.history.onLoop { $0.start() }
             for notice in context.unauthenticatedNotices { context.logger.warning("\(notice)") }
         }
@@ -158,9 +158,9 @@ package final class NodeCore: Sendable {
             context.registryActor.onLoop { $0.stop() }
             context.results.onLoop { $0.stop() }
             context.workerRequests.onLoop { $0.stop() }
-            context.activity.onLoop { $0.stop() }
+            context.liveStats.onLoop { $0.stop() }
             context.slots.onLoop { $0.stop() }
-            context.fence.onLoop { $0.stop() }
+            context.permitManager.onLoop { $0.stop() }
             context.queue.onLoop { $0.stop() }
             context.views.onLoop { $0.stop() }
             context.membership.onLoop { $0.stop() }
@@ -247,7 +247,7 @@ extension NodeCore {
     /// confirmed it, and it is not draining.
     package var mayStart: Bool {
         isConfirmed && !context.queue.onLoop { $0.isDraining }
-            && context.fence.onLoop { $0.isValid }
+            && context.permitManager.onLoop { $0.isValid }
     }
 
     /// The ledgers that this node is the primary of, with their terms, commit positions and tasks.

@@ -36,8 +36,9 @@ extension Call {
     /// Requests a short-lived permit from a voter, which the caller needs in order to start tasks. If the caller's view
     /// is outdated, the reply names the newer view.
     static var permit: Call<PermitRequest, PermitReply> {
-        .init(.permit, from: .anyNode, .permitRequest, .permitReply, by: \.fence) { fence, request, caller in
-            fence.handlePermitRequest(request, from: caller)
+        .init(.permit, from: .anyNode, .permitRequest, .permitReply, by: \.permitManager) {
+            permitManager, request, caller in
+            permitManager.handlePermitRequest(request, from: caller)
         }
     }
 

@@ -134,7 +134,7 @@ actor PermitManager: NodeActor {
     private func updatePermitValidity() {
         let end = permit.expiresAt
         gate.open(until: isDraining ? nil : end)
-        node.permit.open(until: end)
+        node.permitWindow.open(until: end)
         let isValid = isValid
         if let end, isValid { expiryAlarm.set(for: end, after: end - clock) { [self] in updatePermitValidity() } }
         guard isValid != wasValid else { return }

@@ -37,7 +37,7 @@ extension ViewDriver {
         if previous?.cluster != view.cluster { publishJoinedClusterID(view.cluster) }
         let wasListed = previous?.member(node.identity) != nil
         node.replicas.onLoop { $0.install(view) }
-        node.fence.onLoop { $0.install(view) }
+        node.permitManager.onLoop { $0.install(view) }
         // A removed member may have been crashed by one of its running tasks, so report those tasks as suspects. The
         // report is normally sent when the member's connection closes. However, a crashing process may hang while it
         // prints a backtrace, and then the connection stays open.
@@ -50,7 +50,7 @@ extension ViewDriver {
         node.history.onLoop { $0.handleViewChange() }
         node.workerRequests.onLoop { $0.handleViewInstalled() }
         updatePeerConnections(for: node.membership.onLoop { $0.members })
-        node.fence.onLoop { $0.updatePermit(forInstalledView: view) }
+        node.permitManager.onLoop { $0.updatePermit(forInstalledView: view) }
         node.membership.onLoop { $0.handle(.viewChanged(number: view.number, of: view.cluster)) }
         if wasListed, view.member(node.identity) == nil, !node.queue.onLoop({ $0.isDraining }) {
             rejoinWithNewGeneration()
@@ -131,7 +131,7 @@ extension ViewDriver {
             myself: Member(id: identity, profile: node.profile), record: newest, installed: agreement.installed,
             settings: Self.agreementSettings(for: node.configuration), seed: random.next())
         node.transport.setIdentity(identity, cluster: newest.view?.cluster)
-        node.fence.onLoop { $0.revokePermitForRejoin() }
+        node.permitManager.onLoop { $0.revokePermitForRejoin() }
         node.queue.onLoop { $0.releaseLedgersAndRejoin(as: identity) }
         node.slots.onLoop { $0.releaseUnstartedLeases() }
         node.membership.onLoop { $0.handle(.restart(identity)) }

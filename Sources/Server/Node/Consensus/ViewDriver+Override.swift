@@ -23,7 +23,7 @@ extension ViewDriver {
             !hasJustRestarted(in: view, asSideNoLargerThan: otherView),
             canHaveQuorum(in: view, withoutForcedViewFrom: sender)
         else { return false }
-        if node.fence.onLoop({ $0.isValid }) || overridingSince == nil { overridingSince = node.now }
+        if node.permitManager.onLoop({ $0.isValid }) || overridingSince == nil { overridingSince = node.now }
         return node.now - (overridingSince ?? node.now) < Limits.coldStartTimeout
     }
 

@@ -10,7 +10,7 @@ extension ViewDriver {
         let members = node.membership.onLoop { $0.members }
         updateVoterLiveness()
         updatePeerConnections(for: members)
-        node.fence.onLoop { $0.endFencingDelaysOfExitedMembers() }
+        node.permitManager.onLoop { $0.endFencingDelaysOfExitedMembers() }
         planNextViewIfNeeded()
     }
 
@@ -92,7 +92,7 @@ extension ViewDriver {
         observed.dismissed = dismissedMembers(of: view)
         observed.tieMarker = tieBreaker.marker.available
         observed.isTieMarkerLost = tieBreaker.marker.isLost
-        observed.successions = node.fence.onLoop { $0.successionSupport(in: view) }
+        observed.successions = node.permitManager.onLoop { $0.successionSupport(in: view) }
         observed.spareLedgers = node.configuration.spareLedgers
         return observed
     }
@@ -150,7 +150,7 @@ extension ViewDriver {
             overriding: agreement.numberToOutbid, dismissed: dismissedMembers(of: view).count,
             tieMark: tieBreaker.marker.available,
             isTieMarkLost: tieBreaker.marker.isLost, treatsAbsentAsGone: mayTreatAbsentAsGone,
-            successions: node.fence.onLoop { $0.successionSupport(in: view) })
+            successions: node.permitManager.onLoop { $0.successionSupport(in: view) })
     }
 }
 

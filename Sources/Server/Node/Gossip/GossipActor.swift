@@ -179,7 +179,7 @@ actor GossipActor: NodeActor {
             node.slots.onLoop { $0.recordLoad(load, of: id) }
             if load.isDraining {
                 version += 1
-                node.fence.onLoop { $0.endFencingDelays(ofStoppedProcesses: [id]) }
+                node.permitManager.onLoop { $0.endFencingDelays(ofStoppedProcesses: [id]) }
             }
             if let profile = machine.member(named: id.name)?.profile {
                 node.views.onLoop { $0.handleAdvertisedViewNumber(viewNumber, from: id.name, address: profile.peer) }

@@ -4,15 +4,15 @@ import ApusWire
 // RPCs that collect live statistics while a client is monitoring the cluster.
 extension Call {
     static var liveStats: Call<Void, NodeLiveStats> {
-        .init(.liveStats, from: .members, .none, .nodeLiveStats, by: \.activity) { activity, _, _ in
-            activity.liveStats()
+        .init(.liveStats, from: .members, .none, .nodeLiveStats, by: \.liveStats) { liveStats, _, _ in
+            liveStats.liveStats()
         }
     }
 
     /// Returns the per-second samples for the requested number of seconds.
     static var samples: Call<UInt64, [NodeStatsSample]> {
-        .init(.statsSamples, from: .members, .number, .nodeStatsSamples, by: \.activity) { activity, seconds, _ in
-            activity.recentSamples(seconds: Int(clamping: seconds))
+        .init(.statsSamples, from: .members, .number, .nodeStatsSamples, by: \.liveStats) { liveStats, seconds, _ in
+            liveStats.recentSamples(seconds: Int(clamping: seconds))
         }
     }
 }

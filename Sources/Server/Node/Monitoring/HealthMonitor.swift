@@ -55,7 +55,7 @@ final class HealthMonitor {
             (.fullMemory, [queue.capacity.warning(on: queue)]),
             (.slowDisk, [queue.disk.slowWarning]), (.stalledDisk, [queue.disk.stallWarning]),
             (.packetLoss, [queue.linkProber.warning]),
-            (.wrongClock, [node.fence.onLoop { $0.clockSkew }.skewWarning(forLocalNode: node.name)]),
+            (.wrongClock, [node.permitManager.onLoop { $0.clockSkew }.skewWarning(forLocalNode: node.name)]),
             (.unreadLog, [node.configuration.logLoss?().warning(for: node.name)]),
             (.registry, [registry.map { "Redis is unavailable: \($0)" }]),
             (.hangingWorkers, WorkerWarnings.stuckHandlerWarnings(for: workers)),

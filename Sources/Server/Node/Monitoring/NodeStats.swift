@@ -79,7 +79,7 @@ extension OwnedQueue {
             busySlots: node.slots.onLoop { $0.running.count },
             cluster: NodeStats.Cluster(
                 members: node.membership.onLoop { $0.members }, view: view, mayStart: !owner.isPaused,
-                reachesMajority: node.fence.onLoop { $0.isValid },
+                reachesMajority: node.permitManager.onLoop { $0.isValid },
                 isUnauthenticated: node.acceptsUnauthenticatedPeers || node.unauthenticatedAPIAddress != nil,
                 links: node.links.peers.values.count { node.links.isLinked($0) },
                 missingLinks: node.longMissingLinks.count),

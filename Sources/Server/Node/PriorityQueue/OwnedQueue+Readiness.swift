@@ -11,7 +11,7 @@ extension OwnedQueue {
     }
 
     /// Whether a majority of the voters has recently granted this node permission to start tasks.
-    private var hasPermit: Bool { node.fence.onLoop { $0.isValid } }
+    private var hasPermit: Bool { node.permitManager.onLoop { $0.isValid } }
 
     /// Whether this node's state is known to be current, because a majority of the voters has recently confirmed the
     /// node. No other node can have newer state, because a successor must wait for that confirmation to expire before

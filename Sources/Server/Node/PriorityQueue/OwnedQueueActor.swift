@@ -148,7 +148,7 @@ actor OwnedQueue: NodeActor {
                     ledger: ledger.id, term: ledger.term, secondaries: ledger.secondaries,
                     isHome: homes[me] == ledger.id,
                     retainsOutcomes: remembered.contains(ledger.id),
-                    fencedUntil: node.fence.onLoop { $0.fencingDeadline(ofLedger: ledger.id) },
+                    fencedUntil: node.permitManager.onLoop { $0.fencingDeadline(ofLedger: ledger.id) },
                     shards: view.shards(of: ledger.id), moves: view.shardMoves(from: ledger.id),
                     incomingShards: view.shards(movingTo: ledger.id),
                     // Other nodes keep unlisted replicas only while a ledger has too few. A cluster that has only ever
@@ -159,10 +159,11 @@ actor OwnedQueue: NodeActor {
             }
         let newFailovers = owner.install(
             viewNumber: view.number, roles: roles, members: Set(view.members.map(\.id)),
-            removedHolderDeadline: { [node] holder in node.fence.onLoop { $0.fencingDeadline(forLeaseHeldBy: holder) }
+            removedHolderDeadline: { [node] holder in
+                node.permitManager.onLoop { $0.fencingDeadline(forLeaseHeldBy: holder) }
             },
             formerHolderDeadline: { [node] name in
-                node.fence.onLoop { $0.fencingDeadline(forLeaseHeldByFormerMember: name) }
+                node.permitManager.onLoop { $0.fencingDeadline(forLeaseHeldByFormerMember: name) }
             },
             at: node.now, timestamp: node.timestamp,
             takeReplica: { id in node.replicas.onLoop { $0.takeReplicaForPromotion(of: id) } }, into: &effects
@@ -199,13 +200,14 @@ actor OwnedQueue: NodeActor {
         defer { if wasPaused, !owner.isPaused { owner.renewAllWorkerLeases(at: node.now) } }
         owner.isPaused =
             isDraining || disk.isStalled || !node.views.onLoop { $0.isConfirmed }
-            || !node.fence.onLoop { $0.isValid }
+            || !node.permitManager.onLoop { $0.isValid }
     }
 
     /// Lets tasks start earlier after a failover. A new owner normally waits until the replaced node can no longer
     /// start tasks (the fencing delay). Called when that node is already known to have stopped starting tasks.
     func applyShortenedFencingDelays() {
-        owner.shortenFencingDelays(to: { id in node.fence.onLoop { $0.fencingDeadline(ofLedger: id) } }, at: node.now)
+        owner.shortenFencingDelays(
+            to: { id in node.permitManager.onLoop { $0.fencingDeadline(ofLedger: id) } }, at: node.now)
         scheduleTurn()
     }
 
@@ -215,7 +217,7 @@ actor OwnedQueue: NodeActor {
         isDraining = true
         // Stop starting tasks before any peer learns of the drain. A node that takes over a ledger from a draining node
         // starts its tasks at once, without the usual failover wait.
-        node.fence.onLoop { $0.stopTaskStartsForDrain() }
+        node.permitManager.onLoop { $0.stopTaskStartsForDrain() }
         node.slots.onLoop { $0.drain() }
         if !wasDraining { announceDrain(afterRequest: commits.lastRequest, by: node.now + Limits.drainCommitTimeout) }
         handleReadinessChange()

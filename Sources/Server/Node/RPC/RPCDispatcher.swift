@@ -103,7 +103,7 @@ final class RPCDispatcher: PeerDelegate {
                 zone: .announced(node.configuration.zone)),
             to: peer)
         node.workerRequests.onLoop { $0.sendTypes(to: peer) }
-        node.fence.onLoop { $0.requestPermitIfInvalid() }
+        node.permitManager.onLoop { $0.requestPermitIfInvalid() }
         node.views.onLoop { $0.handleLinkOpened() }
         node.slots.onLoop { $0.refreshStealVictims() }
         node.queue.onLoop { $0.scheduleTurn() }

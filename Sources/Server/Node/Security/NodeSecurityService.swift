@@ -14,7 +14,7 @@ struct NodeSecurityService: SecurityService {
 
     var tokenRules: TokenRules? { node.tokenRules }
 
-    var hasLatestSettings: Bool { node.permit.isOpen(for: node.permit.pass, at: node.scheduler.boottime) }
+    var hasLatestSettings: Bool { node.permitWindow.isOpen(for: node.permitWindow.pass, at: node.scheduler.boottime) }
 
     func upgradeBlockerForTokens() async -> UpgradeBlocker? {
         guard let view = node.view, !view.settings.usesTokens else { return nil }

@@ -25,8 +25,8 @@ extension Call {
         let host = Codec<String>(
             { $0.writeString($1) }, { try $0.readString(upTo: Limits.unauthenticatedHostBytes, "host") })
         let hosts = Codec<[String]>.array(of: host, upTo: Limits.unauthenticatedHosts, fieldName: "hosts")
-        return .init(.tokenless, from: .members, .none, hosts, by: \.fence) { fence, _, _ in
-            fence.node.tokenless.hosts(at: fence.node.now)
+        return .init(.tokenless, from: .members, .none, hosts, by: \.permitManager) { permitManager, _, _ in
+            permitManager.node.tokenless.hosts(at: permitManager.node.now)
         }
     }
 }

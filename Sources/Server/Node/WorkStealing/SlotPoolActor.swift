@@ -281,7 +281,7 @@ actor SlotPool: NodeActor {
     /// Starts an attempt once its payload is loaded. The attempt occupies its slot meanwhile, and is released if it is
     /// stopped, or if this node loses its permit or the ledger.
     private func loadPayloadAndStartAttempt(_ assignment: Assignment) {
-        let (attempt, pass) = (assignment.attempt, node.fence.gate.pass)
+        let (attempt, pass) = (assignment.attempt, node.permitManager.gate.pass)
         loadingAttempts.insert(attempt)
         node.queue.onLoop { queue in
             queue.loadPayloads(forDeliveryOf: [assignment]) { @Sendable [self] loaded in
@@ -291,7 +291,7 @@ actor SlotPool: NodeActor {
                             !pool.pausedQueues.contains(loaded.spec.queue),
                             pool.node.queue.onLoop({ $0.owner.term(of: attempt.ledger) })
                                 == attempt.token.term,
-                            pool.node.fence.gate.isOpen(for: pass, at: pool.node.scheduler.boottime)
+                            pool.node.permitManager.gate.isOpen(for: pass, at: pool.node.scheduler.boottime)
                         else { return pool.finishAttempt(attempt, outcome: .released) }
                         pool.startAttempt(loaded)
                     }
@@ -322,7 +322,7 @@ actor SlotPool: NodeActor {
         prepared.cluster = HandlerAccess(node: node)
         let input = prepared
         let scheduler = node.scheduler
-        let gate = node.fence.gate
+        let gate = node.permitManager.gate
         let pass = gate.pass
         let attemptStart = AttemptStart()
         let executor = handler.runsInline(assignment.spec) ? scheduler.taskExecutor : node.handlerExecutor
