@@ -27,3 +27,22 @@ struct NodeService: ClusterService {
     var health: any HealthService { NodeHealthService(node: node) }
     var admin: any AdminService { NodeAdminService(node: node) }
 }
+
+/// The services and helpers that other services use.
+extension NodeContext {
+    var blockerFinder: BlockerFinder { BlockerFinder(node: self) }
+    var dependencyResolver: DependencyResolver { DependencyResolver(node: self) }
+    var fanOut: ClusterFanOut { ClusterFanOut(node: self) }
+    var forwarder: SubmissionForwarder { SubmissionForwarder(node: self) }
+    var healthService: NodeHealthService { NodeHealthService(node: self) }
+    var keyRouter: KeyedSubmissionRouter { KeyedSubmissionRouter(node: self) }
+    var largeResults: LargeResultClient { LargeResultClient(node: self) }
+    var leaseAcquirer: LeaseAcquirer { LeaseAcquirer(node: self) }
+    var reportBuilder: ClusterReportBuilder { ClusterReportBuilder(node: self) }
+    var settingsService: NodeSettingsService { NodeSettingsService(node: self) }
+    var taskFinder: TaskFinder { TaskFinder(node: self) }
+    var taskService: NodeTaskService { NodeTaskService(node: self) }
+    var typeService: NodeTaskTypeService { NodeTaskTypeService(node: self) }
+    var waitReasons: WaitReasonResolver { WaitReasonResolver(node: self) }
+    var workflowService: NodeWorkflowService { NodeWorkflowService(node: self) }
+}

@@ -40,8 +40,9 @@ extension NodeBackupService {
                     newest = max(newest, try await callPrimaryRequiringReply(of: ledger, .export, request).newest)
                 }
             }
-            guard let settings = await settingsService.currentSettings() else {
-                throw .unavailable(await healthService.notReadyReason() ?? "cluster membership is changing; try again")
+            guard let settings = await node.settingsService.currentSettings() else {
+                throw .unavailable(
+                    await node.healthService.notReadyReason() ?? "cluster membership is changing; try again")
             }
             var writer = BackupWriter(cluster: view.cluster, newest: newest, epoch: epoch, at: node.timestamp)
             for setting in BackupSetting.settingsToBackUp(from: settings) { writer.writeSetting(setting) }
@@ -91,7 +92,7 @@ extension NodeBackupService {
     /// Fetches the large result of the entry's task. Returns nil if the task has none, or the result is lost.
     private func fetchLargeResult(of entry: BackupEntry) async throws(BackupFailure) -> [UInt8]? {
         guard let (id, detached) = entry.record?.detachedResult else { return nil }
-        switch await largeResults.loadLargeResult(id, location: detached) {
+        switch await node.largeResults.loadLargeResult(id, location: detached) {
         case .available(let bytes): return bytes
         case .lost: return nil
         case .unreachable: throw .unavailable("no node that stores the result of task \(id.task) is reachable")

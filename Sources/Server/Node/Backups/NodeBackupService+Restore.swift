@@ -27,7 +27,7 @@ extension NodeBackupService {
         // recorded in a `restored` ledger entry, which nodes that run Apus 1.1 cannot read.
         if !lines.items.isEmpty || settings.contains(where: \.needsNewFeatureLevel) {
             let level = lines.items.map(\.entry.requiredFeatureLevel).max() ?? Limits.waitsFeatureLevel
-            switch await settingsService.raiseFeatureLevel(to: level) {
+            switch await node.settingsService.raiseFeatureLevel(to: level) {
             case nil: break
             case .olderMember(let name)?: throw .memberTooOld(name)
             case .some:
@@ -83,8 +83,8 @@ extension NodeBackupService {
         -> [SettingsOperation]
     {
         guard !operations.isEmpty else { return [] }
-        guard let present = await settingsService.currentSettings() else {
-            throw .unavailable(await healthService.notReadyReason() ?? "cluster membership is changing; try again")
+        guard let present = await node.settingsService.currentSettings() else {
+            throw .unavailable(await node.healthService.notReadyReason() ?? "cluster membership is changing; try again")
         }
         // Dropped: the error for an invalid operation, because applying the operation below throws it again.
         let needed = operations.filter { (try? present.applying($0, forViewNumber: 0)) != present }
@@ -92,7 +92,9 @@ extension NodeBackupService {
             within: Bound(count: Limits.pendingChanges / 2, bytes: .max), byteSize: { _ in 0 })
         {
             let outcomes = await withTaskGroup(of: SettingsOutcome.self) { group in
-                for operation in part { group.addTask { [self] in await settingsService.changeSettings(operation) } }
+                for operation in part {
+                    group.addTask { [self] in await node.settingsService.changeSettings(operation) }
+                }
                 return await group.reduce(into: []) { $0.append($1) }
             }
             for outcome in outcomes {
@@ -192,7 +194,7 @@ extension NodeBackupService {
         var detached = original
         if let bytes = item.result {
             let attempt = AttemptID(ledger: ledger.id, id: id.task, token: id.token)
-            guard let stored = await largeResults.storeLargeResult(Array(bytes), of: attempt) else {
+            guard let stored = await node.largeResults.storeLargeResult(Array(bytes), of: attempt) else {
                 throw .full("no node has enough disk space for the result of task \(id.task)")
             }
             detached = stored

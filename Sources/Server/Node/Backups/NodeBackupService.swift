@@ -7,10 +7,6 @@ import ApusViews
 struct NodeBackupService: BackupService {
     let node: NodeContext
 
-    var healthService: NodeHealthService { NodeHealthService(node: node) }
-    var largeResults: LargeResultClient { LargeResultClient(node: node) }
-    var settingsService: NodeSettingsService { NodeSettingsService(node: node) }
-
     /// The Unix epoch on this node's monotonic clock.
     var epoch: Instant { node.now - .milliseconds(node.timestamp.milliseconds) }
 
@@ -22,7 +18,8 @@ struct NodeBackupService: BackupService {
         let startedAt = node.now
         while true {
             guard let view = node.view else {
-                throw .unavailable(await healthService.notReadyReason() ?? "\(node.name) has not joined a cluster yet")
+                throw .unavailable(
+                    await node.healthService.notReadyReason() ?? "\(node.name) has not joined a cluster yet")
             }
             do {
                 return try await operation(view)
@@ -36,7 +33,7 @@ struct NodeBackupService: BackupService {
     /// Throws unless all members support backups. An older member would never respond to backup requests, and could not
     /// read the entries that a restore writes.
     func requireBackupSupport(in view: View) async throws(BackupFailure) {
-        switch await settingsService.upgradeBlocker(for: Limits.waitsFeatureLevel, in: view) {
+        switch await node.settingsService.upgradeBlocker(for: Limits.waitsFeatureLevel, in: view) {
         case nil: break
         case .memberTooOld(let name): throw .memberTooOld(name)
         case .unresponsive(let name): throw .unavailable("\(name) is not responding")

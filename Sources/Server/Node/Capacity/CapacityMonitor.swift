@@ -61,7 +61,7 @@ final class CapacityMonitor {
         if reported != nil { sendReports() }
         if allowance.isCritical, !queue.owner.mayWriteAmendments {
             // Owners shorten histories with amendments. Dropped: the failure, because this is repeated.
-            queue.startTask { [node] _ in _ = await NodeSettingsService(node: node).raiseFeatureLevel() }
+            queue.startTask { [node] _ in _ = await node.settingsService.raiseFeatureLevel() }
         }
     }
 

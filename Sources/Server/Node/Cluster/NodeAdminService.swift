@@ -9,8 +9,6 @@ import Logging
 struct NodeAdminService: AdminService {
     let node: NodeContext
 
-    private var fanOut: ClusterFanOut { ClusterFanOut(node: node) }
-
     func drain(thenLeave: Bool) async {
         await node.queue.drain()
         await node.slots.drain()
@@ -27,7 +25,7 @@ struct NodeAdminService: AdminService {
         guard thenLeave, let dead, node.view?.member(name) == nil else {
             return await sendAdminRequest(to: name, thenLeave ? .leave : .drain)
         }
-        let (responses, silent) = await fanOut.callAllNodes(.adminRequest, .dismiss(dead), within: .seconds(2))
+        let (responses, silent) = await node.fanOut.callAllNodes(.adminRequest, .dismiss(dead), within: .seconds(2))
         return responses.values.allSatisfy(\.self) && silent.isEmpty
             ? .accepted : .unavailable("the command did not reach \(silent.map(\.rawValue).joined(separator: ", "))")
     }

@@ -8,10 +8,6 @@ import ApusWire
 struct NodeDeadLetterService: DeadLetterService {
     let node: NodeContext
 
-    private var fanOut: ClusterFanOut { ClusterFanOut(node: node) }
-    private var settingsService: NodeSettingsService { NodeSettingsService(node: node) }
-    private var taskService: NodeTaskService { NodeTaskService(node: node) }
-
     func changeDeadLetters(_ change: DeadLetterChange) async -> DeadLetterChangeDocument {
         if !change.isPurge, (node.settings?.featureLevel ?? 0) < Limits.waitsFeatureLevel {
             var workflows = TaskQuery()
@@ -19,8 +15,8 @@ struct NodeDeadLetterService: DeadLetterService {
             // Retrying the steps of a workflow needs a higher cluster feature level, so try to raise the level if any
             // workflow exists. If that fails, workflow steps are not retried, and the response counts them as
             // `left`.
-            if await !taskService.tasks(matching: workflows).tasks.isEmpty {
-                _ = await settingsService.enableWorkflowRetriesReturningProblem()
+            if await !node.taskService.tasks(matching: workflows).tasks.isEmpty {
+                _ = await node.settingsService.enableWorkflowRetriesReturningProblem()
             }
         }
         let query = TaskQuery(
@@ -31,7 +27,7 @@ struct NodeDeadLetterService: DeadLetterService {
         // The time in microseconds serves as the retry's ID, since two retries are unlikely to start in the same
         // microsecond.
         if !change.isPurge { request.filter.retry = UInt64(clamping: node.scheduler.microsecondsSince1970) }
-        let (responses, missing) = await fanOut.broadcastChange(
+        let (responses, missing) = await node.fanOut.broadcastChange(
             .changeDeadLetters, request, requiredFeatureLevel: request.filter.requiredFeatureLevel,
             isCommitted: \.isCommitted)
         var document = DeadLetterChangeDocument(
@@ -46,13 +42,13 @@ struct NodeDeadLetterService: DeadLetterService {
 
     func deadLetterGroups(matching query: TaskQuery) async -> ClusterResult<DeadLetterGroups> {
         let request = ListRequest(query, limit: 0)
-        let (responses, missing) = await fanOut.queryAllLedgers(
+        let (responses, missing) = await node.fanOut.queryAllLedgers(
             .deadLetterGroups, request, within: .seconds(5), requiredFeatureLevel: request.requiredFeatureLevel)
         return ClusterResult(responses.values.reduce(into: DeadLetterGroups()) { $0.add($1.groups) }, missing: missing)
     }
 
     func errorGroups(matching query: TaskQuery) async -> ClusterResult<ErrorGroups> {
-        let (responses, missing) = await fanOut.queryAllLedgers(
+        let (responses, missing) = await node.fanOut.queryAllLedgers(
             .errors, ListRequest(query, limit: 0), within: .seconds(2), requiredFeatureLevel: Limits.historyFeatureLevel
         )
         let groups = responses.sorted { $0.key < $1.key }.reduce(into: ErrorGroups()) { $0.add($1.value.groups) }
@@ -68,14 +64,14 @@ struct NodeDeadLetterService: DeadLetterService {
             (request.ids, request.retry) = (Array(ids[start...].prefix(Limits.listedIDs)), number)
             // Register the task IDs for tracking on all nodes. The responses are ignored: if a node misses this
             // request, the retry's progress report later counts its tasks as unknown.
-            _ = await fanOut.callAllNodes(
+            _ = await node.fanOut.callAllNodes(
                 .list, request, within: .seconds(2), requiredFeatureLevel: request.requiredFeatureLevel)
         }
         return RetryID(number: number, count: UInt32(clamping: ids.count))
     }
 
     func outcome(of retry: RetryID) async -> ClusterResult<TaskCounts> {
-        let (responses, missing) = await fanOut.callAllNodes(
+        let (responses, missing) = await node.fanOut.callAllNodes(
             .retryCounts, retry.number, within: Limits.statusTimeout, requiredFeatureLevel: Limits.historyFeatureLevel)
         return ClusterResult(responses.values.reduce(into: TaskCounts()) { $0.add($1) }, missing: missing)
     }

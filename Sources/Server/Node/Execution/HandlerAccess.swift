@@ -35,7 +35,7 @@ struct HandlerAccess: ClusterAccess {
 
     func parents(of task: TaskID, after cursor: TaskID?) async throws(HandlerError) -> ParentPage {
         do {
-            return try await NodeWorkflowService(node: node).parents(of: task, after: cursor)
+            return try await node.workflowService.parents(of: task, after: cursor)
         } catch {
             throw HandlerError(
                 error, type: "parent_result_unavailable",

@@ -25,7 +25,7 @@ extension SlotPool {
                         isRetryable: false))
             }
             guard result.count > node.inlineResultBytes else { return .completed(.inline(result)) }
-            if let detached = await LargeResultClient(node: node).storeLargeResult(result, of: attemptID) {
+            if let detached = await node.largeResults.storeLargeResult(result, of: attemptID) {
                 return .completed(.detached(detached))
             }
             return .failed(
@@ -37,7 +37,7 @@ extension SlotPool {
         } catch let suspended as AttemptSuspended {
             // The handler suspended the attempt to wait for other tasks, which must be looked up first. Retry that
             // lookup until it succeeds or the attempt times out. The attempt keeps its execution slot in the meantime.
-            let resolver = DependencyResolver(node: node)
+            let resolver = node.dependencyResolver
             while !Task.isCancelled {
                 if let outcome = await resolver.attemptOutcome(for: suspended.suspension, of: attemptID.id) {
                     return outcome

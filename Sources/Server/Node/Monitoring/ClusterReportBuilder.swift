@@ -9,9 +9,6 @@ import ApusWire
 struct ClusterReportBuilder: Sendable {
     let node: NodeContext
 
-    private var waitReasons: WaitReasonResolver { WaitReasonResolver(node: node) }
-    private var warningBuilder: ClusterWarningBuilder { ClusterWarningBuilder(node: node) }
-
     func queueSummaries(from statuses: NodeStatuses) -> [QueueSummary] {
         let settings = statuses.view?.settings ?? ClusterSettings()
         let missing = statuses.missing
@@ -34,7 +31,7 @@ struct ClusterReportBuilder: Sendable {
         }
         var summaries = found.keys.sorted().compactMap { found[$0] }
         if statuses.responses.values.allSatisfy({ $0.waiting != nil }) {
-            let rows = Dictionary(grouping: waitReasons.waitingTasks(from: statuses), by: \.queue)
+            let rows = Dictionary(grouping: node.waitReasons.waitingTasks(from: statuses), by: \.queue)
             for index in summaries.indices {
                 summaries[index].waiting = rows[summaries[index].name]?.countsByReason ?? [:]
             }
@@ -65,7 +62,8 @@ struct ClusterReportBuilder: Sendable {
         let members =
             (statuses.members.map { self.memberReport(for: $0, from: statuses) } + absentMembers(from: statuses)).sorted
         { $0.name < $1.name }
-        let warnings = await warningBuilder.clusterWarnings(statuses: statuses, ledgers: ledgers, members: members)
+        let warnings = await ClusterWarningBuilder(node: node).clusterWarnings(
+            statuses: statuses, ledgers: ledgers, members: members)
         var report = ClusterReport(
             name: node.configuration.cluster, id: view?.cluster, respondingNode: node.name,
             viewNumber: view?.number ?? 0,
@@ -135,7 +133,7 @@ struct ClusterReportBuilder: Sendable {
     private func taskTotals(from statuses: NodeStatuses) -> ClusterTaskTotals? {
         guard let view = statuses.view, statuses.responses.values.allSatisfy({ $0.waiting != nil }) else { return nil }
         var totals = ClusterTaskTotals(
-            counts: view.retired.counts, reasons: waitReasons.waitingTasks(from: statuses).countsByReason)
+            counts: view.retired.counts, reasons: node.waitReasons.waitingTasks(from: statuses).countsByReason)
         for ledger in view.ledgers {
             let counts = statuses.responses[ledger.primary.name]?.ledgers.first { $0.id == ledger.id }?.counts
             if let counts { totals.counts.add(counts) } else { totals.isComplete = false }

@@ -8,13 +8,11 @@ import ApusViews
 struct ClusterWarningBuilder: Sendable {
     let node: NodeContext
 
-    private var healthService: NodeHealthService { NodeHealthService(node: node) }
-
     func clusterWarnings(
         statuses: NodeStatuses, ledgers: [LedgerDocument], members: [ClusterReport.MemberReport]
     ) async -> [String] {
         guard let view = statuses.view else {
-            return [await healthService.notReadyReason()].compactMap(\.self)
+            return [await node.healthService.notReadyReason()].compactMap(\.self)
                 + (statuses.responses[node.name]?.warnings ?? [])
         }
         let registryWarning = await node.registryActor.warning

@@ -9,61 +9,57 @@ import ApusViews
 struct NodeMonitoringService: MonitoringService {
     let node: NodeContext
 
-    private var blockerFinder: BlockerFinder { BlockerFinder(node: node) }
-    private var deadLetterService: NodeDeadLetterService { NodeDeadLetterService(node: node) }
-    private var fanOut: ClusterFanOut { ClusterFanOut(node: node) }
-    private var metricsBuilder: MetricsBuilder { MetricsBuilder(node: node) }
-    private var reportBuilder: ClusterReportBuilder { ClusterReportBuilder(node: node) }
-    private var typeService: NodeTaskTypeService { NodeTaskTypeService(node: node) }
-    private var waitReasons: WaitReasonResolver { WaitReasonResolver(node: node) }
-
     func clusterReport() async -> ClusterReport {
-        await reportBuilder.clusterReport(from: await fanOut.collectStatuses())
+        await node.reportBuilder.clusterReport(from: await node.fanOut.collectStatuses())
     }
 
-    func queueSummaries() async -> [QueueSummary] { reportBuilder.queueSummaries(from: await fanOut.collectStatuses()) }
+    func queueSummaries() async -> [QueueSummary] {
+        node.reportBuilder.queueSummaries(from: await node.fanOut.collectStatuses())
+    }
 
     func messageCounts(ofQueue queue: String) async -> MessageCounts? {
         await MessageCounter(node: node).count(queue: queue)
     }
 
     func scalingReport(at now: Timestamp) async -> ScalingDocument {
-        let statuses = await fanOut.collectStatuses(within: Limits.scalingStatusTimeout)
+        let statuses = await node.fanOut.collectStatuses(within: Limits.scalingStatusTimeout)
         return ScalingDocument(
-            reportBuilder.queueSummaries(from: statuses), statuses.nodeSlots,
-            readyForNodes: waitReasons.readyTaskCountsForNodes(from: statuses), at: now)
+            node.reportBuilder.queueSummaries(from: statuses), statuses.nodeSlots,
+            readyForNodes: node.waitReasons.readyTaskCountsForNodes(from: statuses), at: now)
     }
 
-    func workerList() async -> WorkerList { await fanOut.collectStatuses().workerList }
+    func workerList() async -> WorkerList { await node.fanOut.collectStatuses().workerList }
 
     func metrics() async -> [Metric] {
         var stats = await node.queue.nodeStats()
         stats.waiting = stats.waiting.markingUnserved(
-            await waitReasons.unservedKinds(among: stats.waiting.presumedServed))
-        return metricsBuilder.metrics(from: stats) + (await node.history.types).metrics
+            await node.waitReasons.unservedKinds(among: stats.waiting.presumedServed))
+        return MetricsBuilder(node: node).metrics(from: stats) + (await node.history.types).metrics
             + stats.backups.metrics + ProcessStats.metrics
     }
 
     func alerts() async -> ClusterResult<[ClusterAlert]> {
-        let statuses = await fanOut.collectStatuses()
+        let statuses = await node.fanOut.collectStatuses()
         var evaluator = AlertEvaluator(now: node.timestamp)
-        evaluator.queues = reportBuilder.queueSummaries(from: statuses)
-        evaluator.waiting = waitReasons.waitingTasks(from: statuses)
-        evaluator.types = await typeService.taskTypeReports(from: statuses)
+        evaluator.queues = node.reportBuilder.queueSummaries(from: statuses)
+        evaluator.waiting = node.waitReasons.waitingTasks(from: statuses)
+        evaluator.types = await node.typeService.taskTypeReports(from: statuses)
         evaluator.workerList = statuses.workerList
-        evaluator.warnings = await reportBuilder.clusterReport(from: statuses).warnings
+        evaluator.warnings = await node.reportBuilder.clusterReport(from: statuses).warnings
         let stalled = await fetchStalledOrderingKeys(from: statuses)
         evaluator.stalledKeys = stalled.keys.map { key in
             AlertEvaluator.StalledKeyReport(
                 key: key.head.spec.displayedOrderingKey ?? "",
-                head: blockerFinder.makeBlocker(for: blockerFinder.makeSnapshot(of: key.head, owner: nil)),
+                head: node.blockerFinder.makeBlocker(for: node.blockerFinder.makeSnapshot(of: key.head, owner: nil)),
                 waiting: key.waiting,
                 age: key.age)
         }
         evaluator.stalledKeyCount = stalled.total
         let failing = evaluator.types.filter { $0.isFailing || !$0.breakers.isEmpty }
         for type in failing.prefix(Limits.explainedTypes) {
-            evaluator.errors += await deadLetterService.errorGroups(matching: TaskQuery(taskType: type.name)).value
+            evaluator.errors += await NodeDeadLetterService(node: node).errorGroups(
+                matching: TaskQuery(taskType: type.name)
+            ).value
                 .groups
         }
         return ClusterResult(evaluator.alerts, missing: statuses.missing)
@@ -86,7 +82,7 @@ struct NodeMonitoringService: MonitoringService {
     }
 
     func liveStats() async -> ClusterLiveStats {
-        let (responses, _) = await fanOut.callAllNodes(.liveStats, (), within: Limits.liveStatsTimeout)
+        let (responses, _) = await node.fanOut.callAllNodes(.liveStats, (), within: Limits.liveStatsTimeout)
         let members = await node.membership.members
         let view = node.view
         return ClusterLiveStats(
@@ -100,7 +96,7 @@ struct NodeMonitoringService: MonitoringService {
     }
 
     func recentSamples(lastSeconds: Int) async -> ClusterSamples {
-        let (responses, missing) = await fanOut.callAllNodes(
+        let (responses, missing) = await node.fanOut.callAllNodes(
             .samples, UInt64(lastSeconds), within: Limits.statusTimeout)
         return ClusterSamples(nodes: responses, missing: missing)
     }

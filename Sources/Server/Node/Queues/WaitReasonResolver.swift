@@ -9,8 +9,6 @@ import ApusWire
 struct WaitReasonResolver: Sendable {
     let node: NodeContext
 
-    private var fanOut: ClusterFanOut { ClusterFanOut(node: node) }
-
     /// Returns the counts of waiting tasks from all nodes that responded. Tasks that no node or worker can run get the
     /// reason `unserved`.
     func waitingTasks(from statuses: NodeStatuses) -> [WaitingTasks] {
@@ -25,7 +23,7 @@ struct WaitReasonResolver: Sendable {
         let others = kinds.filter {
             !node.slots.hasHandler(forTaskType: $0.type) || !servedQueues.includesQueue($0.queue)
         }
-        return others.isEmpty ? [] : unservedKinds(among: others, from: await fanOut.collectStatuses())
+        return others.isEmpty ? [] : unservedKinds(among: others, from: await node.fanOut.collectStatuses())
     }
 
     private func unservedKinds(among kinds: Set<TaskKind>, from statuses: NodeStatuses) -> Set<TaskKind> {
@@ -75,7 +73,7 @@ struct WaitReasonResolver: Sendable {
     func makeListRequest(for query: TaskQuery, limit: Int) async -> (request: ListRequest, uncertainNodes: [NodeName]) {
         var request = ListRequest(query, limit: limit)
         guard let reason = query.waiting, reason.mayBeUnserved || reason == .unserved else { return (request, []) }
-        let statuses = await fanOut.collectStatuses()
+        let statuses = await node.fanOut.collectStatuses()
         let kinds = Set(waitingTasks(from: statuses).filter { $0.reason == .unserved }.compactMap(\.kind))
         request.unserved = Set(kinds.sorted().prefix(Limits.unservedKinds))
         return (request, statuses.uncertainNodes)

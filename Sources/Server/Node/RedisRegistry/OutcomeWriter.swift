@@ -118,7 +118,7 @@ final class OutcomeWriter {
     /// Fetches a large result from the nodes that store it, and then writes the task's outcome. The document in the
     /// registry must contain the whole result.
     private func fetchLargeResultAndWriteOutcome(of record: TaskRecord) {
-        let client = LargeResultClient(node: node)
+        let client = node.largeResults
         let write = node.scheduler.bind { self.writeOutcome(of: record, withFetchedResult: $0) }
         Task.detached(executorPreference: node.handlerExecutor) { [node] in
             guard let (id, detached) = record.detachedResult else { return }

@@ -302,7 +302,7 @@ actor ResultStore: NodeActor {
         guard !isQueryingOwners, !due.isEmpty else { return }
         isQueryingOwners = true
         for id in due { stored[id]?.nextCheck = node.now + Limits.resultCheckInterval }
-        let client = LargeResultClient(node: node)
+        let client = node.largeResults
         let queriedAt = node.now
         Task.detached(executorPreference: node.handlerExecutor) { [self] in
             let retentionDecisions = await client.queryRetentionDecisions(for: Array(due))
@@ -373,7 +373,7 @@ actor ResultStore: NodeActor {
         let first = underReplicated.firstIndex { item in lastRepaired.map { $0 < item.id } ?? true } ?? 0
         let batch = Array((underReplicated[first...] + underReplicated[..<first]).prefix(Limits.repairedResults))
         lastRepaired = batch.last?.id
-        let client = LargeResultClient(node: node)
+        let client = node.largeResults
         repairBatch(batch) { id, result in
             await client.repairResult(id, location: result, among: members, replicaCount: copies)
         }
@@ -447,7 +447,7 @@ actor ResultStore: NodeActor {
             bytes += Int(known.result.byteCount)
         }
         guard !batch.isEmpty else { return }
-        let client = LargeResultClient(node: node)
+        let client = node.largeResults
         repairBatch(batch) { [self, node] id, result in
             let (without, haveAllResponded) = await client.findBadReplicas(of: id, location: result, among: members)
             if !haveAllResponded { node.scheduler.execute { self.onLoop { $0.plan.verifyAgainLater(id) } } }

@@ -9,12 +9,8 @@ import ApusViews
 struct NodeScheduleService: ScheduleService {
     let node: NodeContext
 
-    private var fanOut: ClusterFanOut { ClusterFanOut(node: node) }
-    private var settingsService: NodeSettingsService { NodeSettingsService(node: node) }
-    private var typeService: NodeTaskTypeService { NodeTaskTypeService(node: node) }
-
     func setSchedule(_ draft: ScheduleDraft) async -> ScheduleOutcome {
-        let known = await typeService.submittableTypes(including: Set(draft.task.requiredTypes))
+        let known = await node.typeService.submittableTypes(including: Set(draft.task.requiredTypes))
         guard known.contains(draft.task.type) || draft.task.type == TaskSpec.backupType else {
             return .unknownTaskType(nearest: nearestName(to: draft.task.type, among: known))
         }
@@ -29,7 +25,7 @@ struct NodeScheduleService: ScheduleService {
             return .unknownTimeZone(error.description)
         }
         let isNew = node.settings?.schedule(named: draft.name) == nil
-        switch await settingsService.changeSettings(.schedule(schedule)) {
+        switch await node.settingsService.changeSettings(.schedule(schedule)) {
         case .applied(let settings):
             var zones: [String: TimeZoneRules] = [:]
             guard let saved = settings.schedule(named: draft.name) else {
@@ -61,7 +57,7 @@ struct NodeScheduleService: ScheduleService {
         guard let view = node.view else { return [] }
         let wanted = view.settings.schedules.filter { name == nil || $0.name == name }
         guard !wanted.isEmpty else { return [] }
-        let responses = await fanOut.callAllNodes(.schedules, name, within: Limits.statusTimeout).responses
+        let responses = await node.fanOut.callAllNodes(.schedules, name, within: Limits.statusTimeout).responses
         var zones: [String: TimeZoneRules] = [:]
         return wanted.map { schedule in
             var report = scheduleReport(for: schedule, timeZoneCache: &zones)

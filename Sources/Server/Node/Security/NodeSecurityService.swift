@@ -9,16 +9,13 @@ import ApusWire
 struct NodeSecurityService: SecurityService {
     let node: NodeContext
 
-    private var fanOut: ClusterFanOut { ClusterFanOut(node: node) }
-    private var settingsService: NodeSettingsService { NodeSettingsService(node: node) }
-
     var tokenRules: TokenRules? { node.tokenRules }
 
     var hasLatestSettings: Bool { node.permitWindow.isOpen(for: node.permitWindow.pass, at: node.scheduler.boottime) }
 
     func upgradeBlockerForTokens() async -> UpgradeBlocker? {
         guard let view = node.view, !view.settings.usesTokens else { return nil }
-        return await settingsService.upgradeBlocker(for: Limits.tokensFeatureLevel, in: view)
+        return await node.settingsService.upgradeBlocker(for: Limits.tokensFeatureLevel, in: view)
     }
 
     func recordUnauthenticatedRequest(from host: String) { node.tokenless.recordRequest(fromHost: host, at: node.now) }
@@ -31,7 +28,7 @@ struct NodeSecurityService: SecurityService {
 
     func clusterKeyReport() async -> ClusterKeyReport? {
         guard let view = node.view else { return nil }
-        let responses = await fanOut.callAllNodes(.keys, (), within: Limits.statusTimeout).responses
+        let responses = await node.fanOut.callAllNodes(.keys, (), within: Limits.statusTimeout).responses
         let members = view.members.map(\.id.name).sorted().map { name in
             ClusterKeyReport.Member(
                 name: name, keys: responses[name]?.map { KeyID(rawValue: UInt32(truncatingIfNeeded: $0)).description })

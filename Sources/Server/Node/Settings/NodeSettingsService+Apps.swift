@@ -7,13 +7,10 @@ import ApusWire
 
 /// App declarations. They are stored in the cluster's settings, so that they outlive the node that accepted them.
 extension NodeSettingsService {
-    private var scheduleService: NodeScheduleService { NodeScheduleService(node: node) }
-    private var typeService: NodeTaskTypeService { NodeTaskTypeService(node: node) }
-
     func declareApp(_ draft: AppDraft, isDryRun: Bool) async -> AppOutcome {
         let declaredTypes = draft.types.map(\.name)
         let known = Set(
-            await typeService.submittableTypes(
+            await node.typeService.submittableTypes(
                 including: Set(draft.schedules.flatMap(\.task.requiredTypes)).subtracting(declaredTypes))
                 + declaredTypes)
         var schedules: [ScheduleSettings] = []
@@ -27,7 +24,7 @@ extension NodeSettingsService {
                 return .callbackUnsigned
             }
             do throws(ScheduleError) {
-                schedules.append(try scheduleService.scheduleSettings(of: schedule))
+                schedules.append(try NodeScheduleService(node: node).scheduleSettings(of: schedule))
             } catch {
                 return .unknownTimeZone(error.description, schedule: schedule.name)
             }
@@ -38,7 +35,7 @@ extension NodeSettingsService {
         // Declare the app's task types, so that clients can submit tasks before any worker has started. Declaring fails
         // if the cluster has reached its limit on task types. That failure is ignored here, because later submissions
         // of those types report it.
-        if case .applied = outcome, !isDryRun { _ = await typeService.declareTaskTypes(declaredTypes) }
+        if case .applied = outcome, !isDryRun { _ = await node.typeService.declareTaskTypes(declaredTypes) }
         return outcome
     }
 
@@ -50,7 +47,8 @@ extension NodeSettingsService {
         -> AppOutcome
     {
         guard let view = node.view else {
-            return .unavailable(await healthService.notReadyReason() ?? "\(node.name) has not joined a cluster yet")
+            return .unavailable(
+                await node.healthService.notReadyReason() ?? "\(node.name) has not joined a cluster yet")
         }
         switch view.settings.apps.isEmpty ? await upgradeBlocker(for: Limits.appsFeatureLevel, in: view) : nil {
         case nil: break

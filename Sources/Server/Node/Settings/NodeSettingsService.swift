@@ -15,9 +15,6 @@ import ApusWire
 struct NodeSettingsService: SettingsService {
     let node: NodeContext
 
-    var healthService: NodeHealthService { NodeHealthService(node: node) }
-    private var fanOut: ClusterFanOut { ClusterFanOut(node: node) }
-
     /// Returns whether the node `owner` reports a feature level below `featureLevel`, which means that it runs an older
     /// release. Returns false if `owner` is nil or does not respond.
     func hasLowerFeatureLevel(_ owner: NodeName?, than featureLevel: UInt64) async -> Bool {
@@ -54,9 +51,10 @@ struct NodeSettingsService: SettingsService {
         // Earlier releases cannot read the guard, so only the caller's own check applies until they are upgraded.
         if case .unlessLockingOut(let plain, _, _) = operation, let view = node.view,
             view.settings.featureLevel < Limits.taskFilesFeatureLevel,
-            await fanOut.collectStatuses(within: Limits.featureLevelCheckTimeout).responses.values.contains(where: {
-                $0.featureLevel < Limits.taskFilesFeatureLevel
-            })
+            await node.fanOut.collectStatuses(within: Limits.featureLevelCheckTimeout).responses.values.contains(
+                where: {
+                    $0.featureLevel < Limits.taskFilesFeatureLevel
+                })
         {
             operation = plain
         }
@@ -76,7 +74,7 @@ struct NodeSettingsService: SettingsService {
     /// Checking the current members is enough: once the cluster view contains settings of that level, nodes that run an
     /// older release cannot join.
     func upgradeBlocker(for featureLevel: UInt64, in view: View) async -> UpgradeBlocker? {
-        let responses = await fanOut.collectStatuses(within: Limits.featureLevelCheckTimeout).responses
+        let responses = await node.fanOut.collectStatuses(within: Limits.featureLevelCheckTimeout).responses
         for name in view.members.map(\.id.name).sorted() {
             guard let status = responses[name] else { return .unresponsive(name) }
             if status.featureLevel < featureLevel { return .memberTooOld(name) }
@@ -93,7 +91,8 @@ struct NodeSettingsService: SettingsService {
         var isRaised: Bool { (node.settings?.featureLevel ?? 0) >= level }
         guard !isRaised else { return nil }
         guard let view = node.view else {
-            return .unavailable(await healthService.notReadyReason() ?? "\(node.name) has not joined a cluster yet")
+            return .unavailable(
+                await node.healthService.notReadyReason() ?? "\(node.name) has not joined a cluster yet")
         }
         switch await upgradeBlocker(for: level, in: view) {
         case nil: break

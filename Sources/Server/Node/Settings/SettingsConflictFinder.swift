@@ -16,7 +16,7 @@ struct SettingsConflictFinder: Sendable {
     func failure(of operation: SettingsOperation) async -> SettingsOutcome? {
         guard let view = node.view else { return nil }
         if operation.needsSQSFeatureLevel, view.settings.featureLevel < Limits.sqsFeatureLevel {
-            switch await NodeSettingsService(node: node).upgradeBlocker(for: Limits.sqsFeatureLevel, in: view) {
+            switch await node.settingsService.upgradeBlocker(for: Limits.sqsFeatureLevel, in: view) {
             case nil: break
             case .memberTooOld(let name): return .conflict(.memberTooOld(name))
             case .unresponsive(let name):
@@ -30,9 +30,8 @@ struct SettingsConflictFinder: Sendable {
         if let conflict = next.keyedTaskSourceConflict { return .conflict(conflict) }
         let toggled = before.symmetricDifference(next.queuesWithKeyLimits)
         guard !toggled.isEmpty else { return nil }
-        let statuses = await ClusterFanOut(node: node).collectStatuses()
-        for queue in ClusterReportBuilder(node: node).queueSummaries(from: statuses) where toggled.contains(queue.name)
-        {
+        let statuses = await node.fanOut.collectStatuses()
+        for queue in node.reportBuilder.queueSummaries(from: statuses) where toggled.contains(queue.name) {
             // A retried dead letter stays in its ledger, where the home of its key could not count it.
             let hasDeadLetters = queue.depth[.failed] ?? 0 > 0 && !before.contains(queue.name)
             if hasDeadLetters || queue.depth.contains(where: { !$0.key.isFinal && $0.value > 0 }) {

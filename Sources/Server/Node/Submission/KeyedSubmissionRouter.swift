@@ -17,8 +17,6 @@ import ApusWire
 struct KeyedSubmissionRouter: Sendable {
     let node: NodeContext
 
-    private var healthService: NodeHealthService { NodeHealthService(node: node) }
-
     /// One task or workflow that has a key. This is a class because submissions are copied while they are sorted into
     /// batches, and copying a `TaskSpec` struct would retain each of its fields.
     private final class KeyedSubmission: Sendable {
@@ -111,7 +109,7 @@ struct KeyedSubmissionRouter: Sendable {
         var reason = "the task's idempotency, ordering or deduplication key is moving to another node"
         while !waiting.isEmpty {
             guard let view = node.view else {
-                reason = await healthService.notReadyReason() ?? reason
+                reason = await node.healthService.notReadyReason() ?? reason
                 break
             }
             var next: [Item] = []

@@ -15,12 +15,6 @@ import ApusViews
 struct NodeSubmissionService: SubmissionService {
     let node: NodeContext
 
-    private var dependencyResolver: DependencyResolver { DependencyResolver(node: node) }
-    private var forwarder: SubmissionForwarder { SubmissionForwarder(node: node) }
-    private var keyRouter: KeyedSubmissionRouter { KeyedSubmissionRouter(node: node) }
-    private var settingsService: NodeSettingsService { NodeSettingsService(node: node) }
-    private var typeService: NodeTaskTypeService { NodeTaskTypeService(node: node) }
-
     var signsCallbacks: Bool { node.configuration.signsCallbacks }
 
     func submit(_ specs: [TaskSpec]) async -> [SubmissionOutcome] {
@@ -84,7 +78,7 @@ struct NodeSubmissionService: SubmissionService {
             probe.isRoutedByFairnessKey = spec.isRoutedByFairnessKey
             return probe
         }
-        return await keyRouter.submitKeyed(probes).map { outcome in
+        return await node.keyRouter.submitKeyed(probes).map { outcome in
             switch outcome {
             case .accepted, .rejected(.keyConflict), .rejected(.unavailable), .rejected(.keyPending): outcome
             case .rejected: nil
@@ -111,7 +105,8 @@ struct NodeSubmissionService: SubmissionService {
 
     private func validateAndSubmit(_ specs: [TaskSpec]) async -> [SubmissionOutcome] {
         if specs.allSatisfy(canAcceptWithoutLookup) { return specs.isEmpty ? [] : await acceptOrForward(specs) }
-        if specs.contains(where: \.needsNewFeatureLevel), let rejection = await settingsService.raiseFeatureLevel() {
+        if specs.contains(where: \.needsNewFeatureLevel), let rejection = await node.settingsService.raiseFeatureLevel()
+        {
             let others = await validateAndSubmit(specs.filter { !$0.needsNewFeatureLevel })
             let rejected = specs.filter(\.needsNewFeatureLevel).map { _ in SubmissionOutcome.rejected(rejection) }
             return interleaveOutcomes(rejected, others, takingFromFirstWhere: specs.map(\.needsNewFeatureLevel))
@@ -120,7 +115,7 @@ struct NodeSubmissionService: SubmissionService {
         let required = specs.map(\.requiredTypes)
         // Only the SQS endpoint can pass a message move to this method, because the submission parser refuses its type.
         let wanted = Set(required.joined()).subtracting([TaskSpec.messageMoveType])
-        let known = await typeService.submittableTypes(including: wanted)
+        let known = await node.typeService.submittableTypes(including: wanted)
         let unknown = wanted.subtracting(known).map { ($0, nearestName(to: $0, among: known)) }
         let nearest = Dictionary(uniqueKeysWithValues: unknown)
         let validationFailures = zip(specs, required).map { spec, types -> SubmissionRejection? in
@@ -134,7 +129,7 @@ struct NodeSubmissionService: SubmissionService {
             // unsigned.
             return spec.callbackURL != nil && !node.configuration.signsCallbacks ? .callbackUnsigned : nil
         }
-        let parents = await dependencyResolver.resolveDependencies(of: &specs) { validationFailures[$0] == nil }
+        let parents = await node.dependencyResolver.resolveDependencies(of: &specs) { validationFailures[$0] == nil }
         let rejections = validationFailures.enumerated().map { position, failure in failure ?? parents[position] }
         let valid = zip(specs, rejections).filter { $0.1 == nil }.map(\.0)
         return interleaveOutcomes(
@@ -174,10 +169,10 @@ struct NodeSubmissionService: SubmissionService {
         case .failure(.queueFull(let queue, let localCapacity)):
             return await acceptAndForwardOverflow(specs, localCapacity: localCapacity, inQueue: queue)
         case .failure(.diskFull):
-            return await forwarder.forwardSubmission(
+            return await node.forwarder.forwardSubmission(
                 specs, after: .diskFull([FullDisk(node: node.name, directory: node.configuration.dataDirectory)]))
         case .failure(.notAnOwner):
-            return await forwarder.forwardSubmission(specs, after: await rejectionWhileNotAcceptingTasks())
+            return await node.forwarder.forwardSubmission(specs, after: await rejectionWhileNotAcceptingTasks())
         }
     }
 
@@ -189,21 +184,21 @@ struct NodeSubmissionService: SubmissionService {
     private func acceptUpToCapacityAndForwardRest(_ specs: [TaskSpec]) async -> [SubmissionOutcome] {
         let count = await node.queue.acceptableTaskCount(of: specs)
         guard count > 0, count < specs.count else {
-            return await forwarder.forwardSubmission(
+            return await node.forwarder.forwardSubmission(
                 specs, after: .full(retryAfter: await node.queue.secondsUntilCapacityIsAvailable(for: specs)))
         }
         let first = await validateAndSubmit(Array(specs.prefix(count)))
         let remainder = Array(specs.dropFirst(count))
         return first
-            + (await forwarder.forwardSubmission(
+            + (await node.forwarder.forwardSubmission(
                 remainder,
                 after: .full(retryAfter: await node.queue.secondsUntilCapacityIsAvailable(for: remainder))))
     }
 
     private func submitKeyedAndUnkeyedTasks(_ specs: [TaskSpec]) async -> [SubmissionOutcome] {
         let keyed = specs.filter { $0.homeShard != nil }
-        if keyed.count == specs.count { return await keyRouter.submitKeyed(specs) }
-        async let keyedOutcomes = keyRouter.submitKeyed(keyed)
+        if keyed.count == specs.count { return await node.keyRouter.submitKeyed(specs) }
+        async let keyedOutcomes = node.keyRouter.submitKeyed(keyed)
         let others = await acceptOrForward(specs.filter { $0.homeShard == nil })
         return interleaveOutcomes(await keyedOutcomes, others, takingFromFirstWhere: specs.map { $0.homeShard != nil })
     }
@@ -225,14 +220,14 @@ struct NodeSubmissionService: SubmissionService {
         // function again. The recursion terminates, because `localCapacity` is smaller each time.
         let localOutcomes = localSpecs.isEmpty ? [] : await validateAndSubmit(localSpecs)
         return interleaveOutcomes(
-            await forwarder.forwardSubmission(others, after: .queueFull(queue, in: node.settings)), localOutcomes,
+            await node.forwarder.forwardSubmission(others, after: .queueFull(queue, in: node.settings)), localOutcomes,
             takingFromFirstWhere: isOverflow)
     }
 
     /// Validates a workflow and stores all of it in one ledger: this node's ledger, or that of the first peer that has
     /// capacity.
     private func validateAndSubmit(_ workflow: WorkflowDraft) async -> WorkflowSubmissionOutcome {
-        let known = await typeService.submittableTypes(including: workflow.taskTypes)
+        let known = await node.typeService.submittableTypes(including: workflow.taskTypes)
         let unknown = workflow.taskTypes.subtracting(known).sorted()
         if let first = unknown.first {
             return .unknownTaskTypes(unknown, nearest: nearestName(to: first, among: known))
@@ -241,14 +236,14 @@ struct NodeSubmissionService: SubmissionService {
         if let step = workflow.steps.firstIndex(where: { node.hasKeyLimits($0.spec) }) {
             return .rejected(.keyLimitConflict(queue: workflow.steps[step].spec.queue), step: step)
         }
-        if workflow.needsNewFeatureLevel, let rejection = await settingsService.raiseFeatureLevel() {
+        if workflow.needsNewFeatureLevel, let rejection = await node.settingsService.raiseFeatureLevel() {
             return .rejected(rejection, step: nil)
         }
         var workflow = workflow
-        if let (step, rejection) = await dependencyResolver.resolveDependencies(of: &workflow) {
+        if let (step, rejection) = await node.dependencyResolver.resolveDependencies(of: &workflow) {
             return .rejected(rejection, step: step)
         }
-        if workflow.idempotency != nil { return await keyRouter.submitKeyed(workflow) }
+        if workflow.idempotency != nil { return await node.keyRouter.submitKeyed(workflow) }
         let reason: SubmissionRejection
         switch await node.queue.submit(workflow) {
         case .success(let tasks): return .accepted(tasks)
@@ -261,8 +256,9 @@ struct NodeSubmissionService: SubmissionService {
             reason = .diskFull([FullDisk(node: node.name, directory: node.configuration.dataDirectory)])
         case .failure(.notAnOwner): reason = await rejectionWhileNotAcceptingTasks()
         }
-        let outcomes = await forwarder.forwardBatch(taskCount: workflow.steps.count + 1, isAtomic: true, after: reason)
-        {
+        let outcomes = await node.forwarder.forwardBatch(
+            taskCount: workflow.steps.count + 1, isAtomic: true, after: reason
+        ) {
             workflow.rootAndStepSpecs(ids: $1)
         }
         var accepted: [AcceptedTask] = []

@@ -7,11 +7,6 @@ import ApusWire
 struct BlockerFinder: Sendable {
     let node: NodeContext
 
-    private var finder: TaskFinder { TaskFinder(node: node) }
-    private var taskService: NodeTaskService { NodeTaskService(node: node) }
-    private var waitReasons: WaitReasonResolver { WaitReasonResolver(node: node) }
-    private var workflowService: NodeWorkflowService { NodeWorkflowService(node: node) }
-
     func explainOrderingKeyWait(_ inspection: TaskInspection, earlierTaskCount count: Int, at owner: NodeName) async
         -> Explanation
     {
@@ -34,9 +29,9 @@ struct BlockerFinder: Sendable {
         if headID == nil { headID = await findFirstTaskOfOrderingKey(of: spec, at: owner) }
         if let headID {
             var head = Blocker(.task, id: headID)
-            if let found = await finder.inspectTask(headID, at: owner) {
+            if let found = await node.taskFinder.inspectTask(headID, at: owner) {
                 let task = makeSnapshot(of: found.record, owner: owner)
-                head = makeBlocker(for: task, waitReason: await waitReasons.waitReason(for: found.cause, of: task))
+                head = makeBlocker(for: task, waitReason: await node.waitReasons.waitReason(for: found.cause, of: task))
             }
             explanation = Explanation(
                 reason: .order, .init(start + (count == 1 ? ":" : ", starting with"), total: 1), blockers: [head])
@@ -116,7 +111,7 @@ struct BlockerFinder: Sendable {
 
     /// Returns the steps that block a workflow, most serious first.
     private func blockingSteps(of workflow: TaskSnapshot) async -> [Blocker] {
-        let workflowBlockers = await workflowService.workflowProgress(of: [workflow])[workflow.id]?.blockers ?? []
+        let workflowBlockers = await node.workflowService.workflowProgress(of: [workflow])[workflow.id]?.blockers ?? []
         return await concurrentMap(Array(workflowBlockers.prefix(Limits.blockers))) { [self] workflowBlocker in
             var step = await fetchBlockerDetails(Blocker(.task, id: workflowBlocker.task))
             // For a step that is ready but has not started, use the description from the workflow's owner, which knows
@@ -129,15 +124,17 @@ struct BlockerFinder: Sendable {
     private func unfinishedSteps(inGroup group: String, of workflow: TaskID?) async -> [Blocker] {
         var query = TaskQuery(statuses: [.scheduled, .blocked, .pending, .processing])
         (query.workflow, query.limit, query.scanLimit) = (workflow, Limits.pageTasks, Limits.searchScanLimit)
-        return await taskService.tasks(matching: query).tasks.filter { $0.spec.group == group }.suffix(Limits.blockers)
-            .reversed()
-            .map {
-                makeBlocker(for: $0, waitReason: $0.waiting)
-            }
+        return await node.taskService.tasks(matching: query).tasks.filter { $0.spec.group == group }.suffix(
+            Limits.blockers
+        )
+        .reversed()
+        .map {
+            makeBlocker(for: $0, waitReason: $0.waiting)
+        }
     }
 
     private func fetchBlockerDetails(_ partialBlocker: Blocker) async -> Blocker {
-        guard let id = partialBlocker.id, case .found(let task) = await finder.findTask(id, wait: .zero) else {
+        guard let id = partialBlocker.id, case .found(let task) = await node.taskFinder.findTask(id, wait: .zero) else {
             return partialBlocker
         }
         return makeBlocker(for: task)

@@ -7,14 +7,12 @@ import ApusWire
 
 /// Cancellations and changes, which this node forwards to the owners of the tasks.
 extension NodeTaskService {
-    private var settingsService: NodeSettingsService { NodeSettingsService(node: node) }
-
     func cancel(_ id: TaskID) async throws(TaskLookupError) -> CancelOutcome {
-        try await finder.retryWhileMoving { () async throws(TaskLookupError) in try await cancelAtOwner(id) }
+        try await node.taskFinder.retryWhileMoving { () async throws(TaskLookupError) in try await cancelAtOwner(id) }
     }
 
     private func cancelAtOwner(_ id: TaskID) async throws(TaskLookupError) -> CancelOutcome {
-        let task = try await finder.findTask(id, wait: .zero).requireSnapshot()
+        let task = try await node.taskFinder.findTask(id, wait: .zero).requireSnapshot()
         guard !task.status.isFinal else { return .finished(task) }
         let owner = task.owner ?? node.name
         let reply: CancelReply
@@ -43,27 +41,31 @@ extension NodeTaskService {
     }
 
     func applyChange(_ change: TaskChange, to id: TaskID) async throws(TaskLookupError) -> TaskChangeOutcome {
-        try await finder.retryWhileMoving { () async throws(TaskLookupError) in try await applyAtOwner(change, to: id) }
+        try await node.taskFinder.retryWhileMoving { () async throws(TaskLookupError) in
+            try await applyAtOwner(change, to: id)
+        }
     }
 
     private func applyAtOwner(_ change: TaskChange, to id: TaskID) async throws(TaskLookupError) -> TaskChangeOutcome {
-        if case .retryWithPayloads = change, await settingsService.raiseFeatureLevel() != nil {
+        if case .retryWithPayloads = change, await node.settingsService.raiseFeatureLevel() != nil {
             throw .unavailable("not all nodes have confirmed that they can retry workflows; try again")
         }
-        let task = try await finder.findTask(id, wait: .zero).requireSnapshot()
+        let task = try await node.taskFinder.findTask(id, wait: .zero).requireSnapshot()
         let owner = task.owner ?? node.name
         if let payloads = change.newPayloads, let part = task.spec.workflow, part.isStep, !task.spec.isSubscriptionTask,
             task.status.isFinal, task.status != .completed
         {
-            if let reason = await settingsService.enableWorkflowRetriesReturningProblem() { throw .unavailable(reason) }
+            if let reason = await node.settingsService.enableWorkflowRetriesReturningProblem() {
+                throw .unavailable(reason)
+            }
             // An owner that runs Apus 1.2 would retry only this step, without the rest of its workflow. For such an
             // owner, first request a retry of the whole workflow.
-            if await settingsService.hasLowerFeatureLevel(owner, than: Limits.retryRulesFeatureLevel),
+            if await node.settingsService.hasLowerFeatureLevel(owner, than: Limits.retryRulesFeatureLevel),
                 case .applied = try await applyChange(
                     .retryWithPayloads(payloads.map { NewPayload(ref: part.ref, payload: $0.payload) }),
                     to: part.workflow)
             {
-                return .applied(try await finder.findTask(id, wait: .zero).requireSnapshot())
+                return .applied(try await node.taskFinder.findTask(id, wait: .zero).requireSnapshot())
             }
         }
         switch await node.rpc.call(
@@ -101,7 +103,7 @@ extension NodeTaskService {
     }
 
     func cancelAll(_ query: TaskQuery, isDryRun: Bool) async -> CancelledDocument {
-        let (filter, uncertainNodes) = await waitReasons.makeListRequest(for: query, limit: 0)
+        let (filter, uncertainNodes) = await node.waitReasons.makeListRequest(for: query, limit: 0)
         // Cancel nothing if the task types that some nodes serve (`uncertainNodes`) are unknown, because the filter
         // cannot be evaluated without them.
         guard uncertainNodes.isEmpty else {
@@ -109,7 +111,7 @@ extension NodeTaskService {
                 isDryRun: isDryRun, cancelled: 0, stopping: 0, nextCursor: nil, missing: uncertainNodes)
         }
         let request = CancelAllRequest(isDryRun: isDryRun, filter: filter)
-        let (responses, missing) = await fanOut.broadcastChange(
+        let (responses, missing) = await node.fanOut.broadcastChange(
             .cancelAll, request, requiredFeatureLevel: filter.requiredFeatureLevel, isCommitted: \.isCommitted)
         return CancelledDocument(
             isDryRun: isDryRun, cancelled: responses.reduce(0) { $0 + Int(clamping: $1.cancelled) },

@@ -5,15 +5,15 @@ import ApusWire
 
 /// Explains a task's current state and reconstructs its earlier states, from the history that its owner keeps.
 extension NodeTaskService {
-    private var explainer: TaskExplainer { TaskExplainer(node: node) }
-
     func diagnosis(of id: TaskID) async throws(TaskLookupError) -> TaskDiagnosis {
-        let (inspection, _, owner) = try await finder.queryOwner(of: id) { await finder.inspectTask(id, at: $1) }
+        let (inspection, _, owner) = try await node.taskFinder.queryOwner(of: id) {
+            await node.taskFinder.inspectTask(id, at: $1)
+        }
         let record = inspection.record
         let snapshot = TaskSnapshot(
             record, owner: owner, in: node.view, at: node.now, timestamp: node.timestamp)
-        var explanation = await explainer.explainTaskState(inspection, snapshot: snapshot, owner: owner)
-        explanation.waiting = await waitReasons.waitReason(for: inspection.cause, of: snapshot)
+        var explanation = await TaskExplainer(node: node).explainTaskState(inspection, snapshot: snapshot, owner: owner)
+        explanation.waiting = await node.waitReasons.waitReason(for: inspection.cause, of: snapshot)
         return TaskDiagnosis(
             task: snapshot, transitions: record.transitions(acceptedBy: inspection.accepter),
             truncatedCount: Int(record.history.truncatedCount), explanation: explanation)
@@ -22,7 +22,9 @@ extension NodeTaskService {
     /// Reconstructs a task's earlier state. The history comes from the owner, and the immutable fields and the result
     /// come from the current snapshot.
     func task(_ id: TaskID, at time: Timestamp) async throws(TaskLookupError) -> HistoricalLookup {
-        let (inspection, present, _) = try await finder.queryOwner(of: id) { await finder.inspectTask(id, at: $1) }
+        let (inspection, present, _) = try await node.taskFinder.queryOwner(of: id) {
+            await node.taskFinder.inspectTask(id, at: $1)
+        }
         let (now, wallClock) = (node.now, node.timestamp.milliseconds)
         let historicalState = inspection.record.historicalState(at: time) {
             Timestamp(milliseconds: wallClock + ($0 - now).milliseconds)

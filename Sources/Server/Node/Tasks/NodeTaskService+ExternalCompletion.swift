@@ -7,7 +7,6 @@ import ApusWire
 
 /// External completion of tasks by clients.
 extension NodeTaskService {
-
     func completeExternally(_ id: TaskID, with completion: ExternalCompletionRequest) async throws(TaskLookupError)
         -> ExternalCompletionOutcome
     {
@@ -17,7 +16,7 @@ extension NodeTaskService {
         while true {
             let task: TaskSnapshot
             do throws(TaskLookupError) {
-                task = try await finder.findTask(id, wait: .zero).requireSnapshot()
+                task = try await node.taskFinder.findTask(id, wait: .zero).requireSnapshot()
             } catch {
                 if case .unavailable = error, node.now < deadline, !Task.isCancelled {
                     await node.scheduler.sleep(for: Limits.keyRetryDelay)
@@ -68,7 +67,7 @@ extension NodeTaskService {
         case .value(let value):
             let ledger = node.view?.ledgers.first { $0.primary.name == task.owner }?.id ?? LedgerID(1)
             guard
-                let detached = await largeResults.storeLargeResult(
+                let detached = await node.largeResults.storeLargeResult(
                     value, of: AttemptID(ledger: ledger, id: task.id, token: token))
             else {
                 throw .unavailable(

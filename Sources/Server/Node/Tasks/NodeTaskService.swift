@@ -9,13 +9,8 @@ import ApusWire
 struct NodeTaskService: TaskService {
     let node: NodeContext
 
-    var fanOut: ClusterFanOut { ClusterFanOut(node: node) }
-    var finder: TaskFinder { TaskFinder(node: node) }
-    var largeResults: LargeResultClient { LargeResultClient(node: node) }
-    var waitReasons: WaitReasonResolver { WaitReasonResolver(node: node) }
-
     func task(_ id: TaskID, wait: Duration?, hasCapacityForBytes: @Sendable (Int) async -> Bool) async -> TaskLookup {
-        await largeResults.attachingLargeResult(
+        await node.largeResults.attachingLargeResult(
             to: pollUntilFinished(id, waitingAtMost: wait), reserveResponseBytes: hasCapacityForBytes)
     }
 
@@ -25,7 +20,7 @@ struct NodeTaskService: TaskService {
             let startedAt = node.now
             let remainder = max(deadline - startedAt, .zero)
             // Wait in short intervals, so that a request ends soon after the client disconnects or the server stops.
-            let response = await finder.findTask(id, wait: min(remainder, Limits.longPollSlice))
+            let response = await node.taskFinder.findTask(id, wait: min(remainder, Limits.longPollSlice))
             if node.now >= deadline || Task.isCancelled { return response }
             switch response {
             case .found(let snapshot) where snapshot.status.isFinal: return response
@@ -70,8 +65,8 @@ struct NodeTaskService: TaskService {
 
     func tasks(matching query: TaskQuery) async -> TaskPage {
         // Request one extra task to detect whether there is another page.
-        let request = await waitReasons.makeListRequest(for: query, limit: query.limit + 1).request
-        let (responses, missing) = await fanOut.queryAllLedgers(
+        let request = await node.waitReasons.makeListRequest(for: query, limit: query.limit + 1).request
+        let (responses, missing) = await node.fanOut.queryAllLedgers(
             .list, request, within: .seconds(2), requiredFeatureLevel: request.requiredFeatureLevel)
         // An owner may have stopped scanning early, so its older tasks are missing from the responses. To avoid gaps in
         // the page, drop all tasks that are older than the newest of these stopping points.
@@ -86,7 +81,7 @@ struct NodeTaskService: TaskService {
             task.waiting = listed.waiting
             return task
         }
-        await waitReasons.markUnservedTasks(in: &tasks)
+        await node.waitReasons.markUnservedTasks(in: &tasks)
         return TaskPage(
             tasks: tasks,
             next: found.count > query.limit ? page.last?.record.id : end,

@@ -9,10 +9,6 @@ import ApusWire
 struct TaskExplainer: Sendable {
     let node: NodeContext
 
-    private var blockerFinder: BlockerFinder { BlockerFinder(node: node) }
-    private var fanOut: ClusterFanOut { ClusterFanOut(node: node) }
-    private var reportBuilder: ClusterReportBuilder { ClusterReportBuilder(node: node) }
-
     func explainTaskState(_ inspection: TaskInspection, snapshot task: TaskSnapshot, owner: NodeName) async
         -> Explanation
     {
@@ -50,12 +46,12 @@ struct TaskExplainer: Sendable {
                 until: due
             )
         case .dependencies:
-            var explanation = await blockerFinder.explainDependencies(of: inspection.record, snapshot: task)
+            var explanation = await node.blockerFinder.explainDependencies(of: inspection.record, snapshot: task)
             explanation.until = inspection.record.isSuspended ? due : nil
             explanation.waitsFor = inspection.record.pendingParents
             return explanation
         case .order(let count):
-            return await blockerFinder.explainOrderingKeyWait(inspection, earlierTaskCount: count, at: owner)
+            return await node.blockerFinder.explainOrderingKeyWait(inspection, earlierTaskCount: count, at: owner)
         case .fence(let until):
             return Explanation(
                 reason: .fenced,
@@ -133,7 +129,7 @@ struct TaskExplainer: Sendable {
 
     private func anyNodeHasHandler(forTaskType type: String) async -> Bool {
         if node.slots.taskTypes.contains(type) { return true }
-        return await fanOut.collectStatuses().nodeSlots.contains { $0.taskTypes.contains(type) }
+        return await node.fanOut.collectStatuses().nodeSlots.contains { $0.taskTypes.contains(type) }
     }
 
     /// Counts the ready tasks that workers would lease before `task`. Workers choose among the ready tasks of all
@@ -158,7 +154,7 @@ struct TaskExplainer: Sendable {
 
     private func describeWorkerAvailability(for task: TaskSnapshot) async -> String {
         let (type, queue) = (task.spec.type, task.spec.queue)
-        let workers = await fanOut.collectStatuses().externalWorkers.filter { worker in
+        let workers = await node.fanOut.collectStatuses().externalWorkers.filter { worker in
             worker.state == .alive && worker.serves(taskType: type)
         }
         guard !workers.isEmpty else { return "No worker is running for type \"\(type)\". Start one." }
@@ -250,7 +246,8 @@ struct TaskExplainer: Sendable {
             let perSecond = rate ?? 0
             var detail = "Queue \"\(displayName(ofQueue: queue))\" is \(Self.rateLimitText(perSecond: perSecond))."
             let ready =
-                await reportBuilder.queueSummaries(from: fanOut.collectStatuses()).first { $0.name == queue }?.depth[
+                await node.reportBuilder.queueSummaries(from: node.fanOut.collectStatuses()).first { $0.name == queue }?
+                .depth[
                     .pending] ?? 0
             if perSecond > 0, ready > 0 {
                 // The count comes from peers and may be huge, so cap the estimate to keep the conversion to `Int` from

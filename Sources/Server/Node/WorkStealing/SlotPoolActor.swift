@@ -314,7 +314,7 @@ actor SlotPool: NodeActor {
             workDirectory: node.configuration.workDirectory, node: node.name, parents: parentTasks(of: assignment),
             workflow: ChildTaskSubmitter(node: node).workflowAccess(of: assignment), checkpoint: assignment.checkpoint,
             reporter: makeProgressReporter(for: attempt),
-            fetchResult: { [node] id in await NodeTaskService(node: node).result(of: id) })
+            fetchResult: { [node] id in await node.taskService.result(of: id) })
         prepared.number = assignment.attemptNumber
         prepared.awaited = assignment.awaited
         prepared.lease = WorkerLease(attempt: attempt, holder: node.identity)

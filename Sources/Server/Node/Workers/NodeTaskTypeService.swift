@@ -7,9 +7,6 @@ import ApusTaskLedger
 struct NodeTaskTypeService: TaskTypeService {
     let node: NodeContext
 
-    private var fanOut: ClusterFanOut { ClusterFanOut(node: node) }
-    private var taskService: NodeTaskService { NodeTaskService(node: node) }
-
     /// The task types that any node or worker can run, which clients may submit. Types that are reserved for the
     /// cluster's internal use are excluded. Otherwise, a client could submit such a task to make the cluster sign
     /// arbitrary content.
@@ -51,7 +48,9 @@ struct NodeTaskTypeService: TaskTypeService {
 
     func deleteTaskType(_ name: String) async -> Bool { await node.workerRequests.deleteType(name) }
 
-    func taskTypeReports() async -> [TaskTypeReport] { await taskTypeReports(from: await fanOut.collectStatuses()) }
+    func taskTypeReports() async -> [TaskTypeReport] {
+        await taskTypeReports(from: await node.fanOut.collectStatuses())
+    }
 
     func taskTypeReports(from statuses: NodeStatuses) async -> [TaskTypeReport] {
         var reports: [String: TaskTypeReport] = [:]
@@ -101,7 +100,7 @@ struct NodeTaskTypeService: TaskTypeService {
             if spec.type == type { return true }
         }
         let open = Set(TaskStatus.allCases.filter { !$0.isFinal })
-        let page = await taskService.tasks(matching: TaskQuery(statuses: open, taskType: type, limit: 1))
+        let page = await node.taskService.tasks(matching: TaskQuery(statuses: open, taskType: type, limit: 1))
         return !page.tasks.isEmpty || !page.missing.isEmpty
     }
 }

@@ -31,7 +31,7 @@ extension NodeWorkerService {
         // owner would revoke their leases before it received their outcomes.
         guard let held = request.heldLeases, request.limit > held.count || request.prefetchesAhead,
             areQuickToRecord(outcomes),
-            await healthService.notReadyReason() == nil,
+            await node.healthService.notReadyReason() == nil,
             await node.workerRequests.hasFreshLeaseCache(
                 for: request, matching: held + outcomes.map(\.lease)),
             await node.workerRequests.registerServedTypes(request.taskTypes) == request.taskTypes,
@@ -86,7 +86,7 @@ extension NodeWorkerService {
             await node.queue.awaitAccumulatedTasks(for: entry)
         }
         for misses in 1...Limits.eagerPollMisses {
-            let tasks = await leaseAcquirer.leaseTasksFromOwners(
+            let tasks = await node.leaseAcquirer.leaseTasksFromOwners(
                 request, for: entry.interest, heldLeases: held, wantedCount: entry.wanted
             ).tasks
             guard tasks.isEmpty, timeout > .zero, misses < Limits.eagerPollMisses else { return tasks }

@@ -7,9 +7,6 @@ import ApusViews
 /// Relays outcomes, progress and extensions to the owners of the leases. Each has three results: the owner has committed
 /// it, the lease is known to be over, or neither is known within `Limits.ownerRetryTimeout`.
 extension NodeWorkerService {
-    private var dependencyResolver: DependencyResolver { DependencyResolver(node: node) }
-    private var largeResults: LargeResultClient { LargeResultClient(node: node) }
-
     /// Repeats `attempt` until it returns true, because the tasks may be changing owners. Gives up after a timeout.
     func retryDuringOwnerChange(_ attempt: () async -> Bool) async {
         let deadline = node.now + Limits.ownerRetryTimeout
@@ -34,7 +31,7 @@ extension NodeWorkerService {
             let outcome: AttemptOutcome
             switch entry.outcome {
             case .completed(let result) where result.count > node.inlineResultBytes:
-                guard let detached = await largeResults.storeLargeResult(result, of: entry.lease.attempt) else {
+                guard let detached = await node.largeResults.storeLargeResult(result, of: entry.lease.attempt) else {
                     verdicts[position] = .unavailable(
                         "no node has enough disk space for a result of \(result.count) bytes; see `apus status`")
                     continue
@@ -46,7 +43,8 @@ extension NodeWorkerService {
             case .interrupted: outcome = .stopped
             case .suspended(let suspension):
                 guard
-                    let prepared = await dependencyResolver.attemptOutcome(for: suspension, of: entry.lease.attempt.id)
+                    let prepared = await node.dependencyResolver.attemptOutcome(
+                        for: suspension, of: entry.lease.attempt.id)
                 else {
                     verdicts[position] = .unavailable(
                         "the wait cannot be recorded now, because a node is full or unreachable; resend the same request"

@@ -10,9 +10,6 @@ import ApusViews
 struct NodeWorkerService: WorkerService {
     let node: NodeContext
 
-    var healthService: NodeHealthService { NodeHealthService(node: node) }
-    var leaseAcquirer: LeaseAcquirer { LeaseAcquirer(node: node) }
-
     func leaseTasks(_ request: LeaseRequest) async -> LeaseResponse {
         guard !request.isFixed else { return await handleFixedLeaseRequest(request) }
         let requestID = node.workerPresence.recordRequest(request, at: node.now)
@@ -29,7 +26,7 @@ struct NodeWorkerService: WorkerService {
         if request.endsEarlierPoll { await node.workerRequests.endPollsOnAllNodes(of: request.worker) }
         // A worker that wants tasks should move to another node, but a draining node can still relay renewals.
         let blocker =
-            request.limit > 0 ? await healthService.notReadyReason() : await node.queue.notAuthoritativeReason
+            request.limit > 0 ? await node.healthService.notReadyReason() : await node.queue.notAuthoritativeReason
         if let blocker { return .unavailable(blocker) }
         var request = request
         let known = await node.workerRequests.registerServedTypes(
@@ -78,7 +75,7 @@ struct NodeWorkerService: WorkerService {
         let interest = request.interest
         while true {
             let wanted = request.wantedCount(whileHolding: held.count)
-            var (tasks, stopped, isRenewalIncomplete) = await leaseAcquirer.leaseTasksFromOwners(
+            var (tasks, stopped, isRenewalIncomplete) = await node.leaseAcquirer.leaseTasksFromOwners(
                 request, for: interest, heldLeases: held, wantedCount: wanted, renewsLeases: mustContactOwners,
                 listsAllHeldLeases: isFullReport)
             // If a poll with a short wait time got too few tasks, query the owners directly, because this node's cache
@@ -87,7 +84,7 @@ struct NodeWorkerService: WorkerService {
             if misses == 0, tasks.count < wanted, request.wait < Limits.demandRenewalInterval,
                 tasks.isEmpty || request.wait == .zero
             {
-                let more = await leaseAcquirer.leaseTasksBypassingCache(request, wantedCount: wanted - tasks.count)
+                let more = await node.leaseAcquirer.leaseTasksBypassingCache(request, wantedCount: wanted - tasks.count)
                 tasks.insert(contentsOf: more, at: tasks.firstIndex(where: \.isPrefetched) ?? tasks.count)
             }
             guard !Task.isCancelled else {

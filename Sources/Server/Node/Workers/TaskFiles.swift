@@ -7,7 +7,7 @@ import ApusWire
 /// Creates the files that belong to a worker's task. See `TaskOwner+TaskFiles.swift`.
 extension NodeWorkerService {
     func createFile(_ spec: TaskSpec, for lease: WorkerLease) async -> TaskFileOutcome {
-        guard await NodeSettingsService(node: node).raiseFeatureLevel(to: Limits.taskFilesFeatureLevel) == nil else {
+        guard await node.settingsService.raiseFeatureLevel(to: Limits.taskFilesFeatureLevel) == nil else {
             return .unsupported
         }
         var decision: TaskFileDecision?

@@ -95,7 +95,7 @@ extension WorkerRequests {
         let idle = types.typesIdle(longerThan: node.configuration.typeRetention, at: node.timestamp)
         guard !idle.isEmpty, !isCheckingTypeUsage else { return }
         isCheckingTypeUsage = true
-        let service = NodeTaskTypeService(node: node)
+        let service = node.typeService
         Task.detached(executorPreference: node.handlerExecutor) { [self, node] in
             var unusedTypes: [String] = []
             for type in idle {

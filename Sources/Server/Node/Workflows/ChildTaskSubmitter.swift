@@ -7,8 +7,6 @@ import ApusTaskLedger
 struct ChildTaskSubmitter: Sendable {
     let node: NodeContext
 
-    private var workflowService: NodeWorkflowService { NodeWorkflowService(node: node) }
-
     /// Returns the handler's interface to its workflow, or nil if the task is not a workflow step.
     func workflowAccess(of assignment: Assignment) -> WorkflowAccess? {
         guard let part = assignment.spec.workflow, part.isStep else { return nil }
@@ -36,7 +34,7 @@ struct ChildTaskSubmitter: Sendable {
             // Send the request even if all tasks already exist as steps. Those steps may not be committed yet, and a
             // successful response confirms that they are.
             let outcome: WorkflowExtensionOutcome
-            do { outcome = try await workflowService.extendWorkflow(workflow, with: draft) } catch {
+            do { outcome = try await node.workflowService.extendWorkflow(workflow, with: draft) } catch {
                 throw Self.handlerError(for: error, workflowID: workflow)
             }
             switch outcome {
@@ -106,7 +104,8 @@ struct ChildTaskSubmitter: Sendable {
     private func existingStepIDs(for tasks: [ChildTask], inWorkflow id: TaskID) async throws(HandlerError) -> [String:
         TaskID]
     {
-        do { return try await workflowService.stepIDsByRef(includingRefs: tasks.map(\.ref), inWorkflow: id) } catch {
+        do { return try await node.workflowService.stepIDsByRef(includingRefs: tasks.map(\.ref), inWorkflow: id) } catch
+        {
             throw Self.handlerError(for: error, workflowID: id)
         }
     }

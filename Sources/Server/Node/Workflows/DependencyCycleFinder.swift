@@ -70,7 +70,7 @@ struct DependencyCycleFinder {
         if let known = tasks[id] { return known }
         guard remainingLookups > 0 else { return nil }
         remainingLookups -= 1
-        guard case .found(let task) = await TaskFinder(node: node).findTask(id, wait: .zero) else { return nil }
+        guard case .found(let task) = await node.taskFinder.findTask(id, wait: .zero) else { return nil }
         return task
     }
 
@@ -78,13 +78,13 @@ struct DependencyCycleFinder {
     private func groupedSteps(awaitedBy step: TaskSnapshot) async -> [TaskID] {
         guard step.spec.join?.group != nil, remainingLookups > 0 else { return [] }
         // Dropped: the lookup error. An unreachable workflow is no evidence of a cycle.
-        let page = try? await NodeWorkflowService(node: node).parents(of: step.id, after: nil)
+        let page = try? await node.workflowService.parents(of: step.id, after: nil)
         return page?.parents.filter { $0.outcome == nil }.map(\.id) ?? []
     }
 
     private mutating func loadSteps(of id: TaskID) async -> [TaskID] {
         // Dropped: the lookup error. An unreachable workflow is no evidence of a cycle.
-        let found = (try? await NodeWorkflowService(node: node).workflow(id))?.tasks ?? []
+        let found = (try? await node.workflowService.workflow(id))?.tasks ?? []
         for step in found { tasks[step.id] = step }
         return found.map(\.id)
     }

@@ -9,10 +9,6 @@ import Synchronization
 struct DependencyResolver: Sendable {
     let node: NodeContext
 
-    private var finder: TaskFinder { TaskFinder(node: node) }
-    private var keyRouter: KeyedSubmissionRouter { KeyedSubmissionRouter(node: node) }
-    private var settingsService: NodeSettingsService { NodeSettingsService(node: node) }
-
     /// Looks up the state of tasks that other tasks depend on. `parents` must not contain duplicates.
     ///
     /// First sends a batched request to the owner of the ledger that each ID refers to. These owners later notify this
@@ -69,7 +65,7 @@ struct DependencyResolver: Sendable {
     }
 
     private func searchCluster(forParent id: TaskID) async -> ParentLookup {
-        switch await finder.findTask(id, wait: .zero, needsCurrentRun: true) {
+        switch await node.taskFinder.findTask(id, wait: .zero, needsCurrentRun: true) {
         case .found(let task):
             ParentOutcome(task.status, result: task.inlineOrDetachedResult, failure: task.failure).map { .finished($0) }
                 ?? .unfinished
@@ -128,7 +124,7 @@ struct DependencyResolver: Sendable {
     /// Submits the tasks that represent signals. An unconfirmed submission is reported as unavailable, so that the
     /// caller retries; submitting the same signal twice is harmless.
     func submitSignalTasks(_ signals: [TaskSpec]) async -> [SubmissionOutcome] {
-        await keyRouter.submitKeyed(signals).map { outcome in
+        await node.keyRouter.submitKeyed(signals).map { outcome in
             guard case .rejected(.unconfirmed) = outcome else { return outcome }
             return .rejected(.unavailable("the node that owns the signal is not responding; try again"))
         }
@@ -172,7 +168,7 @@ struct DependencyResolver: Sendable {
             return .failed(TaskFailure(type: "cannot_wait", message: violation, isRetryable: false))
         }
         guard await hasMemory(forCheckpointOf: suspension, of: task) else { return nil }
-        switch await settingsService.raiseFeatureLevel() {
+        switch await node.settingsService.raiseFeatureLevel() {
         case nil: break
         case .olderMember(let name):
             let message = "\(name) runs an older version that cannot suspend tasks; upgrade it"
@@ -195,7 +191,7 @@ struct DependencyResolver: Sendable {
     private func hasMemory(forCheckpointOf suspension: Suspension, of id: TaskID) async -> Bool {
         guard node.isMemoryCritical.load(ordering: .relaxed), let bytes = suspension.checkpoint?.count,
             bytes > Limits.checkpointBytesWhenCritical(replacing: 0),
-            case .found(let task) = await finder.findTask(id, wait: .zero)
+            case .found(let task) = await node.taskFinder.findTask(id, wait: .zero)
         else { return true }
         return bytes <= Limits.checkpointBytesWhenCritical(replacing: task.checkpoint.count)
             || task.status != .processing

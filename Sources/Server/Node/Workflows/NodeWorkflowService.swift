@@ -10,16 +10,10 @@ import ApusWire
 struct NodeWorkflowService: WorkflowService {
     let node: NodeContext
 
-    private var dependencyResolver: DependencyResolver { DependencyResolver(node: node) }
-    private var finder: TaskFinder { TaskFinder(node: node) }
-    private var settingsService: NodeSettingsService { NodeSettingsService(node: node) }
-    private var typeService: NodeTaskTypeService { NodeTaskTypeService(node: node) }
-    private var waitReasons: WaitReasonResolver { WaitReasonResolver(node: node) }
-
     func extendWorkflow(_ id: TaskID, with additionalSteps: WorkflowDraft) async throws(TaskLookupError)
         -> WorkflowExtensionOutcome
     {
-        let known = await typeService.submittableTypes(including: additionalSteps.taskTypes)
+        let known = await node.typeService.submittableTypes(including: additionalSteps.taskTypes)
         let unknown = additionalSteps.taskTypes.subtracting(known).sorted()
         if let first = unknown.first {
             return .unknownTaskTypes(unknown, nearest: nearestName(to: first, among: known))
@@ -30,16 +24,16 @@ struct NodeWorkflowService: WorkflowService {
         if let step = additionalSteps.steps.firstIndex(where: { node.hasKeyLimits($0.spec) }) {
             return .rejected(.keyLimitConflict(queue: additionalSteps.steps[step].spec.queue), step: step)
         }
-        if additionalSteps.needsNewFeatureLevel, let rejection = await settingsService.raiseFeatureLevel() {
+        if additionalSteps.needsNewFeatureLevel, let rejection = await node.settingsService.raiseFeatureLevel() {
             return .rejected(rejection, step: nil)
         }
         var additionalSteps = additionalSteps
-        if let (step, rejection) = await dependencyResolver.resolveDependencies(of: &additionalSteps) {
+        if let (step, rejection) = await node.dependencyResolver.resolveDependencies(of: &additionalSteps) {
             return .rejected(rejection, step: step)
         }
         var cycleFinder = DependencyCycleFinder(adding: additionalSteps, to: id, at: node)
         if await cycleFinder.findsCycle() { return .cycle }
-        return try await finder.retryWhileMoving { () async throws(TaskLookupError) in
+        return try await node.taskFinder.retryWhileMoving { () async throws(TaskLookupError) in
             try await extendAtOwner(id, with: additionalSteps)
         }
     }
@@ -48,7 +42,7 @@ struct NodeWorkflowService: WorkflowService {
         -> WorkflowExtensionOutcome
     {
         let owner: NodeName
-        switch await finder.findTask(id, wait: .zero) {
+        switch await node.taskFinder.findTask(id, wait: .zero) {
         case .found(let snapshot): owner = snapshot.owner ?? node.name
         case .archived, .expired: return .closed
         case .unknown: throw .unknown
@@ -88,7 +82,7 @@ struct NodeWorkflowService: WorkflowService {
 
     func workflow(_ id: TaskID) async throws(TaskLookupError) -> WorkflowSnapshot {
         do throws(TaskLookupError) {
-            let (records, _, owner) = try await finder.queryOwner(of: id, workflowRecords)
+            let (records, _, owner) = try await node.taskFinder.queryOwner(of: id, workflowRecords)
             let view = node.view
             let workflow = WorkflowSnapshot(records, owner: owner, in: view, at: node.now, timestamp: node.timestamp)
             guard let workflow else { throw .unknown }
@@ -106,7 +100,7 @@ struct NodeWorkflowService: WorkflowService {
         for part in refs.filter({ $0.utf8.count <= Limits.nameBytes }).splitIntoBatches(
             within: .refs, byteSize: \.utf8.count)
         {
-            let (ids, _, _) = try await finder.queryOwner(of: workflow) { _, owner in
+            let (ids, _, _) = try await node.taskFinder.queryOwner(of: workflow) { _, owner in
                 let request = GroupedStepsRequest(workflow: workflow, refs: Array(part))
                 let response = await node.rpc.call(.groupedSteps, request, at: owner, within: .seconds(2))
                 return node.valueOrLogError(
@@ -119,14 +113,14 @@ struct NodeWorkflowService: WorkflowService {
     }
 
     func parents(of task: TaskID, after cursor: TaskID?) async throws(TaskLookupError) -> ParentPage {
-        let snapshot = try await finder.findTask(task, wait: .zero).requireSnapshot()
+        let snapshot = try await node.taskFinder.findTask(task, wait: .zero).requireSnapshot()
         guard snapshot.spec.hasPagedParents, let root = snapshot.spec.workflow?.workflow,
-            await !settingsService.hasLowerFeatureLevel(snapshot.owner, than: Limits.waitsFeatureLevel)
+            await !node.settingsService.hasLowerFeatureLevel(snapshot.owner, than: Limits.waitsFeatureLevel)
         else {
             let parents = zip(snapshot.spec.dependencies.parents, snapshot.parents)
             return ParentPage(parents: parents.map { PagedParent(id: $0, ref: "", outcome: $1) }, next: nil)
         }
-        let (page, _, _) = try await finder.queryOwner(of: root) { workflow, owner -> ParentPage?? in
+        let (page, _, _) = try await node.taskFinder.queryOwner(of: root) { workflow, owner -> ParentPage?? in
 
             let request = ParentPageRequest(task: task, cursor: cursor)
             let response = await node.rpc.call(.pagedParents, request, at: owner, within: .seconds(2))
@@ -153,7 +147,7 @@ struct NodeWorkflowService: WorkflowService {
             await fetchWorkflowProgress(from: owner, for: (owned[owner] ?? []).map(\.id))
         }.flatMap(\.self)
         let kinds = progress.flatMap(\.blockers).filter { $0.reason == .free }.map(\.kind)
-        let unserved = await waitReasons.unservedKinds(among: Set(kinds))
+        let unserved = await node.waitReasons.unservedKinds(among: Set(kinds))
         for index in progress.indices {
             progress[index].blockers =
                 progress[index].blockers.map { blocker in

@@ -22,14 +22,14 @@ extension OwnedQueue {
     }
 
     func cancelWorkflow(_ workflow: TaskID, retryingFor period: Duration) {
-        let service = NodeTaskService(node: node)
+        let service = node.taskService
         Task.detached(executorPreference: node.handlerExecutor) { [node] in
             let deadline = node.now + period
             while node.now < deadline {
                 do throws(TaskLookupError) {
                     // A cancellation would end the restore, and lose the remaining steps and their compensations. The
                     // waiting task repeats the request, and a restored workflow looks up a task that has finished.
-                    switch await service.finder.findTask(workflow, wait: .zero) {
+                    switch await service.node.taskFinder.findTask(workflow, wait: .zero) {
                     case .found(let root) where !root.isBeingRestored: break
                     case .found, .unknown, .expired, .archived: return
                     case .unavailable(let reason): throw .unavailable(reason)

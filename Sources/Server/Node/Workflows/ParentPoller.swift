@@ -29,7 +29,7 @@ final class ParentPoller {
     func pollRemoteParentTasks(on queue: isolated OwnedQueue) {
         let parents = queue.owner.takeParentsToPoll(at: node.now, timestamp: node.timestamp)
         guard !parents.isEmpty else { return }
-        let resolver = DependencyResolver(node: node)
+        let resolver = node.dependencyResolver
         Task.detached(executorPreference: node.handlerExecutor) { [node] in
             let found = await resolver.lookUpParents(parents)
             node.scheduler.execute { queue.onLoop { $0.parents.applyParentLookups(found, on: $0) } }
@@ -65,7 +65,7 @@ final class ParentPoller {
         else {
             return
         }
-        let resolver = DependencyResolver(node: node)
+        let resolver = node.dependencyResolver
         Task.detached(executorPreference: node.handlerExecutor) { [node] in
             let tasks = await resolver.submitSignalTasks(lookups.flatMap(\.signals)).map { outcome -> TaskID? in
                 if case .accepted(let task) = outcome { task.id } else { nil }
