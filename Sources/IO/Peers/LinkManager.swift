@@ -1,7 +1,7 @@
 import ApusEventLoop
 import ApusPrimitives
 
-/// Manages a node's links to its peers, on the event loop. `PeerTransport` and `PeerLinks` document the operations.
+/// Manages a node's links to its peers, on the event loop. `PeerLinks` documents the operations.
 ///
 /// Each node of a pair dials the other. A node sends its requests on the link that it dialed, and receives the
 /// responses on the same link. This costs one extra socket per pair, but avoids having to resolve simultaneous dials.

@@ -66,7 +66,7 @@ final class NodeContext: Sendable {
         shared = Mutex(Shared(identity: identity, seeds: configuration.seeds))
     }
 
-    var transport: any PeerTransport { platform.transport }
+    var transport: PeerLinks { platform.transport }
     var authenticator: PeerAuthenticator { platform.authenticator }
     var registry: any Registry { platform.registry }
     /// The executor for handlers, or nil for Swift's global pool.

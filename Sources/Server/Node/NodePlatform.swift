@@ -28,7 +28,7 @@ package struct NodePlatform: Sendable {
         @Sendable (_ threshold: Duration, _ report: @escaping @Sendable (Duration) -> Void) -> Void
 
     package var scheduler: any Scheduler
-    package var transport: any PeerTransport
+    package var transport: PeerLinks
     package var authenticator: PeerAuthenticator
     package var registry: any Registry
     package var volume: any Volume
@@ -60,7 +60,7 @@ package struct NodePlatform: Sendable {
     package var seed: UInt64
 
     package init(
-        scheduler: any Scheduler, transport: any PeerTransport, authenticator: PeerAuthenticator,
+        scheduler: any Scheduler, transport: PeerLinks, authenticator: PeerAuthenticator,
         registry: any Registry, volume: any Volume,
         results: any Volume, directories: any LocalDirectories, history: HistoryPlatform,
         openGossip: @escaping OpenGossip, observePauses: @escaping ObservePauses,
