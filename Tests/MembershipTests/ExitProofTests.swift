@@ -192,7 +192,7 @@ import Testing
         var rig = GossipRig(peers: ["b", "c", "d"])
         _ = rig.handle(.exitProof(id("b")))
         _ = rig.receiveRumors([suspect("b", by: "c", proof: true)], from: "c")
-        let records = rig.machine.membersForPushPull()
+        let records = rig.machine.members
         var known = GossipRig(peers: ["b", "c", "d"])
         var fresh = GossipRig(peers: ["d"])
         _ = known.handle(.merge(records, from: id("d")))

@@ -158,6 +158,8 @@ struct MemberChange: Hashable {
 }
 
 extension GossipProtocol {
+    var incarnation: Incarnation { own.incarnation }
+
     /// This node's local health score, where 0 is healthy.
     var localHealthScore: Int { pacing.health.score }
 

@@ -223,9 +223,9 @@ struct VirtualCluster {
             else { return }
             let mine = nodes[index].machine
             let theirs = nodes[other].machine
-            schedule(.event(.merge(mine.membersForPushPull(), from: mine.myself)), to: other, after: .milliseconds(1))
+            schedule(.event(.merge(mine.members, from: mine.myself)), to: other, after: .milliseconds(1))
             schedule(
-                .event(.merge(theirs.membersForPushPull(), from: theirs.myself)), to: index, after: .milliseconds(2))
+                .event(.merge(theirs.members, from: theirs.myself)), to: index, after: .milliseconds(2))
         case .declaredDead:
             memberChangeCount += 1
             nodes[index].generation += 1

@@ -17,7 +17,7 @@ func instantAtSeconds(_ value: Double) -> Instant { .zero + .nanoseconds(Int64(v
         isPaused: Bool = false
     ) -> Thief.LocalLoad {
         Thief.LocalLoad(
-            slots: slots, freeSlots: free, soonFreeSlots: turning ?? slots - free, held: held, heldWork: heldWork,
+            freeSlots: free, soonFreeSlots: turning ?? slots - free, held: held, heldWork: heldWork,
             ready: ready, headPriority: head,
             isPaused: isPaused)
     }

@@ -18,7 +18,6 @@ public import ApusPrimitives
 public struct Thief: Sendable {
     /// This node's current load.
     public struct LocalLoad: Hashable, Sendable {
-        public var slots: Int
         public var freeSlots: Int
         /// The number of busy slots that should be free soon, because their task type has a measured duration and the
         /// task is not overdue.
@@ -34,10 +33,9 @@ public struct Thief: Sendable {
         public var isPaused: Bool
 
         public init(
-            slots: Int, freeSlots: Int, soonFreeSlots: Int, held: Int, heldWork: Duration, ready: Int,
+            freeSlots: Int, soonFreeSlots: Int, held: Int, heldWork: Duration, ready: Int,
             headPriority: UInt8, isPaused: Bool
         ) {
-            self.slots = slots
             self.freeSlots = freeSlots
             self.soonFreeSlots = soonFreeSlots
             self.held = held

@@ -272,7 +272,7 @@ extension NodeCore {
     /// Returns why a task is not running, or nil if this node does not own the task.
     package func waitCause(of id: TaskID) -> WaitCause? {
         context.queue.onLoop { queue in
-            queue.owner.task(id).map { queue.owner.waitCause(of: $0, at: context.now) }
+            queue.owner.task(id).map { queue.owner.waitCause(of: $0) }
         }
     }
 

@@ -109,7 +109,7 @@ import Testing
         #expect(harness.applyChange(.retry, for: Sample.task(99)) == .done)
         #expect(statuses(harness, 2) == [.blocked, .pending])
         #expect(
-            harness.owner.waitCause(of: try #require(harness.task(Sample.task(99))), at: harness.now)
+            harness.owner.waitCause(of: try #require(harness.task(Sample.task(99))))
                 == .order(behind: 1))
     }
 

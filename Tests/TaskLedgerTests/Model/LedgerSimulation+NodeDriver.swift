@@ -32,7 +32,7 @@ extension LedgerSimulation {
             if holder == nodes[node].id {
                 let verification = nodes[node].holder.confirmHeldAndRejectMissing(attempts)
                 nodes[node].owner.applyLeaseVerification(
-                    confirmed: verification.held, notHeld: verification.missing, at: now, timestamp: timestamp)
+                    confirmed: verification.held, notHeld: verification.missing, timestamp: timestamp)
             } else if let other = index(of: holder.name), nodes[other].id == holder {
                 send(.verifyLeases(attempts), from: node, to: other)
             }
@@ -463,7 +463,7 @@ extension LedgerSimulation {
             let verification = nodes[node].holder.confirmHeldAndRejectMissing(attempts)
             send(.leasesVerified(verification.held, missing: verification.missing), from: node, to: from)
         case .leasesVerified(let held, let missing):
-            nodes[node].owner.applyLeaseVerification(confirmed: held, notHeld: missing, at: now, timestamp: timestamp)
+            nodes[node].owner.applyLeaseVerification(confirmed: held, notHeld: missing, timestamp: timestamp)
         case .offer(let request):
             guard nodes[node].owner.term(of: request.ledger) != nil else { break }
             lastRequest += 1

@@ -289,7 +289,7 @@ final class OwnerHarness {
         harness.fireDueTimers()
         #expect(harness.status(id) == .processing)
         harness.owner.applyLeaseVerification(
-            confirmed: [], notHeld: [attempt], at: harness.now, timestamp: Sample.timestamp)
+            confirmed: [], notHeld: [attempt], timestamp: Sample.timestamp)
         #expect(harness.status(id) == .pending)
         harness.fireDueTimers()
         #expect(harness.status(id) == .expired)

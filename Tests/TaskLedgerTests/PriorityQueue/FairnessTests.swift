@@ -251,11 +251,11 @@ import Testing
         #expect(harness.owner.readyCount == 0)
         #expect(harness.owner.headPriority == nil)
         #expect(harness.grantToThief(5).isEmpty)
-        #expect(harness.owner.waitCause(of: try #require(harness.task(ids[0])), at: harness.now) == .queuePaused)
+        #expect(harness.owner.waitCause(of: try #require(harness.task(ids[0]))) == .queuePaused)
         harness.owner.setQueueRules([:])
         #expect(harness.owner.readyCount == 2)
         #expect(harness.grantToThief(1).map(\.id) == [ids[1]], "the first task is reserved for a local slot")
-        #expect(harness.owner.waitCause(of: try #require(harness.task(ids[0])), at: harness.now) == .next)
+        #expect(harness.owner.waitCause(of: try #require(harness.task(ids[0]))) == .next)
     }
 
     @Test func taskCancelledWhilePausedIsNotReadyAfterTheQueueResumes() throws {
@@ -320,7 +320,7 @@ import Testing
         let harness = OwnerHarness(slots: 1)
         for _ in 0..<5 { _ = try harness.submit(Self.makeSpec("a", key: "flood")) }
         let id = try harness.submit(Self.makeSpec("a", key: "small"))[0]
-        let cause = harness.owner.waitCause(of: try #require(harness.task(id)), at: harness.now)
+        let cause = harness.owner.waitCause(of: try #require(harness.task(id)))
         #expect(cause == .behind(1, isMore: false))
     }
 }

@@ -273,7 +273,7 @@ import Testing
         let request = try #require(harness.owner.takeCreditRequests(spareCapacity: 1, at: harness.now).first)
         harness.owner.receive(
             nil, forQueue: "q", requestNumber: request.number, requestSentAt: harness.now, at: harness.now)
-        #expect(harness.owner.waitCause(of: try #require(harness.task(id)), at: harness.now) == .queueLimited(.noHome))
+        #expect(harness.owner.waitCause(of: try #require(harness.task(id))) == .queueLimited(.noHome))
         #expect(harness.owner.takeCreditRequests(spareCapacity: 1, at: harness.now).isEmpty)
         harness.now += Limits.creditRetryDelay
         #expect(harness.owner.takeCreditRequests(spareCapacity: 1, at: harness.now).count == 1)
@@ -290,7 +290,7 @@ import Testing
             at: harness.now)
         #expect(harness.runTurn().starts.count == 1)
         #expect(
-            harness.owner.waitCause(of: try #require(harness.task(ids[1])), at: harness.now) == .queueLimited(.rate))
+            harness.owner.waitCause(of: try #require(harness.task(ids[1]))) == .queueLimited(.rate))
     }
 
     @Test func stolenTasksAlsoConsumeCredits() throws {

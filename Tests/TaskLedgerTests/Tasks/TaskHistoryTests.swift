@@ -124,7 +124,7 @@ import Testing
 /// Tests the reported reason why a task is not running.
 @Suite struct WaitCauseTests {
     private static func waitCause(_ harness: OwnerHarness, _ id: TaskID) throws -> WaitCause {
-        harness.owner.waitCause(of: try #require(harness.task(id)), at: harness.now)
+        harness.owner.waitCause(of: try #require(harness.task(id)))
     }
 
     @Test func waitCauseMatchesTheTasksState() throws {

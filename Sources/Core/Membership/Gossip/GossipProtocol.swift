@@ -119,7 +119,6 @@ public struct GossipProtocol: Sendable {
     // MARK: Queries
 
     public var myself: NodeID { own.id }
-    public var incarnation: Incarnation { own.incarnation }
 
     /// All known members sorted by name, including this node and the dead and left members.
     public var members: [MemberRecord] {
@@ -129,9 +128,6 @@ public struct GossipProtocol: Sendable {
     }
 
     public func member(named name: NodeName) -> MemberRecord? { name == own.id.name ? own : table[name] }
-
-    /// Returns all known members, to send to a peer in an exchange of full member lists (push-pull).
-    public func membersForPushPull() -> [MemberRecord] { members }
 
     /// The number of living members, including this node.
     var livingCount: Int { table.livingCount + 1 }

@@ -2,7 +2,6 @@ import ApusJournal
 import ApusPrimitives
 import ApusService
 import ApusTaskLedger
-import ApusWire
 
 /// The complete state of an export between two pages. The client holds the cursor, so any node can serve the next page.
 struct ExportPageCursor: Hashable, Sendable {

@@ -1,9 +1,7 @@
-import ApusPeers
 import ApusPrimitives
 import ApusService
 import ApusTaskLedger
 import ApusViews
-import ApusWire
 
 /// Exports the pages of a backup.
 ///

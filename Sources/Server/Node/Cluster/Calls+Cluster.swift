@@ -1,6 +1,5 @@
 import ApusMembership
 import ApusPrimitives
-import ApusTaskLedger
 import ApusViews
 import ApusWire
 

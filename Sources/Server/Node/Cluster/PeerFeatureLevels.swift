@@ -1,4 +1,3 @@
-import ApusPeers
 import ApusPrimitives
 import ApusWire
 

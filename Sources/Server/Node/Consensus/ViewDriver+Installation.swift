@@ -1,7 +1,6 @@
 import ApusEventLoop
 import ApusPrimitives
 import ApusViews
-import ApusWire
 
 /// Installs views in the node's components, and rejoins the cluster when a view removes this node.
 extension ViewDriver {

@@ -1,9 +1,7 @@
-import ApusEventLoop
 import ApusMembership
 import ApusPrimitives
 import ApusTaskLedger
 import ApusViews
-import ApusWire
 
 /// Drives the `ViewAgreement` state machine, which chooses the view that defines the cluster's members and primaries
 /// (rule R1).

@@ -1,7 +1,4 @@
-import ApusEventLoop
 import ApusPrimitives
-import ApusTaskLedger
-import ApusWire
 package import Logging
 import Synchronization
 

@@ -51,7 +51,6 @@ actor GossipActor: NodeActor {
 
     /// All known members, including this node, sorted by name.
     var members: [MemberRecord] { machine.members }
-    var incarnation: Incarnation { machine.incarnation }
     /// Nodes of other clusters that recently contacted this node.
     var foreignNodes: [ForeignNodes.Entry] {
         machine.foreignNodes.recent.filter { node.now - $0.lastSeen < Limits.foreignNodeRetention }
@@ -229,7 +228,7 @@ actor GossipActor: NodeActor {
 
     /// Returns all member records. This node's own record is stamped with the current time, even if it has not changed.
     private func allMemberRecords() -> [MemberRecord] {
-        var records = machine.membersForPushPull()
+        var records = machine.members
         if let own = records.firstIndex(where: { $0.id == machine.myself }) { records[own].reportedAt = node.now }
         return records
     }

@@ -1,5 +1,4 @@
 import ApusHistory
-import ApusPeers
 import ApusPrimitives
 import ApusViews
 import ApusWire

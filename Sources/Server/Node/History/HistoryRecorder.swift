@@ -2,7 +2,6 @@ import ApusEventLoop
 import ApusHistory
 import ApusPrimitives
 import ApusTaskLedger
-import ApusViews
 import DequeModule
 import Synchronization
 

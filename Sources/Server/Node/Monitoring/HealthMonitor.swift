@@ -1,4 +1,3 @@
-import ApusJournal
 import ApusPrimitives
 import ApusService
 import ApusTaskLedger

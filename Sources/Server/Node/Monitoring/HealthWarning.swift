@@ -1,5 +1,3 @@
-import ApusPrimitives
-
 /// A problem that a node has detected. Its text describes the problem, the impact and the fix for an operator.
 ///
 /// Each warning appears in `apus status`, in the log when it starts and clears, and in the metric `apus_warnings`,

@@ -2,8 +2,6 @@ import ApusEventLoop
 import ApusPrimitives
 import ApusService
 import ApusTaskLedger
-import ApusViews
-import ApusWire
 
 /// The counters behind a node's metrics, accumulated since the process started.
 final class NodeMeters: Sendable {

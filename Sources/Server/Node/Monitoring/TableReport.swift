@@ -1,6 +1,5 @@
 import ApusPrimitives
 import ApusSecurity
-import ApusTaskLedger
 import ApusViews
 
 /// Statistics for the node's size-limited internal tables, which can fill up through clients, peers or long uptime. The

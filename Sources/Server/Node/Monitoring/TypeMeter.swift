@@ -1,5 +1,4 @@
 import ApusPrimitives
-import ApusTaskLedger
 
 /// Statistics of this node's tasks over the last minute, by task type.
 struct TypeMeter: Sendable {

@@ -1,7 +1,5 @@
-import ApusEventLoop
 import ApusJournal
 import ApusPrimitives
-import ApusService
 import ApusTaskLedger
 import ApusWire
 

@@ -1,4 +1,3 @@
-import ApusEventLoop
 import ApusPrimitives
 import ApusTaskLedger
 import ApusViews

@@ -1,4 +1,3 @@
-import ApusEventLoop
 import ApusPeers
 import ApusPrimitives
 import ApusService

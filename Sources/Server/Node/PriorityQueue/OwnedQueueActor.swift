@@ -1,6 +1,4 @@
 import ApusEventLoop
-import ApusMembership
-import ApusPeers
 import ApusPrimitives
 import ApusService
 import ApusTaskLedger

@@ -1,5 +1,4 @@
 import ApusPrimitives
-import ApusService
 import ApusTaskLedger
 import ApusViews
 import ApusWire

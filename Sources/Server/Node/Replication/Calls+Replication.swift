@@ -1,6 +1,5 @@
 import ApusPrimitives
 import ApusTaskLedger
-import ApusViews
 import ApusWire
 
 // RPCs for ledger replication, mainly from primaries to their secondaries and to learners (new replicas that are

@@ -1,7 +1,6 @@
 import ApusPrimitives
 import ApusTaskLedger
 import ApusViews
-import ApusWire
 
 /// Determines where the large results of owned tasks are stored, and which of them are still needed.
 extension OwnedQueue {

@@ -2,7 +2,6 @@ import ApusMembership
 import ApusPrimitives
 import ApusSecurity
 import ApusService
-import ApusViews
 import ApusWire
 
 // Reports and warnings about cluster keys and unauthenticated ports.

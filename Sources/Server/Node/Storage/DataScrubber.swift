@@ -1,7 +1,6 @@
 import ApusEventLoop
 import ApusJournal
 import ApusPrimitives
-import ApusViews
 import Glibc
 
 /// Damage to a node's data directory, and what the node has done about it.

@@ -1,4 +1,3 @@
-import ApusEventLoop
 package import ApusJournal
 package import ApusPrimitives
 package import ApusTaskLedger

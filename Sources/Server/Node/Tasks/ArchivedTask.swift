@@ -1,4 +1,3 @@
-import ApusPrimitives
 import ApusTaskLedger
 import Foundation
 

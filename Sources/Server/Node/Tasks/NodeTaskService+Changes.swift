@@ -2,7 +2,6 @@ import ApusPeers
 import ApusPrimitives
 import ApusService
 import ApusTaskLedger
-import ApusViews
 import ApusWire
 
 /// Cancellations and changes, which this node forwards to the owners of the tasks.

@@ -1,7 +1,6 @@
 import ApusPrimitives
 import ApusService
 import ApusTaskLedger
-import ApusViews
 import ApusWire
 
 /// Looks up, lists, diagnoses and changes tasks anywhere in the cluster. A request about one task goes to the task's

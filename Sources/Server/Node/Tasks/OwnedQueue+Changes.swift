@@ -12,7 +12,7 @@ extension OwnedQueue {
         return TaskInspection(
             record: record.summaryWithHistory,
             accepter: owner.ledger(containing: id).flatMap { view?.ledger($0)?.founder.name },
-            cause: owner.waitCause(of: record, at: node.now), notReadyReason: notReadyReason,
+            cause: owner.waitCause(of: record), notReadyReason: notReadyReason,
             head: owner.orderingKeyBlocker(of: record)
         )
     }

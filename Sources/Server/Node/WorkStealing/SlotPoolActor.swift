@@ -515,7 +515,7 @@ actor SlotPool: NodeActor {
             (ready: $0.owner.ownReadyCount, head: $0.owner.headPriority?.rawValue ?? 0, isPaused: $0.owner.isPaused)
         }
         let own = Thief.LocalLoad(
-            slots: holder.slots, freeSlots: holder.freeSlots, soonFreeSlots: slotsFreeingSoon, held: holder.heldCount,
+            freeSlots: holder.freeSlots, soonFreeSlots: slotsFreeingSoon, held: holder.heldCount,
             heldWork: holder.heldTypes.reduce(.zero) { $0 + durations.meanDuration(ofTaskType: $1) },
             ready: queue.ready,
             headPriority: queue.head, isPaused: queue.isPaused || isDraining || isImpaired)

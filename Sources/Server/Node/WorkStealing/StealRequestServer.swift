@@ -1,8 +1,6 @@
-import ApusPeers
 import ApusPrimitives
 import ApusTaskLedger
 import ApusViews
-import ApusWire
 import ApusWorkStealing
 
 /// Serves steal requests from other nodes (thieves). Requests wait here until `OwnedQueue` has ready tasks to grant.
@@ -87,7 +85,7 @@ final class StealRequestServer {
             queue.owner.applyLeaseVerification(
                 confirmed: response.held.filter(attempts.contains),
                 notHeld: response.missing.filter(attempts.contains),
-                at: queue.node.now, timestamp: queue.node.timestamp)
+                timestamp: queue.node.timestamp)
             queue.scheduleTurn()
         }
     }

@@ -2,7 +2,6 @@ import ApusPeers
 import ApusPrimitives
 import ApusService
 import ApusTaskLedger
-import ApusViews
 
 /// Relays outcomes, progress and extensions to the owners of the leases. Each has three results: the owner has committed
 /// it, the lease is known to be over, or neither is known within `Limits.ownerRetryTimeout`.

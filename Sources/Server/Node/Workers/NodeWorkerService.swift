@@ -1,7 +1,6 @@
 import ApusPrimitives
 import ApusService
 import ApusTaskLedger
-import ApusViews
 
 /// Serves workers, which lease tasks from any node, renew their leases by polling, and report outcomes.
 ///

@@ -1,5 +1,4 @@
 import ApusPrimitives
-import ApusWire
 
 /// Subscribes a node to an owner's next ready tasks, on behalf of its waiting workers.
 struct WorkerInterest: Hashable, Sendable {

@@ -1,7 +1,6 @@
 import ApusPrimitives
 import ApusService
 import ApusTaskLedger
-import ApusViews
 import ApusWire
 
 /// Creates the files that belong to a worker's task. See `TaskOwner+TaskFiles.swift`.

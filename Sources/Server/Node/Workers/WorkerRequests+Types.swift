@@ -1,7 +1,5 @@
 import ApusPrimitives
 import ApusService
-import ApusTaskLedger
-import ApusWire
 
 /// Tracks the task types that workers serve.
 extension WorkerRequests {

@@ -1,6 +1,4 @@
 import ApusPrimitives
-import ApusTaskLedger
-import ApusWire
 
 /// Worker totals for this node's metrics. The values of all nodes add up to the cluster's totals.
 struct WorkerStats: Sendable {

@@ -1,7 +1,6 @@
 import ApusPeers
 import ApusPrimitives
 import ApusService
-import ApusTaskExecution
 import ApusTaskLedger
 import ApusViews
 import ApusWire

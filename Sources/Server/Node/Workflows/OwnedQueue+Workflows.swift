@@ -68,7 +68,7 @@ extension OwnedQueue {
             // Finding a reason is slow, because it counts the tasks that are ahead in the queue.
             while let task = unexplained.popLast() {
                 guard causes[WorkflowAnalysis.Lane(task)] == nil else { continue }
-                causes[WorkflowAnalysis.Lane(task)] = owner.waitCause(of: task, at: node.now)
+                causes[WorkflowAnalysis.Lane(task)] = owner.waitCause(of: task)
                 return false
             }
             guard remaining.isEmpty else {

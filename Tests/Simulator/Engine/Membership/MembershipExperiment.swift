@@ -384,8 +384,8 @@ private struct DetectionCluster {
             guard let other = nodes.indices.first(where: { nodes[$0].machine.myself == peer }), nodes[other].isRunning
             else { return }
             let mine = GossipProtocol.Event.merge(
-                nodes[index].machine.membersForPushPull(), from: nodes[index].machine.myself)
-            let theirs = GossipProtocol.Event.merge(nodes[other].machine.membersForPushPull(), from: peer)
+                nodes[index].machine.members, from: nodes[index].machine.myself)
+            let theirs = GossipProtocol.Event.merge(nodes[other].machine.members, from: peer)
             schedule(mine, forNodeAt: other, after: drawDelay())
             schedule(theirs, forNodeAt: index, after: drawDelay() + drawDelay())
         case .declaredDead:

@@ -163,11 +163,11 @@ import Testing
         let attempt = AttemptID(ledger: Sample.ledger, id: Sample.task(1), token: Sample.token(1))
         #expect(unverified.first?.attempts == [attempt])
         harness.owner.applyLeaseVerification(
-            confirmed: [attempt], notHeld: [], at: harness.now, timestamp: Sample.timestamp)
+            confirmed: [attempt], notHeld: [], timestamp: Sample.timestamp)
         #expect(harness.owner.unverifiedLeasesByHolder().isEmpty)
         #expect(harness.status(Sample.task(1)) == .processing)
         harness.owner.applyLeaseVerification(
-            confirmed: [], notHeld: [attempt], at: harness.now, timestamp: Sample.timestamp)
+            confirmed: [], notHeld: [attempt], timestamp: Sample.timestamp)
         #expect(harness.status(Sample.task(1)) == .pending)
         #expect(harness.owner.task(Sample.task(1))?.interruptions == 0, "a task that never arrived is not blamed")
         #expect(harness.owner.firstInvariantViolation() == nil)

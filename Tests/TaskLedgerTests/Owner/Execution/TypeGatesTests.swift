@@ -46,7 +46,7 @@ import Testing
         let started = harness.runTurn().starts
         // The task of type u is not blocked.
         #expect(started.map(\.id) == [ids[0], ids[1], ids[3]])
-        #expect(harness.owner.task(ids[2]).map { harness.owner.waitCause(of: $0, at: harness.now) } == .typeLimited)
+        #expect(harness.owner.task(ids[2]).map { harness.owner.waitCause(of: $0) } == .typeLimited)
         #expect(!harness.owner.mayHaveReadyTasks(ofTypes: ["t"]) && harness.owner.firstInvariantViolation() == nil)
         Self.finishAttempt(harness, started[0].attempt, hasFailed: false)
         harness.owner.setFreeSlots(6)
@@ -96,7 +96,7 @@ import Testing
         let until = harness.now + .seconds(30)
         #expect(harness.owner.nextTimerDeadline == until)
         let waiting = try #require(harness.task(more[0]))
-        #expect(harness.owner.waitCause(of: waiting, at: harness.now) == .breakerOpen(.open(until: until)))
+        #expect(harness.owner.waitCause(of: waiting) == .breakerOpen(.open(until: until)))
 
         harness.now = until
         harness.fireDueTimers()

@@ -145,7 +145,7 @@ extension TaskOwner {
     /// Applies an executor's response about which attempts it holds. The tasks of the missing attempts can be leased
     /// again, because the executor now rejects those attempts' tokens.
     public mutating func applyLeaseVerification(
-        confirmed held: [AttemptID], notHeld missing: [AttemptID], at now: Instant, timestamp: Timestamp
+        confirmed held: [AttemptID], notHeld missing: [AttemptID], timestamp: Timestamp
     ) {
         for attempt in held { leases.markVerified(attempt) }
         for attempt in missing {

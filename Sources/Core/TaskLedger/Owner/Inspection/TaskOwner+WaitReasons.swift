@@ -65,7 +65,7 @@ extension TaskOwner {
         return ledgers[index].primary.state.firstTask(withOrderingKey: key)
     }
 
-    public func waitCause(of record: TaskRecord, at now: Instant) -> WaitCause {
+    public func waitCause(of record: TaskRecord) -> WaitCause {
         switch record.status {
         case .completed, .failed, .cancelled, .expired: return .ended
         case .processing: return record.lease?.isStarted == true ? .running : .granted
