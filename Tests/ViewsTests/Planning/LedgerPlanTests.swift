@@ -228,9 +228,8 @@ import Testing
 
     @Test func lastLedgerIsNeverDeleted() {
         let view = makeView("a", voters: "a", ledgers: [ledger(1, "a", founder: "z")])
-        let draining = Observations(
-            nodes: [observedNode(Self.a, draining: true)],
-            drainedLedgers: [DrainedLedger(ledger: LedgerID(1), view: 5, term: .first)])
+        var draining = Observations(nodes: [observedNode(Self.a, draining: true)])
+        draining.drainedLedgers = [DrainedLedger(ledger: LedgerID(1), view: 5, term: .first)]
         let next = ViewPlanner.surveyedView(after: view, given: draining)
         #expect(next?.ledgers == view.ledgers && next?.members.first?.isDraining == true)
     }

@@ -78,5 +78,5 @@ struct VirtualJobQueue {
         for job in turnEnd.takeAll() { jobs.append(.action(job)) }
     }
 
-    mutating func takeTurnEndJobs(of phase: TurnPhase) -> [@Sendable () -> Void] { turnEnd.takeJobs(of: phase) }
+    mutating func takeTurnEndJobs(of phase: TurnPhase) -> [() -> Void] { turnEnd.takeJobs(of: phase) }
 }
