@@ -1,4 +1,4 @@
-/// Counts of link events since the transport started, for metrics.
+/// Counts of link events since the transport started.
 public struct LinkCounters: Hashable, Sendable {
     /// The number of inbound links that were established.
     public internal(set) var accepted = 0

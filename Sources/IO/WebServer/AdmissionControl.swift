@@ -9,8 +9,6 @@ import ApusPrimitives
 /// | --- | --- | --- |
 /// | Connections | The connection idle the longest, else one from another address that has more than half of all connections | The new connection is rejected |
 /// | Body memory | The largest body from an address that uses more than a quarter, in favor of an address within its quarter | The growing body is dropped |
-///
-/// Accessed only on the loop.
 final class AdmissionControl {
     private struct HostUsage {
         var connections = 0

@@ -1,7 +1,8 @@
-import Synchronization
+import ApusPrimitives
+import ApusTaskExecution
 
 /// The actors of a node, and the `NodeCore` that starts and stops them.
-struct NodeComponents: Sendable {
+final class NodeComponents: Sendable {
     let membership: GossipActor
     let views: ViewDriver
     let queue: OwnedQueue
@@ -17,27 +18,43 @@ struct NodeComponents: Sendable {
     let history: HistoryRecorder
     let featureLevels: PeerFeatureLevels
     let core: NodeCore
+
+    init(core: NodeCore, stored: StoredNode, handlers: [any TaskHandler]) {
+        let context = core.context
+        var random = SeededGenerator(seed: context.platform.seed)
+        membership = GossipActor(context, storedView: stored.record.view, seed: random.next())
+        views = ViewDriver(
+            context, record: stored.record, previousGeneration: stored.previousGeneration, seed: random.next())
+        queue = OwnedQueue(context, taskTypes: Set(handlers.map(\.taskType)), seed: random.next())
+        replicas = Replicas(context, recovered: stored.ledgers, closed: stored.closed)
+        ledgerWriter = LedgerWriter(context, recovered: stored.journal, payloads: stored.payloads)
+        scrubber = DataScrubber(context, stored: stored)
+        permitManager = PermitManager(context, storedView: stored.record.view)
+        slots = SlotPool(context, handlers: handlers, seed: random.next())
+        registryActor = RegistryActor(context, candidate: ClusterID(high: random.next(), low: random.next()))
+        results = ResultStore(context, files: stored.results)
+        workerRequests = WorkerRequests(context, types: stored.workerTypes)
+        liveStats = LiveStatsRecorder(context)
+        history = HistoryRecorder(context, on: context.platform.history, recovered: stored.ledgers)
+        featureLevels = PeerFeatureLevels(context)
+        self.core = core
+    }
 }
 
 extension NodeContext {
-    var membership: GossipActor { component { $0?.membership } }
-    var views: ViewDriver { component { $0?.views } }
-    var queue: OwnedQueue { component { $0?.queue } }
-    var replicas: Replicas { component { $0?.replicas } }
-    var ledgerWriter: LedgerWriter { component { $0?.ledgerWriter } }
-    var scrubber: DataScrubber { component { $0?.scrubber } }
-    var permitManager: PermitManager { component { $0?.permitManager } }
-    var slots: SlotPool { component { $0?.slots } }
-    var registryActor: RegistryActor { component { $0?.registryActor } }
-    var results: ResultStore { component { $0?.results } }
-    var workerRequests: WorkerRequests { component { $0?.workerRequests } }
-    var liveStats: LiveStatsRecorder { component { $0?.liveStats } }
-    var history: HistoryRecorder { component { $0?.history } }
-    var featureLevels: PeerFeatureLevels { component { $0?.featureLevels } }
-    var core: NodeCore { component { $0?.core } }
-
-    private func component<Component: Sendable>(_ select: (NodeComponents?) -> Component?) -> Component {
-        guard let component = components.withLock({ select($0) }) else { preconditionFailure("not yet composed") }
-        return component
-    }
+    var membership: GossipActor { components.membership }
+    var views: ViewDriver { components.views }
+    var queue: OwnedQueue { components.queue }
+    var replicas: Replicas { components.replicas }
+    var ledgerWriter: LedgerWriter { components.ledgerWriter }
+    var scrubber: DataScrubber { components.scrubber }
+    var permitManager: PermitManager { components.permitManager }
+    var slots: SlotPool { components.slots }
+    var registryActor: RegistryActor { components.registryActor }
+    var results: ResultStore { components.results }
+    var workerRequests: WorkerRequests { components.workerRequests }
+    var liveStats: LiveStatsRecorder { components.liveStats }
+    var history: HistoryRecorder { components.history }
+    var featureLevels: PeerFeatureLevels { components.featureLevels }
+    var core: NodeCore { components.core }
 }

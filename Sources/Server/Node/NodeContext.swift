@@ -44,10 +44,16 @@ final class NodeContext: Sendable {
         var tokenRules: TokenRules?
         var settings: ClusterSettings?
         var seeds: [Seed]
+        var components: NodeComponents?
     }
     private let shared: Mutex<Shared>
-    /// The node's actors. Set before any of them runs. They retain this context, so clear them to deallocate the node.
-    let components = Mutex<NodeComponents?>(nil)
+
+    /// Every call between actors reads the components, so they are also reachable without the lock of `shared`.
+    private final class ComponentsReference: Sendable {
+        unowned let components: NodeComponents
+        init(_ components: NodeComponents) { self.components = components }
+    }
+    private let componentsReference = AtomicLazyReference<ComponentsReference>()
 
     init(
         configuration: NodeConfiguration, identity: NodeID, profile: MemberProfile, platform: NodePlatform,
@@ -121,6 +127,20 @@ final class NodeContext: Sendable {
         get { shared.withLock { $0.settings } }
         set { shared.withLock { $0.settings = newValue } }
     }
+
+    var components: NodeComponents {
+        guard let reference = componentsReference.load() else { preconditionFailure("not yet composed") }
+        return reference.components
+    }
+
+    /// Sets the components. Must be called once, before any of them runs.
+    func setComponents(_ components: NodeComponents) {
+        shared.withLock { $0.components = components }
+        _ = componentsReference.storeIfNil(ComponentsReference(components))
+    }
+
+    /// Breaks the reference cycle between the context and the components, so that they can be deallocated.
+    func releaseComponents() { _ = shared.withLock { $0.components.take() } }
 
     // MARK: Peers
 

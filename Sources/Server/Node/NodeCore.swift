@@ -33,7 +33,6 @@ package final class NodeCore: Sendable {
         _ configuration: NodeConfiguration, on platform: NodePlatform, stored: StoredNode,
         handlers: [any TaskHandler], logger: Logger
     ) {
-        var random = SeededGenerator(seed: platform.seed)
         func advertisedAddress(for address: Address) -> Address {
             Address(host: configuration.advertise, port: address.port)
         }
@@ -44,22 +43,8 @@ package final class NodeCore: Sendable {
         context = NodeContext(
             configuration: configuration, identity: Self.nodeID(for: configuration, storedState: stored),
             profile: profile, platform: platform, dataRepairs: stored.repairs.count, logger: logger)
-        let components = NodeComponents(
-            membership: GossipActor(context, storedView: stored.record.view, seed: random.next()),
-            views: ViewDriver(
-                context, record: stored.record, previousGeneration: stored.previousGeneration, seed: random.next()),
-            queue: OwnedQueue(context, taskTypes: Set(handlers.map(\.taskType)), seed: random.next()),
-            replicas: Replicas(context, recovered: stored.ledgers, closed: stored.closed),
-            ledgerWriter: LedgerWriter(context, recovered: stored.journal, payloads: stored.payloads),
-            scrubber: DataScrubber(context, stored: stored),
-            permitManager: PermitManager(context, storedView: stored.record.view),
-            slots: SlotPool(context, handlers: handlers, seed: random.next()),
-            registryActor: RegistryActor(context, candidate: ClusterID(high: random.next(), low: random.next())),
-            results: ResultStore(context, files: stored.results),
-            workerRequests: WorkerRequests(context, types: stored.workerTypes), liveStats: LiveStatsRecorder(context),
-            history: HistoryRecorder(context, on: platform.history, recovered: stored.ledgers),
-            featureLevels: PeerFeatureLevels(context), core: self)
-        context.components.withLock { $0 = components }
+        context.setComponents(NodeComponents(core: self, stored: stored, handlers: handlers))
+        // A real node is created before its loop runs, and a simulated node on its loop.
         let startJournal = { @Sendable [context] in context.ledgerWriter.onLoop { $0.journal.start() } }
         if platform.scheduler.isCurrent { startJournal() } else { platform.scheduler.execute(startJournal) }
     }
@@ -214,7 +199,7 @@ package final class NodeCore: Sendable {
 
     /// Breaks the reference cycles of a stopped node. Only the simulator needs this, because it stops thousands of
     /// nodes in one process.
-    package func releaseComponents() { _ = context.components.withLock { $0.take() } }
+    package func releaseComponents() { context.releaseComponents() }
 
     // MARK: Event loop helpers
 

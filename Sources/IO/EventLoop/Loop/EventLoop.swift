@@ -4,7 +4,7 @@ import Glibc
 
 /// A libuv loop on a dedicated thread. A node's actors run on it, as do the callbacks of its sockets, timers and files.
 ///
-/// The lifecycle is `init`, `start`, then `shutdown` or `shutdownAndWait`. Jobs can be submitted at any time: before
+/// The lifecycle is `init`, `start`, then `shutdown`. Jobs can be submitted at any time: before
 /// `start` they are queued, and after shutdown they run on a serial dispatch queue. One turn of the loop runs I/O
 /// callbacks, a batch of jobs, timers, another batch of jobs and the phases of `TurnEnd`, and then waits for I/O. The
 /// loop does not block while jobs remain.

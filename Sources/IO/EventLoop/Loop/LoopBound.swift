@@ -24,9 +24,9 @@ public final class LoopBound<Value>: @unchecked Sendable {
 
     @available(*, noasync, message: "async code may resume on another thread")
     @inlinable public var value: Value {
-        get {
+        _read {
             scheduler.assertOnLoop()
-            return storage
+            yield storage
         }
         _modify {
             scheduler.assertOnLoop()

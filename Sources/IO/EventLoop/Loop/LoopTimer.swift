@@ -41,6 +41,7 @@ final class LoopTimer: ScheduledAction, @unchecked Sendable {
     func cancel() {
         action = nil
         guard let timer else { return }
+        if let uv = timer.pointee.loop { EventLoop.owner(of: uv).assertOnLoop() }
         self.timer = nil
         closeAndRelease(timer)
     }

@@ -18,7 +18,7 @@ public final class DiskVolume: Volume {
         lazy var store = FileStore(on: loop)
         lazy var ring = openRing(loop)
         /// The unfinished calls to `perform`. The first is running, and at most `Limits.volumeCalls` are waiting.
-        var calls: [(operations: [FileOperation], completion: (Result<Void, FileFailure>) -> Void)] = []
+        var pendingCalls: [(operations: [FileOperation], completion: (Result<Void, FileFailure>) -> Void)] = []
 
         init(on loop: EventLoop, calls: SystemCalls) { (self.loop, openRing) = (loop, calls.ring) }
     }
@@ -122,12 +122,12 @@ public final class DiskVolume: Volume {
         _ operations: [FileOperation], completion: @escaping (Result<Void, FileFailure>) -> Void
     ) {
         let state = state
-        guard state.calls.count <= Limits.volumeCalls else {
+        guard state.pendingCalls.count <= Limits.volumeCalls else {
             let error = SystemError(operation: "write to \(directory)", code: EBUSY)
             return state.loop.executeLater { completion(.failure(FileFailure(index: 0, error: error))) }
         }
-        state.calls.append((operations, completion))
-        if state.calls.count == 1 { startOperations(operations) }
+        state.pendingCalls.append((operations, completion))
+        if state.pendingCalls.count == 1 { startOperations(operations) }
     }
 
     private func startOperations(_ operations: [FileOperation]) {
@@ -162,8 +162,8 @@ public final class DiskVolume: Volume {
 
     private func finishOperationsAndStartNext(failure: FileFailure?) {
         isBusy.store(false, ordering: .relaxed)
-        let completion = state.calls.removeFirst().completion
-        if let next = state.calls.first { startOperations(next.operations) }
+        let completion = state.pendingCalls.removeFirst().completion
+        if let next = state.pendingCalls.first { startOperations(next.operations) }
         completion(failure.map { .failure($0) } ?? .success(()))
     }
 }

@@ -33,11 +33,11 @@ extension OwnedQueue {
     func restoreBackupEntries(
         _ request: LedgerRequest<BackupEntry>, reply: @escaping @Sendable (RestoreDecision) -> Void
     ) {
-        guard canServeBackupRequests(inView: request.view), !isDraining, !node.ledgerWriter.onLoop({ $0.isCongested })
+        guard canServeBackupRequests(inView: request.view), !isDraining, !node.isDiskCongested
         else {
             return reply(.retryLater)
         }
-        guard !node.ledgerWriter.onLoop({ $0.isFull }) else { return reply(.full) }
+        guard !node.isDiskFull else { return reply(.full) }
         let number = commits.nextRequestNumber()
         let decision = owner.restore(
             request.elements, into: request.ledger, requestID: number, at: node.now, timestamp: node.timestamp)

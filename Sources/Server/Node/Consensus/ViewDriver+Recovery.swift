@@ -85,6 +85,7 @@ extension ViewDriver {
         for member in dead {
             node.transport.request(viewRequest, at: member.profile.peer, within: Limits.deadMemberProbeTimeout) {
                 result in
+                // Dropped: the probe's error. Any failure means that the member counts as dead.
                 let hasResponded = (try? result.get())?.peer.name == member.id.name
                 awaited -= 1
                 if hasResponded || awaited == 0 { completion.take()?(hasResponded ? member : nil) }

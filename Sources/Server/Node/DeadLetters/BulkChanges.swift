@@ -122,7 +122,7 @@ final class BulkCancellation {
         // Stop early if the journal cannot keep up with writes or the time limit has passed. The reply contains the
         // position at which the search stopped, so that the caller can continue from there.
         let shouldYield =
-            queue.node.now - startedAt > Limits.bulkCancelTimeLimit || queue.node.ledgerWriter.onLoop { $0.isCongested }
+            queue.node.now - startedAt > Limits.bulkCancelTimeLimit || queue.node.isDiskCongested
         if !isSearchOver, queue.isStopped || (!isDryRun || filter.readsPayloads) && shouldYield {
             search.stop()
             isSearchOver = true

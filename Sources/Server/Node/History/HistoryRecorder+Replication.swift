@@ -38,7 +38,7 @@ extension HistoryRecorder {
 
     /// Replicates from the peers one at a time, so that no segment is fetched twice.
     private func replicateHistory(from peers: ArraySlice<NodeID>) {
-        guard !isStopped, let peer = peers.first, !node.ledgerWriter.onLoop({ $0.isFull }) else {
+        guard !isStopped, let peer = peers.first, !node.isDiskFull else {
             replication.isInProgress = false
             if replication.isDue { scheduleReplication() }
             return

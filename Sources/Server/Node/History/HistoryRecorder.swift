@@ -249,7 +249,7 @@ actor HistoryRecorder: NodeActor {
     private func runWriteJob(
         in lane: HistoryPlatform.Lane, failureEffect: String, _ job: @escaping @Sendable () throws -> Void
     ) {
-        guard !node.ledgerWriter.onLoop({ $0.isFull }) else {
+        guard !node.isDiskFull else {
             return node.ignore("the disk is full", at: .history, effect: failureEffect, raisesWarning: false)
         }
         // Dropped: the job's error, which `runJob` has logged.

@@ -47,7 +47,7 @@ final class HealthMonitor {
             (
                 .fullDisk,
                 [
-                    node.ledgerWriter.onLoop { $0.isFull }
+                    node.isDiskFull
                         ? "the disk is full, so new tasks are rejected; free up disk space" : nil
                 ]
             ),

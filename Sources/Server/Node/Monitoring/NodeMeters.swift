@@ -38,7 +38,7 @@ final class NodeMeters: Sendable {
 
     /// The counters that are accessed only on the event loop, and therefore need no lock.
     var onLoop: LoopMeters {
-        get { loopMeters.value }
+        _read { yield loopMeters.value }
         _modify { yield &loopMeters.value }
     }
     private let loopMeters: LoopBound<LoopMeters>

@@ -83,7 +83,7 @@ struct PayloadCache: Sendable {
     ) {
         for payload in written {
             let location = (position.segment, position.offset + payload.offset)
-            let isInMemory = Atomic(false)
+            let isInMemory = Atomic(false)  // The update runs synchronously, but on the actor that has the ledger.
             ledgers(payload.key.task, payload.key.ledger) { spec in
                 if let reference = spec.payloadReference {
                     if reference.matches(payload.bytes) { reference.move(to: location) }

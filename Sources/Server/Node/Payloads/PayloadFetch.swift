@@ -64,7 +64,7 @@ struct PayloadFetch: Sendable {
             queue.payloads.lastUnavailable = (reference.task, node.now)
             return completion(queue, nil)
         }
-        let wasReplaced = Atomic(false)
+        let wasReplaced = Atomic(false)  // The update runs synchronously, but on the actor that has the ledger.
         queue.updatePayload(of: reference.task, in: reference.ledger) { spec in
             guard spec.payloadReference == reference else { return nil }
             wasReplaced.store(true, ordering: .relaxed)

@@ -58,7 +58,8 @@ final class PayloadReader {
             let finish = queue.node.scheduler.bind { [self, number = lastNumber] result in
                 finishRead(number, from: start.offset, result: result, on: queue)
             }
-            queue.node.ledgerWriter.onLoop { [end] in $0.journal.read(end - start.offset, at: start, completion: finish)
+            queue.node.ledgerWriter.onLoop { [end] in
+                $0.journal.read(end - start.offset, at: start, completion: finish)
             }
         }
     }

@@ -29,7 +29,7 @@ final class DiskMonitor {
     var condition: PlacementReport.Disk {
         if isStalled { return .stalled }
         if waitTime > Limits.replicaTimeout { return .late }
-        if node.ledgerWriter.onLoop({ $0.isFull }) { return .full }
+        if node.isDiskFull { return .full }
         return isProbeSlow ?? (slowSyncTime != nil) ? .slow : .working
     }
 

@@ -16,7 +16,7 @@ final class FullReplicaReplacer {
 
     func check(on queue: isolated OwnedQueue) {
         guard queue.capacity.hasFullSecondary, node.now >= nextSurvey, queue.mover.move == nil,
-            !node.ledgerWriter.onLoop({ $0.isFull }),
+            !node.isDiskFull,
             let view = queue.view
         else { return }
         nextSurvey = .distantFuture

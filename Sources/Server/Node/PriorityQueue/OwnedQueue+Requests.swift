@@ -28,8 +28,8 @@ extension OwnedQueue {
         }
         // Reject new tasks when the disk is nearly full, because the remaining space is reserved for the outcomes of
         // running tasks.
-        guard !node.ledgerWriter.onLoop({ $0.isFull }) else { return completion(.failure(.diskFull)) }
-        guard !node.ledgerWriter.onLoop({ $0.isCongested }) else {
+        guard !node.isDiskFull else { return completion(.failure(.diskFull)) }
+        guard !node.isDiskCongested else {
             logDiskCongestion()
             return completion(.failure(.full))
         }
@@ -108,7 +108,7 @@ extension OwnedQueue {
     /// Returns how many of these tasks, counted from the first, this node can accept. Returns 0 while the journal is
     /// congested.
     func acceptableTaskCount(of specs: [TaskSpec]) -> Int {
-        node.ledgerWriter.onLoop { $0.isCongested } ? 0 : owner.prefixLengthWithinCapacity(of: specs)
+        node.isDiskCongested ? 0 : owner.prefixLengthWithinCapacity(of: specs)
     }
 
     func secondsUntilCapacityIsAvailable(for specs: [TaskSpec]) -> Int { owner.secondsUntilCapacity(for: specs) }

@@ -85,7 +85,7 @@ final class QueueMaintenance {
         timer = node.scheduler.schedule(
             after: isSlow ? Limits.idleMaintenanceInterval : Limits.maintenanceInterval
         ) { [self] in
-            self.run(on: queue)
+            run(on: queue)
         }
     }
 

@@ -51,7 +51,8 @@ struct RPCClient: Sendable {
     func callPeers<Request, Reply>(
         _ call: Call<Request, Reply>, _ request: Request, within timeout: Duration, requiredFeatureLevel: UInt64 = 0
     ) async -> (responses: [NodeName: Reply], missing: [NodeName]) {
-        let reachable = await node.awaitCallbackOnLoop { [self] in $0(Set(node.links.peers.values.filter(isReachable)))
+        let reachable = await node.awaitCallbackOnLoop { [self] in
+            $0(Set(node.links.peers.values.filter(isReachable)))
         }
         return await withTaskGroup(of: (NodeName, Reply?).self) { group in
             for (name, peer) in node.links.peers.sorted(by: { $0.key < $1.key }) {

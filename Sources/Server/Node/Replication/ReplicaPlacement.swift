@@ -130,7 +130,7 @@ final class ReplicaPlacement {
             return heldResponse.done(hasMinimumReplicas(heldResponse.ledger, on: queue))
         }
         _ = node.scheduler.schedule(after: Limits.ownerRetryDelay) { [self] in
-            self.respondWhenReplicated(heldResponse, on: queue)
+            respondWhenReplicated(heldResponse, on: queue)
         }
     }
 

@@ -141,7 +141,7 @@ actor Replicas: NodeActor {
     private func mayAcceptPrimaryRequest(_ id: LedgerID, in term: Term) -> Bool {
         guard orphans[id] == nil, !mustAwaitView(forLedger: id, beforeFollowing: term) else { return false }
         guard !node.queue.onLoop({ $0.capacity.refusesLedger(id) }) else { return false }
-        guard node.ledgerWriter.onLoop({ $0.isCongested }) else { return true }
+        guard node.isDiskCongested else { return true }
         node.ignore(
             "the disk of \(node.name) cannot keep up with writes", at: .replica,
             effect: "other nodes will store their replicas on a different node")

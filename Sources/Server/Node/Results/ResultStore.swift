@@ -427,7 +427,8 @@ actor ResultStore: NodeActor {
     private func scheduleVerificationOfUnverifiedResults() {
         guard plan.hasUnverifiedResults, !isStopped else { return }
         verificationTimer?.cancel()
-        verificationTimer = node.scheduler.schedule(after: Limits.scrubBatchPause) { [self] in repairOrVerifyNextBatch()
+        verificationTimer = node.scheduler.schedule(after: Limits.scrubBatchPause) { [self] in
+            repairOrVerifyNextBatch()
         }
     }
 

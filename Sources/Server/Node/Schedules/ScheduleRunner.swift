@@ -113,8 +113,8 @@ final class ScheduleRunner {
         guard !queue.isDraining else { return "\(node.name) is draining" }
         if let fault = queue.faultReason { return fault }
         guard !queue.owner.isPaused else { return "\(node.name) cannot accept tasks without a quorum" }
-        guard !node.ledgerWriter.onLoop({ $0.isFull }) else { return "the disk of \(node.name) is full" }
-        guard !node.ledgerWriter.onLoop({ $0.isCongested }) else { return "the disk of \(node.name) is too slow" }
+        guard !node.isDiskFull else { return "the disk of \(node.name) is full" }
+        guard !node.isDiskCongested else { return "the disk of \(node.name) is too slow" }
         var spec: TaskSpec
         do throws(WireError) { spec = try TaskSpec(encoded: schedule.task) } catch {
             return "the schedule's task cannot be decoded: \(error)"

@@ -35,6 +35,7 @@ extension PeerAuthenticator: LinkKeyPolicy {
         settings.tuning.connectTimeout *= 2
         let secureNetwork = SecureNetwork(sharedKeysOver: network, policy: self, scheduler: scheduler)
         let links = PeerLinks(settings, on: secureNetwork, scheduler: scheduler)
+        // The loop is not running yet, so this job runs before the links start.
         scheduler.execute { [self] in
             state.renewLinks = { [unowned self, weak links] in if let links { renew(links) } }
         }

@@ -281,6 +281,12 @@ actor LedgerWriter: NodeActor {
     }
 }
 
+/// The conditions in which the node takes no new work. Must be read on the event loop.
+extension NodeContext {
+    var isDiskFull: Bool { ledgerWriter.onLoop { $0.isFull } }
+    var isDiskCongested: Bool { ledgerWriter.onLoop { $0.isCongested } }
+}
+
 extension Bound {
     /// The size limit for the entries, tasks or keys in one journal record.
     static let journal = Bound(bytes: 256 << 10)

@@ -15,11 +15,11 @@ extension OwnedQueue {
             return reply(.unavailable)
         }
         guard !mover.isQuiescing(request.home) else { return reply(.moving) }
-        guard !node.ledgerWriter.onLoop({ $0.isFull }) else {
+        guard !node.isDiskFull else {
             return reply(.diskFull(directory: node.configuration.dataDirectory))
         }
         let retryAfter = UInt32(clamping: owner.secondsUntilCapacity(for: request.specs))
-        guard !node.ledgerWriter.onLoop({ $0.isCongested }) else {
+        guard !node.isDiskCongested else {
             logDiskCongestion()
             return reply(.full(retryAfter: retryAfter))
         }
@@ -52,7 +52,7 @@ extension OwnedQueue {
         let shards = specs.compactMap { $0.orderingKey == nil ? $0.homeShard : nil }
         guard !shards.isEmpty else { return nil }
         let areAllLocal = shards.allSatisfy { ledgers.contains(view.shards[Int($0.rawValue)]) }
-        guard !node.ledgerWriter.onLoop({ $0.isFull }), owner.canOwnAllTasks(like: specs) else {
+        guard !node.isDiskFull, owner.canOwnAllTasks(like: specs) else {
             return areAllLocal ? .random : nil
         }
         guard !areAllLocal else { return nil }

@@ -223,8 +223,7 @@ extension OwnedQueue {
     func makeLeaseGeneration() -> Generation { workers.makeGeneration() }
 }
 
-/// Accumulates a fixed number of partial results, and then calls a completion with the combined value. Accessed only on
-/// the event loop.
+/// Accumulates a fixed number of partial results, and then calls a completion with the combined value.
 private final class PartCollector<Value> {
     private var value: Value
     private var remaining: Int

@@ -29,20 +29,18 @@ public struct AppReportDocument: ResponseDocument {
     }
 
     private mutating func classifyChanges<Part: Equatable>(
-        pathPrefix kind: String, old: [Part], new: [Part], nameOfPart name: (Part) -> String,
+        pathPrefix kind: String, old: [Part], new: [Part], nameOfPart name: @escaping (Part) -> String,
         isEffective: (Part) -> Bool
     ) {
         let before = Dictionary(old.map { (name($0), $0) }, uniquingKeysWith: { first, _ in first })
         let names = Set(new.map(name))
-        for part in new {
-            let path = "\(kind)/\(name(part))"
-            if let previous = before[name(part)] {
-                if previous == part { unchanged.append(path) } else { changed.append(path) }
-            } else {
-                added.append(path)
-            }
-            if !isEffective(part) { overridden.append(path) }
+        func paths(where isIncluded: (Part) -> Bool) -> [String] {
+            new.filter(isIncluded).map { "\(kind)/\(name($0))" }
         }
+        added += paths { before[name($0)] == nil }
+        changed += paths { part in before[name(part)].map { $0 != part } ?? false }
+        unchanged += paths { before[name($0)] == $0 }
+        overridden += paths { !isEffective($0) }
         removed += old.map(name).filter { !names.contains($0) }.map { "\(kind)/\($0)" }
     }
 }
