@@ -13,21 +13,9 @@ let strict: [SwiftSetting] =
     [.enableUpcomingFeature("ExistentialAny"), .enableUpcomingFeature("InternalImportsByDefault")]
     + (Context.environment["APUS_WARNINGS_AS_ERRORS"] == "1" ? [.treatAllWarnings(as: .error)] : [])
 
-// Tools version 6.2 allows `unsafeFlags` in a package that others depend on by version.
-
-// The flag below is internal to the compiler, so an untested version may not accept it.
-#if compiler(<6.4)
-/// Generates code for the whole target at once, so helper functions are not compiled again for each file. It makes large targets
-/// with many async functions slower to build, so those do not use it.
-let singleObject: [SwiftSetting] = [
-    .unsafeFlags(["-Xfrontend", "-enable-single-module-llvm-emission"], .when(configuration: .release))
-]
-#else
-let singleObject: [SwiftSetting] = []
-#endif
-
-/// For targets outside the per-task code path. Optimizing them would only make the build longer.
-let unoptimized: [SwiftSetting] = singleObject + [.unsafeFlags(["-Onone"], .when(configuration: .release))]
+/// For targets outside the per-task code path. Optimizing them would only make the build longer; see Benchmarks.md.
+/// Tools version 6.2 allows `unsafeFlags` in a package that others depend on by version.
+let unoptimized: [SwiftSetting] = [.unsafeFlags(["-Onone"], .when(configuration: .release))]
 
 let httpTypes: Target.Dependency = .product(name: "HTTPTypes", package: "swift-http-types")
 let logging: Target.Dependency = .product(name: "Logging", package: "swift-log")
@@ -103,30 +91,29 @@ let package = Package(
         target("Core/Primitives"),
         target("IO/Digests", ["ApusCCrypto"]),
 
-        target("Core/Membership", ["ApusPrimitives", collections], settings: singleObject),
-        target("Core/Views", ["ApusPrimitives"], settings: singleObject),
+        target("Core/Membership", ["ApusPrimitives", collections]),
+        target("Core/Views", ["ApusPrimitives"]),
         target("Core/TaskLedger", ["ApusPrimitives", collections]),
         target("Core/WorkStealing", ["ApusPrimitives", collections]),
         target("Core/Schedules", ["ApusPrimitives"]),
-        target("Core/History", ["ApusPrimitives"], settings: singleObject),
+        target("Core/History", ["ApusPrimitives"]),
 
         target(
-            "Core/Wire", ["ApusPrimitives", "ApusMembership", "ApusViews", "ApusTaskLedger"], settings: singleObject),
+            "Core/Wire", ["ApusPrimitives", "ApusMembership", "ApusViews", "ApusTaskLedger"]),
         target("IO/EventLoop", ["ApusPrimitives", "ApusCLibuv"]),
         target(
-            "IO/Security", ["ApusPrimitives", "ApusDigests", "ApusEventLoop", "ApusCCrypto"], settings: singleObject),
-        target("IO/Journal", ["ApusPrimitives", "ApusEventLoop"], settings: singleObject),
+            "IO/Security", ["ApusPrimitives", "ApusDigests", "ApusEventLoop", "ApusCCrypto"]),
+        target("IO/Journal", ["ApusPrimitives", "ApusEventLoop"]),
         target(
-            "IO/Registry", ["ApusPrimitives", "ApusEventLoop", "ApusSecurity", "ApusCHiredis"], settings: singleObject),
-        target("IO/WebServer", ["ApusPrimitives", "ApusEventLoop", httpTypes], settings: singleObject),
+            "IO/Registry", ["ApusPrimitives", "ApusEventLoop", "ApusSecurity", "ApusCHiredis"]),
+        target("IO/WebServer", ["ApusPrimitives", "ApusEventLoop", httpTypes]),
         target("IO/WebClient", ["ApusPrimitives", "ApusEventLoop", "ApusCCurl", httpTypes]),
-        target("IO/Peers", ["ApusPrimitives", "ApusWire", "ApusEventLoop"], settings: singleObject),
+        target("IO/Peers", ["ApusPrimitives", "ApusWire", "ApusEventLoop"]),
 
         target("Server/TaskExecution", ["ApusPrimitives", "ApusTaskLedger"]),
         target(
             "Server/Service",
-            ["ApusPrimitives", "ApusDigests", "ApusHistory", "ApusTaskLedger", "ApusViews", "ApusWire", logging],
-            settings: singleObject),
+            ["ApusPrimitives", "ApusDigests", "ApusHistory", "ApusTaskLedger", "ApusViews", "ApusWire", logging]),
         target(
             "Server/Node", module: "ApusNodeCore",
             [
@@ -175,8 +162,7 @@ let package = Package(
                 "ApusCChild", httpTypes, logging,
             ]),
         target(
-            "Server/APIModel", ["ApusPrimitives", "ApusHistory", "ApusTaskLedger", "ApusViews", "ApusService"],
-            settings: singleObject),
+            "Server/APIModel", ["ApusPrimitives", "ApusHistory", "ApusTaskLedger", "ApusViews", "ApusService"]),
         target(
             "Server/APIReports",
             [
@@ -198,7 +184,7 @@ let package = Package(
             [
                 "ApusPrimitives", "ApusDigests", "ApusTaskLedger", "ApusViews", "ApusEventLoop", "ApusWebServer",
                 "ApusService", "ApusTaskExecution", httpTypes, logging,
-            ], settings: singleObject),
+            ]),
         target(
             "Server/Traces", ["ApusPrimitives", "ApusTaskLedger", "ApusWebClient", "ApusAPIModel", httpTypes, logging]),
         tests(

@@ -42,7 +42,6 @@ struct NodeBackupService: BackupService {
 
     /// Calls the primary of a ledger and returns its reply. Throws if the reply is nil, which means that the ledger is
     /// moving to another node.
-    @inline(never) @_semantics("optimize.sil.specialize.generic.never")
     func callPrimaryRequiringReply<Request, Reply>(
         of ledger: LedgerAssignment, _ call: Call<Request, Reply?>, _ request: Request
     ) async throws(BackupFailure) -> Reply {

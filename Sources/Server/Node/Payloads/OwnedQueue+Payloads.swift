@@ -4,7 +4,6 @@ import ApusTaskLedger
 /// Loads the payloads of tasks that leave their ledger. If no payload is on disk, each completion runs immediately.
 extension OwnedQueue {
     /// Calls `completion` with a copy of `value` that has all its payloads, or with nil if one is unavailable.
-    @inline(never) @_semantics("optimize.sil.specialize.generic.never")
     func loadPayloads<Value: TaskSpecContainer>(
         of value: Value, for reason: PayloadLoader.Reason, _ completion: @escaping (Value?) -> Void
     ) {

@@ -13,7 +13,6 @@ enum CallTable {
         /// Decodes a frame and calls its handler. The `PeerReply` is nil for a one-way message.
         let dispatch: @Sendable (Frame, NodeContext, NodeID, PeerReply?) throws(WireError) -> Void
 
-        @inline(never) @_semantics("optimize.sil.specialize.generic.never")
         init<Request, Reply>(_ call: Call<Request, Reply>) {
             tag = call.tag
             senderPolicy = call.senderPolicy

@@ -9,7 +9,6 @@ struct ClusterFanOut: Sendable {
     ///
     /// - Returns: the responses, and the nodes whose tasks they do not cover: nodes that did not respond, and the
     ///   primaries of unavailable ledgers.
-    @inline(never) @_semantics("optimize.sil.specialize.generic.never")
     func callAllNodes<Request, Reply>(
         _ call: Call<Request, Reply>, _ request: Request, within timeout: Duration, requiredFeatureLevel: UInt64 = 0
     ) async -> (responses: [NodeName: Reply], missing: [NodeName]) {

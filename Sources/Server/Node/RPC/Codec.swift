@@ -28,7 +28,6 @@ struct Codec<Value>: Sendable {
     }
 
     /// Decodes the whole body of `frame`. Trailing bytes are an error.
-    @inline(never) @_semantics("optimize.sil.specialize.generic.never")
     func decode(_ frame: Frame, at now: Instant) throws(WireError) -> Value {
         var reader = ByteReader(frame.body, now: now)
         do {
@@ -40,7 +39,6 @@ struct Codec<Value>: Sendable {
         }
     }
 
-    @inline(never) @_semantics("optimize.sil.specialize.generic.never")
     static func array<Element>(of elementCodec: Codec<Element>, upTo maxCount: Int, fieldName: String) -> Codec<
         [Element]
     > {

@@ -4,9 +4,6 @@ import ApusWire
 
 /// Sends requests and one-way messages to nodes. A call to this node invokes the handler directly, and a call to
 /// another node is sent as a frame, through a relay if necessary (see `RelayedMessage`).
-///
-/// The generic functions here, and others that only pass a request or a reply along, are marked so that the optimizer
-/// does not specialize them. A copy for each message type makes the build much longer and the node no faster.
 struct RPCClient: Sendable {
     let node: NodeContext
 
@@ -19,7 +16,6 @@ struct RPCClient: Sendable {
     /// - Parameter timeout: how long a remote node has to reply, excluding the network round trip. A local call relies
     ///   on the handler's own timeouts.
     /// - Returns: the reply, or `timedOut` if the request may have arrived but there is no valid reply.
-    @inline(never) @_semantics("optimize.sil.specialize.generic.never")
     func call<Request, Reply>(
         _ call: Call<Request, Reply>, _ request: Request, at name: NodeName, within timeout: Duration
     ) async -> Result<Reply, PeerError> {
@@ -32,7 +28,6 @@ struct RPCClient: Sendable {
     }
 
     /// Sends a request to a specific remote process, and waits for the reply.
-    @inline(never) @_semantics("optimize.sil.specialize.generic.never")
     func call<Request, Reply>(
         _ call: Call<Request, Reply>, _ request: Request, of peer: NodeID, within timeout: Duration
     ) async -> Result<Reply, PeerError> {
@@ -47,7 +42,6 @@ struct RPCClient: Sendable {
     ///
     /// - Parameter requiredFeatureLevel: Nodes with a lower feature level are skipped and reported as missing.
     /// - Returns: The responses, and the nodes that did not respond.
-    @inline(never) @_semantics("optimize.sil.specialize.generic.never")
     func callPeers<Request, Reply>(
         _ call: Call<Request, Reply>, _ request: Request, within timeout: Duration, requiredFeatureLevel: UInt64 = 0
     ) async -> (responses: [NodeName: Reply], missing: [NodeName]) {
@@ -88,7 +82,6 @@ struct RPCClient: Sendable {
 
     /// Sends a request to `process`. `completion` runs on the event loop, and may run before this function returns if
     /// the call is local.
-    @inline(never) @_semantics("optimize.sil.specialize.generic.never")
     func call<Request, Reply>(
         _ call: Call<Request, Reply>, _ request: Request, at process: NodeID, within timeout: Duration,
         _ completion: @escaping (Result<Reply, PeerError>) -> Void
@@ -141,7 +134,6 @@ struct RPCClient: Sendable {
     // MARK: Frames
 
     /// Encodes a frame. If `verifiesEncoding` is set, also decodes the frame, and stops the node if decoding fails.
-    @inline(never) @_semantics("optimize.sil.specialize.generic.never")
     func encodeFrame<Value>(_ codec: Codec<Value>, _ tag: MessageTag, _ value: Value) -> Frame {
         let frame = codec.encode(tag, value, at: node.now)
         if node.configuration.verifiesEncoding {
@@ -159,7 +151,6 @@ struct RPCClient: Sendable {
 
     /// Handles a call from this node to itself. If `verifiesEncoding` is set, the request and the reply are also
     /// encoded, to verify that they would fit the limits of a remote call.
-    @inline(never) @_semantics("optimize.sil.specialize.generic.never")
     private func callLocally<Request, Reply>(
         _ call: Call<Request, Reply>, _ request: Request, _ completion: @escaping @Sendable (Reply?) -> Void
     ) {
@@ -179,7 +170,6 @@ struct RPCClient: Sendable {
 
     /// Decodes a reply. An undecodable reply counts as a timeout, because the request arrived but its outcome is
     /// unknown.
-    @inline(never) @_semantics("optimize.sil.specialize.generic.never")
     private func decodeReply<Request, Reply>(
         _ response: Result<Frame, PeerError>, to call: Call<Request, Reply>, from peer: NodeID
     ) -> Result<Reply, PeerError> {

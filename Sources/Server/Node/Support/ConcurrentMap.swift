@@ -1,5 +1,4 @@
 /// Runs `transform` concurrently for all elements, and returns the results in the order of the elements.
-@inline(never) @_semantics("optimize.sil.specialize.generic.never")
 func concurrentMap<Element: Sendable, Value: Sendable>(
     _ elements: [Element], _ transform: @escaping @Sendable (Element) async -> Value
 ) async -> [Value] {
