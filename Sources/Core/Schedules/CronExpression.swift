@@ -60,7 +60,7 @@ public struct CronExpression: Hashable, Sendable {
                 throw ScheduleError(
                     """
                     unknown cron shortcut \(text); expected one of \
-                    \(shortcuts.keys.sorted().joined(separator: ", "))
+                    \(shortcuts.keys.indexSorted().joined(separator: ", "))
                     """)
             }
             return meaning.split(separator: " ").map(String.init)

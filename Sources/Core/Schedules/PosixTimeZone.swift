@@ -64,7 +64,7 @@ struct PosixTimeZone {
             changes.append(TimeZoneRules.Change(at: begins, offset: summer))
             changes.append(TimeZoneRules.Change(at: ends, offset: standard))
         }
-        return changes.filter { change in last.map { change.at > $0 } ?? true }.sorted { $0.at < $1.at }
+        return changes.filter { change in last.map { change.at > $0 } ?? true }.indexSorted { $0.at < $1.at }
     }
 
     private mutating func skipZoneName() throws(ScheduleError) {

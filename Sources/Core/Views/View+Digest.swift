@@ -125,7 +125,7 @@ private struct StableHash {
         mix(UInt64(bitPattern: sqs.createdAt.milliseconds))
         mix(UInt64(bitPattern: sqs.modifiedAt.milliseconds))
         for pairs in [sqs.attributes, sqs.tags] {
-            mix(pairs.keys.sorted().flatMap { [$0, pairs[$0] ?? ""] }) { $0.mix($1) }
+            mix(pairs.keys.indexSorted().flatMap { [$0, pairs[$0] ?? ""] }) { $0.mix($1) }
         }
     }
 

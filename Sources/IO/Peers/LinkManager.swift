@@ -105,9 +105,9 @@ final class LinkManager: ConnectionOwner {
         guard phase != .closed else { return }
         phase = .closed
         desiredPeers = []
-        for id in outbound.keys.sorted() { outbound[id]?.close() }
+        for id in outbound.keys.indexSorted() { outbound[id]?.close() }
         outbound = [:]
-        for number in otherConnections.keys.sorted() { otherConnections[number]?.close(reason: .closed) }
+        for number in otherConnections.keys.indexSorted() { otherConnections[number]?.close(reason: .closed) }
     }
 
     // MARK: Peers and requests
@@ -120,10 +120,10 @@ final class LinkManager: ConnectionOwner {
         dialDesiredPeers()
         // If the node ID has changed, reconnect every link. If the node has only learned its cluster ID, close only the
         // links to peers that are now incompatible.
-        for id in outbound.keys.sorted() {
+        for id in outbound.keys.indexSorted() {
             isRenamed ? outbound[id]?.reconnect() : outbound[id]?.closeIfPeerIsIncompatible()
         }
-        for number in otherConnections.keys.sorted() {
+        for number in otherConnections.keys.indexSorted() {
             isRenamed
                 ? otherConnections[number]?.close(reason: .closed)
                 : otherConnections[number]?.closeIfPeerIsIncompatible()
@@ -132,7 +132,7 @@ final class LinkManager: ConnectionOwner {
 
     func setPeers(_ peers: [Peer]) {
         guard phase != .closed else { return }
-        desiredPeers = peers.sorted { $0.id < $1.id }
+        desiredPeers = peers.indexSorted { $0.id < $1.id }
         desiredNames = Set(peers.map(\.id.name))
         dialDesiredPeers()
     }
@@ -140,7 +140,7 @@ final class LinkManager: ConnectionOwner {
     private func dialDesiredPeers() {
         guard phase == .running else { return }
         let kept = Set(desiredPeers.lazy.filter { $0.id != self.identity.node })
-        for id in outbound.keys.sorted() {
+        for id in outbound.keys.indexSorted() {
             if let link = outbound[id], !kept.contains(link.peer) { outbound.removeValue(forKey: id)?.close() }
         }
         for peer in desiredPeers where peer.id != identity.node && outbound[peer.id] == nil {
@@ -202,7 +202,7 @@ final class LinkManager: ConnectionOwner {
     func closeConnections(atMost count: Int, where isUnwanted: (any ByteStream) -> Bool) {
         let all = outbound.values.compactMap(\.connection) + otherConnections.values
         let unwanted = all.filter { !$0.isEnded && $0.stream.map(isUnwanted) == true }
-        for connection in unwanted.sorted(by: { $0.number < $1.number }).prefix(count) {
+        for connection in unwanted.indexSorted(by: { $0.number < $1.number }).prefix(count) {
             connection.close(reason: .closed)
         }
     }

@@ -57,7 +57,7 @@ struct RequestTable {
         }
         earliestDeadline = earliest
         for entry in due { entries[entry.number] = nil }
-        return due.sorted { ($0.deadline, $0.number) < ($1.deadline, $1.number) }
+        return due.indexSorted { ($0.deadline, $0.number) < ($1.deadline, $1.number) }
     }
 
     mutating func takeAllRequests() -> [Entry] {
@@ -65,6 +65,6 @@ struct RequestTable {
             entries = [:]
             earliestDeadline = nil
         }
-        return entries.values.sorted { $0.number < $1.number }
+        return entries.values.indexSorted { $0.number < $1.number }
     }
 }

@@ -61,7 +61,7 @@ final class AdmissionControl {
             idleCandidates = admitted.values.filter(isIdle).map {
                 (since: $0.since.nanoseconds, id: ObjectIdentifier($0))
             }
-            .sorted { $0.since > $1.since }.map { $0.id }
+            .indexSorted { $0.since > $1.since }.map { $0.id }
             overQuotaCandidates = admitted.values.filter { isOverQuota($0.host) }.map { ObjectIdentifier($0) }
             victim = popEvictionCandidate(from: &idleCandidates, isIdle)
         }

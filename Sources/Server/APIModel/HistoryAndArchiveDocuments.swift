@@ -26,7 +26,7 @@ public struct MetricsHistoryDocument: JSONWritable, Sendable {
                     + Self.jsonMembers(
                         for: row.stats, meanWaitingTasks: row.waiting, includesQueueStats: includesQueueStats))
         }
-        let totals = report.sums.totals.sorted { $0.key < $1.key }.map { name, total in
+        let totals = report.sums.totals.indexSorted { $0.key < $1.key }.map { name, total in
             let stats = Self.jsonMembers(
                 for: total.stats, meanWaitingTasks: report.sums.meanWaitingTaskCount(of: total),
                 includesQueueStats: includesQueueStats && query.by == .queue)

@@ -87,7 +87,7 @@ public struct PublishedDocument: Hashable, Sendable, Decodable, JSONWritable {
         id = message.id
         self.topic = topic
         tasks = message.tasks.filter { $0.role == "step" }.map { Task(subscription: $0.ref, id: $0.id) }
-            .sorted { $0.subscription < $1.subscription }
+            .indexSorted { $0.subscription < $1.subscription }
     }
 
     public func write(to json: inout JSONWriter) {

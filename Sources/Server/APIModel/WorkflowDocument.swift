@@ -313,7 +313,7 @@ public struct ExtendedWorkflowDocument: Hashable, Sendable, Decodable {
 
     public init(id: TaskID, refs: [String: TaskID]) {
         self.id = id
-        tasks = refs.sorted { $0.key < $1.key }.map { AcceptedWorkflowDocument.Task(ref: $0.key, id: $0.value) }
+        tasks = refs.indexSorted { $0.key < $1.key }.map { AcceptedWorkflowDocument.Task(ref: $0.key, id: $0.value) }
     }
 }
 

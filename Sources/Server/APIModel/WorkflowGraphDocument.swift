@@ -182,7 +182,8 @@ private struct GraphCondenser {
             let boxTasks = taskIndices.map { tasks[$0] }
             let type = boxTasks.allSatisfy { $0.taskType == boxTasks[0].taskType } ? boxTasks[0].taskType : nil
             let after = Set(taskIndices.lazy.flatMap { parents[$0] }.map { boxOf[$0] }.filter { $0 < index })
-            let shown = taskIndices.map { (tasks[$0].displayRank, $0) }.sorted(by: <).prefix(Limits.listedTasksPerBox)
+            let shown = taskIndices.map { (tasks[$0].displayRank, $0) }.indexSorted(by: <).prefix(
+                Limits.listedTasksPerBox)
             let containedGroups = stepGroups.filter { group in boxTasks.contains { $0.group == group.name } }
             let isGroup = containedGroups.count == 1 && boxTasks.allSatisfy { $0.group != nil }
             var box = WorkflowGraphDocument.Box()
@@ -192,7 +193,7 @@ private struct GraphCondenser {
                 ? containedGroups[0].name : Self.commonDisplayName(forStepNames: boxTasks.map(\.ref), taskType: type)
             box.taskType = type
             box.role = boxTasks[0].role
-            box.after = after.sorted()
+            box.after = after.indexSorted()
             let ungroupedSteps = WorkflowDocument.Progress(of: boxTasks.filter { $0.group == nil })
             box.steps = containedGroups.reduce(ungroupedSteps) { $0 + $1.steps }
             box.tasks = shown.map { .init(tasks[$1]) }
@@ -212,7 +213,7 @@ private struct GraphCondenser {
                         role: tasks[task].role, type: tasks[task].taskType,
                         after: Set(parents[task].map { groupOf[$0] }))
             }
-            for similarTasks in kinds.values.sorted(by: { $0[0] < $1[0] }) {
+            for similarTasks in kinds.values.indexSorted(by: { $0[0] < $1[0] }) {
                 let sharesBox = similarTasks.count >= Limits.minimumTasksPerBox || tasks[similarTasks[0]].group != nil
                 for group in sharesBox ? [similarTasks] : similarTasks.map({ [$0] }) {
                     for task in group { groupOf[task] = groups.count }
@@ -238,7 +239,7 @@ private struct GraphCondenser {
                 unvisitedParents[child] -= 1
                 if unvisitedParents[child] == 0 { next.append(child) }
             }
-            layer = next.sorted()
+            layer = next.indexSorted()
         }
         return layers + [tasks.indices.filter { unvisitedParents[$0] > 0 }]
     }

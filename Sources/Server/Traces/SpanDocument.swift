@@ -14,7 +14,7 @@ struct SpanDocument: JSONWritable {
     private var attributes: [Span.Attribute] {
         let others = resource.merging(["service.instance.id": node]) { configured, _ in configured }
         return [Span.Attribute("service.name", service)]
-            + others.sorted { $0.key < $1.key }.map { Span.Attribute($0.key, $0.value) }
+            + others.indexSorted { $0.key < $1.key }.map { Span.Attribute($0.key, $0.value) }
     }
 
     private enum Keys: String, CodingKey {

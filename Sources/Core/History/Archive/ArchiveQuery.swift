@@ -73,7 +73,7 @@ public struct ArchivePage: Hashable, Sendable {
     /// Sorts the entries newest first, keeps the newest entry of each task, and truncates the page to `limit` entries.
     mutating func sortAndTruncate(to limit: Int) {
         var seen: Set<TaskID> = []
-        tasks = tasks.sorted { ($0.key, $0.run) > ($1.key, $1.run) }.filter { seen.insert($0.key.id).inserted }
+        tasks = tasks.indexSorted { ($0.key, $0.run) > ($1.key, $1.run) }.filter { seen.insert($0.key.id).inserted }
         guard tasks.count > limit else { return }
         tasks.removeLast(tasks.count - limit)
         next = tasks.last?.key

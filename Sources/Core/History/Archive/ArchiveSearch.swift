@@ -25,7 +25,7 @@ public struct ArchiveSearch: Sendable {
         page.knownSince = segments.compactMap(\.span?.lowerBound).min()
         var read = 0
         let newestFirst = segments.filter { $0.entryBytes > 0 && $0.span?.lowerBound ?? before <= before }
-            .sorted { ($0.span?.upperBound ?? .last, $0.number) > ($1.span?.upperBound ?? .last, $1.number) }
+            .indexSorted { ($0.span?.upperBound ?? .last, $0.number) > ($1.span?.upperBound ?? .last, $1.number) }
         for segment in newestFirst {
             if let end = segment.span?.upperBound {
                 if let next = page.next, end < next.finishedAt { break }

@@ -24,7 +24,7 @@ struct ArchiveSegment {
     /// Returns the segments in `directory`, sorted by number.
     static func listSegments(in directory: any HistoryDirectory) throws -> [ArchiveSegment] {
         var segments: [Int: ArchiveSegment] = [:]
-        for (name, size) in try directory.fileSizes().sorted(by: { $0.key < $1.key }) {
+        for (name, size) in try directory.fileSizes().indexSorted(by: { $0.key < $1.key }) {
             let parts = name.split(separator: ".")
             guard let number = parts.first.flatMap({ UInt32($0) }).map({ Int($0) }) else { continue }
             var segment = segments[number] ?? ArchiveSegment(number: number)
@@ -38,7 +38,7 @@ struct ArchiveSegment {
             }
             segments[number] = segment
         }
-        return segments.values.sorted { $0.number < $1.number }
+        return segments.values.indexSorted { $0.number < $1.number }
     }
 
     /// Calls `body` for each entry in the intact blocks of `file`, newest block first. The reader is positioned just

@@ -30,7 +30,7 @@ public struct HistoryAggregate: Hashable, Sendable {
     /// One row per time interval, in time order. `waiting` is the mean number of waiting tasks over the sampled
     /// minutes, or nil if no minute was sampled.
     public var rows: [(at: Timestamp, stats: HistoryStats, waiting: Double?)] {
-        intervals.sorted { $0.key < $1.key }.map { at, interval in
+        intervals.indexSorted { $0.key < $1.key }.map { at, interval in
             (
                 at, interval.stats,
                 Self.meanWaitingTaskCount(interval.stats, sampledMinutes: interval.sampled.nonzeroBitCount)
@@ -83,7 +83,7 @@ public struct HistoryAggregate: Hashable, Sendable {
             intervals[at, default: Interval()].sampled |= interval.sampled
             intervals[at]?.stats.add(interval.stats)
         }
-        for (name, total) in other.totals.sorted(by: { $0.key < $1.key }) {
+        for (name, total) in other.totals.indexSorted(by: { $0.key < $1.key }) {
             let key = keyInTotals(forTypeOrQueue: name)
             totals[key, default: Total()].stats.add(total.stats)
             if let at = total.worstAt { totals[key]?.recordRunTimeIfWorst(total.worstRun, at: at) }
@@ -98,12 +98,12 @@ public struct HistoryAggregate: Hashable, Sendable {
 
 extension HistoryAggregate: Packable {
     public func pack(into writer: inout ByteWriter) {
-        writer.writeArrayOfSections(intervals.sorted { $0.key < $1.key }) { writer, interval in
+        writer.writeArrayOfSections(intervals.indexSorted { $0.key < $1.key }) { writer, interval in
             writer.writeTimestamp(interval.key)
             writer.writeVarint(interval.value.sampled)
             interval.value.stats.pack(into: &writer)
         }
-        writer.writeArrayOfSections(totals.sorted { $0.key < $1.key }) { writer, total in
+        writer.writeArrayOfSections(totals.indexSorted { $0.key < $1.key }) { writer, total in
             writer.writePackedText(total.key)
             writer.writeOptional(total.value.worstAt) { $0.writeTimestamp($1) }
             writer.writeVarint(UInt64(clamping: total.value.worstRun.nanoseconds / 1000))

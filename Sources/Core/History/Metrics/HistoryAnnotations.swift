@@ -39,7 +39,7 @@ public struct HistoryAnnotation: Hashable, Sendable {
     }
 
     fileprivate mutating func addTaskTypes(_ types: [String]) {
-        taskTypes = Array(Set(taskTypes + types).sorted().prefix(Limits.annotatedTypes))
+        taskTypes = Array(Set(taskTypes + types).indexSorted().prefix(Limits.annotatedTypes))
     }
 }
 
@@ -61,9 +61,9 @@ public struct HistoryAnnotations: Hashable, Sendable {
                 if known.taskTypes != annotation.taskTypes { known.addTaskTypes(annotation.taskTypes) }
                 byKey[annotation.key] = known
             }
-            return byKey.values.sorted { ($0.seenAt, $0.at, $0.key) < ($1.seenAt, $1.at, $1.key) }
+            return byKey.values.indexSorted { ($0.seenAt, $0.at, $0.key) < ($1.seenAt, $1.at, $1.key) }
                 .suffix(Limits.historyAnnotations)
-        }.sorted { ($0.at, $0.kind.rawValue, $0.key) < ($1.at, $1.kind.rawValue, $1.key) }
+        }.indexSorted { ($0.at, $0.kind.rawValue, $0.key) < ($1.at, $1.kind.rawValue, $1.key) }
     }
 }
 

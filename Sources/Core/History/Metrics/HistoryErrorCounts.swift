@@ -51,7 +51,7 @@ public struct HistoryErrorCounts: Hashable, Sendable {
 
     /// All entries, most frequent first.
     var all: [HistoryErrorCount] {
-        errors.values.sorted { ($1.count, $0.group, $0.subject.queue) < ($0.count, $1.group, $1.subject.queue) }
+        errors.values.indexSorted { ($1.count, $0.group, $0.subject.queue) < ($0.count, $1.group, $1.subject.queue) }
     }
 
     public var mostFrequent: [HistoryErrorCount] { Array(all.prefix(Limits.historyErrors)) }

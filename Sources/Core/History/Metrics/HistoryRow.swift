@@ -57,7 +57,7 @@ public struct HistoryRow: Hashable, Sendable {
 
     mutating func add(_ other: HistoryRow) {
         sampled |= other.sampled
-        for (subject, more) in other.stats.sorted(by: { $0.key < $1.key }) {
+        for (subject, more) in other.stats.indexSorted(by: { $0.key < $1.key }) {
             updateStats(for: subject) { $0.add(more) }
         }
         for error in other.errors.all { errors.add(error) }
@@ -68,7 +68,7 @@ extension HistoryRow: Packable {
     public func pack(into writer: inout ByteWriter) {
         writer.writeTimestamp(at)
         writer.writeVarint(sampled)
-        writer.writeArrayOfSections(stats.sorted { $0.key < $1.key }) { writer, cell in
+        writer.writeArrayOfSections(stats.indexSorted { $0.key < $1.key }) { writer, cell in
             writer.writePackedText(cell.key.taskType)
             writer.writePackedText(cell.key.queue)
             cell.value.pack(into: &writer)

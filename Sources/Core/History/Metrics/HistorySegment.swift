@@ -90,14 +90,14 @@ public struct HistoryInventory: Hashable, Sendable {
         [HistorySegmentFile]]
     {
         var best: [HistorySegment: (file: HistorySegmentFile, holder: NodeName)] = [:]
-        for (holder, inventory) in inventories.sorted(by: { $0.key < $1.key }) {
+        for (holder, inventory) in inventories.indexSorted(by: { $0.key < $1.key }) {
             for file in inventory.files where inventories[file.segment.node]?.process != file.segment.process {
                 if let known = best[file.segment], !file.isPreferredReplica(over: known.file) { continue }
                 best[file.segment] = (file, holder)
             }
         }
         var assignments = inventories.mapValues { _ in [HistorySegmentFile]() }
-        for (_, choice) in best.sorted(by: { $0.key < $1.key }) { assignments[choice.holder]?.append(choice.file) }
+        for (_, choice) in best.indexSorted(by: { $0.key < $1.key }) { assignments[choice.holder]?.append(choice.file) }
         return assignments
     }
 }

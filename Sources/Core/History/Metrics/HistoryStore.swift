@@ -35,7 +35,7 @@ public struct HistoryStore: Sendable {
     /// a segment, and the per-minute file then comes first.
     private func listFiles() throws -> [HistorySegmentFile] {
         try directory.fileSizes().compactMap { HistorySegmentFile(name: $0.key, size: $0.value) }
-            .sorted { ($0.segment, $0.isDownsampled ? 1 : 0) < ($1.segment, $1.isDownsampled ? 1 : 0) }
+            .indexSorted { ($0.segment, $0.isDownsampled ? 1 : 0) < ($1.segment, $1.isDownsampled ? 1 : 0) }
     }
 
     private func isWrittenByThisProcess(_ segment: HistorySegment) -> Bool {
@@ -61,7 +61,7 @@ public struct HistoryStore: Sendable {
 
     private mutating func enforceRetention() throws {
         var files = try listFiles()
-        let hours = Set(files.map(\.segment.hour)).sorted(by: >)
+        let hours = Set(files.map(\.segment.hour)).indexSorted(by: >)
         let firstOfMinutes = hours.prefix(Limits.minuteRetentionHours).last ?? 0
         let firstKept = hours.prefix(Limits.quarterRetentionHours).last ?? 0
         var bytes = files.reduce(0) { $0 + $1.size }
@@ -86,7 +86,7 @@ public struct HistoryStore: Sendable {
             let at = HistoryResolution.quarter.start(of: row.at)
             quarters[at, default: HistoryRow(at: at)].add(row)
         }
-        let bytes = quarters.sorted { $0.key < $1.key }.flatMap { Blocks.makeBlock(containing: $0.value.packed) }
+        let bytes = quarters.indexSorted { $0.key < $1.key }.flatMap { Blocks.makeBlock(containing: $0.value.packed) }
         let downsampled = HistorySegmentFile(file.segment, isDownsampled: true, size: bytes.count)
         try directory.replaceFile(named: downsampled.name, with: bytes)
         try directory.removeFile(named: file.name)
@@ -166,7 +166,7 @@ public struct HistoryStore: Sendable {
         let current = HistorySegment(at: currentRow.at, node: node, process: process)
         let own = try listFiles().map(\.segment).filter(isWrittenByThisProcess)
         var sums = HistoryAggregate()
-        for segment in Set(request.files.map(\.segment) + own + [current]).sorted() where query.covers(segment) {
+        for segment in Set(request.files.map(\.segment) + own + [current]).indexSorted() where query.covers(segment) {
             var rows = try readRows(of: HistorySegmentFile(segment), only: query.covers)
             if rows == nil, query.resolution != .minute {
                 rows = try self.readRows(of: HistorySegmentFile(segment, isDownsampled: true), only: query.covers)

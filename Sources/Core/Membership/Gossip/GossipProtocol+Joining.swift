@@ -12,7 +12,7 @@ extension GossipProtocol {
     /// Sends join messages again. A node without peers contacts all seeds and dead members. A node with peers contacts
     /// only a few of those addresses, which is enough to heal a partition eventually.
     mutating func retryJoin(at now: Instant, into effects: inout [Effect]) {
-        let dead = table.rows.filter { $0.state == .dead }.sorted { $0.since > $1.since }
+        let dead = table.rows.filter { $0.state == .dead }.indexSorted { $0.since > $1.since }
         let candidates = nonMemberAddresses(among: joins.seeds + dead.map(\.profile.gossip))
         let targets = joins.takeAddressesToContact(
             among: candidates, hasPeers: table.livingCount > 0, at: now, settings: settings)

@@ -12,7 +12,7 @@ public struct NameSet: Sendable, Hashable, RandomAccessCollection, ExpressibleBy
 
         init(_ members: Set<String>, listed: [String]? = nil) {
             self.members = members
-            sorted = members.sorted()
+            sorted = members.indexSorted()
             self.listed = listed ?? sorted
             hash = sorted.hashValue
         }

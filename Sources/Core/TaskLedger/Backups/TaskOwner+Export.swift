@@ -165,7 +165,7 @@ private struct ExportPartBuilder {
         -> Bool
     {
         var members = SortedChunks<TaskID>()
-        for id in ledger.workflows[root.id]?.members.sorted() ?? [] { members.insert(id) }
+        for id in ledger.workflows[root.id]?.members.indexSorted() ?? [] { members.insert(id) }
         let groups: [SortedChunks<TaskID>] = ledger.workflows[root.id]?.groups.map(\.members) ?? []
         let lists = [members, ledger.taskFiles[root.id] ?? SortedChunks()] + groups
         var last = step

@@ -17,7 +17,7 @@ struct Deadlines: Sendable {
 
     var earliest: Instant? { byTime.first?.at }
     /// All names that have a deadline, sorted.
-    var names: [String] { byName.keys.sorted() }
+    var names: [String] { byName.keys.indexSorted() }
 
     subscript(name: String) -> Instant? {
         get { byName[name] }

@@ -128,7 +128,7 @@ public struct KeyBindings: Sendable {
             found.removeLast(found.count - limit)
             last = found.last?.name
         }
-        return found.sorted { $0.name < $1.name }.map(\.place)
+        return found.indexSorted { $0.name < $1.name }.map(\.place)
     }
 
     /// Adds a binding. If the key is already bound, the binding that expires later wins.
@@ -173,7 +173,7 @@ public struct KeyBindings: Sendable {
             if !Self.isMarker(cell.name) { cellIndices.append(cellIndex) }
         }
         // The order of the hash chains differs between processes, which the simulator could not reproduce.
-        cellIndices = Array(cellIndices.sorted().prefix(limit))
+        cellIndices = Array(cellIndices.indexSorted().prefix(limit))
         for cellIndex in cellIndices {
             adjustMemoryEstimate(for: table[cellIndex].name, bindingCountChange: -1)
             table.removeCell(at: cellIndex)

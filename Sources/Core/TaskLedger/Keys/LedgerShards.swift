@@ -29,7 +29,7 @@ struct LedgerShards: Sendable {
     var isEmpty: Bool { shards.isEmpty }
     var hasMoves: Bool { !moves.isEmpty }
 
-    func sorted() -> [KeyShard] { shards.sorted() }
+    func sorted() -> [KeyShard] { shards.indexSorted() }
     func contains(_ shard: KeyShard) -> Bool { shards.contains(shard) }
     func isFrozen(_ shard: KeyShard) -> Bool { handover?.isFrozen(shard) ?? false }
 

@@ -70,7 +70,7 @@ struct ShardHandover: Sendable {
     /// committed.
     mutating func startSendingKeys(_ keys: KeyBindings) {
         guard case .freezing = stage else { return }
-        remainingMoves = moves.sorted { ($0.to, $0.shard) < ($1.to, $1.shard) }[...]
+        remainingMoves = moves.indexSorted { ($0.to, $0.shard) < ($1.to, $1.shard) }[...]
         skipEmptyShards(in: keys)
         stage = remainingMoves.isEmpty ? .shipped : .shipping(isInFlight: false)
     }

@@ -73,7 +73,7 @@ public struct LeaseHolder: Sendable {
 
     /// The reports that no owner has confirmed yet, sorted by task ID and token.
     public var unsettledReports: [AttemptReport] {
-        finished.values.sorted { ($0.attempt.id, $0.attempt.token) < ($1.attempt.id, $1.attempt.token) }
+        finished.values.indexSorted { ($0.attempt.id, $0.attempt.token) < ($1.attempt.id, $1.attempt.token) }
     }
 
     /// Removes and returns the reports that were added since the last call.

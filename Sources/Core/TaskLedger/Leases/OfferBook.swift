@@ -89,20 +89,20 @@ public struct OfferBook: Sendable {
     ///
     /// - Parameter queueWeights: The weights of the queues whose weight is not 1.
     public mutating func setOwners(_ ownerNames: Set<NodeName>, queueWeights: [String: UInt16]) {
-        for queue in Set(shares.keys).union(queueWeights.keys).sorted() {
+        for queue in Set(shares.keys).union(queueWeights.keys).indexSorted() {
             ready.setSchedulingWeight(queueWeights[queue], ofQueue: queue)
         }
         shares = queueWeights
         guard ownerNames != Set(owners.keys) else { return }
-        for name in owners.keys.sorted() where !ownerNames.contains(name) { removeOwner(name) }
-        for name in ownerNames.sorted() where owners[name] == nil {
+        for name in owners.keys.indexSorted() where !ownerNames.contains(name) { removeOwner(name) }
+        for name in ownerNames.indexSorted() where owners[name] == nil {
             lastOwnerNumber += 1
             owners[name] = Owner(number: LedgerID(lastOwnerNumber))
             names[LedgerID(lastOwnerNumber)] = name
         }
         // Rank the owners in name order, starting at this node and wrapping around, so that different nodes prefer
         // different owners.
-        let all = ownerNames.sorted()
+        let all = ownerNames.indexSorted()
         let start = all.firstIndex { $0 >= me } ?? 0
         for (rank, name) in (all[start...] + all[..<start]).enumerated() { ranks[name] = Int64(rank) }
     }
@@ -200,7 +200,7 @@ public struct OfferBook: Sendable {
         if let soleNotifyingOwner, !due.isEmpty { due.insert(soleNotifyingOwner) }
         var polled: [NodeName] = []
         var awaited = due
-        for name in due.union(old).sorted() {
+        for name in due.union(old).indexSorted() {
             if let polledAt = owners[name]?.polledAt {
                 guard now - polledAt >= responseTimeout(name) else { continue }
                 awaited.remove(name)
@@ -253,7 +253,7 @@ public struct OfferBook: Sendable {
 
     /// The owners that run an older release that cannot advertise its ready tasks, in this node's order of preference.
     public var ownersWithoutOfferSupport: [NodeName] {
-        owners.filter(\.value.lacksOfferSupport).keys.sorted { ranks[$0] ?? 0 < ranks[$1] ?? 0 }
+        owners.filter(\.value.lacksOfferSupport).keys.indexSorted { ranks[$0] ?? 0 < ranks[$1] ?? 0 }
     }
 
     /// - Parameter noticeCount: The number of notifications from the owner before the offers were requested.
@@ -328,7 +328,7 @@ public struct OfferBook: Sendable {
             selections[last]?.prefetch = prefetch
         }
         let bound = ready.headSortKey
-        return selections.values.sorted { $0.owner < $1.owner }.map { selection in
+        return selections.values.indexSorted { $0.owner < $1.owner }.map { selection in
             guard let owner = owners[selection.owner] else { return selection }
             let isOld = owner.updatedAt.map { now - $0 >= refreshInterval / 2 } ?? true
             let isLow = owner.items.isEmpty || owner.isTruncated && owner.items.count < offersPerOwner / 4

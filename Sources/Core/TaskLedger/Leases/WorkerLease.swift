@@ -215,12 +215,12 @@ struct WorkerLeaseTracker: Sendable {
     subscript(id: TaskID) -> TrackedLease? { trackedLeases[id] }
 
     /// Returns the tasks that are leased to the worker, sorted by ID.
-    func tasks(of worker: NodeName) -> [TaskID] { tasks[worker]?.sorted() ?? [] }
+    func tasks(of worker: NodeName) -> [TaskID] { tasks[worker]?.indexSorted() ?? [] }
 
     /// Returns the attempts of one grant, sorted by task ID. Searches all leases, because it is needed only after a
     /// failure.
     func attempts(grantedTo holder: NodeID) -> [AttemptID] {
-        trackedLeases.values.filter { $0.lease.holder == holder }.map(\.lease.attempt).sorted { $0.id < $1.id }
+        trackedLeases.values.filter { $0.lease.holder == holder }.map(\.lease.attempt).indexSorted { $0.id < $1.id }
     }
 
     mutating func startTracking(_ tracked: TrackedLease) {
@@ -304,7 +304,7 @@ struct WorkerLeaseTracker: Sendable {
     mutating func takeWorkersToNotify() -> [(contactNode: NodeName, workers: [NodeName])] {
         guard !workersToNotify.isEmpty else { return [] }
         defer { workersToNotify = [:] }
-        return workersToNotify.sorted { $0.key < $1.key }.map { ($0.key, $0.value.sorted()) }
+        return workersToNotify.indexSorted { $0.key < $1.key }.map { ($0.key, $0.value.indexSorted()) }
     }
 
     /// Stops tracking the task's lease. Returns the time at which the lease's timer was set to fire, so that the caller

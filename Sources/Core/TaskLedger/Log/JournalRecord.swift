@@ -136,7 +136,7 @@ public struct StoredLedgers: Sendable {
     public init() {}
 
     /// The first unreadable record of each unreadable ledger, sorted by ledger.
-    public var unreadableLedgers: [Unreadable] { unreadable.values.sorted { $0.ledger < $1.ledger } }
+    public var unreadableLedgers: [Unreadable] { unreadable.values.indexSorted { $0.ledger < $1.ledger } }
 
     /// Discards a ledger's state, because the records after an unreadable record cannot rebuild it.
     public mutating func markUnreadable(_ record: Unreadable) {
@@ -148,7 +148,7 @@ public struct StoredLedgers: Sendable {
     public mutating func allowGap(in id: LedgerID) { ledgersWithGap.insert(id) }
 
     /// The node's replicas, sorted by ledger.
-    public var copies: [LedgerCopy] { ledgers.keys.sorted().compactMap { ledgers[$0]?.held } }
+    public var copies: [LedgerCopy] { ledgers.keys.indexSorted().compactMap { ledgers[$0]?.held } }
 
     public mutating func updatePayload(of task: TaskID, in ledger: LedgerID, _ update: TaskPayload.Update) {
         ledgers[ledger]?.held?.updatePayload(of: task, update)

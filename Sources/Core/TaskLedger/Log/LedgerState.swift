@@ -47,7 +47,7 @@ public struct LedgerState: Sendable {
     }
 
     /// The tasks that are leased to an executor, sorted by ID.
-    public var leased: [TaskID] { processing.sorted() }
+    public var leased: [TaskID] { processing.indexSorted() }
 
     /// Returns the specs of the tasks that `holder` has started and, according to this replica, not finished.
     public func startedTasks(by holder: NodeID) -> [TaskSpec] {

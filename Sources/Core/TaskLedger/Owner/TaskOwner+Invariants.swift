@@ -59,7 +59,7 @@ extension TaskOwner {
             if cost != state.usage.cost {
                 return "cost of \(owned.primary.id) is \(state.usage.cost), but a recount gives \(cost)"
             }
-            if leased.sorted() != state.leased {
+            if leased.indexSorted() != state.leased {
                 return "the leased set of \(owned.primary.id) is wrong: \(state.leased)"
             }
         }

@@ -46,7 +46,7 @@ struct FilteredReadyQueue: Sendable {
     }
 
     /// Returns the names of the queues that have ready tasks of `type`, sorted by name.
-    func queues(containingType type: String) -> [String] { all.queues(containingType: type).sorted() }
+    func queues(containingType type: String) -> [String] { all.queues(containingType: type).indexSorted() }
 
     func taskCountsByType(inQueue queue: String) -> [(type: String, count: Int)] {
         all.taskCountsByType(inQueue: queue)

@@ -52,7 +52,7 @@ extension ReadyQueue {
         for lane in lanes(ofQueue: queue) {
             for (type, count) in lane.counts { counts[types.name(of: type), default: 0] += count.all }
         }
-        return counts.map { (type: $0.key, count: $0.value) }.sorted { $0.type < $1.type }
+        return counts.map { (type: $0.key, count: $0.value) }.indexSorted { $0.type < $1.type }
     }
 
     /// Returns the names of the queues that have ready tasks of `type`, including queues that are paused or at a limit.

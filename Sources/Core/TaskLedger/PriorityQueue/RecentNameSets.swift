@@ -43,6 +43,6 @@ struct RecentNameSets: Sendable {
         let unused = entries.filter { $0.value.lastUse <= usesAtLastSweep }
         for names in unused.keys { entries[names] = nil }
         usesAtLastSweep = uses
-        return unused.map { (names: $0.key, number: $0.value.number) }.sorted { $0.number < $1.number }
+        return unused.map { (names: $0.key, number: $0.value.number) }.indexSorted { $0.number < $1.number }
     }
 }

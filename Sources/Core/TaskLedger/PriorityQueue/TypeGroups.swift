@@ -225,7 +225,7 @@ struct TypeGroups: Sendable {
                 changed.insert(type)
             }
         }
-        regroup(changed.sorted())
+        regroup(changed.indexSorted())
         for consumer in gone { consumers.removeValue(at: consumer) }
     }
 

@@ -74,7 +74,7 @@ struct KeyLimiter: Sendable {
 
     func isHolding(_ id: TaskID) -> Bool { pending[id]?.isHeld == true }
     func runningCount(of key: Key) -> Int { states[key]?.running.count ?? 0 }
-    func keys(inQueues queues: Set<String>) -> [Key] { states.keys.filter { queues.contains($0.queue) }.sorted() }
+    func keys(inQueues queues: Set<String>) -> [Key] { states.keys.filter { queues.contains($0.queue) }.indexSorted() }
 
     // MARK: Events, each of which must be followed by `rebalance`
 

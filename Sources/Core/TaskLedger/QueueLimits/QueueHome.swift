@@ -75,7 +75,7 @@ public struct QueueHome: Sendable {
         at now: Instant, into responses: inout [Response]
     ) {
         self.ledgers = ledgerTerms
-        for name in queues.keys.sorted() where rules[name] == nil {
+        for name in queues.keys.indexSorted() where rules[name] == nil {
             for waiter in queues.removeValue(forKey: name)?.waiting ?? [] {
                 responses.append(Self.makeRejection(for: waiter, queue: name, shortage: .noHome))
             }

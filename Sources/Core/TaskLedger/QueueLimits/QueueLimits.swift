@@ -87,7 +87,7 @@ struct QueueLimits: Sendable {
     /// Discards all credits and credit requests in flight. Returns the names of the queues that have a rate or
     /// concurrency limit, sorted.
     mutating func invalidateCreditsReturningLimitedQueues() -> [String] {
-        for queue in credits.keys.sorted() where rules[queue]?.isLimited != true { credits[queue] = nil }
+        for queue in credits.keys.indexSorted() where rules[queue]?.isLimited != true { credits[queue] = nil }
         (pendingReports, dueReports, dueRequests) = ([], [], [])
         (expiries, retries) = (Deadlines(), Deadlines())
         for (queue, rules) in rules where rules.isLimited {
@@ -99,7 +99,7 @@ struct QueueLimits: Sendable {
             if rules.hasConcurrency { pendingReports.insert(queue) }
             refreshDueMessages(ofQueue: queue)
         }
-        return credits.keys.sorted()
+        return credits.keys.indexSorted()
     }
 
     /// Uses one of the queue's credits to start a task, and returns whether no credits remain.
@@ -134,7 +134,7 @@ struct QueueLimits: Sendable {
     /// - Parameter hasSpareCapacity: Whether a task could start now. If not, only reports are due.
     mutating func queuesWithDueMessages(hasSpareCapacity: Bool, at now: Instant) -> [String] {
         for queue in retries.takeDueNames(at: now) { refreshDueMessages(ofQueue: queue) }
-        return (hasSpareCapacity ? dueReports.union(dueRequests) : dueReports).sorted()
+        return (hasSpareCapacity ? dueReports.union(dueRequests) : dueReports).indexSorted()
     }
 
     /// Returns the queue's next credit request, or nil if no request is needed now. The caller must fill in the lease

@@ -50,7 +50,7 @@ struct ReadyScheduler: Sendable {
     /// Keeps a ledger's ready tasks from starting, and removes them from the ready counts.
     mutating func beginFencingDelay(of ledger: LedgerID, readyCounts: [String: Int]) {
         ready.setFenced(true, ledger: ledger)
-        for (queue, count) in readyCounts.sorted(by: { $0.key < $1.key }) {
+        for (queue, count) in readyCounts.indexSorted(by: { $0.key < $1.key }) {
             adjustReadyCount(by: -count, ofQueue: queue)
         }
     }
@@ -59,7 +59,7 @@ struct ReadyScheduler: Sendable {
     /// (the fencing delay) has ended.
     mutating func endFencingDelay(of ledger: LedgerID, readyCounts: [String: Int]) {
         ready.setFenced(false, ledger: ledger)
-        for (queue, count) in readyCounts.sorted(by: { $0.key < $1.key }) {
+        for (queue, count) in readyCounts.indexSorted(by: { $0.key < $1.key }) {
             adjustReadyCount(by: count, ofQueue: queue)
         }
     }
@@ -67,7 +67,7 @@ struct ReadyScheduler: Sendable {
     /// Removes the ready and running tasks of a ledger that this node no longer owns.
     mutating func removeTasks(of owned: OwnedLedger) {
         if owned.fencedUntil == nil {
-            for (queue, count) in owned.readyCountByQueue.sorted(by: { $0.key < $1.key }) {
+            for (queue, count) in owned.readyCountByQueue.indexSorted(by: { $0.key < $1.key }) {
                 adjustReadyCount(by: -count, ofQueue: queue)
             }
         }
@@ -81,7 +81,7 @@ struct ReadyScheduler: Sendable {
     mutating func setQueueRules(_ newRules: [String: QueueRules]) {
         let old = limits.rules
         limits.rules = newRules
-        for queue in Set(old.keys).union(newRules.keys).sorted() where old[queue] != newRules[queue] {
+        for queue in Set(old.keys).union(newRules.keys).indexSorted() where old[queue] != newRules[queue] {
             ready.setSchedulingWeight(newRules[queue].flatMap { $0.weight == 1 ? nil : $0.weight }, ofQueue: queue)
             refreshBlockedState(ofQueue: queue)
         }

@@ -20,7 +20,7 @@ extension TaskOwner {
         scheduler.gates.byType.compactMap { type, gate in
             gate.breakerState.map { (type, $0, scheduler.ready.queues(containingType: type)) }
         }
-        .sorted { $0.type < $1.type }
+        .indexSorted { $0.type < $1.type }
     }
 
     // MARK: Credits

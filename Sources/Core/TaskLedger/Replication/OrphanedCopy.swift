@@ -111,7 +111,7 @@ public struct OrphanedCopy: Sendable {
             if lanes[shard] == nil { lanes[shard] = lane }
             number += 1
         }
-        return lanes.sorted { $0.key < $1.key }.map(\.value)
+        return lanes.indexSorted { $0.key < $1.key }.map(\.value)
     }()
 
     /// Returns the next batch of this replica's tasks and workflows to offer to the ledgers that take them over.

@@ -88,7 +88,7 @@ extension TaskRecord {
             all.removeLast(requests)
             if let startedAt { segment.insert((max(startedAt, leasedAt), .started(at: startedAt)), at: 0) }
             segment.insert((leasedAt, .leased(node)), at: 0)
-            all += segment.enumerated().sorted { ($0.element.at, $0.offset) < ($1.element.at, $1.offset) }
+            all += segment.enumerated().indexSorted { ($0.element.at, $0.offset) < ($1.element.at, $1.offset) }
                 .map(\.element)
         }
         for entry in history.entries {

@@ -346,7 +346,7 @@ public struct ViewAgreement: Sendable {
     func announceDecidedView(_ view: View, into effects: inout [Effect]) {
         let old = record.view?.members.map(\.id.name) ?? []
         let names = Set(old).union(view.members.map(\.id.name)).subtracting([myself.id.name])
-        for name in names.sorted() {
+        for name in names.indexSorted() {
             guard let address = peers[name]?.address ?? view.member(name)?.profile.peer ?? address(of: name) else {
                 continue
             }
@@ -538,7 +538,7 @@ public struct ViewAgreement: Sendable {
         // of a forced view make those nodes merge their replicas instead of deleting them.
         let jump = storedLedgers.isEmpty ? nil : ForcedJump(salt: cluster.low)
         // The other ledgers get a founder that no longer exists, so that they only finish their tasks.
-        let ledgers = ([home] + storedLedgers.dropFirst()).sorted { $0.id < $1.id }.map { id, term in
+        let ledgers = ([home] + storedLedgers.dropFirst()).indexSorted { $0.id < $1.id }.map { id, term in
             LedgerAssignment(
                 id: id, term: Term(term.rawValue &+ (jump?.jump ?? 1)), primary: myself.replica, secondaries: [],
                 founder: id == home.id ? myself.replica : StoreHolder(name: myself.id.name, store: StoreID(0)))

@@ -87,7 +87,7 @@ public struct StartPermit: Sendable {
     public var expiresAt: Instant? {
         guard isMember, grants.count >= majority else { return nil }
         // Take the newest grants that form a majority. The permit expires with the oldest of those grants.
-        return grants.map(\.sentAt).sorted(by: >)[majority - 1] + Limits.permitLifetime
+        return grants.map(\.sentAt).indexSorted(by: >)[majority - 1] + Limits.permitLifetime
     }
 
     public func isValid(at now: Instant) -> Bool { expiresAt.map { now < $0 } ?? false }

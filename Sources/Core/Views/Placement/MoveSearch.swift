@@ -35,7 +35,7 @@ struct MoveSearch {
                 total.stored += ledger.backlog
             }
         }
-        let groups = Dictionary(grouping: placement.locations.keys.sorted()) { name in
+        let groups = Dictionary(grouping: placement.locations.keys.indexSorted()) { name in
             placement.locations[name].map { $0.zone ?? $0.machine }
         }.values
         for names in groups {
@@ -43,7 +43,7 @@ struct MoveSearch {
             for name in names { zones[name] = (names.count, homes) }
         }
         let measures: [(Load) -> Int] = [\.homes, \.owned, \.stored]
-        destinations = Set(measures.flatMap { leastLoadedNodes(of: Array(groups), by: $0) }).sorted()
+        destinations = Set(measures.flatMap { leastLoadedNodes(of: Array(groups), by: $0) }).indexSorted()
     }
 
     /// Takes the least loaded nodes from each zone in turn. Trying all nodes of a large cluster would block the event
@@ -52,7 +52,7 @@ struct MoveSearch {
         var ranked: [(turn: Int, load: Int, name: NodeName)] = []
         for names in zones {
             let nodes: [(load: Int, name: NodeName)] = names.map { (measure(load(of: $0)), $0) }
-            for (turn, node) in nodes.sorted(by: { $0 < $1 }).enumerated() {
+            for (turn, node) in nodes.indexSorted(by: { $0 < $1 }).enumerated() {
                 ranked.append((turn, node.load, node.name))
             }
         }

@@ -40,7 +40,7 @@ public struct Placement: Sendable {
         func rank(of name: NodeName) -> (Overlap, Int, Int, NodeName) {
             (overlap(of: name, with: ledger.replicas), counts[name] ?? 0, name > ledger.replicas[0] ? 0 : 1, name)
         }
-        return candidates.sorted { rank(of: $0.name) < rank(of: $1.name) }
+        return candidates.indexSorted { rank(of: $0.name) < rank(of: $1.name) }
     }
 
     /// Returns the next move towards a better arrangement, or nil if none is worthwhile.

@@ -10,8 +10,8 @@ public struct ResultHolders: Hashable, Sendable {
     private let locations: [NodeName: NodeLocation]  // Bound: at most one entry per member.
 
     public init(alive: [StoreHolder], suspect: [StoreHolder], locations: [NodeName: NodeLocation]) {
-        self.alive = alive.sorted()
-        self.suspect = suspect.sorted()
+        self.alive = alive.indexSorted()
+        self.suspect = suspect.indexSorted()
         self.locations = locations
     }
 

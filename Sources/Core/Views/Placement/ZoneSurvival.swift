@@ -11,7 +11,7 @@ public struct ZoneSurvival: Hashable, Sendable {
 
     /// Returns nil if no member has a zone.
     public init?(_ view: View, zoneOf zone: (NodeName) -> String?) {
-        zones = Set(view.members.compactMap { zone($0.id.name) }).sorted()
+        zones = Set(view.members.compactMap { zone($0.id.name) }).indexSorted()
         guard !zones.isEmpty else { return nil }
         let unzoned = view.members.map(\.id.name).filter { zone($0) == nil }
         let usable = Set(view.members.filter(\.isInService).compactMap { zone($0.id.name) }).count
@@ -33,7 +33,7 @@ public struct ZoneSurvival: Hashable, Sendable {
                     && ledger.replicas.allSatisfy { zone($0.name) == name || view.member($0.name) == nil }
             }
             guard !confined.isEmpty, view.settings.copies > 1 else { continue }
-            let owners = Set(confined.map(\.primary.name.rawValue)).sorted().joined(separator: ", ")
+            let owners = Set(confined.map(\.primary.name.rawValue)).indexSorted().joined(separator: ", ")
             risks.append("tasks owned by \(owners) are stored only in zone \(name)")
         }
     }

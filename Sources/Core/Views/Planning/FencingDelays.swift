@@ -129,7 +129,7 @@ public struct FencingDelays: Sendable {
             departed[index].until = now
             hasChanged = true
         }
-        for id in waits.keys.sorted() {
+        for id in waits.keys.indexSorted() {
             let remaining = waits[id, default: []].filter { $0.process != process }
             guard remaining.count < waits[id, default: []].count else { continue }
             waits[id] = remaining.isEmpty ? nil : remaining

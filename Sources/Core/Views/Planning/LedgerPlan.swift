@@ -97,7 +97,7 @@ struct LedgerPlan {
         }
         let living =
             forcing?.isFinal == true
-            ? ledger.replicas.filter(situation.isAlive).sorted() : comparison(of: ledger).completeReplicas
+            ? ledger.replicas.filter(situation.isAlive).indexSorted() : comparison(of: ledger).completeReplicas
         if forcing != nil {
             // In a forced view, keep the primary if its process is still alive and has not restarted, because its log
             // is the most complete.
@@ -142,7 +142,7 @@ struct LedgerPlan {
         next.primary = primary
         let others = ledger.replicas.filter { $0 != primary && !situation.isAbsentFromNextView($0) }
         next.secondaries = others.filter { !(hasSamePrimaryProcess(ledger) && isReportedUnreachable($0, in: ledger)) }
-            .sorted()
+            .indexSorted()
         removeOutOfServiceSecondaries(from: &next)
         ledgers.append(next)
     }
@@ -153,7 +153,7 @@ struct LedgerPlan {
     /// primary also asks for a new term for itself.
     private func requestedMoves(of ledger: LedgerAssignment) -> [LedgerMove] {
         observed.handovers.filter { $0.move.ledger == ledger.id && $0.term == ledger.term }.map(\.move)
-            .sorted { $0.owner < $1.owner }
+            .indexSorted { $0.owner < $1.owner }
     }
 
     /// Returns nil if the new owner cannot take over.
@@ -165,7 +165,7 @@ struct LedgerPlan {
         var next = ledger
         next.term = ledger.term.next
         next.primary = owner
-        next.secondaries = ledger.replicas.filter { $0 != owner && !situation.isAbsentFromNextView($0) }.sorted()
+        next.secondaries = ledger.replicas.filter { $0 != owner && !situation.isAbsentFromNextView($0) }.indexSorted()
         if complete.count(where: { $0.name != move.removed }) >= Int(view.settings.copies) {
             next.secondaries.removeAll { $0.name == move.removed }
         }
@@ -205,7 +205,7 @@ struct LedgerPlan {
         let others = ledger.replicas.filter {
             $0 != successor && !situation.isAbsentFromNextView($0) && !isReportedUnreachable($0, in: ledger)
         }
-        next.secondaries = others.prefix(max(0, Int(view.settings.copies) - 1)).sorted()
+        next.secondaries = others.prefix(max(0, Int(view.settings.copies) - 1)).indexSorted()
         removeOutOfServiceSecondaries(from: &next)
         ledgers.append(next)
     }
@@ -251,7 +251,7 @@ struct LedgerPlan {
             guard let awaited else { return awaitsPositions = true }
             next.term = nextTerm(after: ledger.term)
             next.primary = awaited
-            next.secondaries = ledger.replicas.filter { $0 != awaited }.sorted()
+            next.secondaries = ledger.replicas.filter { $0 != awaited }.indexSorted()
         }
         ledgers.append(next)
     }
@@ -274,7 +274,7 @@ struct LedgerPlan {
             isReportCurrent(ledgerID: $0.ledger, viewNumber: $0.view, term: $0.term, for: ledger)
                 && !failed.contains($0)
         }
-        for learner in requests.map(\.learner).sorted() where !next.replicas.contains(learner) {
+        for learner in requests.map(\.learner).indexSorted() where !next.replicas.contains(learner) {
             let isFree = !next.replicas.contains { $0.name == learner.name } && next.replicas.count < Limits.replicas
             if situation.isAlive(learner), !situation.isOutOfService(learner.name), isFree {
                 next.secondaries.append(learner)

@@ -15,7 +15,7 @@ struct ReplicaComparison {
     private let reports: [ReplicaPosition]
 
     init(_ ledger: LedgerAssignment, _ situation: PlannedMembers, _ positions: [ReplicaPosition]) {
-        let existing = ledger.replicas.filter { !situation.isPermanentlyLost($0) }.sorted()
+        let existing = ledger.replicas.filter { !situation.isPermanentlyLost($0) }.indexSorted()
         let reports = existing.filter(situation.isAlive).compactMap { replica in
             positions.filter { $0.ledger == ledger.id && $0.replica == replica }.max { $0.end < $1.end }
         }

@@ -33,7 +33,7 @@ struct ShardPlan {
             }
         }
         let homeLedgers = next.homeLedgers
-        let homes = next.members.filter(\.isInService).compactMap { homeLedgers[$0.replica] }.sorted()
+        let homes = next.members.filter(\.isInService).compactMap { homeLedgers[$0.replica] }.indexSorted()
         let available = next.ledgers.filter(next.isAvailable).map(\.id)
         let targets = !homes.isEmpty ? homes : !available.isEmpty ? available : next.ledgers.map(\.id)
 

@@ -38,7 +38,7 @@ public enum ViewPlanner {
         next.tieMarker = next.voters.count == 2 ? nextTieBreakMarker(after: view, given: observed) : nil
         next.exits = view.members.map(\.id).filter { id in
             next.member(id) == nil && observed.nodes.contains { $0.id == id && $0.isExitProven }
-        }.sorted()
+        }.indexSorted()
 
         var plan = LedgerPlan(view, situation, observed, forcedJump)
         plan.planLedgers()
@@ -86,7 +86,7 @@ public enum ViewPlanner {
         let situation = PlannedMembers(view, observed)
         let plan = LedgerPlan(view, situation, observed, isForced ? ForcedJump(salt: 0) : nil)
         return view.ledgers.filter(plan.needsComparison).flatMap { ledger in
-            ledger.replicas.filter(situation.isAlive).sorted().map { (ledger.id, $0) }
+            ledger.replicas.filter(situation.isAlive).indexSorted().map { (ledger.id, $0) }
         }
     }
 }
@@ -137,7 +137,7 @@ struct PlannedMembers {
         // Admit a new node only if this node has a direct connection to it. A node known only through gossip may
         // already have left, and the ledger created for it would then have no primary.
         let joining = nodes.values.filter { $0.condition == .alive && $0.isLinked && previous[$0.id.name] == nil }
-            .sorted { $0.id < $1.id }.prefix(max(0, Limits.members - members.count))
+            .indexSorted { $0.id < $1.id }.prefix(max(0, Limits.members - members.count))
         members += joining.map { Member(id: $0.id, profile: $0.profile, isDraining: $0.isDraining) }
         members.sort { $0.id.name < $1.id.name }
 

@@ -31,11 +31,11 @@ enum VoterPlan {
         let count = voterCount(forCandidateCount: chosen.count)
         let currentCount = chosen.count { present.contains($0.id.name) }
         let zones = plannedMembers.members.map { plannedMembers.zone(of: $0.id.name) }
-        guard count >= 3, !zones.contains(.unsupported) else { return chosen.prefix(count).map(\.voter).sorted() }
+        guard count >= 3, !zones.contains(.unsupported) else { return chosen.prefix(count).map(\.voter).indexSorted() }
         guard !zones.contains(.pending), chosen.allSatisfy({ plannedMembers.isAlive($0.id.name) }) else {
             // A planner that knows more may have chosen fewer voters on purpose.
             let keepsVoters = currentCount == view.voters.count && currentCount >= 3
-            return chosen.prefix(keepsVoters ? currentCount : count).map(\.voter).sorted()
+            return chosen.prefix(keepsVoters ? currentCount : count).map(\.voter).indexSorted()
         }
         let locations = chosen.map {
             NodeLocation(zone: plannedMembers.zone(of: $0.id.name).zone, machine: $0.profile.peer.host)
@@ -43,7 +43,7 @@ enum VoterPlan {
         return Placement.voters(
             among: locations, currentCount: currentCount, sizes: Array(stride(from: 3, through: count, by: 2))
         )
-        .map { chosen[$0].voter }.sorted()
+        .map { chosen[$0].voter }.indexSorted()
     }
 
     /// Returns the number of voters for the given number of candidates.

@@ -84,9 +84,9 @@ public struct AppDeclaration: Hashable, Sendable {
         schedules: [ScheduleSettings] = []
     ) {
         self.name = name
-        self.types = types.sorted { $0.name < $1.name }
-        self.queues = queues.sorted { $0.name < $1.name }
-        self.schedules = schedules.sorted { $0.name < $1.name }
+        self.types = types.indexSorted { $0.name < $1.name }
+        self.queues = queues.indexSorted { $0.name < $1.name }
+        self.schedules = schedules.indexSorted { $0.name < $1.name }
     }
 }
 
@@ -158,7 +158,7 @@ extension ClusterSettings {
     private mutating func applyQueueDeclarationChange(
         from old: [AppSettings.Queue], to new: [AppSettings.Queue]
     ) throws(SettingsRejection) {
-        for name in Set(old.map(\.name) + new.map(\.name)).sorted() {
+        for name in Set(old.map(\.name) + new.map(\.name)).indexSorted() {
             let before = old.first { $0.name == name }?.fields ?? []
             let after = new.first { $0.name == name }?.fields ?? []
             var queue = queueSettings(named: name)

@@ -154,7 +154,7 @@ extension ClusterSettings {
     func applying(_ changes: [SettingsChange], forViewNumber view: UInt64) -> ClusterSettings {
         var next = self
         var last: UInt64?
-        for change in changes.sorted(by: { $0.id < $1.id }).prefix(Limits.changesPerView) where change.id != last {
+        for change in changes.indexSorted(by: { $0.id < $1.id }).prefix(Limits.changesPerView) where change.id != last {
             last = change.id
             do throws(SettingsRejection) {
                 next = try next.applying(change.operation, forViewNumber: view)

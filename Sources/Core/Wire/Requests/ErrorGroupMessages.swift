@@ -30,12 +30,12 @@ extension ByteWriter {
         writeTimestamp(group.first)
         writeTimestamp(group.last)
         for count in [group.failed, group.retrying, group.attempts] { writeVarint(count) }
-        writeArray(group.minutes.sorted { $0.key < $1.key }) { writer, minute in
+        writeArray(group.minutes.indexSorted { $0.key < $1.key }) { writer, minute in
             writer.writeVarint(UInt64(truncatingIfNeeded: minute.key))
             writer.writeVarint(minute.value)
         }
-        writeArray(group.versions.sorted()) { $0.writeTruncatedString($1, maxBytes: Limits.errorLocationBytes) }
-        writeArray(group.queues.sorted()) { $0.writeString($1) }
+        writeArray(group.versions.indexSorted()) { $0.writeTruncatedString($1, maxBytes: Limits.errorLocationBytes) }
+        writeArray(group.queues.indexSorted()) { $0.writeString($1) }
         writeEndOfFields()
     }
 

@@ -11,7 +11,9 @@ public protocol LedgerCoveringReply: Sendable {
 
 extension ByteWriter {
     mutating func writeCoveredLedgers(fieldNumber number: UInt64, _ value: Set<LedgerID>?) {
-        writeField(number, value?.sorted()) { writer, ledgers in writer.writeArray(ledgers) { $0.writeLedgerID($1) } }
+        writeField(number, value?.indexSorted()) { writer, ledgers in
+            writer.writeArray(ledgers) { $0.writeLedgerID($1) }
+        }
     }
 }
 

@@ -76,7 +76,7 @@ extension ByteWriter {
         if let reason = value.waiting {
             writeField(6, isEssential: true) { writer in
                 writer.writeUInt8(reason.rawValue)
-                writer.writeArray(value.unserved.sorted()) { writer, kind in
+                writer.writeArray(value.unserved.indexSorted()) { writer, kind in
                     writer.writeString(kind.queue)
                     writer.writeString(kind.type)
                 }
@@ -110,8 +110,8 @@ extension ByteWriter {
             writer.writeOptional(group.signature.error) { $0.writeString($1) }
             writer.writeOptional(group.signature.message) { $0.writeString($1) }
             writer.writeVarint(UInt64(max(0, group.count)))
-            writer.writeArray(group.queues.sorted()) { $0.writeString($1) }
-            writer.writeArray(group.taskTypes.sorted()) { $0.writeString($1) }
+            writer.writeArray(group.queues.indexSorted()) { $0.writeString($1) }
+            writer.writeArray(group.taskTypes.indexSorted()) { $0.writeString($1) }
             writer.writeTimestamp(group.newest)
             writer.writeTimestamp(group.oldest)
             writer.writeTaskID(group.sample)

@@ -11,7 +11,7 @@ extension ByteWriter {
         writeTimestamp(value.createdAt)
         writeTimestamp(value.modifiedAt)
         for pairs in [value.attributes, value.tags] {
-            writeArray(pairs.keys.sorted().flatMap { [$0, pairs[$0] ?? ""] }) { $0.writeString($1) }
+            writeArray(pairs.keys.indexSorted().flatMap { [$0, pairs[$0] ?? ""] }) { $0.writeString($1) }
         }
         writeEndOfFields()
     }

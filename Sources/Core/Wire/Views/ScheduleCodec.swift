@@ -142,7 +142,7 @@ extension ByteReader {
                 }
             }
             for (index, missed) in missed.enumerated() {
-                statuses[index].recent = (statuses[index].recent + missed).sorted { $0.time < $1.time }
+                statuses[index].recent = (statuses[index].recent + missed).indexSorted { $0.time < $1.time }
             }
             return true
         }

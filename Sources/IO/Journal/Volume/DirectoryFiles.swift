@@ -42,7 +42,7 @@ struct DirectoryFiles: Sendable {
             guard let entry = readdir(stream) else {
                 let code = errno
                 guard code == 0 else { throw SystemError(operation: "list \(directory)", code: code) }
-                return names.filter { !$0.hasSuffix(DurableFile.temporarySuffix) }.sorted()
+                return names.filter { !$0.hasSuffix(DurableFile.temporarySuffix) }.indexSorted()
             }
             let fileName = withUnsafeBytes(of: &entry.pointee.d_name) { bytes in
                 String(decoding: bytes.prefix { $0 != 0 }, as: UTF8.self)

@@ -50,7 +50,7 @@ struct AppParser {
             }
         }
         let settings = ClusterSettings(apps: [
-            AppSettings(name: app.name, types: app.types.sorted { $0.name < $1.name })
+            AppSettings(name: app.name, types: app.types.indexSorted { $0.name < $1.name })
         ])
         for (name, jsonPointer, body) in schedules {
             guard validateName(name, at: jsonPointer) else { continue }

@@ -107,7 +107,7 @@ extension API {
         // `'self'` to WebSocket URLs.
         let origins =
             members.map { "\(isSecure ? "https" : "http")://\($0)" } + originGuard.publicOrigins.map(\.description)
-        let connectSources = Set(origins.map { "\($0) ws\($0.dropFirst(4))" }).sorted().joined(separator: " ")
+        let connectSources = Set(origins.map { "\($0) ws\($0.dropFirst(4))" }).indexSorted().joined(separator: " ")
         return
             "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self' \(connectSources); "
             + "base-uri 'none'; form-action 'none'; frame-ancestors 'none'; require-trusted-types-for 'script'"

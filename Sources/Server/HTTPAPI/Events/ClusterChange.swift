@@ -46,6 +46,6 @@ enum ClusterChange: Hashable, Sendable {
 extension ClusterLiveStats {
     /// The failovers reported by any node, oldest first.
     var failovers: [Failover] {
-        nodes.values.flatMap(\.failovers).sorted { ($0.at, $0.ledger, $0.term) < ($1.at, $1.ledger, $1.term) }
+        nodes.values.flatMap(\.failovers).indexSorted { ($0.at, $0.ledger, $0.term) < ($1.at, $1.ledger, $1.term) }
     }
 }

@@ -31,7 +31,7 @@ struct EventBacklog {
     /// Empties the backlog, and returns its events in their original order, together with the counts of dropped events.
     mutating func takeAll() -> (events: [StreamEvent], skipped: [StreamEvent.Kind: Int]) {
         defer { self = EventBacklog() }
-        return ((queuedEvents + latestStates.values).sorted { $0.number < $1.number }, skipped)
+        return ((queuedEvents + latestStates.values).indexSorted { $0.number < $1.number }, skipped)
     }
 
     private struct Subject: Hashable {

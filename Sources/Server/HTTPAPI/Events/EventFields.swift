@@ -58,13 +58,14 @@ extension JSONObjectWriter<StreamEvent.Field> {
     mutating func writeSampleEventFields(_ stats: ClusterLiveStats) {
         writeMember(.nodes) { json in
             let names = Set(stats.members.lazy.filter { $0.state != .left }.map(\.name)).union(stats.nodes.keys)
-            json.writeObject(names.sorted().map { (key: $0.rawValue, value: stats.nodes[$0].map(NodeSample.init)) })
+            json.writeObject(
+                names.indexSorted().map { (key: $0.rawValue, value: stats.nodes[$0].map(NodeSample.init)) })
         }
         writeMember(.queues) { json in QueueSamples(stats).write(to: &json) }
         writeMember(.ledgers, stats.ledgers.map { LedgerPlacement($0, stats) })
         writeMember(.flows) { json in
             json.writeArray(
-                stats.nodes.sorted { $0.key < $1.key }.flatMap { runner, node in
+                stats.nodes.indexSorted { $0.key < $1.key }.flatMap { runner, node in
                     node.stolen.map { TaskFlow(owner: $0.owner, runner: runner, count: $0.count) }
                 })
         }
@@ -181,7 +182,7 @@ private struct QueueSamples: JSONWritable {
             sum.oldest = [sum.oldest, queue.oldestAge].compactMap(\.self).max()
             queues[queue.name] = sum
         }
-        let all = queues.sorted {
+        let all = queues.indexSorted {
             ($1.value.oldest ?? .zero, $1.value.running, $0.key) < ($0.value.oldest ?? .zero, $0.value.running, $1.key)
         }
         longestWaiting = all.prefix(Limits.liveStatsQueues).map { ($0.key, $0.value) }

@@ -79,7 +79,7 @@ final class EventHub {
                     return makeEvent(.lagging) { object in
                         object.writeMember(.skipped) { json in
                             json.writeObject(
-                                skipped.map { (key: $0.key.rawValue, value: $0.value) }.sorted { $0.key < $1.key })
+                                skipped.map { (key: $0.key.rawValue, value: $0.value) }.indexSorted { $0.key < $1.key })
                         }
                     }
                 })

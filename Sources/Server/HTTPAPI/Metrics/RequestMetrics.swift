@@ -44,7 +44,7 @@ final class RequestMetrics: Sendable {
     }
 
     var metrics: [Metric] {
-        let series = operations.sorted { $0.key < $1.key }.flatMap { operation, responses in
+        let series = operations.indexSorted { $0.key < $1.key }.flatMap { operation, responses in
             responses.byStatusClass.enumerated().map { index, count in
                 Metric.Series(
                     [.init("operation", operation), .init("code", "\(index + 1)xx")], .number(Double(count.total)))

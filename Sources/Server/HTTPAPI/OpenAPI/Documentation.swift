@@ -64,7 +64,7 @@ enum Documentation {
     }
 
     private static var schemas: String {
-        let entries = Schemas.all.sorted { $0.key < $1.key }.map { name, schema in
+        let entries = Schemas.all.indexSorted { $0.key < $1.key }.map { name, schema in
             "<details class=\"entry\">\n<summary><code>\(name)</code></summary>\n"
                 + "<div id=\"schema-\(name)\">\(SchemaHTML.fieldTable(of: schema))</div>\n</details>\n"
         }
@@ -113,7 +113,7 @@ enum Documentation {
                 HTML.renderDescription($0.description),
             ]
         }
-        let failures = operation.problems.sorted { $0.status.code < $1.status.code }.map {
+        let failures = operation.problems.indexSorted { $0.status.code < $1.status.code }.map {
             ["\($0.status.code)", "<a href=\"#\($0.rawValue)\">\($0.rawValue)</a>", HTML.escaped($0.title)]
         }
         return html + "<h3>Responses</h3>\n" + HTML.renderTable(rows: successes + failures) + "</details>\n"

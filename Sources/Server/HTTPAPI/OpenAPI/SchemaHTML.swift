@@ -21,7 +21,7 @@ enum SchemaHTML {
         }
         let required: Set<JSONValue> = if case .array(let names) = schema["required"] { Set(names) } else { [] }
         let parent = fieldNamePrefix.isEmpty ? "" : "<small>\(HTML.escaped(fieldNamePrefix))</small><wbr>"
-        return properties.sorted { $0.key < $1.key }.flatMap { name, property -> [[String]] in
+        return properties.indexSorted { $0.key < $1.key }.flatMap { name, property -> [[String]] in
             let description =
                 if case .string(let text) = property["description"] { HTML.renderDescription(text) } else { "" }
             let mark = required.contains(.string(name)) ? " <small>required</small>" : ""

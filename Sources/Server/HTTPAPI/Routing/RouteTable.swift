@@ -29,7 +29,7 @@ struct Endpoint: Sendable {
     var allow: String {
         var methods = routes.map(\.method.rawValue)
         if methods.contains("GET") { methods.append("HEAD") }
-        return (methods + ["OPTIONS"]).sorted().joined(separator: ", ")
+        return (methods + ["OPTIONS"]).indexSorted().joined(separator: ", ")
     }
 }
 

@@ -16,7 +16,7 @@ extension API {
         for _ in 0..<APILimits.scannedPages {
             let part = await service.tasks.tasks(matching: scan)
             page.tasks += await filter(part.tasks)
-            page.missing = Set(page.missing + part.missing).sorted()
+            page.missing = Set(page.missing + part.missing).indexSorted()
             page.next = part.next
             if page.tasks.count > query.limit {
                 page.tasks.removeLast(page.tasks.count - query.limit)

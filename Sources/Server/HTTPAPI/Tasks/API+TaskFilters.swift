@@ -80,7 +80,7 @@ extension API {
 
     /// Reads the `metadata.KEY=VALUE` filters into `query`, one per key.
     func readMetadataFilters(_ parameters: [String: String], into query: inout TaskQuery) throws(Problem) {
-        for (name, value) in parameters.sorted(by: { $0.key < $1.key }) where name.hasPrefix(Self.metadataPrefix) {
+        for (name, value) in parameters.indexSorted(by: { $0.key < $1.key }) where name.hasPrefix(Self.metadataPrefix) {
             let key = String(name.dropFirst(Self.metadataPrefix.count))
             guard (1...Limits.metadataKeyBytes).contains(key.utf8.count) else {
                 throw Problem.invalid(

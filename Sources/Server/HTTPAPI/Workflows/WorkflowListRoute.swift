@@ -59,7 +59,7 @@ extension API {
                 $0.status.isFinal || $0.unfinishedWorkflowStatus(stepCounts: reported[$0.id]?.steps) == "paused"
             }
         }
-        found.missing = Set(found.missing + unresponsiveOwners).sorted()
+        found.missing = Set(found.missing + unresponsiveOwners).indexSorted()
         return WorkflowListDocument(found, progressByID: progressByID)
     }
 

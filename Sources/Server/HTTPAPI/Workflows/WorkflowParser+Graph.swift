@@ -114,7 +114,7 @@ extension WorkflowParser {
             // get steps from a later request that extends the workflow, or from a dependency of this step that adds
             // steps when it runs.
             if !groups.contains(awaited), !isExtension, !hasMore, task.dependsOn.isEmpty {
-                let nearest = nearestName(to: awaited, among: groups.sorted()).map { "; did you mean \"\($0)\"?" }
+                let nearest = nearestName(to: awaited, among: groups.indexSorted()).map { "; did you mean \"\($0)\"?" }
                 reportError(
                     atJSONPointer: task.pointer + "/after_group",
                     detail: "refers to the group \(quoted(awaited)), which has no steps" + (nearest ?? ""))
@@ -143,7 +143,9 @@ extension WorkflowParser {
                 reportError(
                     atJSONPointer: "\(task.pointer)/depends_on/\(position)",
                     detail: "refers to \(quoted(name)), which is not a step of this workflow"
-                        + (nearestName(to: name, among: stepIndices.keys.sorted()).map { "; did you mean \"\($0)\"?" }
+                        + (nearestName(to: name, among: stepIndices.keys.indexSorted()).map {
+                            "; did you mean \"\($0)\"?"
+                        }
                             ?? "")
                 )
             }

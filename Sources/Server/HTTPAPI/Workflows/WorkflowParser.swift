@@ -115,7 +115,7 @@ struct WorkflowParser {
     }
 
     /// The sorted refs (step names) that the parsed steps define or depend on.
-    var refs: [String] { Set(tasks.flatMap { [$0.ref] + $0.dependsOn }).sorted() }
+    var refs: [String] { Set(tasks.flatMap { [$0.ref] + $0.dependsOn }).indexSorted() }
 
     /// Builds the workflow draft, or throws a problem that lists all validation errors.
     ///

@@ -186,7 +186,7 @@ struct BackupLines: Sendable {
             guard case .task(let record) = items[index].entry else { return false }
             return record.spec.orderingKey != nil
         }
-        let sorted = positions.map { items[$0] }.sorted {
+        let sorted = positions.map { items[$0] }.indexSorted {
             $0.entry.record?.ordinal ?? 0 < $1.entry.record?.ordinal ?? 0
         }
         for (index, item) in zip(positions, sorted) { items[index] = item }

@@ -36,7 +36,7 @@ struct BackupSetting: Sendable {
         }
         // Also back up queues that only an app declares and that have no settings of their own. An operator may have
         // reset such a queue to the defaults, and a restore must not bring back the app's values.
-        for name in Set(settings.queues.map(\.name) + settings.apps.flatMap(\.queues).map(\.name)).sorted() {
+        for name in Set(settings.queues.map(\.name) + settings.apps.flatMap(\.queues).map(\.name)).indexSorted() {
             let queue = settings.queueSettings(named: name)
             var fields: [QueueField] = [
                 .isPaused(queue.isPaused), .maxLength(queue.maxLength), .maxBytes(queue.maxBytes),

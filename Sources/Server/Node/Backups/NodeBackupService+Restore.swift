@@ -35,7 +35,7 @@ extension NodeBackupService {
             }
         }
         if options.pausesQueues {
-            report.paused = Set(settings.flatMap(\.queues) + lines.items.flatMap(\.entry.queues)).sorted()
+            report.paused = Set(settings.flatMap(\.queues) + lines.items.flatMap(\.entry.queues)).indexSorted()
             _ = try await applySettingsChanges(report.paused.map { .queue($0, [.isPaused(true)]) })
         }
         let now = Timestamp(milliseconds: min(max(node.timestamp.milliseconds, 0), Limits.lastMillisecond))
@@ -61,7 +61,7 @@ extension NodeBackupService {
         report.settings = changed.count
         report.changed = changed.compactMap { BackupSetting($0) }.map { "\($0.kind) \($0.name)" }
         report.stillPaused = options.pausesQueues ? [] : stillPaused
-        report.backupSchedules = Set(settings.flatMap(\.schedules).filter(\.makesBackups).map(\.name)).sorted()
+        report.backupSchedules = Set(settings.flatMap(\.schedules).filter(\.makesBackups).map(\.name)).indexSorted()
         // Limit each batch to half of `Limits.partCount` entries. All IDs of a batch must fit in one request, and an
         // entry can contribute two IDs: its own and its workflow's. A message can likewise add an entry for its key.
         let bound = Bound.backupPart.limited(toCount: min(node.configuration.tasksPerSlice, Limits.partCount / 2))
@@ -154,7 +154,7 @@ extension NodeBackupService {
     private func targetLedgers(
         for items: ArraySlice<BackupLines.Item>, in view: View, isFromOtherCluster: Bool
     ) async throws(BackupFailure) -> [LedgerID?] {
-        let ids = Set(items.flatMap { [$0.entry.restoredID, $0.entry.position.id] }.compactMap(\.self)).sorted()
+        let ids = Set(items.flatMap { [$0.entry.restoredID, $0.entry.position.id] }.compactMap(\.self)).indexSorted()
         var holders: [TaskID: LedgerID] = [:]
         var known: Set<TaskID> = []
         var possiblyEvicted: [LedgerID: Set<TaskID>] = [:]

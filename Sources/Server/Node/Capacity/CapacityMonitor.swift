@@ -103,7 +103,7 @@ final class CapacityMonitor {
     private func sendReports() {
         reported = allowance
         guard node.view?.member(node.name) != nil else { return }
-        for peer in node.links.peers.values.sorted() {
+        for peer in node.links.peers.values.indexSorted() {
             node.featureLevels.onLoop { [node, allowance] levels in
                 levels.queryWhetherPeer(peer.name, supportsFeatureLevel: Limits.taskFilesFeatureLevel) {
                     if $0 { node.rpc.notify(.storageAllowance, allowance, to: peer) }

@@ -41,7 +41,7 @@ public struct MemoryBudget: Sendable {
     /// what they do not use to the larger ones (max-min fairness).
     static func fairShare(of total: Int, among sizes: [Int]) -> Int {
         var (remaining, count) = (total, max(1, sizes.count))
-        for size in sizes.sorted().dropLast() where size <= remaining / count {
+        for size in sizes.indexSorted().dropLast() where size <= remaining / count {
             remaining -= size
             count -= 1
         }

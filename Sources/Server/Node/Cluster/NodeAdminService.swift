@@ -38,7 +38,7 @@ struct NodeAdminService: AdminService {
         let gossipMembers = await node.membership.members.map(\.id.name)
         let members = node.view?.members.map(\.id.name) ?? []
         let known = Set([node.name] + gossipMembers + members)
-        guard known.contains(name) else { return .unknownNode(known.sorted()) }
+        guard known.contains(name) else { return .unknownNode(known.indexSorted()) }
         switch await node.rpc.call(.adminRequest, request, at: name, within: .seconds(2)) {
         case .success(true): return .accepted
         case .success(false): return .unsupported

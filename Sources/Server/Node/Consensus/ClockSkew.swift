@@ -28,14 +28,14 @@ struct ClockSkew {
     /// How far this node's clock is ahead of most voters' clocks; negative if it is behind. Nil if it agrees with at
     /// least half of them.
     var ownSkew: Duration? {
-        let sorted = skewed.values.sorted()
+        let sorted = skewed.values.indexSorted()
         guard sorted.count * 2 > offsets.count else { return nil }
         return .zero - sorted[sorted.count / 2]
     }
 
     func skewWarning(forLocalNode name: NodeName) -> String? {
         guard let error = ownSkew else { return nil }
-        let others = skewed.keys.sorted()
+        let others = skewed.keys.indexSorted()
         // With only two nodes, either clock may be the wrong one. To avoid a duplicate warning, only the node whose
         // name sorts first reports the skew.
         if offsets.count == 1, let other = others.first, other < name { return nil }

@@ -9,7 +9,9 @@ extension LedgerAssignment {
     /// Returns why the ledger's tasks are unavailable and what the operator can do, or nil if they are available.
     func unavailabilityWarning(in view: View) -> String? {
         guard !isAvailable(in: view) else { return nil }
-        func names(_ holders: [StoreHolder]) -> String { holders.map(\.name.rawValue).sorted().joined(separator: ", ") }
+        func names(_ holders: [StoreHolder]) -> String {
+            holders.map(\.name.rawValue).indexSorted().joined(separator: ", ")
+        }
         let down = replicas.filter { view.member($0.name) == nil }
         let restarted = replicas.filter { view.member($0.name)?.replica == $0 }
         let cause =

@@ -24,7 +24,7 @@ struct PositionSurvey {
     func positions(reportedBy nodes: [ObservedNode]) -> [ReplicaPosition] {
         guard !reports.isEmpty else { return [] }
         let processes = Set(nodes.map(\.id))
-        return reports.filter { processes.contains($0.key.process) }.values.sorted {
+        return reports.filter { processes.contains($0.key.process) }.values.indexSorted {
             ($0.ledger, $0.replica) < ($1.ledger, $1.replica)
         }
     }
@@ -35,7 +35,7 @@ struct PositionSurvey {
             sent.filter { reports[$0.key] == nil && now - $0.value.firstDue > Limits.positionSilence }.map(
                 \.key.process)
         )
-        .sorted()
+        .indexSorted()
     }
 
     mutating func record(_ position: ReplicaPosition, from process: NodeID) {

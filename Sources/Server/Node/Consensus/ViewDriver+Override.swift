@@ -70,7 +70,7 @@ extension ViewDriver {
         )
             -> [String]
         {
-            Set(Set(old[keyPath: items]).symmetricDifference(new[keyPath: items]).map(name)).sorted().map {
+            Set(Set(old[keyPath: items]).symmetricDifference(new[keyPath: items]).map(name)).indexSorted().map {
                 "\(kind) \($0)"
             }
         }

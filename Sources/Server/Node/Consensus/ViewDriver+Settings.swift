@@ -58,7 +58,7 @@ extension ViewDriver {
     /// Completes the pending settings changes that `view` records as applied or rejected. Proposes the remaining
     /// changes again, based on `view`.
     func resolvePendingSettingsChanges(with view: View) {
-        for id in pendingChanges.keys.sorted() {
+        for id in pendingChanges.keys.indexSorted() {
             guard var change = pendingChanges[id] else { continue }
             if let applied = view.settings.applied.first(where: { $0.id == id }) {
                 pendingChanges[id] = nil
@@ -82,7 +82,7 @@ extension ViewDriver {
     }
 
     func failPendingSettingsChanges() {
-        for id in pendingChanges.keys.sorted() {
+        for id in pendingChanges.keys.indexSorted() {
             pendingChanges.removeValue(forKey: id)?.completion(.unconfirmed("\(node.name) is shutting down"))
         }
     }

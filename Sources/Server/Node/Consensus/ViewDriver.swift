@@ -270,7 +270,7 @@ actor ViewDriver: NodeActor {
         settings.requiresClusterKey = node.configuration.keys != nil
         settings.requiresTokens = settings.requiresClusterKey
         // The journal holds ledgers only if an operator has reset the file `view`.
-        let stored = node.replicas.onLoop { $0.copies }.sorted {
+        let stored = node.replicas.onLoop { $0.copies }.indexSorted {
             ($1.state.keys.cost, $0.id) < ($0.state.keys.cost, $1.id)
         }
         handle(.found(cluster, settings, storedLedgers: stored.map { ($0.id, $0.highestTerm) }))

@@ -38,7 +38,7 @@ struct ErrorMeter: Sendable {
         if groups.count >= Limits.errorGroups {
             // Evict the oldest quarter of the groups at once. With single evictions, a stream of distinct errors would
             // cause a scan of all groups on every failure.
-            let oldest = groups.map { ($0.value.last, $0.key.group, $0.key.queue) }.sorted(by: <)
+            let oldest = groups.map { ($0.value.last, $0.key.group, $0.key.queue) }.indexSorted(by: <)
             for (_, group, queue) in oldest.prefix(Limits.errorGroups / 4) {
                 groups[Key(group: group, queue: queue)] = nil
             }
@@ -52,6 +52,6 @@ struct ErrorMeter: Sendable {
         return groups.filter { key, group in
             ErrorGroup.minutesSinceEpoch(of: group.last) > windowStart && (queue ?? key.queue) == key.queue
                 && (taskType ?? group.taskType) == group.taskType
-        }.sorted { ($0.key.group, $0.key.queue) < ($1.key.group, $1.key.queue) }.map(\.value)
+        }.indexSorted { ($0.key.group, $0.key.queue) < ($1.key.group, $1.key.queue) }.map(\.value)
     }
 }

@@ -51,12 +51,12 @@ struct NodeDeadLetterService: DeadLetterService {
         let (responses, missing) = await node.fanOut.queryAllLedgers(
             .errors, ListRequest(query, limit: 0), within: .seconds(2), requiredFeatureLevel: Limits.historyFeatureLevel
         )
-        let groups = responses.sorted { $0.key < $1.key }.reduce(into: ErrorGroups()) { $0.add($1.value.groups) }
+        let groups = responses.indexSorted { $0.key < $1.key }.reduce(into: ErrorGroups()) { $0.add($1.value.groups) }
         return ClusterResult(groups, missing: missing)
     }
 
     func trackRetry(of ids: [TaskID]) async -> RetryID? {
-        let ids = Set(ids).sorted()
+        let ids = Set(ids).indexSorted()
         guard !ids.isEmpty else { return nil }
         let number = UInt64(clamping: node.scheduler.microsecondsSince1970)
         for start in stride(from: 0, to: ids.count, by: Limits.listedIDs) {

@@ -50,7 +50,7 @@ extension NodeContext {
     ///     leases can arrive.
     func reportCrashSuspects(of peer: NodeID, wasClosedByPeer: Bool = false, isInboundLink: Bool = false) {
         guard platform.suspects != nil, !isInboundLink || isNameListedInView(peer) else { return }
-        let others = links.peers.values.filter { $0 != peer && links.isLinked($0) }.sorted()
+        let others = links.peers.values.filter { $0 != peer && links.isLinked($0) }.indexSorted()
         if wasClosedByPeer, isNameListedInView(peer) {
             updateCrashInvestigation(about: peer) {
                 $0.recordLostLink(to: peer, awaitingReportsFrom: Set(others + [identity]))

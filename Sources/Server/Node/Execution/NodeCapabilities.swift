@@ -44,7 +44,7 @@ extension Codec {
 extension NodeConfiguration {
     /// The queues whose tasks this node runs: the configured queues, plus the internal queue for callback deliveries.
     /// Empty means all queues.
-    var servedQueues: [String] { queues.isEmpty ? [] : Set(queues + [TaskSpec.deliveryQueue]).sorted() }
+    var servedQueues: [String] { queues.isEmpty ? [] : Set(queues + [TaskSpec.deliveryQueue]).indexSorted() }
 }
 
 extension NodeContext {

@@ -36,7 +36,7 @@ extension SlotPool {
     /// Sends the latest progress of each attempt to its owner. Called at most twice per second.
     func sendProgressToOwners() {
         guard !progress.isEmpty, let view else { return }
-        for attempt in progress.keys.sorted(by: { ($0.id, $0.token) < ($1.id, $1.token) }) {
+        for attempt in progress.keys.indexSorted(by: { ($0.id, $0.token) < ($1.id, $1.token) }) {
             guard isRunning(attempt), let name = view.ledger(attempt.ledger)?.primary.name,
                 let owner = node.nodeID(named: name)
             else { continue }

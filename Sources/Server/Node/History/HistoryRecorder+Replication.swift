@@ -32,7 +32,7 @@ extension HistoryRecorder {
             let peersToQuery = members.filter { member in
                 !replication.contacted.contains(member) || shared.contains { $0.hasReplica(on: member.name) }
             }
-            replicateHistory(from: peersToQuery.sorted()[...])
+            replicateHistory(from: peersToQuery.indexSorted()[...])
         }
     }
 
@@ -106,7 +106,7 @@ extension HistoryRecorder {
     /// Notifies all peers that these task runs were purged, so that the peers hide the runs in their archives. A lost
     /// message is harmless, because an archive search omits a task if at least one node hides it.
     func broadcastPurge(_ purgedRuns: HiddenRuns) {
-        for peer in node.links.peers.values.sorted() {
+        for peer in node.links.peers.values.indexSorted() {
             node.featureLevels.onLoop {
                 $0.queryWhetherPeer(peer.name, supportsFeatureLevel: Limits.historyFeatureLevel) {
                     [node] isSupported in

@@ -128,7 +128,7 @@ actor HistoryRecorder: NodeActor {
         }
     }
 
-    var ledgersWithUncommittedEntries: [LedgerID] { uncommitted.compactMap { $1.isEmpty ? nil : $0 }.sorted() }
+    var ledgersWithUncommittedEntries: [LedgerID] { uncommitted.compactMap { $1.isEmpty ? nil : $0 }.indexSorted() }
 
     /// Moves the buffered data of a ledger's committed entries into the history and the archive.
     func applyCommittedEntries(of ledger: LedgerID, upTo committed: UInt64) {

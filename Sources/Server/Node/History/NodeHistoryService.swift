@@ -11,7 +11,7 @@ struct NodeHistoryService: HistoryService {
     func metricsHistory(matching query: HistoryQuery) async -> HistoryReport {
         let names = historyNodes
         let inventories = await callEachNode(.historySegments, with: names.map { ($0, query) })
-        let shares = HistoryInventory.assignSegments(from: Dictionary(inventories) { first, _ in first }).sorted {
+        let shares = HistoryInventory.assignSegments(from: Dictionary(inventories) { first, _ in first }).indexSorted {
             $0.key < $1.key
         }
         let responses = await callEachNode(
@@ -24,7 +24,7 @@ struct NodeHistoryService: HistoryService {
         report.availableSince =
             (inventories.compactMap(\.1.knownSince) + [HistoryResolution.minute.start(of: node.timestamp)]).min()
         report.grafana = node.configuration.grafana
-        report.missing = Set(names).subtracting(responses.map(\.0)).sorted()
+        report.missing = Set(names).subtracting(responses.map(\.0)).indexSorted()
         return report
     }
 
@@ -43,12 +43,12 @@ struct NodeHistoryService: HistoryService {
             page.tasks.removeAll { hidden.contains($0.key.id) }
             responders = responses.map(\.0)
         }
-        return ArchiveReport(page: page, missing: Set(names).subtracting(responders).sorted())
+        return ArchiveReport(page: page, missing: Set(names).subtracting(responders).indexSorted())
     }
 
     /// The nodes that are expected to respond, sorted by name.
     private var historyNodes: [NodeName] {
-        Set([node.name] + Array(node.links.peers.keys) + (node.view?.ledgers.map(\.primary.name) ?? [])).sorted()
+        Set([node.name] + Array(node.links.peers.keys) + (node.view?.ledgers.map(\.primary.name) ?? [])).indexSorted()
     }
 
     /// Sends each node its request concurrently, and returns the successful responses sorted by node name.
@@ -67,7 +67,7 @@ struct NodeHistoryService: HistoryService {
             }
             var responses: [(NodeName, Reply)] = []
             for await case let response? in group { responses.append(response) }
-            return responses.sorted { $0.0 < $1.0 }
+            return responses.indexSorted { $0.0 < $1.0 }
         }
     }
 }

@@ -29,7 +29,7 @@ struct ClusterReportBuilder: Sendable {
                 found[queue]?.breakerBlockedTypes.sort()
             }
         }
-        var summaries = found.keys.sorted().compactMap { found[$0] }
+        var summaries = found.keys.indexSorted().compactMap { found[$0] }
         if statuses.responses.values.allSatisfy({ $0.waiting != nil }) {
             let rows = Dictionary(grouping: node.waitReasons.waitingTasks(from: statuses), by: \.queue)
             for index in summaries.indices {
@@ -51,7 +51,7 @@ struct ClusterReportBuilder: Sendable {
                 isFullyReplicated: ledger.replicas.count >= Int(view?.settings.copies ?? 1),
                 openTasks: statuses.responses[ledger.primary.name]?.ledgers.first { $0.id == ledger.id }?.unfinished)
         }
-        let failovers = Set(statuses.responses.values.flatMap(\.failovers)).sorted {
+        let failovers = Set(statuses.responses.values.flatMap(\.failovers)).indexSorted {
             ($0.at, $0.ledger, $0.term) < ($1.at, $1.ledger, $1.term)
         }
         let losses = (view?.losses ?? []).map { loss in
@@ -82,7 +82,7 @@ struct ClusterReportBuilder: Sendable {
         if let zones = report.zones, zones.isAttainable {
             report.warnings += zones.risks.map { "\($0); rebalancing corrects this once the other zones can take over" }
         }
-        for owner in statuses.responses.filter(\.value.isRepairingResults).keys.sorted() {
+        for owner in statuses.responses.filter(\.value.isRepairingResults).keys.indexSorted() {
             report.zones?.risks.append("large results of tasks owned by \(owner) are not spread across the zones yet")
         }
         report.tasks = taskTotals(from: statuses)

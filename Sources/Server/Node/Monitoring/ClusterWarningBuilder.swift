@@ -19,7 +19,7 @@ struct ClusterWarningBuilder: Sendable {
         let foreignNodes = await warningsAboutNodesOfOtherClusters()
         // Deduplicate warnings that several nodes report.
         let nodeWarnings = Set(statuses.responses.values.flatMap(\.warnings)).filter { !Self.isApplicationProblem($0) }
-            .sorted()
+            .indexSorted()
         return nodeWarnings + quorumWarnings(for: members, in: view).filter { !nodeWarnings.contains($0) }
             + impairmentWarnings(in: view, statuses: statuses)
             + view.ledgers.compactMap { $0.unavailabilityWarning(in: view) }
@@ -66,7 +66,7 @@ struct ClusterWarningBuilder: Sendable {
         let underReplicated = ledgers.filter { $0.isAvailable && !$0.isFullyReplicated }
         guard !underReplicated.isEmpty else { return [] }
         let living = members.count { $0.state == .alive && view.member($0.name)?.isImpaired != true }
-        let owners = Set(underReplicated.map(\.primary)).sorted().joined(separator: ", ")
+        let owners = Set(underReplicated.map(\.primary)).indexSorted().joined(separator: ", ")
         let impaired = view.members.filter(\.isImpaired).map(\.id.name.rawValue)
         let isStuck = underReplicated.allSatisfy { impaired.contains($0.primary) }
         let remedy =
@@ -84,7 +84,7 @@ struct ClusterWarningBuilder: Sendable {
     }
 
     private func idempotencyKeyCapacityWarnings(from statuses: NodeStatuses) -> [String] {
-        statuses.responses.sorted { $0.key < $1.key }.compactMap { name, status in
+        statuses.responses.indexSorted { $0.key < $1.key }.compactMap { name, status in
             guard let keys = status.keys, let share = keys.warningPercent else { return nil }
             return
                 "\(name) has used \(share)% of its capacity for idempotency keys (\(MessageText.formatCount(keys.count, "key"))); at 100% it "
@@ -108,10 +108,10 @@ struct ClusterWarningBuilder: Sendable {
         guard !disconnected.isEmpty else { return [registryWarning].compactMap(\.self) }
         return Dictionary(grouping: disconnected.keys) { disconnected[$0]?.registryProblem ?? "" }.map {
             reason, names in
-            let names = names.sorted().map(\.rawValue).joined(separator: ", ")
+            let names = names.indexSorted().map(\.rawValue).joined(separator: ", ")
             return
                 "\(names) cannot use Redis\(reason.isEmpty ? "" : " (\(reason))"); results stay on the nodes until it is back, and new "
                 + "nodes may not discover the cluster"
-        }.sorted()
+        }.indexSorted()
     }
 }

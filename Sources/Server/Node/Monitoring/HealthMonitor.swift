@@ -78,7 +78,7 @@ final class HealthMonitor {
         for warning in present where !loggedKinds.contains(warning.kind) {
             node.logger.warning("\(warning.text)", metadata: ["concern": "\(warning.kind.rawValue)"])
         }
-        for kind in loggedKinds.subtracting(kinds).sorted(by: { $0.rawValue < $1.rawValue }) {
+        for kind in loggedKinds.subtracting(kinds).indexSorted(by: { $0.rawValue < $1.rawValue }) {
             node.logger.notice("warning cleared", metadata: ["concern": "\(kind.rawValue)"])
         }
         loggedKinds = kinds
@@ -111,7 +111,7 @@ final class HealthMonitor {
         let unserved = queue.owner.queuesWithReadyTasks(ofTypes: Set(node.slots.taskTypes)).subtracting(
             served
         )
-        .sorted()
+        .indexSorted()
         guard let first = unserved.first else { return nil }
         return
             "no live node serves queue \"\(first)\"\(unserved.count > 1 ? " and \(MessageText.formatCount(unserved.count - 1, "other queue"))" : ""), so tasks are waiting on \(node.name); "

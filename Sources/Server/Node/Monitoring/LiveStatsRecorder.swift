@@ -73,7 +73,7 @@ actor LiveStatsRecorder: NodeActor {
     private nonisolated func totalsByOwner(_ counts: [(NodeName?, UInt64)]) -> [NodeLiveStats.OwnerCount] {
         var sums: [NodeName: UInt64] = [:]
         for (owner, count) in counts { sums[owner ?? node.name, default: 0] += count }
-        return sums.sorted { $0.key < $1.key }.prefix(Limits.members).map {
+        return sums.indexSorted { $0.key < $1.key }.prefix(Limits.members).map {
             NodeLiveStats.OwnerCount(owner: $0, count: $1)
         }
     }

@@ -15,7 +15,7 @@ struct MetricsBuilder: Sendable {
 
     private func tableMetrics(_ stats: NodeStats) -> [Metric] {
         let tables = (stats.tables + [node.fullDisks.tableStats(at: node.now)])
-            .sorted { $0.name < $1.name }
+            .indexSorted { $0.name < $1.name }
         func perTableMetric(name: String, kind: Metric.Kind, help: String, value: (TableStats) -> Double)
             -> Metric
         {

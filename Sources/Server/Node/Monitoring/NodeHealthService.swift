@@ -52,7 +52,7 @@ struct NodeHealthService: HealthService {
 
     func rollingRestartBlocker() async -> String? {
         guard !node.isStartupWaitOver else { return nil }
-        let names = node.links.peers.keys.filter { node.links.isLinked($0) }.sorted() + [node.name]
+        let names = node.links.peers.keys.filter { node.links.isLinked($0) }.indexSorted() + [node.name]
         let responses = await concurrentMap(names) { [self] name -> RepairStatus? in
             switch await node.rpc.call(.repairStatus, (), at: name, within: Limits.statusTimeout) {
             case .success(let repairStatus): return repairStatus

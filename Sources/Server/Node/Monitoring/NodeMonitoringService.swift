@@ -71,7 +71,7 @@ struct NodeMonitoringService: MonitoringService {
         let owners = statuses.responses.filter { _, status in
             status.featureLevel >= Limits.alertsFeatureLevel && (status.waiting ?? []).contains { $0.reason == .others }
         }
-        let replies: [StalledKeys?] = await concurrentMap(owners.keys.sorted()) { [self] owner in
+        let replies: [StalledKeys?] = await concurrentMap(owners.keys.indexSorted()) { [self] owner in
             let reply = await node.rpc.call(.stalledKeys, (), at: owner, within: .seconds(2))
             return node.valueOrLogError(
                 reply, at: .request, effect: "alerts may omit blocked ordering keys on \(owner)")
@@ -117,7 +117,7 @@ struct NodeMonitoringService: MonitoringService {
             ClusterLiveStats.Member(
                 name: $0.id.name, state: $0.state, generation: $0.id.generation, http: $0.profile.http)
         }
-        return (known + absent).sorted { $0.name < $1.name }
+        return (known + absent).indexSorted { $0.name < $1.name }
     }
 }
 

@@ -26,7 +26,7 @@ struct NodeStatuses: Sendable {
             reports[snapshot.name] = ExternalWorker(
                 name: snapshot.name, state: state, snapshot: snapshot, node: reporter)
         }
-        for share in responses.sorted(by: { $0.key < $1.key }).flatMap(\.value.workerLeases) {
+        for share in responses.indexSorted(by: { $0.key < $1.key }).flatMap(\.value.workerLeases) {
             // A worker can hold leases and yet be missing from `reports`, if the node that the worker polled is down.
             // Report such a worker as unresponsive.
             var report = reports[share.worker] ?? ExternalWorker(name: share.worker, state: .unresponsive)
@@ -34,10 +34,10 @@ struct NodeStatuses: Sendable {
             report.runningTasks += share.runs
             reports[share.worker] = report
         }
-        return reports.values.sorted { $0.name < $1.name }.map { report in
+        return reports.values.indexSorted { $0.name < $1.name }.map { report in
             var report = report
             report.runningTasks = Array(
-                report.runningTasks.sorted { ($0.since, $0.task) < ($1.since, $1.task) }.prefix(
+                report.runningTasks.indexSorted { ($0.since, $0.task) < ($1.since, $1.task) }.prefix(
                     Limits.reportedWorkerRuns))
             return report
         }
@@ -46,7 +46,7 @@ struct NodeStatuses: Sendable {
     /// One snapshot per worker, from the node that saw the worker most recently.
     private var latestWorkerSnapshots: [(WorkerSnapshot, at: NodeName)] {
         var snapshots: [NodeName: (WorkerSnapshot, at: NodeName)] = [:]
-        for (reporter, status) in responses.sorted(by: { $0.key < $1.key }) {
+        for (reporter, status) in responses.indexSorted(by: { $0.key < $1.key }) {
             for var snapshot in status.workers {
                 guard let (other, otherReporter) = snapshots[snapshot.name] else {
                     snapshots[snapshot.name] = (snapshot, reporter)
@@ -66,7 +66,7 @@ struct NodeStatuses: Sendable {
     }
 
     var nodeSlots: [NodeSlots] {
-        Set(responses.keys).union(missing).sorted().map { name in
+        Set(responses.keys).union(missing).indexSorted().map { name in
             guard let status = responses[name] else {
                 return NodeSlots(node: name, isReachable: false, slots: [], taskTypes: [])
             }

@@ -154,10 +154,11 @@ extension OwnedQueue {
                         since: lease.isStarted ? record.startedAt ?? lease.at : lease.at))
             }
         }
-        return runs.sorted { $0.key < $1.key }.prefix(Limits.reportedWorkers).map { worker, runs in
+        return runs.indexSorted { $0.key < $1.key }.prefix(Limits.reportedWorkers).map { worker, runs in
             WorkerLeaseSummary(
                 worker: worker, count: UInt32(clamping: runs.count),
-                runs: Array(runs.sorted { ($0.since, $0.task) < ($1.since, $1.task) }.prefix(Limits.reportedWorkerRuns))
+                runs: Array(
+                    runs.indexSorted { ($0.since, $0.task) < ($1.since, $1.task) }.prefix(Limits.reportedWorkerRuns))
             )
         }
     }

@@ -25,7 +25,7 @@ struct TableReport {
         let others =
             node.workerRequests.onLoop { $0.tableStats } + node.tableStats + cluster
             + node.authenticator.policy.tableStats(at: node.now)
-        tables = (own + others).sorted { $0.name < $1.name }
+        tables = (own + others).indexSorted { $0.name < $1.name }
         clusterWide = Set(cluster.map(\.name))
     }
 

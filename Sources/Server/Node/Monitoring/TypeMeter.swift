@@ -40,7 +40,8 @@ struct TypeMeter: Sendable {
         var sums: [String: TypeStats] = [:]
         for (type, stats) in parts.joined() { sums[type, default: TypeStats(name: type)].add(stats) }
         for (type, count) in runningCountsByType { sums[type, default: TypeStats(name: type)].running = count }
-        return sums.values.sorted { ($1.running, $0.name) < ($0.running, $1.name) }.prefix(Limits.meteredTypes).map {
+        return sums.values.indexSorted { ($1.running, $0.name) < ($0.running, $1.name) }.prefix(Limits.meteredTypes).map
+        {
             var stats = $0
             stats.span = span
             return stats

@@ -22,7 +22,7 @@ struct TypeSeries: Sendable {
     }
 
     var metrics: [Metric] {
-        let types = series.sorted { $0.key < $1.key }
+        let types = series.indexSorted { $0.key < $1.key }
         let attempts = types.flatMap { name, series in
             TaskMeter.AttemptEnd.allCases.map { end in
                 Metric.Series(

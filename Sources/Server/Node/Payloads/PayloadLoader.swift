@@ -59,7 +59,7 @@ final class PayloadLoader {
     }
 
     /// Ends the loads in progress, when the node stops or its disk stalls.
-    func endPendingLoads() { for number in loads.keys.sorted() { finishLoad(number) } }
+    func endPendingLoads() { for number in loads.keys.indexSorted() { finishLoad(number) } }
 
     private func add(_ bytes: [UInt8]?, for reference: PayloadReference, toLoad number: UInt64) {
         loads[number]?.loaded[reference] = bytes

@@ -37,7 +37,7 @@ final class PayloadReader {
             for reference in references { completion(reference, .unavailable) }
             return
         }
-        for reference in references.sorted(by: { $0.position < $1.position }) {
+        for reference in references.indexSorted(by: { $0.position < $1.position }) {
             waiting.append(Read(reference: reference) { completion(reference, $0) })
         }
         startReads(on: queue)

@@ -74,7 +74,7 @@ final class ImpairmentMonitor {
 
     private func giveUpWork(accordingTo view: View, on queue: isolated OwnedQueue) {
         node.uninstalledView = view
-        queue.stepDown(from: queue.owner.terms.filter { isSuperseded($0.key, term: $0.value) }.keys.sorted())
+        queue.stepDown(from: queue.owner.terms.filter { isSuperseded($0.key, term: $0.value) }.keys.indexSorted())
         node.slots.onLoop { $0.interruptRepeatableAttempts(accordingTo: view) }
     }
 

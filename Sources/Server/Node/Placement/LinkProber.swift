@@ -67,14 +67,14 @@ final class LinkProber {
         suspects = suspects.filter { peers[$0.key.name] == $0.key }
         notices = notices.filter { peers[$0.key.name] == $0.key && node.now - $0.value < Limits.linkProbeTimeout * 3 }
         let measured = suspects.filter { $0.value.losses >= Limits.lostLinkProbes }.keys
-        lossyPeers = Set(measured).union(notices.keys).map(\.name).sorted()
+        lossyPeers = Set(measured).union(notices.keys).map(\.name).indexSorted()
         node.links.setLossyPeers(lossyPeers)
         isIsolated = !node.links.canSendLargeMessages
         startDueProbes(on: queue)
     }
 
     private func startDueProbes(on queue: isolated OwnedQueue) {
-        for peer in suspects.filter({ $0.value.nextProbe <= node.now }).keys.sorted() {
+        for peer in suspects.filter({ $0.value.nextProbe <= node.now }).keys.indexSorted() {
             guard let address = queue.view?.member(peer.name)?.profile.peer else { continue }
             suspects[peer]?.nextProbe = .distantFuture
             queue.startTask { queue in

@@ -42,5 +42,7 @@ final class CommitWaiters {
         }
     }
 
-    func failAll() { for requestNumber in waiting.keys.sorted() { completeRequest(requestNumber, isCommitted: false) } }
+    func failAll() {
+        for requestNumber in waiting.keys.indexSorted() { completeRequest(requestNumber, isCommitted: false) }
+    }
 }

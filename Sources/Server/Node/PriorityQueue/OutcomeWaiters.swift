@@ -37,7 +37,7 @@ final class OutcomeWaiters {
 
     func notifyWaiters(of id: TaskID, with record: TaskRecord?) {
         guard !waiting.isEmpty, let all = waiting.removeValue(forKey: id) else { return }
-        for (_, waiter) in all.sorted(by: { $0.key < $1.key }) {
+        for (_, waiter) in all.indexSorted(by: { $0.key < $1.key }) {
             waiter.timer.cancel()
             waiter.done(record)
         }
@@ -45,6 +45,6 @@ final class OutcomeWaiters {
 
     /// Calls the waiters of the matching tasks with nil, so that their clients retry at another node.
     func cancelWaits(where shouldCancel: (TaskID) -> Bool = { _ in true }) {
-        for id in waiting.keys.sorted() where shouldCancel(id) { notifyWaiters(of: id, with: nil) }
+        for id in waiting.keys.indexSorted() where shouldCancel(id) { notifyWaiters(of: id, with: nil) }
     }
 }

@@ -55,7 +55,7 @@ extension OwnedQueue {
             }
             node.slots.onLoop { $0.acceptAssignments(starts) }
         }
-        for executor in settled.keys.sorted() {
+        for executor in settled.keys.indexSorted() {
             guard let attempts = settled[executor] else { continue }
             node.rpc.notify(.outcomesCommitted, attempts, to: executor)
         }

@@ -91,7 +91,9 @@ extension OwnedQueue {
             + "\(joinedNames(voters.missing)), or run `apus recover` to see what would be lost without them"
     }
 
-    private func joinedNames(_ names: [NodeName]) -> String { names.sorted().map(\.rawValue).joined(separator: ", ") }
+    private func joinedNames(_ names: [NodeName]) -> String {
+        names.indexSorted().map(\.rawValue).joined(separator: ", ")
+    }
 
     private struct VoterAvailability {
         var available: [NodeName] = []

@@ -133,7 +133,7 @@ actor OwnedQueue: NodeActor {
         let me = StoreHolder(name: node.name, store: node.profile.store)
         let isListed = view.member(node.identity) != nil
         let homes = view.homeLedgers
-        let remembered = view.ledgers.filter { homes[$0.primary] != $0.id }.map(\.id).sorted()
+        let remembered = view.ledgers.filter { homes[$0.primary] != $0.id }.map(\.id).indexSorted()
             .suffix(Limits.rememberedLedgers)
         let roles =
             !isListed

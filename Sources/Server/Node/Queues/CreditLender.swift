@@ -67,7 +67,7 @@ final class CreditLender {
 
     private func resetCreditsAndRejectPendingRequests() {
         home.clear()
-        for claimant in claimants.keys.sorted(by: { ($0.queue, $0.owner) < ($1.queue, $1.owner) }) {
+        for claimant in claimants.keys.indexSorted(by: { ($0.queue, $0.owner) < ($1.queue, $1.owner) }) {
             guard let waiting = claimants.removeValue(forKey: claimant) else { continue }
             waiting.reply(CreditGrant(number: waiting.number, credits: 0, shortage: .noHome))
         }

@@ -25,12 +25,12 @@ struct MessageCounter: Sendable {
 
     private func tryCount(queue: String) async -> MessageCounts? {
         guard let view = node.view else { return nil }
-        let parts = await concurrentMap(Set(view.ledgers.map(\.primary.name)).sorted()) {
+        let parts = await concurrentMap(Set(view.ledgers.map(\.primary.name)).indexSorted()) {
             await part(of: $0, queue: queue)
         }
         let counted = parts.flatMap { $0?.ledgers ?? [] }
         // An outdated view may lack ledgers.
-        guard counted.sorted() == view.ledgers.map(\.id).sorted(), await node.queue.isAuthoritative else {
+        guard counted.indexSorted() == view.ledgers.map(\.id).indexSorted(), await node.queue.isAuthoritative else {
             return nil
         }
         return parts.compactMap { $0?.counts }.reduce(into: MessageCounts()) { $0.add($1) }

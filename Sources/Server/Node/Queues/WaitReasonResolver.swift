@@ -12,7 +12,7 @@ struct WaitReasonResolver: Sendable {
     /// Returns the counts of waiting tasks from all nodes that responded. Tasks that no node or worker can run get the
     /// reason `unserved`.
     func waitingTasks(from statuses: NodeStatuses) -> [WaitingTasks] {
-        let rows = statuses.responses.sorted { $0.key < $1.key }.flatMap { $0.value.waiting ?? [] }
+        let rows = statuses.responses.indexSorted { $0.key < $1.key }.flatMap { $0.value.waiting ?? [] }
         return rows.markingUnserved(unservedKinds(among: rows.presumedServed, from: statuses))
     }
 
@@ -75,7 +75,7 @@ struct WaitReasonResolver: Sendable {
         guard let reason = query.waiting, reason.mayBeUnserved || reason == .unserved else { return (request, []) }
         let statuses = await node.fanOut.collectStatuses()
         let kinds = Set(waitingTasks(from: statuses).filter { $0.reason == .unserved }.compactMap(\.kind))
-        request.unserved = Set(kinds.sorted().prefix(Limits.unservedKinds))
+        request.unserved = Set(kinds.indexSorted().prefix(Limits.unservedKinds))
         return (request, statuses.uncertainNodes)
     }
 
@@ -111,7 +111,7 @@ struct WaitReasonResolver: Sendable {
 extension NodeStatuses {
     /// The nodes whose workers are unknown, because the nodes did not respond or run an older version.
     fileprivate var uncertainNodes: [NodeName] {
-        Set(missing + responses.filter { $0.value.waiting == nil }.keys).sorted()
+        Set(missing + responses.filter { $0.value.waiting == nil }.keys).indexSorted()
     }
 }
 

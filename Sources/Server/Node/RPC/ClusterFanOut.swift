@@ -20,7 +20,7 @@ struct ClusterFanOut: Sendable {
         let view = node.view
         missing += (view?.ledgers ?? []).filter { !$0.isAvailable(in: view) || responses[$0.primary.name] == nil }
             .map(\.primary.name)
-        return (responses, Set(missing).sorted())
+        return (responses, Set(missing).indexSorted())
     }
 
     /// Sends a task query to all nodes, and repeats it if a ledger was missed because it changed owners during the
@@ -39,7 +39,7 @@ struct ClusterFanOut: Sendable {
             // Retry only if a ledger was missed although its owner responded, which means that the ledger is moving.
             // Nodes that did not respond are just reported as missing.
             if Set(missing).isSuperset(of: moved) || node.now - startedAt > Limits.ledgerMoveTimeout {
-                return (responses, Set(missing + moved).sorted())
+                return (responses, Set(missing + moved).indexSorted())
             }
             await node.scheduler.sleep(for: Limits.ownerRetryDelay)
         }
@@ -76,7 +76,7 @@ struct ClusterFanOut: Sendable {
             call, request, within: .seconds(10), requiredFeatureLevel: requiredFeatureLevel)
         let moved = await ownersOfLedgersMissing(from: responses)
         let unsettled = responses.filter { !isCommitted($0.value) }.map(\.key)
-        return (Array(responses.values), Set(missing + moved + unsettled).sorted())
+        return (Array(responses.values), Set(missing + moved + unsettled).indexSorted())
     }
 
     func collectStatuses(within timeout: Duration = Limits.statusTimeout) async -> NodeStatuses {

@@ -76,7 +76,7 @@ final class LinkTable: Sendable {
     func setLossyPeers(_ names: [NodeName]) { state.withLock { $0.lossy = names } }
 
     /// The names of the nodes with an open link, sorted.
-    var linkedNames: [NodeName] { state.withLock { $0.links.keys.sorted() } }
+    var linkedNames: [NodeName] { state.withLock { $0.links.keys.indexSorted() } }
 
     /// The number of times that any link went up or down.
     var changeCount: UInt64 { state.withLock { $0.changeCount } }
@@ -116,7 +116,7 @@ final class LinkTable: Sendable {
         state.withLock { state in
             let candidates = state.peers.values.filter {
                 $0 != target && state.links[$0.name] == $0 && !state.lossy.contains($0.name)
-            }.sorted()
+            }.indexSorted()
             guard !candidates.isEmpty else { return nil }
             state.relayCount += 1
             return candidates[Int(truncatingIfNeeded: state.relayCount) % candidates.count]

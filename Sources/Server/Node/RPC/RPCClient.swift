@@ -49,7 +49,7 @@ struct RPCClient: Sendable {
             $0(Set(node.links.peers.values.filter(isReachable)))
         }
         return await withTaskGroup(of: (NodeName, Reply?).self) { group in
-            for (name, peer) in node.links.peers.sorted(by: { $0.key < $1.key }) {
+            for (name, peer) in node.links.peers.indexSorted(by: { $0.key < $1.key }) {
                 group.addTask { [self] in
                     guard reachable.contains(peer) else { return (name, nil) }
                     if requiredFeatureLevel > 0, await !peerSupports(name, featureLevel: requiredFeatureLevel) {
@@ -64,7 +64,7 @@ struct RPCClient: Sendable {
             for await (name, reply) in group {
                 if let reply { responses[name] = reply } else { missing.append(name) }
             }
-            return (responses, missing.sorted())
+            return (responses, missing.indexSorted())
         }
     }
 

@@ -17,7 +17,7 @@ import ApusViews
 /// Two nodes may send the same tasks. This is harmless, because a ledger skips the tasks that it has or once had.
 extension Replicas {
     func startRecoveringOrphanedReplicas(in view: View) {
-        for id in replicas.keys.sorted() where orphans[id] == nil && isReplicaOrphaned(id, in: view) {
+        for id in replicas.keys.indexSorted() where orphans[id] == nil && isReplicaOrphaned(id, in: view) {
             if replicas[id]?.copy.hasTasksOrKeys == true { startRecovery(ofOrphanedReplica: id) }
         }
     }
@@ -81,7 +81,8 @@ extension Replicas {
         let threshold = previousView.map { $0.number &+ Limits.forcedFailoverTermGap } ?? Limits.forcedJump
         guard view.number >= threshold else { return }
         var records: [JournalRecord] = []
-        for id in replicas.keys.sorted() where view.ledger(id) == nil && (previousView != nil || id < view.nextLedger) {
+        for id in replicas.keys.indexSorted()
+        where view.ledger(id) == nil && (previousView != nil || id < view.nextLedger) {
             guard let last = replicas[id]?.copy.last.term else { continue }
             sealReplica(id, withTerm: Term(last.rawValue &+ Limits.forcedJump), appendingTo: &records)
         }
@@ -127,7 +128,7 @@ extension Replicas {
         // Look up the primaries of all target ledgers before sending any request. Otherwise, a failed lookup and a
         // failed request could each schedule a retry of the same batch of tasks.
         var requests: [(primary: NodeID, request: OfferRequest)] = []
-        for (successor, events) in parts.sorted(by: { $0.key < $1.key }) {
+        for (successor, events) in parts.indexSorted(by: { $0.key < $1.key }) {
             guard let primary = view.ledger(successor).flatMap({ node.nodeID(named: $0.primary.name) }) else {
                 return retrySendingPart(ofOrphanedReplica: id)
             }

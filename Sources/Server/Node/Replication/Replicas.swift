@@ -51,7 +51,7 @@ actor Replicas: NodeActor {
 
     /// Warnings about unreadable replicas.
     var warnings: [String] {
-        closed.keys.sorted().compactMap { id in
+        closed.keys.indexSorted().compactMap { id in
             closed[id].map {
                 "\(node.name) has taken its replica of some tasks (ledger \(id)) offline, because \($0.description); it is waiting for another replica. If none exists, "
                     + "stop \(node.name) and run `apus journal repair` to continue without that record"
@@ -59,12 +59,12 @@ actor Replicas: NodeActor {
         }
     }
 
-    var ledgers: [LedgerID] { replicas.keys.sorted() }
+    var ledgers: [LedgerID] { replicas.keys.indexSorted() }
     var copies: [LedgerCopy] { ledgers.compactMap { replicas[$0]?.copy } }
     func ledgerCopy(of id: LedgerID) -> LedgerCopy? { replicas[id]?.copy }
     /// Whether a primary is sending a full copy. Reading this property also abandons transfers that have timed out.
     var isReceiving: Bool {
-        for id in receivedAt.keys.sorted() {
+        for id in receivedAt.keys.indexSorted() {
             guard let at = receivedAt[id], node.now - at > Limits.incomingCopyTimeout else { continue }
             receivedAt[id] = nil
             replicas[id]?.discardIncomingCopy()
@@ -220,7 +220,7 @@ actor Replicas: NodeActor {
 
     private func sealReplicas(withTermsOf view: View) {
         var records: [JournalRecord] = []
-        for id in replicas.keys.sorted() {
+        for id in replicas.keys.indexSorted() {
             if let ledger = view.ledger(id) { replicas[id]?.sealTerms(below: ledger.term, into: &records) }
         }
         writeToJournal(records)
@@ -236,7 +236,8 @@ actor Replicas: NodeActor {
         for ledger in view.ledgers where ledger.hasReplica(on: node.name) { reconciled[ledger.id] = ledger.term }
         sealReplicas(withTermsOf: view)
         startRecoveringOrphanedReplicas(in: view)
-        for id in replicas.keys.sorted() where view.ledger(id) == nil && id < view.nextLedger && orphans[id] == nil {
+        for id in replicas.keys.indexSorted() where view.ledger(id) == nil && id < view.nextLedger && orphans[id] == nil
+        {
             dropReplica(id)
         }
         // Stop tracking an unreadable replica once the ledger has enough replicas on other nodes.
@@ -246,7 +247,7 @@ actor Replicas: NodeActor {
         // Send uncommitted entries from the start again, because a new primary may lack the entries that the old
         // primary received.
         offeredUpTo.removeAll()
-        for id in pendingOffers.sorted() { sendLogTailToPrimary(of: id) }
+        for id in pendingOffers.indexSorted() { sendLogTailToPrimary(of: id) }
     }
 
     /// Removes and returns the local replica of a ledger, because this node is becoming that ledger's primary. Returns

@@ -173,7 +173,7 @@ final class ReplicationSender {
 
     /// Warnings about replicas that currently reject this node's entries.
     var rejectionWarnings: [String] {
-        rejections.unexpiredEntries(at: node.now).sorted { $0.key < $1.key }.map {
+        rejections.unexpiredEntries(at: node.now).indexSorted { $0.key < $1.key }.map {
             name, rejection in
             "\(name) refuses to replicate tasks from \(node.name) (ledger \(rejection.ledger): \(rejection.reason)); upgrade the older node"
         }

@@ -19,7 +19,7 @@ struct LargeResultClient: Sendable {
         let ledger = node.view?.ledger(attempt.ledger)
         let preferred = [node.name] + (ledger.map { [$0.primary.name] + $0.secondaries.map(\.name) } ?? [])
         func preferenceRank(of holder: StoreHolder) -> Int { preferred.firstIndex(of: holder.name) ?? preferred.count }
-        let candidates = members.alive.sorted { (preferenceRank(of: $0), $0) < (preferenceRank(of: $1), $1) }
+        let candidates = members.alive.indexSorted { (preferenceRank(of: $0), $0) < (preferenceRank(of: $1), $1) }
         var holders = await addReplicas(of: bytes, id: id, to: [], from: candidates, among: members, upTo: copies)
         if holders.isEmpty {
             // Waiting for this node's disk, even a stalled one, is better than failing the task. A draining node would
@@ -32,7 +32,8 @@ struct LargeResultClient: Sendable {
             holders = [StoreHolder(name: node.name, store: node.profile.store)]
         }
         return DetachedResult(
-            byteCount: UInt32(clamping: bytes.count), checksum: CRC32C.checksum(of: bytes), holders: holders.sorted())
+            byteCount: UInt32(clamping: bytes.count), checksum: CRC32C.checksum(of: bytes),
+            holders: holders.indexSorted())
     }
 
     /// Copies a result to the best placed candidates until it has `copies` replicas, and returns all its holders.
@@ -91,7 +92,7 @@ struct LargeResultClient: Sendable {
         // Try this node's own disk first, and the nodes that would probably time out last.
         let alive = await node.queue.resultHolders?.alive ?? []
         func rank(of holder: StoreHolder) -> Int { !alive.contains(holder) ? 2 : holder.name == node.name ? 0 : 1 }
-        for holder in result.holders.sorted(by: { (rank(of: $0), $0) < (rank(of: $1), $1) }) where loaded == nil {
+        for holder in result.holders.indexSorted(by: { (rank(of: $0), $0) < (rank(of: $1), $1) }) where loaded == nil {
             switch await fetchResult(id, byteCount: Int(result.byteCount), from: holder) {
             case .available(let bytes) where CRC32C.checksum(of: bytes) == result.checksum: loaded = bytes
             case .available:
@@ -166,7 +167,7 @@ struct LargeResultClient: Sendable {
         let holders = await addReplicas(
             of: bytes, id: id, to: kept, from: candidates.filter { badReplicas[$0] != .unreadable }, among: members,
             upTo: max(replicaCount, kept.count + 1))
-        return holders.count > kept.count ? holders.sorted() : nil
+        return holders.count > kept.count ? holders.indexSorted() : nil
     }
 
     /// Makes each live node that stores the result read and verify its replica.
@@ -196,7 +197,7 @@ struct LargeResultClient: Sendable {
         guard let view = node.view else { return }
         let owners = view.ledgers.filter { TaskID.tag(of: $0.id) == id.task.ledgerTag }.map(\.primary.name)
         node.scheduler.execute { [node] in
-            for owner in Set(owners).sorted().compactMap(node.nodeID) {
+            for owner in Set(owners).indexSorted().compactMap(node.nodeID) {
                 node.rpc.notify(.reportBadReplica, id, to: owner)
             }
         }
@@ -212,10 +213,10 @@ struct LargeResultClient: Sendable {
         var byOwner: [NodeName: [ResultID]] = [:]
         for id in ids {
             let hinted = view.ledgers.filter { TaskID.tag(of: $0.id) == id.task.ledgerTag }
-            for name in Set(hinted.map(\.primary.name)).sorted() { byOwner[name, default: []].append(id) }
+            for name in Set(hinted.map(\.primary.name)).indexSorted() { byOwner[name, default: []].append(id) }
         }
         var found: [ResultID: ResultNeed] = [:]
-        for (name, requested) in byOwner.sorted(by: { $0.key < $1.key }) {
+        for (name, requested) in byOwner.indexSorted(by: { $0.key < $1.key }) {
             for (id, need) in zip(requested, await fetchRetentionDecisions(for: requested, from: name) ?? [])
             where need != .unknown {
                 found[id] = need
@@ -225,7 +226,7 @@ struct LargeResultClient: Sendable {
         // An unavailable ledger might contain the remaining tasks, so they cannot be reported as unknown.
         guard !remainder.isEmpty, view.ledgers.allSatisfy({ $0.isAvailable(in: view) }) else { return found }
         var allOwnersResponded = true
-        for name in Set(view.ledgers.map(\.primary.name)).sorted() {
+        for name in Set(view.ledgers.map(\.primary.name)).indexSorted() {
             guard let responses = await fetchRetentionDecisions(for: remainder, from: name) else {
                 allOwnersResponded = false
                 continue

@@ -15,7 +15,7 @@ extension ResultStore {
                 "\(node.name) is re-replicating \(MessageText.formatCount(underReplicatedCount, "large result")); do not remove another node "
                     + "until this finishes")
         }
-        let awaited = stranded.holders.filter { !isPermanentlyLost($0) }.map(\.name.rawValue).sorted()
+        let awaited = stranded.holders.filter { !isPermanentlyLost($0) }.map(\.name.rawValue).indexSorted()
         if !awaited.isEmpty {
             warnings.append(
                 "\(node.name) has \(MessageText.formatCount(stranded.count, "large result")) stored only on nodes that are down (\(awaited.joined(separator: ", "))); restart "

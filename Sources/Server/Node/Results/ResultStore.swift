@@ -244,7 +244,7 @@ actor ResultStore: NodeActor {
     private func runMaintenance() {
         guard !isStopped else { return }
         let now = node.now
-        for id in incoming.keys.sorted() where now - (incoming[id]?.at ?? now) > Limits.incomingResultTimeout {
+        for id in incoming.keys.indexSorted() where now - (incoming[id]?.at ?? now) > Limits.incomingResultTimeout {
             incoming[id] = nil
         }
         measureDiskSpace()
@@ -297,7 +297,7 @@ actor ResultStore: NodeActor {
         // node can then delete the files.
         let latest =
             node.now + (capacity.isNearlyFull ? Limits.resultCheckInterval - Limits.lowSpaceResultCheckInterval : .zero)
-        let due = stored.filter { $0.value.nextCheck <= latest || isLeaving }.keys.sorted().prefix(
+        let due = stored.filter { $0.value.nextCheck <= latest || isLeaving }.keys.indexSorted().prefix(
             Limits.resultsPerRequest)
         guard !isQueryingOwners, !due.isEmpty else { return }
         isQueryingOwners = true
@@ -315,7 +315,7 @@ actor ResultStore: NodeActor {
     private func deleteUnneededResults(accordingTo retentionDecisions: [ResultID: ResultNeed], queriedAt: Instant) {
         isQueryingOwners = false
         deleteResults(
-            retentionDecisions.keys.sorted().filter { id in
+            retentionDecisions.keys.indexSorted().filter { id in
                 guard let file = stored[id], file.since < queriedAt else { return false }
                 switch retentionDecisions[id] {
                 case .obsolete: return true
@@ -365,7 +365,7 @@ actor ResultStore: NodeActor {
     private func repairResults() {
         guard !isRepairing, let now = basisToRepair else { return }
         let (members, copies) = (now.members, now.copies)
-        let underReplicated = resultsToRepair(given: now).sorted { $0.id < $1.id }
+        let underReplicated = resultsToRepair(given: now).indexSorted { $0.id < $1.id }
         let without = underReplicated.filter { !$0.result.holders.contains(where: members.contains) }
         underReplicatedCount = underReplicated.count - without.count
         stranded = (without.count, Set(without.flatMap(\.result.holders)))

@@ -23,13 +23,13 @@ struct NodeSecurityService: SecurityService {
     func unauthenticatedClients() async -> ClusterResult<[String]> {
         let (responses, missing) = await node.rpc.callPeers(.unauthenticatedHosts, (), within: Limits.statusTimeout)
         let hosts = Set(responses.values.joined()).union(node.tokenless.hosts(at: node.now))
-        return ClusterResult(hosts.sorted(), missing: missing)
+        return ClusterResult(hosts.indexSorted(), missing: missing)
     }
 
     func clusterKeyReport() async -> ClusterKeyReport? {
         guard let view = node.view else { return nil }
         let responses = await node.fanOut.callAllNodes(.keys, (), within: Limits.statusTimeout).responses
-        let members = view.members.map(\.id.name).sorted().map { name in
+        let members = view.members.map(\.id.name).indexSorted().map { name in
             ClusterKeyReport.Member(
                 name: name, keys: responses[name]?.map { KeyID(rawValue: UInt32(truncatingIfNeeded: $0)).description })
         }
@@ -39,7 +39,7 @@ struct NodeSecurityService: SecurityService {
         let gone = await node.membership.members.filter {
             view.member($0.id.name) == nil && !node.isMarkedPermanentlyGone($0.id)
         }
-        report.absent = Set(gone.map(\.id.name)).sorted()
+        report.absent = Set(gone.map(\.id.name)).indexSorted()
         (report.mismatches, report.openAPINotice) = await node.membership.run { [node] _ in
             (
                 node.authenticator.policy.persistentKeyMismatches(at: node.now).map {

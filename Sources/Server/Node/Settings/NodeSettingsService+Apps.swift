@@ -18,7 +18,7 @@ extension NodeSettingsService {
             if let type = schedule.task.requiredTypes.first(where: { !known.contains($0) && $0 != TaskSpec.backupType })
             {
                 return .unknownTaskType(
-                    type, schedule: schedule.name, nearest: nearestName(to: type, among: known.sorted()))
+                    type, schedule: schedule.name, nearest: nearestName(to: type, among: known.indexSorted()))
             }
             guard schedule.task.callbackURL == nil || node.configuration.signsCallbacks else {
                 return .callbackUnsigned

@@ -75,7 +75,7 @@ struct NodeSettingsService: SettingsService {
     /// older release cannot join.
     func upgradeBlocker(for featureLevel: UInt64, in view: View) async -> UpgradeBlocker? {
         let responses = await node.fanOut.collectStatuses(within: Limits.featureLevelCheckTimeout).responses
-        for name in view.members.map(\.id.name).sorted() {
+        for name in view.members.map(\.id.name).indexSorted() {
             guard let status = responses[name] else { return .unresponsive(name) }
             if status.featureLevel < featureLevel { return .memberTooOld(name) }
         }

@@ -273,7 +273,7 @@ actor LedgerWriter: NodeActor {
 
     private var ledgers: [LedgerID] {
         let owned = node.queue.onLoop { $0.owner.ownedLedgers }
-        return (owned + node.replicas.onLoop { $0.ledgers }).sorted()
+        return (owned + node.replicas.onLoop { $0.ledgers }).indexSorted()
     }
 
     private func ledgerCopy(of id: LedgerID) -> LedgerCopy? {

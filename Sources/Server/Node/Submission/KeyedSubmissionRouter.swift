@@ -222,7 +222,7 @@ struct KeyedSubmissionRouter: Sendable {
             return await sendBatchesInOrder(to: home, batches: batches, in: view)
         }
         return await withTaskGroup(of: [([Item], BatchResponse)].self) { group in
-            for (ledger, batches) in batches.sorted(by: { $0.key < $1.key }) {
+            for (ledger, batches) in batches.indexSorted(by: { $0.key < $1.key }) {
                 guard let home = view.ledger(ledger) else { continue }
                 let isOrdered = { (batch: [Item]) in batch.contains { $0.spec.orderingKey != nil } }
                 for batch in batches where !isOrdered(batch) {

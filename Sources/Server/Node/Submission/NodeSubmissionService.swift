@@ -228,7 +228,7 @@ struct NodeSubmissionService: SubmissionService {
     /// capacity.
     private func validateAndSubmit(_ workflow: WorkflowDraft) async -> WorkflowSubmissionOutcome {
         let known = await node.typeService.submittableTypes(including: workflow.taskTypes)
-        let unknown = workflow.taskTypes.subtracting(known).sorted()
+        let unknown = workflow.taskTypes.subtracting(known).indexSorted()
         if let first = unknown.first {
             return .unknownTaskTypes(unknown, nearest: nearestName(to: first, among: known))
         }

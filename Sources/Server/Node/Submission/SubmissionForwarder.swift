@@ -161,7 +161,7 @@ struct SubmissionForwarder: Sendable {
                 node.links.isLinked(member.id), !node.links.isLossy(member.id.name), !member.isImpaired
             else { return nil }
             return (Target(id: member.id, ledger: ledger.id, copies: Int(view.settings.copies)), load.unfinished)
-        }.sorted { ($0.1, $0.0.id) < ($1.1, $1.0.id) }.map(\.0)
+        }.indexSorted { ($0.1, $0.0.id) < ($1.1, $1.0.id) }.map(\.0)
     }
 }
 

@@ -10,6 +10,6 @@ func concurrentMap<Element: Sendable, Value: Sendable>(
         for (index, element) in elements.enumerated() { group.addTask { (index, await transform(element)) } }
         var values: [(Int, Value)] = []
         for await value in group { values.append(value) }
-        return values.sorted { $0.0 < $1.0 }.map(\.1)
+        return values.indexSorted { $0.0 < $1.0 }.map(\.1)
     }
 }

@@ -51,7 +51,7 @@ struct NodeTaskService: TaskService {
     /// record wins.
     private static func deduplicatedTasks(in responses: [NodeName: ListReply]) -> [ListedTask] {
         var tasksByID: [TaskID: ListedTask] = [:]
-        for (name, reply) in responses.sorted(by: { $0.key < $1.key }) {
+        for (name, reply) in responses.indexSorted(by: { $0.key < $1.key }) {
             for (index, record) in reply.tasks.enumerated() {
                 if let known = tasksByID[record.id], lifecycleRank(of: known.record) >= lifecycleRank(of: record) {
                     continue
@@ -71,7 +71,7 @@ struct NodeTaskService: TaskService {
         // the page, drop all tasks that are older than the newest of these stopping points.
         let end = responses.values.compactMap(\.stoppedAt).max()
         let found = Self.deduplicatedTasks(in: responses)
-            .filter { found in end.map { $0 <= found.record.id } ?? true }.sorted { $0.record.id > $1.record.id }
+            .filter { found in end.map { $0 <= found.record.id } ?? true }.indexSorted { $0.record.id > $1.record.id }
         let page = found.prefix(query.limit)
         let view = node.view
         var tasks = page.map { listed in

@@ -29,7 +29,7 @@ extension OwnedQueue {
                     for id in ids { _ = owner.task(id).flatMap(visibleRecordIfMatching) }
                     return false
                 }
-                let tasks = Set(ids).sorted(by: >).compactMap { owner.task($0).flatMap(visibleRecordIfMatching) }
+                let tasks = Set(ids).indexSorted(by: >).compactMap { owner.task($0).flatMap(visibleRecordIfMatching) }
                 if let retry = request.retry { startTrackingRetry(number: retry, of: tasks) }
                 sendPage(Array(tasks.prefix(limit)), isIncomplete: filter.isIncomplete)
                 return true

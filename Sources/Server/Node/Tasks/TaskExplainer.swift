@@ -138,7 +138,7 @@ struct TaskExplainer: Sendable {
         let owners = Set(node.view?.ledgers.map(\.primary.name) ?? [])
         let offersRequest = WorkerLeaseRequest(
             worker: node.name, leaseMilliseconds: 0, taskTypes: [task.spec.type], offerLimit: Limits.offers.upperBound)
-        let responses = await concurrentMap(owners.sorted()) { [self] owner in
+        let responses = await concurrentMap(owners.indexSorted()) { [self] owner in
             let response = await node.rpc.call(.acquireLeases, offersRequest, at: owner, within: .seconds(2))
             return (owner, node.valueOrLogError(response, at: .request, effect: Self.incompleteExplanation)?.offers)
         }
@@ -174,7 +174,9 @@ struct TaskExplainer: Sendable {
     {
         let count = ahead.counts.values.reduce(0, +)
         guard count > 0 else { return Explanation(reason: .next, detail: availability, ahead: 0) }
-        let parts = ahead.counts.sorted { ($1.value, $0.key) < ($0.value, $1.key) }.map { "\($0.value) on \($0.key)" }
+        let parts = ahead.counts.indexSorted { ($1.value, $0.key) < ($0.value, $1.key) }.map {
+            "\($0.value) on \($0.key)"
+        }
         return Explanation(
             reason: .behind,
             detail:

@@ -84,7 +84,7 @@ struct TaskFinder: Sendable {
         // An impaired member that owns nothing is skipped, because it cannot install views.
         let peers = node.links.peers.keys.filter { view?.member($0)?.isImpaired != true }
         let others = Set([node.name] + peers + (view?.ledgers.map(\.primary.name) ?? []))
-        for name in others.subtracting(queried).sorted() {
+        for name in others.subtracting(queried).indexSorted() {
             if let found = await queryNode(name, wait: .zero) { return .found(found) }
         }
         if changingCount > 0, changingCount == problems.count {
@@ -131,7 +131,7 @@ struct TaskFinder: Sendable {
             )
         }
         return problems.isEmpty
-            ? response : .unavailable(problems.sorted { $0.key < $1.key }.map(\.value).joined(separator: "; "))
+            ? response : .unavailable(problems.indexSorted { $0.key < $1.key }.map(\.value).joined(separator: "; "))
     }
 
     /// Finds a task, runs `query` against the task's owner, and returns the query's value with the task and the owner.

@@ -79,12 +79,12 @@ struct OutcomeReportSchedule {
             logUndeliverableOutcomes(undeliverable, view: view)
             stopReporting(undeliverable, in: &holder)
         }
-        return due.sorted { $0.key < $1.key }.map { ($0.key, $0.value) }
+        return due.indexSorted { $0.key < $1.key }.map { ($0.key, $0.value) }
     }
 
     /// Logs outcomes that are discarded undelivered. Their tasks run again if they still exist.
     private func logUndeliverableOutcomes(_ attempts: [AttemptID], view: View) {
-        for (ledger, attempts) in Dictionary(grouping: attempts, by: \.ledger).sorted(by: { $0.key < $1.key }) {
+        for (ledger, attempts) in Dictionary(grouping: attempts, by: \.ledger).indexSorted(by: { $0.key < $1.key }) {
             let ids = attempts.prefix(Limits.loggedTaskIDs).map { "\($0.id)" }.joined(separator: ", ")
             node.logger.warning(
                 "discarding attempt results that could not be delivered to the nodes that own the tasks; the tasks run again if they still exist",

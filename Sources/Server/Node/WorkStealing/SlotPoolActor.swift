@@ -64,7 +64,7 @@ actor SlotPool: NodeActor {
         isolableTypes = Set(handlers.lazy.filter { $0.subprocessHandler != nil }.map(\.taskType))
     }
 
-    nonisolated var taskTypes: [String] { handlers.keys.sorted() }
+    nonisolated var taskTypes: [String] { handlers.keys.indexSorted() }
     /// The task types that can run in a subprocess.
     nonisolated let isolableTypes: Set<String>
     nonisolated func hasHandler(forTaskType type: String) -> Bool { handlers[type] != nil }
@@ -82,7 +82,7 @@ actor SlotPool: NodeActor {
         isStopped = true
         maintenanceTimer?.cancel()
         // Cancel in a deterministic order, because it determines the order in which handlers finish.
-        for attempt in runs.keys.sorted(by: { ($0.id, $0.token) < ($1.id, $1.token) }) {
+        for attempt in runs.keys.indexSorted(by: { ($0.id, $0.token) < ($1.id, $1.token) }) {
             runs[attempt]?.task.cancel()
             runs[attempt]?.timer.cancel()
         }
@@ -192,7 +192,7 @@ actor SlotPool: NodeActor {
     }
 
     func refreshStealVictims() {
-        let linked = node.links.peers.values.filter { node.links.isLinked($0) }.sorted()
+        let linked = node.links.peers.values.filter { node.links.isLinked($0) }.indexSorted()
         thief.setVictims(linked)
         reportAttemptsAndStealWork()
     }
@@ -494,7 +494,7 @@ actor SlotPool: NodeActor {
             if let owner = view.ledger(attempt.ledger)?.primary.name { byOwner[owner, default: []].append(attempt) }
         }
         newlyStarted.removeAll()
-        for name in byOwner.keys.sorted() {
+        for name in byOwner.keys.indexSorted() {
             guard let id = node.links.peers[name], let attempts = byOwner[name] else { continue }
             node.rpc.notify(.attemptsStarted, attempts, to: id)
         }

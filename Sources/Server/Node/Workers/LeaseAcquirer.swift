@@ -107,7 +107,7 @@ struct LeaseAcquirer: Sendable {
                     upTo: wantedCount - round.tasks.count, for: request, with: interest)
                 : ([], false)
             needsMore = !selections.isEmpty
-            for owner in ownersToContact.sorted() where !selections.contains(where: { $0.owner == owner }) {
+            for owner in ownersToContact.indexSorted() where !selections.contains(where: { $0.owner == owner }) {
                 selections.append(OfferBook.Selection(owner: owner, wanted: 0))
             }
             await requestLeases(selections, for: interest, renewingAtOwners: ownersToContact, into: &round)
@@ -135,7 +135,7 @@ struct LeaseAcquirer: Sendable {
         let interest = request.interest
         let offersRequest = WorkerLeaseRequest(
             worker: node.name, leaseMilliseconds: 0, taskTypes: interest.types, queues: interest.queues, offerLimit: 1)
-        let best = await concurrentMap(Set(view.ledgers.map(\.primary.name)).sorted()) { [self] owner in
+        let best = await concurrentMap(Set(view.ledgers.map(\.primary.name)).indexSorted()) { [self] owner in
             let response = await node.rpc.call(
                 .acquireLeases, offersRequest, at: owner,
                 within: Limits.freshOfferTimeout + node.links.roundTripTimes.requestLatencyAllowance(to: owner))
@@ -146,7 +146,7 @@ struct LeaseAcquirer: Sendable {
                 .map {
                     (owner: owner, offer: $0)
                 }
-        }.compactMap(\.self).sorted {
+        }.compactMap(\.self).indexSorted {
             ($1.offer.priority, $0.offer.enqueuedAt) < ($0.offer.priority, $1.offer.enqueuedAt)
         }
         var round = LeaseRound(request, heldLeases: [], isFullReport: false, view: view)

@@ -18,7 +18,7 @@ struct NodeTaskTypeService: TaskTypeService {
         let others = node.capabilities.taskTypesOfWorkers.union(node.capabilities.taskTypesOfOthers).union(
             endpointTypes + (node.settings?.sqsTaskTypes ?? [])
         ).subtracting(localTypes)
-        return (others.isEmpty ? localTypes : (localTypes + others).sorted()).filter {
+        return (others.isEmpty ? localTypes : (localTypes + others).indexSorted()).filter {
             !$0.hasPrefix(TaskSpec.reservedTypePrefix)
         }
     }
@@ -36,13 +36,13 @@ struct NodeTaskTypeService: TaskTypeService {
             discovered.formUnion(status.taskTypes)
             discovered.formUnion(status.newTypes)
         }.intersection(requiredTypes).filter { !$0.hasPrefix(TaskSpec.reservedTypePrefix) }
-        return Set(known).union(names).union(discovered).sorted()
+        return Set(known).union(names).union(discovered).indexSorted()
     }
 
     func declareTaskTypes(_ types: [String]) async -> Bool {
         // The libraries declare the type of every submission, and nearly always a worker already serves it.
         guard !types.allSatisfy(node.capabilities.taskTypesOfWorkers.contains) else { return true }
-        let unknown = Set(types).subtracting(names).sorted()
+        let unknown = Set(types).subtracting(names).indexSorted()
         return unknown.isEmpty ? true : await node.workerRequests.declareTypes(unknown)
     }
 
@@ -54,7 +54,7 @@ struct NodeTaskTypeService: TaskTypeService {
 
     func taskTypeReports(from statuses: NodeStatuses) async -> [TaskTypeReport] {
         var reports: [String: TaskTypeReport] = [:]
-        let responses = statuses.responses.sorted { $0.key < $1.key }
+        let responses = statuses.responses.indexSorted { $0.key < $1.key }
         for (name, status) in responses {
             for type in status.taskTypes where !type.hasPrefix(TaskSpec.reservedTypePrefix) {
                 reports[type, default: TaskTypeReport(name: type)].nodes.append(name)
@@ -85,7 +85,7 @@ struct NodeTaskTypeService: TaskTypeService {
                 reports[stats.name]?.stats = others?.adding(stats) ?? stats
             }
         }
-        return reports.values.sorted { $0.name < $1.name }
+        return reports.values.indexSorted { $0.name < $1.name }
     }
 
     /// Returns whether a type has unfinished tasks or an endpoint, or is used by a schedule or a subscription. Also

@@ -17,7 +17,7 @@ extension WorkerInterest {
             let typeLists = Set(part.map(\.types))
             let types =
                 typeLists.count == 1
-                ? part[0].types : NameSet(Set(typeLists.joined()).sorted().prefix(Limits.workerTypes))
+                ? part[0].types : NameSet(Set(typeLists.joined()).indexSorted().prefix(Limits.workerTypes))
             return WorkerInterest(taskTypes: types, wanted: UInt32(clamping: wanted), interests: part)
         }
     }

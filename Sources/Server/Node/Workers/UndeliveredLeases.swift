@@ -26,7 +26,7 @@ struct UndeliveredLeases: Sendable {
     func revokeGrant(to holder: NodeID, by owner: NodeName, in view: View) {
         // The owner may have had a newer view than this node, with a ledger that has since appeared in this node's view.
         let ledgers = (view.ledgers + (node.view?.ledgers ?? [])).filter { $0.primary.name == owner }.map(\.id)
-        retryInBackground(Set(ledgers).sorted()) { await unconfirmed(of: $0, revoking: holder) }
+        retryInBackground(Set(ledgers).indexSorted()) { await unconfirmed(of: $0, revoking: holder) }
     }
 
     @Sendable private func unsettled(of leases: [WorkerLease]) async -> [WorkerLease] {

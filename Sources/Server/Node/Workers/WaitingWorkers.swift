@@ -32,7 +32,7 @@ struct WaitingWorkers {
     private(set) var wanted = 0
 
     var isEmpty: Bool { groups.isEmpty }
-    var interests: [OfferInterest] { groups.sorted { $0.value.number < $1.value.number }.map(\.key) }
+    var interests: [OfferInterest] { groups.indexSorted { $0.value.number < $1.value.number }.map(\.key) }
 
     func hasIdleWorker(for interest: OfferInterest) -> Bool { groups[interest]?.idle.isEmpty == false }
 

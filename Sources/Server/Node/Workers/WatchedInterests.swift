@@ -38,7 +38,7 @@ struct WatchedInterests {
     private var sweptAt = Instant.zero
 
     /// The candidates, in the order in which they were first watched.
-    var candidates: [OfferInterest] { candidateNumbers.sorted().compactMap { interests[$0] } }
+    var candidates: [OfferInterest] { candidateNumbers.indexSorted().compactMap { interests[$0] } }
 
     /// Must be repeated within `Limits.workerInterestLifetime` while workers wait.
     mutating func watch(_ interest: OfferInterest, at now: Instant) {

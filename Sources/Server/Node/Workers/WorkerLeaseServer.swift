@@ -57,7 +57,7 @@ final class WorkerLeaseServer {
                     hasUnknownLeases: hasUnknownLeases))
         }
         let grantedAt = node.now
-        whenAllCommitted(extended.union(tasks.map(\.ledger)).sorted(), on: queue) { [self] isCommitted in
+        whenAllCommitted(extended.union(tasks.map(\.ledger)).indexSorted(), on: queue) { [self] isCommitted in
             guard isCommitted else {
                 // The leases of a lost ledger may have reached its successor. Without a response, the worker's node
                 // revokes them there.
@@ -162,7 +162,7 @@ final class WorkerLeaseServer {
         let unknown = [WorkerVerdict?](repeating: nil, count: reports.count)
         if takenByLedger.isEmpty { reply(unknown) }
         let verdicts = PartCollector(unknown, of: takenByLedger.count) { reply($0) }
-        for (ledger, indices) in takenByLedger.sorted(by: { $0.key < $1.key }) {
+        for (ledger, indices) in takenByLedger.indexSorted(by: { $0.key < $1.key }) {
             let request = queue.commits.nextRequestNumber()
             queue.owner.acknowledgeAfterCommit(requestID: request, in: ledger)
             queue.whenCommitted(requestNumber: request) { isCommitted in

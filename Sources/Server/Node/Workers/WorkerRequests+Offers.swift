@@ -156,7 +156,7 @@ extension WorkerRequests {
             hasNewOffers = $0.applyPollResult(grant?.offers, hasResponded: grant != nil, fromOwner: owner, at: node.now)
         }
         var isAwaited = false
-        for number in offerWaits.keys.sorted() where offerWaits[number]?.interest == interest {
+        for number in offerWaits.keys.indexSorted() where offerWaits[number]?.interest == interest {
             isAwaited = offerWaits[number]?.awaited.remove(owner) != nil || isAwaited
             if offerWaits[number]?.awaited.isEmpty == true { resumeRequestWaitingForOffers(waitNumber: number) }
         }

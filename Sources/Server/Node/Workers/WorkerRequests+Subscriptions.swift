@@ -17,7 +17,7 @@ extension WorkerRequests {
             owners.formUnion(missing)
             return !missing.isEmpty
         }
-        announceWorkers(with: unsubscribed, to: owners.sorted().compactMap(node.nodeID))
+        announceWorkers(with: unsubscribed, to: owners.indexSorted().compactMap(node.nodeID))
     }
 
     private func announceWorkers(with interests: [OfferInterest], to owners: [NodeID]) {
@@ -40,7 +40,7 @@ extension WorkerRequests {
     private func renewSubscriptions() {
         demandRenewalTimer = nil
         guard !waiting.isEmpty else { return }
-        announceWorkers(with: waiting.interests, to: ([node.identity] + node.links.peers.values).sorted())
+        announceWorkers(with: waiting.interests, to: ([node.identity] + node.links.peers.values).indexSorted())
         scheduleSubscriptionRenewal()
     }
 

@@ -66,7 +66,7 @@ extension WorkerRequests {
             node.logger.warning(
                 "cannot save the list of task types", metadata: ["error": "\(error)"])
         }
-        for id in node.links.peers.values.sorted() { node.rpc.notify(.workerTypes, updates, to: id) }
+        for id in node.links.peers.values.indexSorted() { node.rpc.notify(.workerTypes, updates, to: id) }
     }
 
     func sendTypes(to peer: NodeID) {

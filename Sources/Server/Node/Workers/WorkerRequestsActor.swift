@@ -81,7 +81,7 @@ actor WorkerRequests: NodeActor {
         isStopped = true
         demandRenewalTimer?.cancel()
         maintenanceTimer?.cancel()
-        for worker in polls.keys.sorted() { wakeWorker(worker) }
+        for worker in polls.keys.indexSorted() { wakeWorker(worker) }
     }
 
     // MARK: Polls
@@ -118,7 +118,7 @@ actor WorkerRequests: NodeActor {
     /// Ends the poll of a stopping worker. Behind a load balancer, any node may have that poll.
     func endPollsOnAllNodes(of worker: NodeName) {
         endCurrentPoll(of: worker)
-        for (_, peer) in node.links.peers.sorted(by: { $0.key < $1.key }) {
+        for (_, peer) in node.links.peers.indexSorted(by: { $0.key < $1.key }) {
             node.rpc.notify(.wakeWorkers, WorkerWakeup(stopping: [worker]), to: peer)
         }
     }
@@ -208,7 +208,7 @@ actor WorkerRequests: NodeActor {
     /// connected or have disconnected.
     func handleViewInstalled() {
         applyCurrentViewToOfferBooks()
-        for worker in polls.keys.sorted() { wakeWorker(worker, needsOwnerContact: true) }
+        for worker in polls.keys.indexSorted() { wakeWorker(worker, needsOwnerContact: true) }
         for (worker, entry) in disconnected.unexpiredEntries(at: node.now) where entry.until > node.now {
             reportDisconnect(ofWorker: worker, heldLeases: entry.held)
         }

@@ -36,8 +36,9 @@ enum WorkerWarnings {
     private static func formatList(
         of workers: [WorkerSnapshot], describingEachWith describeWorker: (WorkerSnapshot) -> String
     ) -> String {
-        let named = workers.sorted { $0.name < $1.name }.prefix(Limits.workersPerWarning).map(describeWorker).joined(
-            separator: ", ")
+        let named = workers.indexSorted { $0.name < $1.name }.prefix(Limits.workersPerWarning).map(describeWorker)
+            .joined(
+                separator: ", ")
         let remainder = workers.count - Limits.workersPerWarning
         return remainder > 0 ? "\(named) and \(remainder) more" : named
     }

@@ -22,7 +22,7 @@ struct WorkerTypes: Hashable, Sendable {
 
     var served: Set<String> { Set(entries.values.lazy.filter { !$0.isDeleted }.map(\.name)) }
     /// All entries including tombstones, sorted by name.
-    var all: [Entry] { entries.values.sorted { $0.name < $1.name } }
+    var all: [Entry] { entries.values.indexSorted { $0.name < $1.name } }
 
     /// Returns when the type was declared, or nil if the type is unknown or a worker has served it.
     func declarationTime(ofType name: String) -> Timestamp? {
@@ -33,7 +33,7 @@ struct WorkerTypes: Hashable, Sendable {
     ///
     /// - Returns: the new entries, and the types that were rejected because of the type limit.
     mutating func declareTypes(_ typeNames: [String], at now: Timestamp) -> (added: [Entry], refused: [String]) {
-        let unknown = Set(typeNames).filter { entries[$0]?.isDeleted ?? true }.sorted()
+        let unknown = Set(typeNames).filter { entries[$0]?.isDeleted ?? true }.indexSorted()
         let capacity = unknown.isEmpty ? 0 : max(0, Limits.workerTypes - served.count)  // Holds: both are small.
         let updates = unknown.prefix(capacity).map {
             Entry(name: $0, at: nextTimestamp(forType: $0, now: now), isDeleted: false, isDeclared: true)
@@ -48,13 +48,13 @@ struct WorkerTypes: Hashable, Sendable {
     mutating func markServed(
         _ typeNames: [String], at now: Timestamp, renewingAfter age: Duration?
     ) -> (added: [Entry], refused: [String]) {
-        let unknown = Set(typeNames).filter { entries[$0]?.isDeleted ?? true }.sorted()
+        let unknown = Set(typeNames).filter { entries[$0]?.isDeleted ?? true }.indexSorted()
         let capacity = unknown.isEmpty ? 0 : max(0, Limits.workerTypes - served.count)  // Holds: both are small.
         let old = Set(typeNames).filter { name in
             guard let entry = entries[name], !entry.isDeleted else { return false }
             return entry.isDeclared || age.map { now - entry.at > $0 } ?? false
         }
-        let updates = unknown.prefix(capacity) + old.sorted()
+        let updates = unknown.prefix(capacity) + old.indexSorted()
         let overflow = Array(unknown.dropFirst(capacity))
         rejectedCount += UInt64(overflow.count)  // Holds: a 64-bit count cannot overflow.
         return (
@@ -65,7 +65,7 @@ struct WorkerTypes: Hashable, Sendable {
 
     /// Returns the types that no worker has served for longer than `age`, in ascending order.
     func typesIdle(longerThan age: Duration, at now: Timestamp) -> [String] {
-        entries.values.filter { !$0.isDeleted && now - $0.at > age }.map(\.name).sorted()
+        entries.values.filter { !$0.isDeleted && now - $0.at > age }.map(\.name).indexSorted()
     }
 
     /// Replaces a type with a tombstone and returns the tombstone. Returns nil if the type is unknown or already
@@ -93,7 +93,7 @@ struct WorkerTypes: Hashable, Sendable {
         let surplus = entries.count - 2 * Limits.workerTypes  // Holds: both are small.
         guard surplus > 0 else { return updates }
         // Evict the oldest tombstones first, because all nodes have received them by now.
-        let oldest = entries.values.sorted { ($0.isDeleted ? 0 : 1, $0.at) < ($1.isDeleted ? 0 : 1, $1.at) }
+        let oldest = entries.values.indexSorted { ($0.isDeleted ? 0 : 1, $0.at) < ($1.isDeleted ? 0 : 1, $1.at) }
         for entry in oldest.prefix(surplus) { entries[entry.name] = nil }
         return updates
     }

@@ -22,7 +22,7 @@ struct DependencyResolver: Sendable {
             let ledger = view?.ledgers.first { TaskID.tag(of: $0.id) == parent.ledgerTag }
             if let ledger { byOwner[ledger.primary.name, default: []].append(parent) }
         }
-        let groups = byOwner.sorted { $0.key < $1.key }
+        let groups = byOwner.indexSorted { $0.key < $1.key }
         await withTaskGroup(of: [(TaskID, ParentReply)].self) { group in
             for (name, ids) in groups { group.addTask { [self] in await fetchParentStates(ids, from: name) } }
             for await responses in group {

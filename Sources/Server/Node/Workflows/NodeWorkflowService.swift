@@ -13,7 +13,7 @@ struct NodeWorkflowService: WorkflowService {
         -> WorkflowExtensionOutcome
     {
         let known = await node.typeService.submittableTypes(including: additionalSteps.taskTypes)
-        let unknown = additionalSteps.taskTypes.subtracting(known).sorted()
+        let unknown = additionalSteps.taskTypes.subtracting(known).indexSorted()
         if let first = unknown.first {
             return .unknownTaskTypes(unknown, nearest: nearestName(to: first, among: known))
         }
@@ -142,7 +142,7 @@ struct NodeWorkflowService: WorkflowService {
 
     func workflowProgress(of workflows: [TaskSnapshot]) async -> [TaskID: WorkflowProgress] {
         let owned = Dictionary(grouping: workflows) { $0.owner ?? node.name }
-        var progress = await concurrentMap(owned.keys.sorted()) { [self] owner in
+        var progress = await concurrentMap(owned.keys.indexSorted()) { [self] owner in
             await fetchWorkflowProgress(from: owner, for: (owned[owner] ?? []).map(\.id))
         }.flatMap(\.self)
         let kinds = progress.flatMap(\.blockers).filter { $0.reason == .free }.map(\.kind)

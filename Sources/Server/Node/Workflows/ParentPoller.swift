@@ -123,7 +123,7 @@ final class ParentPoller {
             guard let outcome = record.outcome else { continue }
             for name in names { updates[name, default: []].append(ParentUpdate(parent: record.id, outcome: outcome)) }
         }
-        for name in updates.keys.sorted() {
+        for name in updates.keys.indexSorted() {
             guard let peer = node.links.peers[name], let all = updates[name] else { continue }
             node.rpc.notifyInBatches(
                 .parentsFinished, all, to: peer, batchLimit: .parentUpdates, byteCount: \.outcome.cost)

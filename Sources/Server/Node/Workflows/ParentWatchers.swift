@@ -18,10 +18,10 @@ struct ParentWatchers: Sendable {
 
     /// Removes and returns the task's watchers, sorted by name.
     mutating func takeWatchers(of id: TaskID) -> [NodeName] {
-        for ledger in ledgers.keys.sorted() {
+        for ledger in ledgers.keys.indexSorted() {
             guard let names = ledgers[ledger]?.removeValue(forKey: id) else { continue }
             if ledgers[ledger]?.isEmpty == true { ledgers[ledger] = nil }
-            return names.sorted()
+            return names.indexSorted()
         }
         return []
     }

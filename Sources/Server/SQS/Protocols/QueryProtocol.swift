@@ -76,7 +76,7 @@ enum QueryProtocol {
             return element == .text("") ? [] : [element]
         }
         var elements: [SQSValue] = []
-        for group in groupedByFirstComponent(fields).sorted(by: { Int($0.name) ?? 0 < Int($1.name) ?? 0 }) {
+        for group in groupedByFirstComponent(fields).indexSorted(by: { Int($0.name) ?? 0 < Int($1.name) ?? 0 }) {
             elements.append(try value(of: group.fields, named: "\(name).\(group.name)"))
         }
         return elements

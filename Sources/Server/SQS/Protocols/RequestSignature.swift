@@ -72,7 +72,7 @@ struct RequestSignature {
         let path = request.head.path.utf8.split(separator: UInt8(ascii: "/"), omittingEmptySubsequences: false).map {
             Substring($0).urlEscaped
         }.joined(separator: "/")
-        let query = Self.split(String(request.head.query ?? ""), at: "&").sorted().joined(separator: "&")
+        let query = Self.split(String(request.head.query ?? ""), at: "&").indexSorted().joined(separator: "&")
         var text = "POST\n\(path)\n\(query)\n"
         for name in headerNames {
             let values = HTTPField.Name(name).map { request.headers[values: $0] } ?? []

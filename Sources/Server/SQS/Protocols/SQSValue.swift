@@ -21,7 +21,8 @@ enum SQSValue: Equatable, Sendable {
 
     /// Returns an object with the entries sorted by name, or nil if there are none.
     static func map(_ entries: [String: String]) -> SQSValue? {
-        entries.isEmpty ? nil : .object(entries.keys.sorted().map { Member(name: $0, value: .text(entries[$0] ?? "")) })
+        entries.isEmpty
+            ? nil : .object(entries.keys.indexSorted().map { Member(name: $0, value: .text(entries[$0] ?? "")) })
     }
 
     subscript(name: String) -> SQSValue? {

@@ -54,7 +54,7 @@ struct QueueAttribute: Sendable {
     /// Validates a client's attributes, and returns them in the stored form, in which a default value is empty.
     static func normalize(_ given: [String: String], isFIFO: Bool) throws(SQSError) -> [String: String] {
         var values: [String: String] = [:]  // Bound: one entry per element of `all`.
-        for key in given.keys.sorted() {
+        for key in given.keys.indexSorted() {
             // Spaces around a name are a typo that other SQS servers tolerate.
             let (name, text) = (key.filter { $0 != " " }, given[key] ?? "")
             if name == fifo.name, !isFIFO, text.lowercased() == "false" { continue }

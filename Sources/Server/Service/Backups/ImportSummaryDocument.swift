@@ -43,7 +43,7 @@ public struct ImportSummaryDocument: ResponseDocument {
         workflows += other.workflows
         known += other.known
         failed += other.failed
-        paused = Set(paused + other.paused).sorted()
+        paused = Set(paused + other.paused).indexSorted()
         for list in [\Self.changed, \.stillPaused, \.backupSchedules] {
             self[keyPath: list] = (self[keyPath: list] ?? []) + (other[keyPath: list] ?? [])
         }

@@ -21,6 +21,6 @@ extension [QueueSummary] {
                 selected.insert(index)
             }
         }
-        return selected.union(longestWaits.values.map(\.index)).sorted().map { self[$0] }
+        return selected.union(longestWaits.values.map(\.index)).indexSorted().map { self[$0] }
     }
 }

@@ -66,7 +66,7 @@ package enum Schemas {
     @inline(never) package static func object(_ properties: [String: JSONValue], optional: Set<String> = [])
         -> JSONValue
     {
-        let required = properties.keys.filter { !optional.contains($0) }.sorted()
+        let required = properties.keys.filter { !optional.contains($0) }.indexSorted()
         return [
             "type": "object", "properties": .object(properties), "required": .array(required.map { .string($0) }),
         ]

@@ -196,7 +196,7 @@ public struct AlertEvaluator: Sendable {
             makeText text: ([TaskKind]) -> String?
         ) -> ClusterAlert? {
             let matching = rows.filter { $0.reason == reason }
-            let kinds = Set(matching.compactMap(\.kind)).sorted()
+            let kinds = Set(matching.compactMap(\.kind)).indexSorted()
             let count: UInt64 = matching.reduce(0) { $0 &+ $1.count }
             guard age > delay, !matching.isEmpty, let text = text(kinds) else {
                 return nil
@@ -269,7 +269,7 @@ extension ErrorGroup {
     /// The start of the latest burst of this error. A gap longer than `Limits.errorBurstGapMinutes` separates two
     /// bursts.
     fileprivate var startOfLatestBurst: Timestamp {
-        let times = minutes.keys.sorted()
+        let times = minutes.keys.indexSorted()
         let begin = zip(times.dropFirst(), times).reversed().first { $0 &- $1 > Limits.errorBurstGapMinutes }?.0
         return begin.map { Timestamp(milliseconds: $0 &* 60_000) } ?? first
     }

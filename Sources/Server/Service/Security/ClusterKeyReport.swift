@@ -35,7 +35,7 @@ public struct ClusterKeyReport: Sendable, Hashable {
     /// common key remains.
     public var commonKeys: [String] { allKeys.filter { key in members.allSatisfy { $0.keys?.contains(key) == true } } }
 
-    private var allKeys: [String] { Set(members.flatMap { $0.keys ?? [] }).sorted() }
+    private var allKeys: [String] { Set(members.flatMap { $0.keys ?? [] }).indexSorted() }
 
     /// The reason why the cluster cannot require a key yet, or nil if it can.
     public var requirementBlocker: String? {

@@ -60,7 +60,7 @@ extension SubmissionRejection {
     package func combined(with other: SubmissionRejection) -> SubmissionRejection {
         switch (self, other) {
         case (.diskFull(let disks), .diskFull(let more)):
-            .diskFull((disks + more).sorted { $0.node < $1.node })
+            .diskFull((disks + more).indexSorted { $0.node < $1.node })
         // The client can retry as soon as either node has capacity.
         case (.full(let mine), .full(let other)): .full(retryAfter: min(mine, other))
         case (.full, .diskFull), (.unknownTaskType, _), (.unknownNestedType, _), (.unknownParents, _),

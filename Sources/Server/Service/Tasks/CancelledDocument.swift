@@ -31,7 +31,7 @@ public struct CancelledDocument: ResponseDocument {
         var sum = nextPage
         sum.cancelled += cancelled
         sum.stopping += stopping
-        sum.missing = Set(missing).union(nextPage.missing).sorted()
+        sum.missing = Set(missing).union(nextPage.missing).indexSorted()
         return sum
     }
 }

@@ -78,7 +78,7 @@ final class DirectoryBackupSink: BackupSink {
     private static func removeOldBackups(inDirectory path: String, olderThan name: BackupName, keepingCount keep: Int?)
         throws
     {
-        let all = try FileManager.default.contentsOfDirectory(atPath: path).sorted()
+        let all = try FileManager.default.contentsOfDirectory(atPath: path).indexSorted()
         let older = all.filter { $0.hasPrefix(name.prefix) && $0.hasSuffix(BackupName.suffix) && $0 < name.text }
         var filesToRemove = keep.map { Array(older.dropLast($0 - 1)) } ?? []
         for file in all where file.hasPrefix("." + name.prefix) && file.hasSuffix(".tmp") {

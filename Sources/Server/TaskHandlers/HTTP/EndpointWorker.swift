@@ -56,7 +56,7 @@ public actor EndpointWorker {
     }
 
     private func leases(ofWorker name: NodeName) -> [WorkerLease] {
-        held.keys.filter { $0.holder.name == name }.sorted { $0.description < $1.description }
+        held.keys.filter { $0.holder.name == name }.indexSorted { $0.description < $1.description }
     }
 
     private var requestCount: Int { held.values.count { $0.work != nil } }
@@ -111,7 +111,7 @@ public actor EndpointWorker {
     }
 
     private func renewLeases(except polling: NodeName? = nil) async {
-        for worker in Set(held.keys.map(\.holder.name)).sorted() where worker != polling {
+        for worker in Set(held.keys.map(\.holder.name)).indexSorted() where worker != polling {
             _ = await send(LeaseRequest(worker: worker, taskTypes: [], limit: 0, heldLeases: leases(ofWorker: worker)))
         }
     }

@@ -26,7 +26,7 @@ enum ResultPlaceholders {
             if results[number] == nil { results[number] = try await attempt.result(of: attempt.parents[number]) }
         }
         var filled = Array("{".utf8)
-        for (name, value) in members.sorted(by: { $0.key < $1.key }) {
+        for (name, value) in members.indexSorted(by: { $0.key < $1.key }) {
             if filled.count > 1 { filled.append(UInt8(ascii: ",")) }
             filled += OrderedJSON.string(name).bytes + [UInt8(ascii: ":")]
             let limit = Limits.resultBytes - filled.count

@@ -125,7 +125,7 @@ struct ChildProgram: Sendable {
     private func spawn(cancellationFlag flag: CancellationFlag, returnsNilIfBusy: Bool) throws -> ProcessMonitor? {
         let (input, output, standardError, lines) = (try Pipe(), try Pipe(), try Pipe(), try Pipe())
         var argumentPointers = ([path] + arguments).map { strdup($0) } + [nil]
-        var variables = environment.sorted { $0.key < $1.key }.map { strdup("\($0.key)=\($0.value)") } + [nil]
+        var variables = environment.indexSorted { $0.key < $1.key }.map { strdup("\($0.key)=\($0.value)") } + [nil]
         defer { for pointer in argumentPointers + variables { free(pointer) } }
         let descriptors = [
             input.reading.number, output.writing.number, standardError.writing.number, lines.writing.number,

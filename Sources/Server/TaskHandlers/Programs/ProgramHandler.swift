@@ -99,7 +99,7 @@ struct ProgramHandler: TaskHandler {
         let path = "\(directory)/\(name)"
         guard access(path, X_OK) == 0 else {
             // Dropped: if the directory cannot be listed, the error message only lacks a "did you mean" hint.
-            let known = (try? FileManager.default.contentsOfDirectory(atPath: directory).sorted()) ?? []
+            let known = (try? FileManager.default.contentsOfDirectory(atPath: directory).indexSorted()) ?? []
             let hint = nearestName(to: name, among: known).map { "; did you mean \"\($0)\"?" } ?? ""
             // The error is retryable, because another node may have the program, or it may be installed soon.
             throw HandlerError(

@@ -88,7 +88,7 @@ extension TaskOwner {
     private mutating func tryRecordOutcomeInAllChildren(
         ofParent parent: TaskID, outcome: ParentOutcome, timestamp: Timestamp, budget: inout Bound.Budget
     ) -> Bool {
-        var remaining = parents.removeParentReturningChildren(parent).sorted()[...]
+        var remaining = parents.removeParentReturningChildren(parent).indexSorted()[...]
         while let child = remaining.first {
             guard isWaiting(child, for: parent), let index = ledgerIndex(of: child) else {
                 remaining.removeFirst()

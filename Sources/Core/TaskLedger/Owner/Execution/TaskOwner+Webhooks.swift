@@ -35,7 +35,7 @@ extension TaskOwner {
     /// Creates a webhook delivery task for each finished task that is queued for one. Call this once per turn of the
     /// event loop.
     public mutating func createPendingWebhookTasks(at now: Instant) {
-        for id in pendingCallbacks.sorted() {
+        for id in pendingCallbacks.indexSorted() {
             guard let index = ledgerIndex(of: id), let record = ledgers[index].primary.state[id],
                 record.hasPendingCallback,
                 let delivery = record.makeWebhookTask(at: now)

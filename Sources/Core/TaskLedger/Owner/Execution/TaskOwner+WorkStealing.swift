@@ -130,7 +130,7 @@ extension TaskOwner {
         for attempt in leases.unverified.values {
             if let holder = lease(of: attempt)?.holder { byHolder[holder, default: []].append(attempt) }
         }
-        return byHolder.sorted { $0.key < $1.key }.map { ($0.key, $0.value.sorted { $0.id < $1.id }) }
+        return byHolder.indexSorted { $0.key < $1.key }.map { ($0.key, $0.value.indexSorted { $0.id < $1.id }) }
     }
 
     /// Returns the lease of an attempt, or nil if the attempt is no longer the current one.

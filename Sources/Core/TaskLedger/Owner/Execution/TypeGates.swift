@@ -103,12 +103,12 @@ struct TypeGates: Sendable {
         _ rulesByType: [String: TypeRules], runningTasksByType: [String: [TaskID: LedgerID]],
         readyQueue: inout FilteredReadyQueue
     ) {
-        for type in byType.keys.sorted() where rulesByType[type] == nil {
+        for type in byType.keys.indexSorted() where rulesByType[type] == nil {
             byType[type] = nil
             cooldownEnds[type] = nil
             readyQueue.setBlocked(false, taskType: type)
         }
-        for (type, rules) in rulesByType.sorted(by: { $0.key < $1.key }) {
+        for (type, rules) in rulesByType.indexSorted(by: { $0.key < $1.key }) {
             byType[type, default: TypeGate(rules: rules)].rules = rules
             modifyGate(ofType: type, readyQueue: &readyQueue) { gate in
                 gate.running = runningTasksByType[type] ?? [:]
@@ -126,7 +126,7 @@ struct TypeGates: Sendable {
     }
 
     mutating func removeRunningTasks(of ledger: LedgerID, readyQueue: inout FilteredReadyQueue) {
-        for type in byType.keys.sorted() {
+        for type in byType.keys.indexSorted() {
             modifyGate(ofType: type, readyQueue: &readyQueue) { gate in
                 gate.running = gate.running.filter { $0.value != ledger }
             }

@@ -74,7 +74,7 @@ public struct DeadLetterGroups: Hashable, Sendable {
 
     /// The groups, largest first.
     public var groups: [DeadLetterGroup] {
-        bySignature.values.sorted { ($1.count, $0.signature) < ($0.count, $1.signature) }
+        bySignature.values.indexSorted { ($1.count, $0.signature) < ($0.count, $1.signature) }
     }
 
     public mutating func add(_ others: DeadLetterGroups) {

@@ -76,7 +76,7 @@ public struct ErrorGroups: Hashable, Sendable {
 
     /// The groups, those with the most tasks first.
     public var groups: [ErrorGroup] {
-        byID.values.sorted {
+        byID.values.indexSorted {
             ($1.failed &+ $1.retrying, $1.last, $0.id) < ($0.failed &+ $0.retrying, $0.last, $1.id)
         }
     }
@@ -149,7 +149,7 @@ extension LedgerInspector {
 extension Set<String> {
     /// Inserts names from `others` until the set has `Limits.namesPerGroup` elements.
     mutating func insertUpToGroupNameLimit(from others: Set<String>) {
-        for name in others.sorted() where count < Limits.namesPerGroup { insert(name) }
+        for name in others.indexSorted() where count < Limits.namesPerGroup { insert(name) }
     }
 }
 

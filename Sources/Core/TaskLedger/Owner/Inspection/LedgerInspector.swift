@@ -48,7 +48,7 @@ public struct LedgerInspector {
                 total[queue] = total[queue].map { zip($0, counts).map(+) } ?? counts
             }
         }
-        return total.sorted { $0.key < $1.key }.map { ($0.key, $0.value) }
+        return total.indexSorted { $0.key < $1.key }.map { ($0.key, $0.value) }
     }
 
     /// Returns the specs of the tasks that `holder` has started and not finished.
@@ -60,7 +60,7 @@ public struct LedgerInspector {
     /// the nodes that store the files.
     public var detachedResults: [(id: ResultID, result: DetachedResult)] {
         ledgers.flatMap { owned in
-            owned.primary.state.detached.sorted().compactMap { owned.primary.state[$0]?.detachedResult }
+            owned.primary.state.detached.indexSorted().compactMap { owned.primary.state[$0]?.detachedResult }
         }
     }
 

@@ -25,7 +25,8 @@ public struct StalledKeys: Hashable, Sendable {
 
     public mutating func add(_ more: [StalledKey], totalCount count: UInt64) {
         total &+= count
-        keys = Array((keys + more).sorted { ($1.age, $0.head.id) < ($0.age, $1.head.id) }.prefix(Limits.stalledKeys))
+        keys = Array(
+            (keys + more).indexSorted { ($1.age, $0.head.id) < ($0.age, $1.head.id) }.prefix(Limits.stalledKeys))
     }
 }
 

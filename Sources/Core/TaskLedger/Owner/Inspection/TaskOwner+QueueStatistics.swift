@@ -46,7 +46,7 @@ extension TaskOwner {
                 oldestAge: oldestReadyTaskAge(inQueue: name, at: now))
         }
         return Array(
-            queues.sorted {
+            queues.indexSorted {
                 ($1.oldestAge ?? .zero, $1.running, $0.name) < ($0.oldestAge ?? .zero, $0.running, $1.name)
             }.prefix(count))
     }

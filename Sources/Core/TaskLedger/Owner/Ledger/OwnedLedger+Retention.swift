@@ -54,7 +54,7 @@ extension OwnedLedger {
     }
 
     mutating func makeKeptResultsEvictable() {
-        retention.putBackEvictable(retention.keptResults.setAside.sorted())
+        retention.putBackEvictable(retention.keptResults.setAside.indexSorted())
         retention.keptResults.setAside = []
     }
 

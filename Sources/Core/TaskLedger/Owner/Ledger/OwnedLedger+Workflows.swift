@@ -9,7 +9,7 @@ extension OwnedLedger {
     /// Returns the workflow's tasks that belong to no step group, sorted by ID. Omits the compensations (undo steps)
     /// and callbacks from earlier runs of the workflow.
     func ungroupedTasks(ofWorkflow root: TaskRecord) -> [TaskRecord] {
-        (workflows[root.id]?.members ?? []).sorted().compactMap { primary.state[$0] }
+        (workflows[root.id]?.members ?? []).indexSorted().compactMap { primary.state[$0] }
             .filter { !$0.spec.isEnqueuedByWorkflow || $0.spec.round == root.run - 1 }
     }
 
@@ -38,7 +38,7 @@ extension OwnedLedger {
         guard let groups = workflows[root]?.groups, !groups.isEmpty else { return [record] + members }
         record.groups = groups.map(\.counts)
         let samples = groups.flatMap(\.samples).compactMap { primary.state[$0] }
-        return [record] + (members + samples).sorted { $0.id < $1.id }
+        return [record] + (members + samples).indexSorted { $0.id < $1.id }
     }
 
     /// Returns the IDs of the steps whose outcomes are passed to `task`, as several sorted lists. If `task` waits for a

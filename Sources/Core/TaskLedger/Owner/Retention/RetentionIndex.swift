@@ -115,8 +115,8 @@ struct RetentionIndex: Sendable {
     /// Marks all outcomes that were written to the Redis registry as not written, and returns the IDs of their tasks.
     mutating func markAllNotInRegistry(in state: LedgerState) -> [TaskID] {
         let retained =
-            retainedSteps.sorted { $0.key < $1.key }.flatMap(\.value) + releasedSteps.joined()
-            + retryableWorkflows.takeAll() + keptResults.setAside.sorted()
+            retainedSteps.indexSorted { $0.key < $1.key }.flatMap(\.value) + releasedSteps.joined()
+            + retryableWorkflows.takeAll() + keptResults.setAside.indexSorted()
         keptResults.setAside = []
         let stored = evictable + evictableDeadLetters.map(\.id) + retained
         evictable = []

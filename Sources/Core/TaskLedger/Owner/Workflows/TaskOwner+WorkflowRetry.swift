@@ -137,7 +137,7 @@ extension TaskOwner {
         var retry =
             ledgers[index].workflows.takeRetryState(ofWorkflow: root)
             ?? WorkflowRetry(
-                members: (ledgers[index].workflows[root]?.members ?? []).sorted().compactMap {
+                members: (ledgers[index].workflows[root]?.members ?? []).indexSorted().compactMap {
                     ledgers[index].primary.state[$0]
                 })
         // Limit the work in this event loop turn. The budget counts record reads, and writing a ledger entry counts as

@@ -76,7 +76,7 @@ extension TaskOwner {
     /// Evaluates each workflow whose tasks have changed, and records its next actions in the ledger. Call this once per
     /// event loop turn.
     public mutating func advanceWorkflows(at now: Instant, timestamp: Timestamp, microsecondsSince1970: UInt64) {
-        for root in dirtyWorkflows.sorted() {
+        for root in dirtyWorkflows.indexSorted() {
             // After a failover, a workflow can be evaluated only when the scan of the ledger has found all of its
             // tasks.
             if let index = ledgerIndex(of: root), ledgers[index].recovery.isScanning { continue }

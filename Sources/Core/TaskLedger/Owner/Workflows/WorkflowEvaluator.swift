@@ -90,7 +90,7 @@ struct WorkflowEvaluator {
         on owner: inout TaskOwner
     ) -> Bool {
         let completed = steps.filter { $0.status == .completed && $0.spec.workflow?.compensation != nil }
-        for step in completed.sorted(by: { didFinishEarlier($1, than: $0) }) {
+        for step in completed.indexSorted(by: { didFinishEarlier($1, than: $0) }) {
             guard let followUp = step.spec.workflow?.compensation else { continue }
             if let known = ungroupedTasks.first(where: { $0.spec.workflow?.role == .compensation(step.id) }) {
                 guard hasEnded(known) else { return false }

@@ -47,7 +47,7 @@ struct WorkflowRetry: Sendable {
             else { return nil }
             return (end, step)
         }
-        compensatedSteps = compensated.sorted { $0 < $1 }.map(\.step)
+        compensatedSteps = compensated.indexSorted { $0 < $1 }.map(\.step)
         stale = Set(compensatedSteps)
         phase = compensatedSteps.isEmpty ? .restarting : .marking
     }

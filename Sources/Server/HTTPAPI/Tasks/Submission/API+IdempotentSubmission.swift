@@ -63,7 +63,7 @@ extension API {
             // would add another delay to the request.
             if found.contains(where: { if case .unavailable = $0.1 { true } else { false } }) { break }
         }
-        return repeats.sorted { $0.place < $1.place }
+        return repeats.indexSorted { $0.place < $1.place }
     }
 }
 
@@ -82,7 +82,7 @@ extension TaskSpec {
         spec.payload = []
         spec.isRoutedByFairnessKey = false
         spec.idempotency?.body = BodyDigest(high: 0, low: 0)
-        spec.metadata = metadata.filter { $0.key != "traceparent" }.sorted { $0.key < $1.key }
+        spec.metadata = metadata.filter { $0.key != "traceparent" }.indexSorted { $0.key < $1.key }
         return spec
     }
 }

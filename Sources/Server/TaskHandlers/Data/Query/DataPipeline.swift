@@ -160,7 +160,7 @@ struct DataPipeline {
             if table.rowCount >= bound {
                 if query.sort.isEmpty { return false }
                 table = table.selectingRows(
-                    atIndices: try sortedRowIndices(of: table).prefix(query.limit ?? 0).sorted())
+                    atIndices: try sortedRowIndices(of: table).prefix(query.limit ?? 0).indexSorted())
             }
             guard table.rowCount <= HandlerLimits.dataRows,
                 table.rowCount * table.columns.count <= HandlerLimits.dataCells
@@ -191,7 +191,7 @@ struct DataPipeline {
                 (hasCollation ? table.cells[index].map(column.comparableValue) : table.cells[index], key.isDescending))
         }
         // Swift's sort is not guaranteed to be stable, so the row index breaks ties.
-        return rows.sorted { a, b in
+        return rows.indexSorted { a, b in
             for key in keys {
                 let (first, second) = (key.cells[a], key.cells[b])
                 // Nulls sort last in both directions.

@@ -37,7 +37,7 @@ struct ColumnTyping: Sendable {
             try tallies.contains { $0.hasUncertainPoint } && conventions.decimal == nil
             && tallyAllColumns().contains { $0.hasDecimalComma }
         let columns = tallies.map { $0.inferColumn(conventions, hasDecimalCommaElsewhere: hasDecimalCommaElsewhere) }
-        for name in types.keys.sorted() {
+        for name in types.keys.indexSorted() {
             _ = try Column.index(ofColumnNamed: name, in: columns, errorLocation: "payload.input.types")
         }
         return columns
