@@ -34,7 +34,7 @@ public struct RetryPolicy: Hashable, Sendable {
     }
 
     /// Returns the delay before retry number `retry`, where 1 is the first retry.
-    public func delay(beforeRetry retry: UInt32, using generator: inout SeededGenerator) -> Duration {
+    public func delay(beforeRetry retry: UInt32, using generator: inout some RandomNumberGenerator) -> Duration {
         let uncapped: UInt64 =
             switch backoff {
             case .exponential where base == 0: 0

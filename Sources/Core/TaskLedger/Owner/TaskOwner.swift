@@ -76,7 +76,8 @@ public struct TaskOwner: ~Copyable, Sendable {
     /// tasks.
     public var isPaused = false
     var leases = LeaseTracker()
-    var generator: SeededGenerator
+    /// Seeded. The existential also makes the compiler pass the owner by address, which shortens the build (Benchmarks.md).
+    var generator: any RandomNumberGenerator & Sendable
     var ids: TaskIDGenerator
     /// The number and total bytes of tasks for which capacity is reserved, but which have not been submitted yet.
     var reservedCapacity = (count: 0, cost: 0)
