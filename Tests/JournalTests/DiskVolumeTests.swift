@@ -70,7 +70,8 @@ struct DiskVolumeTests {
         try await withTemporaryDirectory { directory in
             try await withLoop { loop in
                 let journal = try Journal.open(directory, on: loop)
-                let isClosed = await loop.wait { done in journal.value.close { done($0) } }
+                // The journal begins to create its first segment in the write phase, unless it is already closing.
+                let isClosed: Bool = await loop.wait { done in loop.execute(in: .write) { journal.value.close(done) } }
                 #expect(isClosed)
             }
             let volume = DiskVolume(directory)
@@ -344,7 +345,8 @@ struct DiskVolumeTests {
                         // After ENOSPC the journal retries in one second. This test does not wait for the retry.
                         await loop.run {
                             _ = journal.value.append(TestRecord.numbered(turn).bytes)
-                            journal.value.whenDurable { isDurable in if isDurable { durable.withLock { $0 = turn + 1 } }
+                            journal.value.whenDurable { isDurable in
+                                if isDurable { durable.withLock { $0 = turn + 1 } }
                             }
                         }
                     }
