@@ -11,10 +11,15 @@ protocol NodeActor: Actor {
 }
 
 extension NodeActor {
-    nonisolated var unownedExecutor: UnownedSerialExecutor { node.scheduler.serialExecutor }
+    nonisolated var unownedExecutor: UnownedSerialExecutor { node.executor }
 
     /// Calls this actor synchronously. Traps if the caller is not on the event loop.
-    nonisolated func onLoop<Value: Sendable>(_ body: (isolated Self) -> Value) -> Value { assumeIsolated(body) }
+    ///
+    /// This is `assumeIsolated` with a cheaper check. In a libuv callback, the runtime's check always takes its slow path.
+    nonisolated func onLoop<Value: Sendable>(_ body: (isolated Self) -> Value) -> Value {
+        node.scheduler.assertOnLoop()
+        return withoutActuallyEscaping(body) { unsafeBitCast($0, to: ((Self) -> Value).self)(self) }
+    }
 
     /// Runs `body` on this actor, for async code that needs several of its members at once.
     func run<Value: Sendable>(_ body: @Sendable (isolated Self) -> Value) -> Value { body(self) }

@@ -12,6 +12,7 @@ final class NodeContext: Sendable {
     let configuration: NodeConfiguration
     let platform: NodePlatform
     let scheduler: any Scheduler
+    let executor: UnownedSerialExecutor
     let logger: Logger
     let profile: MemberProfile
     let meters: NodeMeters
@@ -48,12 +49,8 @@ final class NodeContext: Sendable {
     }
     private let shared: Mutex<Shared>
 
-    /// Every call between actors reads the components, so they are also reachable without the lock of `shared`.
-    private final class ComponentsReference: Sendable {
-        unowned let components: NodeComponents
-        init(_ components: NodeComponents) { self.components = components }
-    }
-    private let componentsReference = AtomicLazyReference<ComponentsReference>()
+    /// The components that `shared` retains. Every call between actors reads them, for which a lock is too slow.
+    private let componentsReference = Atomic<Unmanaged<NodeComponents>?>(nil)
 
     init(
         configuration: NodeConfiguration, identity: NodeID, profile: MemberProfile, platform: NodePlatform,
@@ -62,6 +59,7 @@ final class NodeContext: Sendable {
         self.configuration = configuration
         self.profile = profile
         scheduler = platform.scheduler
+        executor = scheduler.serialExecutor
         startedAt = platform.scheduler.now
         self.platform = platform
         self.logger = logger
@@ -129,18 +127,24 @@ final class NodeContext: Sendable {
     }
 
     var components: NodeComponents {
-        guard let reference = componentsReference.load() else { preconditionFailure("not yet composed") }
-        return reference.components
+        guard let reference = componentsReference.load(ordering: .acquiring) else {
+            preconditionFailure("not yet composed")
+        }
+        return reference.takeUnretainedValue()
     }
 
     /// Sets the components. Must be called once, before any of them runs.
     func setComponents(_ components: NodeComponents) {
         shared.withLock { $0.components = components }
-        _ = componentsReference.storeIfNil(ComponentsReference(components))
+        componentsReference.store(.passUnretained(components), ordering: .releasing)
     }
 
-    /// Breaks the reference cycle between the context and the components, so that they can be deallocated.
-    func releaseComponents() { _ = shared.withLock { $0.components.take() } }
+    /// Breaks the reference cycle between the context and the components, so that they can be deallocated. Must
+    /// be called only after all of them have stopped.
+    func releaseComponents() {
+        componentsReference.store(nil, ordering: .releasing)
+        _ = shared.withLock { $0.components.take() }
+    }
 
     // MARK: Peers
 
