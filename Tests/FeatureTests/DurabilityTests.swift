@@ -353,6 +353,17 @@ import Testing
         #expect(try cluster.request("GET", "/api/schedules/nightly", at: 2).status == 200)
     }
 
+    @Test func resultsFromBeforeARestartCountTowardTheirLimit() throws {
+        let task = try #require(TaskID(try cluster.submit()))
+        let names = (1...100_000).map { attempt in
+            let token = FencingToken(run: 1, term: .first, attempt: UInt32(attempt))
+            return ResultFile.fileName(for: ResultID(task: task, token: token), byteCount: 1)
+        }
+        nodes[0].disk.addLinks(named: names, toFileWith: Array("1".utf8))
+        try cluster.restartNode(0)
+        #expect(try health(at: 0)["warnings"]?.contains("a node stores at most 100000 results") == true)
+    }
+
     @Test func restartedNodesRememberADeadNode() throws {
         nodes[2].crash(.kill)
         try cluster.waitUntilReplicated()

@@ -95,6 +95,8 @@ actor ResultStore: NodeActor {
             stored[id] = StoredEntry(byteCount: count, nextCheck: now + Limits.resultCheckInterval, since: now)
             capacity.bytes += count
         }
+        // Property observers do not run in an initializer.
+        capacity.count = stored.count
     }
 
     var count: Int { stored.count }

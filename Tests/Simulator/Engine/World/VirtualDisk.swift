@@ -178,6 +178,13 @@ package final class VirtualDisk: @unchecked Sendable {
         counters.wipes += 1
     }
 
+    /// Adds hard links to a new file. Unlike separate files, many links do not slow down later writes.
+    package func addLinks(named links: [String], toFileWith bytes: [UInt8]) {
+        lastFile += 1
+        contents[lastFile] = File(bytes: bytes)
+        for name in links { (names[name], durableNames[name]) = (lastFile, lastFile) }
+    }
+
     /// The complete contents of the disk at one point in time.
     package struct Snapshot {
         fileprivate let contents: [Int: File]
