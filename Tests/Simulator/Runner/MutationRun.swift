@@ -85,6 +85,7 @@ struct MutationRun {
         "feature-level-not-raised": ["scenarios=40"],
         "keys-unbounded": ["key-bytes=1000", "keyed=100"],
         "outcome-cache-lost": ["redis=1", "redis-empty=500", "crash=500"],
+        "priority-ignored": ["load=400", "slots=1", "long=200", "intensity=0"],
         "types-ignored": ["rare=100"],
         "local-tasks-first": ["workers=1", "load=1200", "long=1000", "quick=0", "queues=1", "intensity=5", "loss=0"],
         "worker-lease-not-renewed": [
