@@ -192,6 +192,17 @@ import Testing
         #expect(gone.type == "http_unreachable" && gone.isRetryable)
     }
 
+    @Test func backupUploadThatOutlastsItsAttemptFailsAsTimeout() async throws {
+        let server = try await TestServer { _ in .noResponse }
+        var sink = try UploadBackupSink(
+            BackupName(firstPage: .init(lines: Array("{}".utf8), next: nil)),
+            Fields(.object([.init("url", .string(server.url))]), at: "payload", known: ["url"]),
+            work.attempt([], timeoutMilliseconds: 200), work.http, nil)
+        let error = await #expect(throws: HandlerError.self) { try await sink.finishAndDescribeLocation() }
+        #expect(error == HandlerError(type: "timeout", message: "the attempt timed out after 0.2s", isRetryable: true))
+        await server.stop()
+    }
+
     /// `HTTPFields` traps when it holds tens of thousands of fields.
     @Test(arguments: [(990, true), (1001, false)]) func responseHeaderCountIsLimited(count: Int, isAccepted: Bool)
         async throws

@@ -36,9 +36,12 @@ final class Workspace: Sendable {
         try FileManager.default.contentsOfDirectory(atPath: path + "/" + directory).sorted()
     }
 
-    func attempt(_ payload: [UInt8], id: UInt64 = 1, attempt: UInt32 = 1) throws -> TaskAttempt {
+    func attempt(
+        _ payload: [UInt8], id: UInt64 = 1, attempt: UInt32 = 1, timeoutMilliseconds: UInt32 = 300_000
+    ) throws -> TaskAttempt {
         TaskAttempt(
-            id: TaskID(high: 0x0199_0000_0000_7000, low: 1 << 63 | id), spec: TaskSpec(type: "t", payload: payload),
+            id: TaskID(high: 0x0199_0000_0000_7000, low: 1 << 63 | id),
+            spec: TaskSpec(type: "t", payload: payload, timeout: timeoutMilliseconds),
             token: FencingToken(run: 1, term: .first, attempt: attempt), deadline: Timestamp(milliseconds: 1),
             workDirectory: path,
             node: try #require(NodeName("node-1")))

@@ -8,6 +8,7 @@ extension ProcessTests {
     /// Task type settings: an HTTP endpoint to which nodes post tasks, and a circuit breaker.
     @Suite struct Endpoints {
         /// A Python web application that logs each request and responds with the status code given in the payload.
+        /// For status 0, it waits until the node closes the connection, and then creates the file `closed`.
         private static let application = """
             import http.server, json, sys
 
@@ -19,6 +20,9 @@ extension ProcessTests {
                     names = ["Idempotency-Key", "Apus-Task-Type", "Apus-Lease", "webhook-signature"]
                     with open("asked", "a") as log:
                         log.write(json.dumps({"payload": payload} | {name: self.headers[name] for name in names}) + "\\n")
+                    if payload["status"] == 0:
+                        self.rfile.read()
+                        return open("closed", "w").close()
                     answer = json.dumps({"seen": payload}).encode()
                     self.send_response(payload["status"])
                     self.send_header("Content-Length", str(len(answer)))
@@ -87,14 +91,18 @@ extension ProcessTests {
             }
         }
 
-        private func withApplication(_ body: (LocalCluster, Supervisor) async throws -> Void) async throws {
+        private func withApplication(
+            postsFromFirstNodeOnly: Bool = false, _ body: (LocalCluster, Supervisor) async throws -> Void
+        ) async throws {
             let supervisor = try Supervisor()
             let secrets = supervisor.directory + "/secrets"
             try "whsec_\(Data(repeating: 7, count: 32).base64EncodedString())\n".write(
                 toFile: secrets, atomically: true, encoding: .utf8)
             try "".write(toFile: supervisor.directory + "/asked", atomically: true, encoding: .utf8)
-            try await LocalCluster.run(LocalCluster.Options(nodeArguments: ["--callback-secrets", secrets])) {
-                cluster in
+            let arguments = ["--callback-secrets", secrets]
+            let options: LocalCluster.Options =
+                postsFromFirstNodeOnly ? .init(firstNodeArguments: arguments) : .init(nodeArguments: arguments)
+            try await LocalCluster.run(options) { cluster in
                 do {
                     let application = try launchDetached(
                         executable: "/bin/sh",
@@ -149,6 +157,27 @@ extension ProcessTests {
                     .post, "/api/leases/\(lease.lease)/complete", body: #"{"result": "later"}"#)
                 #expect(response.status == 200)
                 #expect(try await cluster.awaitOutcomes(of: [later]).first?.result?.text == #""later""#)
+            }
+        }
+
+        /// An owner without a quorum postpones its deadlines, so the HTTP client is the first to notice the timeout.
+        @Test func requestThatOutlastsItsAttemptFailsAsTimeout() async throws {
+            try await withApplication(postsFromFirstNodeOnly: true) { cluster, supervisor in
+                let owner = cluster.nodes[0]
+                try await cluster.waitUntil("the type is known") {
+                    try await owner.send(.post, "/api/tasks", body: taskJSON(200)).status == 202
+                }
+                let task = #"{"task_type": "invoice", "payload": {"status": 0}, "max_retries": 0, "timeout": 6}"#
+                let ids = try await owner.submit([task])
+                try await cluster.waitUntil("the application has received the task") {
+                    try loggedRequests(supervisor).contains { $0.payload.status == 0 }
+                }
+                for node in cluster.nodes.dropFirst() { try node.signal(SIGSTOP) }
+                try await cluster.waitUntil("the request has timed out") {
+                    FileManager.default.fileExists(atPath: supervisor.directory + "/closed")
+                }
+                for node in cluster.nodes.dropFirst() { try node.signal(SIGCONT) }
+                #expect(try await cluster.awaitOutcomes(of: ids).map(\.error?.type) == ["timeout"])
             }
         }
 

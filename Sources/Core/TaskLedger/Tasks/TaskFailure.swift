@@ -17,6 +17,8 @@ public struct TaskFailure: Hashable, Sendable {
 
     /// The failure `type` for an attempt whose process died. Used only if that process was not a cluster node.
     public static let processEnded = "process_ended"
+    /// The failure `type` for an attempt that exceeded its task's `timeout`.
+    public static let timeout = "timeout"
 
     public init(type: String, message: String, isRetryable: Bool, retryAfter: UInt32? = nil, logs: [UInt8] = []) {
         self.type = type

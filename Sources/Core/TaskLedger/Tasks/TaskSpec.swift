@@ -288,8 +288,12 @@ extension Limits {
 }
 
 extension TaskSpec {
-    /// The error message of an attempt that exceeded `timeout`.
-    public var timeoutMessage: String {
-        "the attempt timed out after \(timeout % 1000 == 0 ? "\(timeout / 1000)" : "\(Double(timeout) / 1000)")s"
+    /// Returns the failure of an attempt that exceeded `timeout`. The owner, a slot and an HTTP request each have a timer
+    /// for it, and the recorded failure must not depend on which one fires first.
+    public func timeoutFailure(logs: [UInt8] = []) -> TaskFailure {
+        let seconds = timeout % 1000 == 0 ? "\(timeout / 1000)" : "\(Double(timeout) / 1000)"
+        return TaskFailure(
+            type: TaskFailure.timeout, message: "the attempt timed out after \(seconds)s", isRetryable: true, logs: logs
+        )
     }
 }

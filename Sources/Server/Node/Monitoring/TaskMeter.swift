@@ -230,7 +230,7 @@ struct TaskMeter: Sendable {
 }
 
 extension TaskMeter.AttemptEnd {
-    fileprivate init(_ failure: TaskFailure) { self = failure.type == "timeout" ? .timedOut : .failed }
+    fileprivate init(_ failure: TaskFailure) { self = failure.type == TaskFailure.timeout ? .timedOut : .failed }
 }
 
 extension Limits {

@@ -358,10 +358,6 @@ actor SlotPool: NodeActor {
         }
     }
 
-    private func timeoutOutcome(for spec: TaskSpec, logs: [UInt8] = []) -> AttemptOutcome {
-        .failed(TaskFailure(type: "timeout", message: spec.timeoutMessage, isRetryable: true, logs: logs))
-    }
-
     /// Cancels an attempt's handler if its timeout has elapsed, and otherwise schedules another check. If the handler
     /// has not even started for lack of a thread, the task is released so that another node can run it.
     private func enforceTimeout(of attempt: AttemptID, spec: TaskSpec) {
@@ -390,7 +386,7 @@ actor SlotPool: NodeActor {
         guard let run = runs[attempt] else { return }
         runs[attempt]?.isTimedOut = true
         run.task.cancel()
-        let outcome = timeoutOutcome(for: spec)
+        let outcome = AttemptOutcome.failed(spec.timeoutFailure())
         let grace = node.scheduler.schedule(after: Limits.cancellationGrace) { [self] in
             guard runs[attempt] != nil else { return }
             node.logger.error(
@@ -421,8 +417,8 @@ actor SlotPool: NodeActor {
                 // attempt of the task has started yet.
                 switch outcome {
                 case .completed: break
-                case .failed(let failure): outcome = timeoutOutcome(for: spec, logs: failure.logs)
-                case .stopped, .released, .suspended: outcome = timeoutOutcome(for: spec)
+                case .failed(let failure): outcome = .failed(spec.timeoutFailure(logs: failure.logs))
+                case .stopped, .released, .suspended: outcome = .failed(spec.timeoutFailure())
                 }
             }
         }

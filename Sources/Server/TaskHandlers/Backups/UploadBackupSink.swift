@@ -70,8 +70,7 @@ struct UploadBackupSink: BackupSink {
         // Remove the idempotency key header. Its value is the task's ID, which is the same for every part, so a server
         // could mistake the second part for a retry of the first.
         headers[.idempotencyKey] = nil
-        let limit = Duration.milliseconds(Int64(attempt.spec.timeout))
-        let response = try await client.send(.put, request.address, headers, body, within: limit)
+        let response = try await client.send(.put, request.address, headers, body, withinTimeoutOf: attempt.spec)
         guard (200...299).contains(response.status) else {
             let excerpt = mask.applied(to: response.body, isTruncated: response.isTruncated).prefix(
                 HandlerLimits.quotedResponseBytes)

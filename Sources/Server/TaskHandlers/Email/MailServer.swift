@@ -72,9 +72,7 @@ public struct MailServer: Sendable, Equatable, CustomStringConvertible, CustomRe
         } catch {
             switch error {
             case .cancelled: throw CancellationError()
-            case .timedOut(sent: false):
-                throw mailServerError(
-                    "timed out after \(HandlerLimits.mailReplyTimeout.milliseconds / 1000)s without a response")
+            case .timedOut(sent: false): throw mailServerError("timed out before the message was sent")
             case .timedOut(sent: true):
                 throw mailServerError("the message was sent, but the server did not confirm it in time")
             case .unknownHost: throw mailServerError("cannot resolve the host name")

@@ -217,8 +217,7 @@ public actor EndpointWorker {
         ]
         if let trace = task.spec.labels["traceparent"] { headers[.traceParent] = trace }
         headers[.awaited] = AwaitedHeader.headerValue(for: task.awaited)
-        let limit = Duration.milliseconds(Int64(task.spec.timeout))
-        let response = try await client.send(.post, address, headers, task.spec.payload, within: limit)
+        let response = try await client.send(.post, address, headers, task.spec.payload, withinTimeoutOf: task.spec)
         switch response.status {
         case 202: return nil
         case 200...299:

@@ -1,5 +1,6 @@
 import ApusPrimitives
 import ApusTaskExecution
+import ApusTaskLedger
 import ApusWebClient
 import HTTPTypes
 
@@ -23,11 +24,15 @@ public final class OutboundHTTP: Sendable {
 
     /// Sends one request and returns its response.
     ///
+    /// - Parameter timeoutError: The error if `timeout` elapses, instead of `http_timeout`.
     /// - Throws: `HandlerError` if there is no response, or `CancellationError`.
     func send(
         _ method: HTTPTypes.HTTPRequest.Method, _ address: WebAddress, _ headers: HTTPFields, _ body: [UInt8]?,
-        within timeout: Duration
+        within timeout: Duration, timeoutError: HandlerError? = nil
     ) async throws -> OutboundResponse {
+        let request = OutboundRequest(
+            method, address.description, headers: headers, body: body, timeout: timeout,
+            maxResponseBytes: HandlerLimits.responseBytes)
         do throws(TransferError) {
             // If the host is a literal IP address, check it against the outbound policy now. This avoids a connection
             // attempt to a forbidden address. It also covers a reused connection, whose address the HTTP client does
@@ -35,20 +40,33 @@ public final class OutboundHTTP: Sendable {
             if let numeric = SocketIP(address.host), let reason = policy.rejectionReason(of: numeric) {
                 throw .refused(address: address.host, reason: reason)
             }
-            return try await client.send(
-                OutboundRequest(
-                    method, address.description, headers: headers, body: body, timeout: timeout,
-                    maxResponseBytes: HandlerLimits.responseBytes))
+            return try await client.send(request)
         } catch {
             if case .cancelled = error { throw CancellationError() }
-            throw Self.handlerError(for: error, method: method, address: address, timeout: timeout)
+            throw Self.handlerError(for: error, of: request, to: address, timeoutError: timeoutError)
         }
     }
 
+    /// Sends a request that may take as long as the task's `timeout`. Exceeding that is a timeout of the attempt.
+    func send(
+        _ method: HTTPTypes.HTTPRequest.Method, _ address: WebAddress, _ headers: HTTPFields, _ body: [UInt8]?,
+        withinTimeoutOf spec: TaskSpec
+    ) async throws -> OutboundResponse {
+        let failure = spec.timeoutFailure()
+        return try await send(
+            method, address, headers, body, within: .milliseconds(spec.timeout),
+            timeoutError: HandlerError(type: failure.type, message: failure.message, isRetryable: failure.isRetryable))
+    }
+
     private static func handlerError(
-        for error: TransferError, method: HTTPTypes.HTTPRequest.Method, address: WebAddress, timeout: Duration
+        for error: TransferError, of request: OutboundRequest, to address: WebAddress, timeoutError: HandlerError?
     ) -> HandlerError {
-        let what = "\(method.rawValue) \(address.withoutQuery)"
+        let what = "\(request.method.rawValue) \(address.withoutQuery)"
+        func httpTimeoutError(_ problem: String, within limit: Duration) -> HandlerError {
+            HandlerError(
+                type: "http_timeout", message: "\(what): \(problem) within \(Double(limit.milliseconds) / 1000)s",
+                isRetryable: true)
+        }
         func unreachableError(_ reason: String) -> HandlerError {
             HandlerError(type: "http_unreachable", message: "\(what): \(reason)", isRetryable: true)
         }
@@ -58,10 +76,9 @@ public final class OutboundHTTP: Sendable {
                 type: "address_refused",
                 message: "\(what): \(address) \(reason), which this node's --outbound setting does not allow",
                 isRetryable: false)
-        case .timedOut:
-            return HandlerError(
-                type: "http_timeout",
-                message: "\(what): no response within \(Double(timeout.milliseconds) / 1000)s", isRetryable: true)
+        case .timedOut(sent: false) where request.connectTimeout < request.timeout:
+            return httpTimeoutError("no connection", within: request.connectTimeout)
+        case .timedOut: return timeoutError ?? httpTimeoutError("no response", within: request.timeout)
         case .unknownHost: return unreachableError("cannot resolve the host name")
         case .unreachable(let reason), .insecure(let reason), .broken(let reason): return unreachableError(reason)
         case .cancelled: return unreachableError("the node is shutting down")

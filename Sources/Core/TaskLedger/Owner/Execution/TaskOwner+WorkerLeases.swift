@@ -296,7 +296,7 @@ extension TaskOwner {
 
     func stopReason(for attempt: AttemptID, task record: TaskRecord) -> StoppedLease.Reason {
         if record.status == .cancelled { return .cancelled }
-        return record.failure(ofAttempt: attempt.token)?.type == Self.timeoutType ? .timeout : .lost
+        return record.failure(ofAttempt: attempt.token)?.type == TaskFailure.timeout ? .timeout : .lost
     }
 
     private mutating func revokeLeasesNotListed(
@@ -353,8 +353,6 @@ extension TaskOwner {
     /// Returns where tasks may have become startable since the last call.
     public mutating func takeReadyArrivals() -> ReadyArrivals { scheduler.ready.takeArrivals() }
 
-    static let timeoutType = "timeout"
-
     mutating func enforceWorkerLeaseDeadlines(
         of record: TaskRecord, inLedgerAt index: Int, at now: Instant, timestamp: Timestamp
     ) {
@@ -376,9 +374,7 @@ extension TaskOwner {
             interruptAttempt(
                 of: record, lease: lease, countsAgainstTask: isBlamed, inLedgerAt: index, timestamp: timestamp)
         } else {
-            let failure = TaskFailure(
-                type: Self.timeoutType,
-                message: record.spec.timeoutMessage, isRetryable: true)
+            let failure = record.spec.timeoutFailure()
             failAttempt(
                 of: record, lease: lease, failure: failure, by: lease.holder.name, inLedgerAt: index, at: now,
                 timestamp: timestamp)
