@@ -57,6 +57,23 @@ import Testing
         #expect(try zoneCount(of: id, in: cluster) == 2)
     }
 
+    /// The new owner must both copy and verify every result, and each of those takes a round trip.
+    @Test func aFailoverOnASlowNetworkRestoresReplicasPromptly() throws {
+        let cluster = try APICluster(nodes: 3) {
+            ($0.inlineResultBytes, $0.hasRedis, $0.network.path.latency) = (100, false, .milliseconds(150))
+        }
+        let nodes = cluster.world.nodes
+        let ledger = try #require(cluster.newestView.ledgers.first { $0.primary.name == nodes[0].name })
+        let bystander = try #require(nodes.first { !ledger.hasReplica(on: $0.name) })
+        let (successor, count) = (nodes[3 - bystander.index], 130)
+        func copiedCount() -> Int { successor.disk.files.count { $0.name.hasPrefix("result-") } }
+        for _ in 0..<count { _ = try completeTask(ownedBy: 0, reportingTo: bystander.index, in: cluster) }
+        try #require(copiedCount() == 0)
+        nodes[0].crash(.kill)
+        cluster.world.run(for: .seconds(45))
+        #expect(copiedCount() == count)
+    }
+
     @Test func aResultInOneZoneIsReportedUntilItHasMoved() throws {
         let cluster = try makeCluster(zones: [0, 0, 1, 2])
         let others = cluster.world.nodes.suffix(2)

@@ -77,7 +77,7 @@ actor ResultStore: NodeActor {
     /// result, so that unrepairable results do not starve the others.
     private var lastRepaired: ResultID?
     private var plan: ScrubPlan
-    private var scrubsFirst = false
+    private var wasLastBatchARepair = false
     /// The timer for the next batch of results that cannot wait for the regular maintenance.
     private var verificationTimer: (any ScheduledAction)?
     /// The number of checksum verifications in progress for each result.
@@ -256,10 +256,9 @@ actor ResultStore: NodeActor {
     }
 
     private func repairOrVerifyNextBatch() {
-        // Checksum verification (scrubbing) and repair cannot run at the same time. Alternate which of them starts
-        // first, so that constant repairs cannot starve verification.
-        scrubsFirst.toggle()
-        if scrubsFirst { verifyNextResultBatch() }
+        // Checksum verification (scrubbing) and repair cannot run at the same time. Their batches alternate, so that
+        // neither starves the other.
+        if wasLastBatchARepair { verifyNextResultBatch() }
         repairResults()
         verifyNextResultBatch()
     }
@@ -375,13 +374,14 @@ actor ResultStore: NodeActor {
         let first = underReplicated.firstIndex { item in lastRepaired.map { $0 < item.id } ?? true } ?? 0
         let batch = Array((underReplicated[first...] + underReplicated[..<first]).prefix(Limits.repairedResults))
         lastRepaired = batch.last?.id
+        wasLastBatchARepair = true
         let client = node.largeResults
         repairBatch(batch) { id, result in
             await client.repairResult(id, location: result, among: members, replicaCount: copies)
         }
     }
 
-    /// Repairs a batch of large results, one at a time. Until the whole batch is finished, this node reports every
+    /// Repairs a batch of large results. Until the whole batch is finished, this node reports every
     /// result in it as still needed, so that no node deletes a newly created replica.
     ///
     /// - Parameter repairAndReturnHolders: Repairs one result. Returns the nodes that now store the result, or nil if
@@ -392,10 +392,17 @@ actor ResultStore: NodeActor {
     ) {
         isRepairing = true
         repairing = Set(batch.map(\.id))
+        // Results with several parts share one subtask, because each takes one of its receiver's `incomingResults`.
+        let subtasks = batch.indices.map { index in
+            batch[index].result.byteCount > Limits.resultPartBytes ? 0 : index % Limits.concurrentRepairs
+        }
         Task.detached(executorPreference: node.handlerExecutor) { [self, node] in
-            for (id, result) in batch {
-                let holders = await repairAndReturnHolders(id, result)
-                if let holders { node.scheduler.execute { self.onLoop { $0.setHolders(ofResult: id, to: holders) } } }
+            _ = await concurrentMap(Set(subtasks).indexSorted()) { subtask in
+                for index in batch.indices where subtasks[index] == subtask {
+                    let (id, result) = batch[index]
+                    guard let holders = await repairAndReturnHolders(id, result) else { continue }
+                    node.scheduler.execute { self.onLoop { $0.setHolders(ofResult: id, to: holders) } }
+                }
             }
             node.scheduler.execute {
                 self.onLoop {
@@ -450,6 +457,7 @@ actor ResultStore: NodeActor {
             bytes += Int(known.result.byteCount)
         }
         guard !batch.isEmpty else { return }
+        wasLastBatchARepair = false
         let client = node.largeResults
         repairBatch(batch) { [self, node] id, result in
             let (without, haveAllResponded) = await client.findBadReplicas(of: id, location: result, among: members)
@@ -523,6 +531,9 @@ extension Limits {
     static let unknownResultRetention = Duration.seconds(180)
     /// The maximum number of results repaired in one maintenance run.
     static let repairedResults = 64
+    /// The maximum number of results that are repaired or verified concurrently, which hides network latency. It leaves
+    /// half of `resultLoads` to clients.
+    static let concurrentRepairs = resultLoads / 2
     /// The period within which each large result of a node's tasks is verified once against its checksum.
     static let scrubInterval = Duration.seconds(86_400)
     /// The maximum number of results in one checksum verification batch. A batch also ends once its results total
