@@ -9,7 +9,7 @@ public import ApusPrimitives
 /// during an upgrade from 1.1.
 extension Limits {
     /// The highest feature level that this release supports.
-    public static let featureLevel = taskFilesFeatureLevel
+    public static let featureLevel = keyClaimsFeatureLevel
     public static let appsFeatureLevel: UInt64 = 1
     public static let tokensFeatureLevel: UInt64 = 2
     /// The feature level that adds the requests for the metrics history, error groups and workflow steps.
@@ -26,4 +26,7 @@ extension Limits {
     /// The feature level that adds files that belong to a task. Nodes of this level also keep results for dependent tasks,
     /// count messages and guard the last admin token, none of which raises the cluster's level.
     public static let taskFilesFeatureLevel: UInt64 = 8
+    /// The feature level from which keys apply to the tasks of all ledgers. It adds `KeyClaim`, and the reports with which
+    /// limits per key are enforced across nodes.
+    public static let keyClaimsFeatureLevel: UInt64 = 9
 }

@@ -137,6 +137,14 @@ public enum MessageTag: UInt16, Sendable, CaseIterable {
     case moveLedger = 96
     /// Node to node: returns the request's bytes, which shows whether the link carries large packets.
     case echo = 97
+    /// An owner to a key's home: reserves, polls and releases ordering and deduplication keys.
+    case claimKeys = 102
+    /// A key's home to owners: reads the status of the tasks that have reservations.
+    case claimantStatuses = 103
+    /// An owner to a home of limited keys: reports their usage, and fetches credits.
+    case keyReport = 104
+    /// Any node to a limited key's home: reads which limit the key has reached.
+    case keyShortage = 105
 
     // Messages without a response.
 
@@ -175,4 +183,6 @@ public enum MessageTag: UInt16, Sendable, CaseIterable {
     case suspects = 64
     /// Any node to the primaries of its replicas: what it can still store.
     case storageAllowance = 101
+    /// A home of limited keys to an owner: the reply to its next `keyReport` would change its credits.
+    case keyGrantsReady = 106
 }

@@ -192,7 +192,14 @@ private struct ExportPartBuilder {
             record.awaited = record.awaited.filter { !$0.isOpen }
             record.awaitsAny = false
             record.due = nil
-            record.status = .pending
+            if !record.lacksClaimedKey { record.status = .pending }
+        }
+        // A task that had to wait may have merged its payload after the duplicate was exported, so it merges again.
+        let mayHaveWaited = !record.parents.isEmpty || record.spec.join != nil || record.spec.orderingKey != nil
+        if !record.status.isFinal, let other = record.mergedInto,
+            max(other, record.id) > newest || mayHaveWaited && record.isMergingPayload
+        {
+            record.claimState = .waiting
         }
         return record
     }

@@ -46,6 +46,7 @@ public enum RestoreDecision: Hashable, Sendable {
 /// | an unfinished at-most-once task that is due | failed as `interrupted`, because it may have started since |
 /// | an unfinished task whose key belongs to another task | failed as `replaced`; a workflow is cancelled |
 /// | an unfinished task with an ordering key | queued behind the other tasks with that key |
+/// | an unfinished task that holds a claimed key | claims it again, at the place of its restored reservation |
 /// | a workflow's first entry (header) | the workflow waits until its last entry (trailer) arrives or it is cancelled |
 /// | a key that belongs to another task | ignored |
 ///
@@ -120,6 +121,10 @@ extension TaskOwner {
                 task.status.isFinal ? nil : ledgers[index].failureForRestoredTask(task, at: now, timestamp: timestamp)
             task.prepareForRestore(failingWith: failure, at: timestamp)
             appendRestoredEvent(for: task, inLedgerAt: index)
+            guard !task.spec.isReservation else {
+                return ledgers[index].awaitsRestoredClaimantsUntil = now + Limits.restoredReservationGracePeriod
+            }
+            ledgers[index].claims.markPlaced(task.id, pollingAt: now + Limits.restoredClaimDelay)
             counts.tasks += 1
             if failure != nil { counts.failed += 1 }
         case .workflowHeader(let exported):
@@ -202,6 +207,8 @@ extension TaskRecord {
             apply(.failed(id, FencingToken(run: run, term: Term(0), attempt: attempts), failure, by: nil, at: now))
         } else if isCancellationDue {
             apply(.cancelled(id, at: now))
+        } else if spec.keyClaim != nil, claimState == .granted {
+            (claimState, status) = (.waiting, .blocked)
         }
     }
 }

@@ -1,25 +1,25 @@
 import ApusPrimitives
 
-/// At most one deadline per name, such as that of a queue or task type. Finding the earliest deadline, or those that
+/// At most one deadline per name, such as that of a queue, type or task. Finding the earliest deadline, or those that
 /// are due, does not visit the others.
-struct Deadlines: Sendable {
+struct Deadlines<Name: Hashable & Comparable & Sendable>: Sendable {
     private struct Entry: Ordered, Comparable {
         let at: Instant
-        let name: String
+        let name: Name
         var key: Entry { self }
 
         static func < (a: Entry, b: Entry) -> Bool { (a.at, a.name) < (b.at, b.name) }
     }
 
-    private var byName: [String: Instant] = [:]  // Bound: stated by the property that holds this table.
+    private var byName: [Name: Instant] = [:]  // Bound: stated by the property that holds this table.
     /// The chunks are small, because deadlines are often removed from the middle.
     private var byTime = SortedChunks<Entry>(capacity: 64)  // Bound: one entry per element of `byName`.
 
     var earliest: Instant? { byTime.first?.at }
     /// All names that have a deadline, sorted.
-    var names: [String] { byName.keys.indexSorted() }
+    var names: [Name] { byName.keys.indexSorted() }
 
-    subscript(name: String) -> Instant? {
+    subscript(name: Name) -> Instant? {
         get { byName[name] }
         set {
             let old = byName[name]
@@ -31,9 +31,9 @@ struct Deadlines: Sendable {
     }
 
     /// Removes the deadlines that are due, and returns their names, sorted.
-    mutating func takeDueNames(at now: Instant) -> [String] {
-        var due: [String] = []
-        while let first = byTime.first, first.at <= now {
+    mutating func takeDueNames(at now: Instant, upTo limit: Int = .max) -> [Name] {
+        var due: [Name] = []
+        while due.count < limit, let first = byTime.first, first.at <= now {
             self[first.name] = nil
             due.append(first.name)
         }

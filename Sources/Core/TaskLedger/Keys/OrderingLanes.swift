@@ -53,6 +53,10 @@ struct OrderingLanes: Sendable {
         return shards[shard].count
     }
 
+    func firstTask(forOrderingKey key: String, where isWanted: (TaskID) -> Bool) -> TaskID? {
+        lane(forOrderingKey: key)?.first { isWanted($0.id) }?.id
+    }
+
     func lastTask(forOrderingKey key: String) -> TaskID? { lane(forOrderingKey: key)?.last?.id }
 
     /// Returns the number of unfinished tasks with the ordering key that come before the task `id`.

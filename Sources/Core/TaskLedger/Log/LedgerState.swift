@@ -25,6 +25,8 @@ public struct LedgerState: Sendable {
     /// The approximate memory that all tasks and keys take, in bytes.
     public var memoryCost: Int { usage.memory.total + keys.cost }
     private var lanes = OrderingLanes()
+    /// The number of records that are reservations. See `TaskOwner+Reservations.swift`.
+    public private(set) var reservationCount = 0
     /// The number of tasks in each shard that have an ordering key or a limit per key, and have not completed.
     private var orderedTasksByShard: [KeyShard: Int] = [:]  // Bound: one entry per key shard.
     /// The task that the last applied event unblocked, by moving it to the front of the tasks that share its ordering
@@ -91,10 +93,15 @@ public struct LedgerState: Sendable {
         case .amended(let id, let amendment):
             applyToTask(id, event: event)
             if let binding = amendment.binding { keys.bind(binding, at: nil) }
+            if let ordinal = amendment.ordinal { moveReservationToFront(id, ordinal: ordinal) }
         case .evicted(let id):
-            guard let record = tasks.remove(id, if: { $0.status.isFinal }) else { return }
+            guard let record = tasks.remove(id, if: { $0.status.isFinal || $0.spec.isReservation }) else { return }
             removeFromTotals(record)
-            evictions.recordEviction(of: record)
+            if record.status.isFinal {
+                evictions.recordEviction(of: record)
+            } else if let key = record.spec.orderingKey {
+                removeFromLane(id, orderingKey: key)
+            }
         default:
             if let id = event.task { applyToTask(id, event: event) }
         }
@@ -146,10 +153,23 @@ public struct LedgerState: Sendable {
                 record.ordinal = ordinal
                 if !isFirst { record.blockOnOrderingKey() }
             }
-        } else if let next = lanes.removeReturningNewFirstTask(id, orderingKey: key) {
-            modifyRecord(of: next) { $0.unblockFromOrderingKey() }
-            lastUnblockedTask = next
+        } else {
+            removeFromLane(id, orderingKey: key)
         }
+    }
+
+    private mutating func removeFromLane(_ id: TaskID, orderingKey key: String) {
+        guard let next = lanes.removeReturningNewFirstTask(id, orderingKey: key) else { return }
+        modifyRecord(of: next) { $0.unblockFromOrderingKey() }
+        lastUnblockedTask = next
+    }
+
+    private mutating func moveReservationToFront(_ id: TaskID, ordinal: UInt64) {
+        guard var record = tasks[id], record.spec.isReservation, let key = record.spec.orderingKey else { return }
+        let overtaken = lanes.firstTask(forOrderingKey: key)
+        (record.ordinal, record.isBlockedByOrderingKey) = (ordinal, false)
+        insert(record)
+        if let overtaken { repairOrderingKeyBlocking(of: overtaken) }
     }
 
     /// Returns whether the task is the first unfinished task with its ordering key, or has no ordering key.
@@ -171,6 +191,10 @@ public struct LedgerState: Sendable {
     /// few tasks and its task count. Returns the total number of ordering keys in the shard.
     func forEachKeyWithWaitingTasks(inShard shard: Int, _ visit: (String, [TaskID], Int) -> Void) -> Int {
         lanes.forEachKeyWithWaitingTasks(inShard: shard, visit)
+    }
+
+    func firstTask(withOrderingKey key: String, where isWanted: (TaskRecord) -> Bool) -> TaskRecord? {
+        lanes.firstTask(forOrderingKey: key) { tasks.withRecord($0, isWanted) == true }.flatMap { tasks[$0] }
     }
 
     func lastTask(withOrderingKey key: String) -> TaskID? { lanes.lastTask(forOrderingKey: key) }
@@ -239,7 +263,11 @@ public struct LedgerState: Sendable {
         Self.updateSetMembership(
             of: id, in: &detached, wasMember: before.map { $0.fileBytes > 0 } ?? false,
             isMember: after.map { $0.fileBytes > 0 } ?? false)
-        if !grouping.isWorkflow { queues.applyTaskChange(of: id, inQueue: grouping.queue, from: before, to: after) }
+        if grouping.isReservation {
+            reservationCount += (after == nil ? 0 : 1) - (before == nil ? 0 : 1)
+        } else if !grouping.isWorkflow {
+            queues.applyTaskChange(of: id, inQueue: grouping.queue, from: before, to: after)
+        }
     }
 
     private static func updateSetMembership(of id: TaskID, in set: inout Set<TaskID>, wasMember: Bool, isMember: Bool) {

@@ -50,10 +50,12 @@ struct TaskGrouping {
     let queue: String
     let homeKey: String?
     let isWorkflow: Bool
+    let isReservation: Bool
 
     init(_ record: borrowing TaskRecord) {
         queue = record.spec.queue
         homeKey = record.spec.homeKey
         isWorkflow = record.spec.isWorkflow
+        isReservation = record.spec.isReservation
     }
 }

@@ -52,6 +52,8 @@ enum CommitAction: Sendable {
     case inherited
     /// Evaluate the workflow again, because its remaining work did not fit in one turn of the event loop.
     case markDirty(TaskID)
+    /// Send the task's claim to the home of its key.
+    case claimKey(TaskID, run: UInt32)
 }
 
 /// Identifies how far a ledger's log had been passed to the journal at some moment. Entries up to this point are

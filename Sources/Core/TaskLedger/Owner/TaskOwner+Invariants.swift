@@ -13,7 +13,7 @@ extension TaskOwner {
             var queued: [String: Int] = [:]
             var leased: [TaskID] = []
             for record in state.tasks {
-                if !record.spec.isWorkflow {
+                if !record.spec.isWorkflow, !record.spec.isReservation {
                     depth[record.spec.queue, default: Array(repeating: 0, count: TaskStatus.allCases.count)][
                         Int(record.status.rawValue)] += 1
                 }
@@ -31,6 +31,14 @@ extension TaskOwner {
                     return "\(record.id) is running while fenced"
                 }
                 if record.status == .processing { leased.append(record.id) }
+                if !owned.recovery.awaitsScan(record), record.isClaimingKey != owned.claims.isOpen(record.id) {
+                    return "the claim of \(record.id) is not tracked correctly"
+                }
+                if record.status != .blocked,
+                    record.spec.isReservation || record.lacksClaimedKey && !record.status.isFinal
+                {
+                    return "\(record.id) is \(record.status) without holding its key"
+                }
                 if (record.lease != nil) != (record.status == .processing) {
                     return "\(record.id) has a lease in state \(record.status)"
                 }
@@ -92,10 +100,11 @@ extension TaskOwner {
         return timers.subtracting(reasons).min().map { "the timer \($0) has no deadline" }
     }
 
-    /// Checks that the running and held tasks of each limited key match the ledger, and that a key with free slots and
-    /// no rate limit has a task in the ready queue. Returns a description of the first violation, or nil.
+    /// Checks that the running and held tasks of each limited key match the ledger, and that a key with a credit
+    /// has a task in the ready queue. Returns a description of the first violation, or nil.
     private func keyLimiterViolation(in owned: OwnedLedger) -> String? {
-        var counts: [KeyLimiter.Key: (running: Int, admitted: Int, held: Int)] = [:]
+        guard !scheduler.isChangingKeyLimits else { return nil }
+        var counts: [LimitedKey: (running: Int, admitted: Int, held: Int)] = [:]
         var held: [String: Int] = [:]
         for record in owned.primary.state.tasks {
             guard let key = limitedKey(of: record.spec) else { continue }
@@ -110,9 +119,8 @@ extension TaskOwner {
         }
         for (key, count) in counts {
             if count.running != owned.keyLimiter.runningCount(of: key) { return "the running count of \(key) is wrong" }
-            guard let limits = scheduler.limits.keyLimits[key.queue], limits.rate == nil else { continue }
-            if count.held > 0, count.admitted == 0, count.running < limits.concurrency ?? 0 {
-                return "\(key) has a free slot, but all its tasks are held"
+            if count.admitted == 0, owned.keyLimiter.credits(of: key) > 0 {
+                return "\(key) has a credit, but all its tasks are held"
             }
         }
         return held == owned.keyLimiter.heldCountByQueue ? nil : "the held counts of \(owned.primary.id) are wrong"

@@ -20,6 +20,7 @@ public import ApusPrimitives
 /// | --- | --- |
 /// | `ledgers` | one `OwnedLedger` per ledger: its log and task records, and the indexes derived from them |
 /// | `scheduler` | the ready queue, the ready counts, and the queue and type limits that hold tasks back |
+/// | `keyCredits` | the limits per key that this node enforces for the cluster |
 /// | `slots`, `leases` | the local execution slots, and the lease state that is not in a ledger |
 /// | `parents`, `signals` | the tasks and signals that blocked tasks wait for |
 /// | `resultFiles` | the quota and the uncommitted changes of results that are stored as files |
@@ -59,6 +60,7 @@ public struct TaskOwner: ~Copyable, Sendable {
     /// The ledgers for which this node is the primary, sorted by ID.
     var ledgers: [OwnedLedger] = []
     var scheduler: ReadyScheduler
+    var keyCredits = KeyCreditState()
     var meters = OwnerMeters()
     var parents = ParentTracker()
     /// The finished parents whose results this node's tasks still have to fetch.
@@ -134,7 +136,7 @@ public struct TaskOwner: ~Copyable, Sendable {
                     zip(given, specs).map { Acceptance(id: $0, spec: $1, at: now) }, inLedgerAt: index)
                 meters.recordArrivals(specs, at: now)
             }
-            ledgers[index].primary.whenCommitted(.accepted(request: requestID))
+            acknowledgeSteps(specs, ofWorkflow: given[0], requestID: requestID, inLedgerAt: index, at: now)
             return given
         }
         var accepted: [TaskID] = []
@@ -200,7 +202,7 @@ public struct TaskOwner: ~Copyable, Sendable {
                 || !record.spec.dependencies.isEmpty || record.spec.isDelivery
                 || ledgers[index].recovery.isInherited(record.id)
                 || record.rareFields != nil || record.spec.hasExtendedFields
-                || record.run > 1 && record.spec.workflow != nil
+                || record.run > 1 && record.spec.workflow != nil || limitedKey(of: record.spec) != nil
             self.appendEvent(
                 .leased(record.id, lease), inLedgerAt: index, afterCommit: waitsForCommit ? .start(assignment) : nil)
             meters.recordAttemptStart(of: record, attemptNumber: record.attempts + 1, at: now)
@@ -403,24 +405,33 @@ public struct TaskOwner: ~Copyable, Sendable {
             ledgers[index].primary.whenCommitted(.resultSettled(id))
         }
         if case .ended(let id) = action { uncommittedOutcomes.insert(id) }
-        if case .evicted = event { return }
+        let unblocked = ledgers[index].primary.state.lastUnblockedTask
+        if case .evicted = event { return updateDerivedState(forUnblockedTask: unblocked, inLedgerAt: index) }
         guard let record = ledgers[index].primary.state[id] else { return }
         if let due = before?.due, due != record.due { removeTimer(at: due, for: id, inLedgerAt: index) }
         if let end = before?.waitDeadline, end != record.waitDeadline {
             removeTimer(at: end, for: id, inLedgerAt: index)
         }
-        let unblocked = ledgers[index].primary.state.lastUnblockedTask
         updateDerivedState(for: record, previousStatus: before?.status, inLedgerAt: index)
-        if let unblocked, let next = ledgers[index].primary.state[unblocked], !ledgers[index].recovery.awaitsScan(next)
-        {
-            updateDerivedState(for: next, previousStatus: .blocked, inLedgerAt: index)
-        }
+        updateDerivedState(forUnblockedTask: unblocked, inLedgerAt: index)
         if before?.status == .processing { shortenHistoryIfNeeded(of: record, inLedgerAt: index) }
+    }
+
+    private mutating func updateDerivedState(forUnblockedTask id: TaskID?, inLedgerAt index: Int) {
+        guard let id, let next = ledgers[index].primary.state[id], !ledgers[index].recovery.awaitsScan(next) else {
+            return
+        }
+        updateDerivedState(for: next, previousStatus: .blocked, inLedgerAt: index)
+        trackLane(of: next, inLedgerAt: index)
     }
 
     /// Updates the ready queue, timers, indexes and counters after a task has changed its status.
     mutating func updateDerivedState(for record: TaskRecord, previousStatus before: TaskStatus?, inLedgerAt index: Int)
     {
+        if record.spec.hasExtendedFields {
+            if record.spec.isReservation { return trackLane(of: record, inLedgerAt: index) }
+            trackKeyClaim(of: record, inLedgerAt: index)
+        }
         let after = record.status
         guard before != after else { return }
         if !scheduler.gates.isEmpty, before == .processing || after == .processing {
@@ -436,7 +447,7 @@ public struct TaskOwner: ~Copyable, Sendable {
                 removeTimer(at: timer, for: record.id, inLedgerAt: index)
             }
             scheduler.scheduleLeaseCountReport(forQueue: record.spec.queue)
-            if let key = limitedKey(of: record.spec) {
+            if let key = trackedKey(of: record.spec) {
                 ledgers[index].keyLimiter.removeRunningTask(record.id, under: key)
                 rebalance(key, inLedgerAt: index)
             }
@@ -558,6 +569,7 @@ public struct TaskOwner: ~Copyable, Sendable {
                 case .inherited: ledgers[index].recovery.markInheritedEntriesCommitted()
                 case .cancelWorkflow(let id): effects.append(.cancelWorkflow(id))
                 case .markDirty(let root): dirtyWorkflows.insert(root)
+                case .claimKey(let id, let run): queueClaim(of: id, run: run, inLedgerAt: index)
                 case .settle(let attempt, let executor): effects.append(.settled([attempt], for: executor))
                 case .ended(let id):
                     uncommittedOutcomes.remove(id)
@@ -570,6 +582,7 @@ public struct TaskOwner: ~Copyable, Sendable {
                     queueWebhookIfNeeded(for: record)
                     if record.spec.hasExtendedFields {
                         ledgers[index].updateUniqueKeyBindings(afterOutcomeOf: record, limits: settings.retention)
+                        releaseClaimedKey(of: record, inLedgerAt: index)
                     }
                     if !settings.hasRegistry { markOutcomeStoredInRegistry(of: id, token: record.resultToken) }
                 }
@@ -602,7 +615,7 @@ public struct TaskOwner: ~Copyable, Sendable {
     /// Updates the ready counts for a task that is no longer pending.
     mutating func decrementReadyCount(for record: TaskRecord, inLedgerAt index: Int) {
         guard leases.revoked[record.id] == nil else { return }
-        guard let key = limitedKey(of: record.spec) else {
+        guard let key = trackedKey(of: record.spec) else {
             return adjustReadyCount(by: -1, ofQueue: record.spec.queue, inLedgerAt: index)
         }
         let wasHeld = ledgers[index].keyLimiter.removePendingTask(record.id, type: record.spec.type, under: key)
@@ -688,7 +701,7 @@ public struct TaskOwner: ~Copyable, Sendable {
             return enforceWorkerLeaseDeadlines(of: record, inLedgerAt: index, at: now, timestamp: timestamp)
         }
         let hasFenceEnded = leases.revoked[record.id].map { $0 <= now } ?? false
-        let isExpired = record.expires.map { $0 <= now } ?? false
+        let isExpired = record.expires.map { $0 <= now && !record.isMergingPayload } ?? false
         if isExpired, record.status == .pending || record.status == .scheduled || record.status == .blocked {
             cancelOrExpire(record, as: .expired, inLedgerAt: index, timestamp: timestamp)
         }

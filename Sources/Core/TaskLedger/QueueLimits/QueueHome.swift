@@ -57,7 +57,7 @@ public struct QueueHome: Sendable {
 
     private var queues: [String: Queue] = [:]  // Bound: one entry per configured queue.
     /// For each queue with waiting requests, when one of them times out or can be served with a new rate limit token.
-    private var deadlines = Deadlines()  // Bound: at most one entry per element of `queues`.
+    private var deadlines = Deadlines<String>()  // Bound: at most one entry per element of `queues`.
     /// The current term of each ledger that has a primary.
     private var ledgers: [LedgerID: Term] = [:]  // Bound: one entry per ledger in the view.
 

@@ -42,9 +42,9 @@ struct QueueLimits: Sendable {
     /// limits.
     private var pendingReports: Set<String> = []  // Bound: one entry per configured queue.
     /// When the credits of each queue that has any expire.
-    private var expiries = Deadlines()  // Bound: one entry per configured queue.
+    private var expiries = Deadlines<String>()  // Bound: one entry per configured queue.
     /// For each queue whose last request failed, the earliest time for the next one.
-    private var retries = Deadlines()  // Bound: one entry per configured queue.
+    private var retries = Deadlines<String>()  // Bound: one entry per configured queue.
     /// The queues in `pendingReports` that are not in `retries`.
     private var dueReports: Set<String> = []  // Bound: one entry per configured queue.
     /// The queues in `starved` that are not in `retries` and have no request in flight.

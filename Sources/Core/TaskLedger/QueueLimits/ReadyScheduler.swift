@@ -31,6 +31,8 @@ struct ReadyScheduler: Sendable {
     private(set) var readyCountByQueue: [String: Int] = [:]  // Bound: one entry per queue with unfinished tasks.
     private(set) var limits = QueueLimits()
     private(set) var gates = TypeGates()
+    /// The queues that start no tasks until their new limits per key are in effect.
+    private var queuesChangingKeyLimits: Set<String> = []  // Bound: one entry per recently configured queue.
 
     /// Creates a scheduler for a node that runs `taskTypes` (nil means all types) from `queues` (empty means all
     /// queues).
@@ -92,7 +94,7 @@ struct ReadyScheduler: Sendable {
     /// under its limits). Otherwise unblocks them.
     private mutating func refreshBlockedState(ofQueue queue: String) {
         let isPaused = limits.isPaused(queue: queue)
-        let isBlocked = isPaused || limits.lacksCredits(queue: queue)
+        let isBlocked = isPaused || limits.lacksCredits(queue: queue) || isChangingKeyLimits(ofQueue: queue)
         limits.refreshCreditStarvation(ofQueue: queue, hasReadyTasks: readyCountByQueue[queue] != nil)
         guard isBlocked != ready.isBlocked(queue: queue) else { return }
         readyCount += (readyCountByQueue[queue] ?? 0) * (isBlocked ? -1 : 1)
@@ -151,6 +153,24 @@ struct ReadyScheduler: Sendable {
     }
 
     mutating func scheduleLeaseCountReport(forQueue queue: String) { limits.scheduleLeaseCountReport(forQueue: queue) }
+
+    // MARK: Limits per key
+
+    var isChangingKeyLimits: Bool { !queuesChangingKeyLimits.isEmpty }
+
+    @inline(__always)
+    func isChangingKeyLimits(ofQueue queue: String) -> Bool {
+        isChangingKeyLimits && queuesChangingKeyLimits.contains(queue)
+    }
+
+    mutating func beginChangingKeyLimits(ofQueues queues: Set<String>) {
+        queuesChangingKeyLimits.formUnion(queues)
+        for queue in queues.indexSorted() { refreshBlockedState(ofQueue: queue) }
+    }
+
+    mutating func finishChangingKeyLimits() {
+        for queue in exchange(&queuesChangingKeyLimits, with: []).indexSorted() { refreshBlockedState(ofQueue: queue) }
+    }
 
     // MARK: Type limits
 

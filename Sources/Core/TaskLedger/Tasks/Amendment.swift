@@ -47,6 +47,11 @@ public struct Amendment: Hashable, Sendable {
     public var signalParents: [SignalParent] = []
     /// Whether all but the newest `Limits.shortHistoryEntries` entries of the history are dropped.
     public var shortensHistory = false
+    /// The new state of the task's `KeyClaim`, and the number of submissions that were merged into its reservation.
+    public var claimState: KeyClaim.State?
+    public var mergedRequests: UInt32?
+    /// The position that moves a reservation to the front of its lane.
+    public var ordinal: UInt64?
 
     public init(
         payload: Payload? = nil, start: Start? = nil, expiry: Expiry? = nil, staleParents: [TaskID] = [],
@@ -108,6 +113,8 @@ extension TaskRecord {
         }
         if let lifetime = change.resultTTL { spec.resultTTL = lifetime }
         if !change.signalParents.isEmpty { replaceSignalParents(with: change.signalParents) }
+        if let count = change.mergedRequests { spec.keyClaim?.unique?.count = count }
+        if let state = change.claimState { applyClaimState(state) }
         guard let start = change.start else { return }
         if case .at(let time) = start { due = time } else { due = nil }
         changes = min(changes + 1, 1 << 30)

@@ -91,6 +91,9 @@ extension TaskSpec {
         if case .inMemory(let bytes) = storedPayload { bytes != TaskPayload.lostMarker } else { false }
     }
 
-    /// Whether the payload must stay in memory, because the ledger itself parses it or appends to it.
-    public var needsPayloadInMemory: Bool { type == Self.nestedType || unique?.onRepeat == .append }
+    /// Whether the payload must stay in memory, because the ledger itself parses it or merges it with others.
+    public var needsPayloadInMemory: Bool {
+        type == Self.nestedType
+            || hasExtendedFields && (unique?.onRepeat == .append || isReservation || keyClaim?.mergesPayloads == true)
+    }
 }

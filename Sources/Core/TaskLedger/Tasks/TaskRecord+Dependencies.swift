@@ -17,6 +17,7 @@ extension TaskRecord {
     public var pendingParents: [TaskID] {
         guard status == .blocked else { return [] }
         guard !isSuspended else { return awaited.filter(\.isOpen).map(\.id) }
+        if let mergedInto { return [mergedInto] }
         let outdated = unresolvedSignals.map(\.task)
         return zip(spec.dependencies.parents, parents).filter { $1 == nil && !outdated.contains($0) }.map(\.0)
     }

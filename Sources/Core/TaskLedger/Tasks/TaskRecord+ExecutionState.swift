@@ -36,6 +36,7 @@ struct RareFields: Boxable {
     var groups: [GroupCounts] = []
     var responseWindow: UInt64?
     var hasResolvedSignals = false
+    var claimState = KeyClaim.State.waiting
 }
 
 extension TaskRecord {

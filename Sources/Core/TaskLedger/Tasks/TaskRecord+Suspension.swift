@@ -13,9 +13,9 @@ extension TaskRecord {
     }
 
     /// Whether the task is blocked for a reason other than its dependencies or its ordering key. Such a task waits for
-    /// a client or a step group, is suspended, or is a workflow's root record.
+    /// a client, a step group or a claimed key, is suspended, or is a reservation or a workflow's root record.
     var staysBlocked: Bool {
-        spec.isExternalWait || spec.isWorkflow || isSuspended || awaitsGroup
+        spec.isExternalWait || spec.isWorkflow || isSuspended || awaitsGroup || lacksClaimedKey || spec.isReservation
     }
 
     /// When a blocked task stops waiting and continues without the missing outcomes. Nil if the wait has no timeout.
@@ -70,7 +70,8 @@ extension TaskRecord {
         awaited = awaited.map { Awaited(id: $0.id, signal: $0.signal, outcome: $0.outcome, isOpen: false) }
         awaitsAny = false
         due = nil
-        status = .pending
+        // After a restore, a task that has already run may have to wait for its key again.
+        if !isBlockedByOrderingKey, !lacksClaimedKey { status = .pending }
         history.append(TaskHistory.Entry(kind: .released, at: at, run: run))
     }
 }

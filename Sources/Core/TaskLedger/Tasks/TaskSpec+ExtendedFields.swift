@@ -65,7 +65,9 @@ extension TaskSpec {
     }
 
     /// Whether the task is accepted as `blocked` even without dependencies.
-    public var startsBlocked: Bool { isExternalWait || isWorkflow || join?.group != nil }
+    public var startsBlocked: Bool {
+        isExternalWait || isWorkflow || hasExtendedFields && (join?.group != nil || keyClaim != nil || isReservation)
+    }
 
     /// The workflow's plan, or nil if the task is not a workflow.
     public var plan: WorkflowPlan? { if case .root(let plan)? = workflow?.role { plan } else { nil } }

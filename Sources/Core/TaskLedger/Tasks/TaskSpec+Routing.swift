@@ -21,11 +21,6 @@ extension TaskSpec {
 
     var fifoKeyPrefix: String { KeyShard.fifoPrefix + queue + "\u{0}" }
 
-    /// The queue and an FNV-1a hash of the fairness key, because the two together could exceed `Limits.keyBytes`.
-    var fairnessHomeKey: String {
-        let hash = (fairnessKey ?? "").utf8.reduce(0xCBF2_9CE4_8422_2325 as UInt64) {
-            ($0 ^ UInt64($1)) &* 0x0000_0100_0000_01B3
-        }
-        return Self.reservedKeyPrefix + "limit/" + queue + "/" + String(hash, radix: 36)
-    }
+    /// The key to which the queue's limits per key apply, if it has any.
+    public var limitedKey: LimitedKey? { fairnessKey.map { LimitedKey(queue: queue, name: $0) } }
 }

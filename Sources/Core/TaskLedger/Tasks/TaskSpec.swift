@@ -101,6 +101,12 @@ public struct TaskSpec: Hashable, Sendable {
         var group: String?
         var join: Join?
         var round: UInt32 = 0
+        var keyClaim: KeyClaim?
+        var reservation: Reservation?
+
+        var cost: Int {
+            160 + ((unique ?? keyClaim?.unique)?.key.utf8.count ?? 0) + (keyClaim?.orderingKey.utf8.count ?? 0)
+        }
     }
 
     private var optionalFields = Boxed<OptionalFields>()
@@ -128,8 +134,8 @@ public struct TaskSpec: Hashable, Sendable {
         get { optionalFields.readField { $0.fairnessKey } }
         set { optionalFields.updateValue(isSettingDefault: newValue == nil) { $0.fairnessKey = newValue } }
     }
-    /// Whether the task must be stored at the home of its queue and fairness key, because the queue has limits per key.
-    /// See `KeyLimiter`.
+    /// Whether the task is stored at the home of its queue and fairness key, where its limits per key need no messages.
+    /// See `TaskOwner+KeyLimits.swift`.
     public var isRoutedByFairnessKey: Bool {
         get { optionalFields.readField { $0.isRoutedByFairnessKey } ?? false }
         set { optionalFields.updateValue(isSettingDefault: !newValue) { $0.isRoutedByFairnessKey = newValue } }
@@ -208,7 +214,7 @@ public struct TaskSpec: Hashable, Sendable {
     }
 
     /// The key that the task shares with other tasks that must be in the same ledger, or nil if it has none.
-    var homeKey: String? { orderingKey ?? (isRoutedByFairnessKey ? fairnessHomeKey : nil) }
+    var homeKey: String? { orderingKey ?? (isRoutedByFairnessKey ? limitedKey?.homeKey : nil) }
 
     var keyName: KeyName? {
         idempotency.map { KeyName(key: $0.key, orderingKey: isFIFOMessage ? fifoKeyPrefix : homeKey) }
@@ -229,7 +235,7 @@ public struct TaskSpec: Hashable, Sendable {
             + metadata.reduce(0) { $0 + $1.key.utf8.count + $1.value.utf8.count + 16 } + 24 * dependencies.parents.count
             + (workflow?.cost ?? 0) + (callbackURL?.utf8.count ?? 0) + (submittedBy?.utf8.count ?? 0)
             + (optionalFields.readField { $0.relations.value?.cost } ?? 0) + unknownFields.count
-            + (extendedFields.map { 160 + ($0.unique?.key.utf8.count ?? 0) } ?? 0)
+            + (extendedFields?.cost ?? 0)
     }
 }
 

@@ -29,6 +29,9 @@ extension ByteWriter {
                 writer.writeUInt8(owner.shard.rawValue)
             }
         }
+        guard spec.hasExtendedFields else { return }
+        if let claim = spec.keyClaim { writeField(27, isEssential: true) { $0.writeKeyClaim(claim) } }
+        if let reservation = spec.reservation { writeField(28, isEssential: true) { $0.writeReservation(reservation) } }
     }
 
     private mutating func writeSignalParents(_ values: [SignalParent]) {
@@ -38,7 +41,7 @@ extension ByteWriter {
         }
     }
 
-    private mutating func writeUniqueness(_ value: Uniqueness) {
+    mutating func writeUniqueness(_ value: Uniqueness) {
         writeString(value.key)
         writeUInt8(value.onRepeat.rawValue)
         switch value.until {
@@ -76,6 +79,7 @@ extension ByteWriter {
         }
         writeField(34, record.responseWindow) { $0.writeVarint($1) }
         writeField(35, record.hasResolvedSignals, unlessEqualTo: false) { $0.writeBool($1) }
+        writeField(36, record.claimState, unlessEqualTo: .waiting) { $0.writeClaimState($1) }
     }
 
     mutating func writeAwaitedTasks(_ values: [Awaited]) {
@@ -116,6 +120,9 @@ extension ByteWriter {
         writeField(9, value.resultTTL) { $0.writeVarint($1) }
         writeField(10, value.signalParents, unlessEqualTo: []) { $0.writeSignalParents($1) }
         writeField(11, value.shortensHistory, unlessEqualTo: false) { $0.writeBool($1) }
+        writeField(12, value.claimState) { $0.writeClaimState($1) }
+        writeField(13, value.mergedRequests) { $0.writeVarint(UInt64($1)) }
+        writeField(14, value.ordinal) { $0.writeVarint($1 - 1) }
         writeEndOfFields()
     }
 
@@ -151,6 +158,8 @@ extension ByteReader {
         case 26:
             spec.owningTask = OwningTask(
                 id: try readTaskID(), workflow: try readOptionalTaskID(), shard: KeyShard(rawValue: try readUInt8()))
+        case 27: spec.keyClaim = try readKeyClaim()
+        case 28: spec.reservation = try readReservation()
         default: return false
         }
         return true
@@ -162,7 +171,7 @@ extension ByteReader {
         }
     }
 
-    private mutating func readUniqueness() throws(WireError) -> Uniqueness {
+    mutating func readUniqueness() throws(WireError) -> Uniqueness {
         let key = try readKey("unique key")
         guard let onRepeat = Uniqueness.Repeat(rawValue: try readUInt8()) else { throw .invalid("on_repeat policy") }
         var unique = Uniqueness(key: key, onRepeat: onRepeat)
@@ -207,6 +216,7 @@ extension ByteReader {
             }
         case 34: record.responseWindow = try readPeriodMilliseconds("response window")
         case 35: record.hasResolvedSignals = try readBool()
+        case 36: record.claimState = try readClaimState()
         default: return false
         }
         return true
@@ -249,6 +259,9 @@ extension ByteReader {
             case 9: change.resultTTL = try reader.readPeriodMilliseconds("lifetime of a signal")
             case 10: change.signalParents = try reader.readSignalParents()
             case 11: change.shortensHistory = try reader.readBool()
+            case 12: change.claimState = try reader.readClaimState()
+            case 13: change.mergedRequests = try reader.readCounter("merged submissions")
+            case 14: change.ordinal = 1 + (try reader.readBoundedVarint(upTo: 1 << 62 - 1, "ordinal"))
             default: return false
             }
             return true

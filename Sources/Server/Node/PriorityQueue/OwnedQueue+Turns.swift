@@ -48,6 +48,7 @@ extension OwnedQueue {
         parents.lookUpSignalsOfRetriedTasks(on: self)
         if owner.hasPendingCallbacks { owner.createPendingWebhookTasks(at: node.now) }
         owner.setFreeSlots(slots.onLoop { $0.freeSlots })
+        if owner.usesKeyLimits { advanceKeyLimits() }
         sendCreditRequests(startCapacity: startCapacity)
         var starts: [OwnerEffect] = []
         owner.startReadyTasks(at: node.now, timestamp: node.timestamp, into: &starts)
@@ -79,6 +80,7 @@ extension OwnedQueue {
         // Request more credits (permissions to start one task of a rate-limited or concurrency-limited queue), because
         // the tasks that just started may have used up a queue's credits.
         sendCreditRequests(startCapacity: startCapacity)
+        if owner.usesKeyLimits { keyCredits.sendMessages(on: self) }
         let ready = owner.readyCount
         flushNewEntries(includingFullCopies: true)
         // Performing effects can append new entries. In a ledger without secondaries, those entries can commit
@@ -86,6 +88,10 @@ extension OwnedQueue {
         while !effects.isEmpty {
             perform(exchange(&effects, with: []))
             if owner.hasPendingWork { flushNewEntries(includingFullCopies: false) }
+        }
+        if owner.usesKeyClaims {
+            claims.sendRequests(on: self)
+            reservations.checkKeyHolders(on: self)
         }
         setAlarmForNextDeadline()
         // Schedule another turn if work remains. For example, a finished task may have unblocked tasks that depend on
@@ -101,7 +107,7 @@ extension OwnedQueue {
     var hasMoreToDecide: Bool {
         owner.hasDueParentPolls(at: node.now) || owner.hasDirtyWorkflows || owner.hasPendingCallbacks
             || !batches.isEmpty || owner.hasResultsToKeep(at: node.now)
-            || owner.hasSignalLookups || owner.isRecovering || owner.hasMoreToCopy
+            || owner.hasSignalLookups || owner.isRecovering || owner.hasMoreToCopy || owner.hasKeyLimitWork
     }
 
     /// Sends new entries to the journal and the secondaries in parallel, and collects the effects of committed

@@ -55,6 +55,9 @@ actor OwnedQueue: NodeActor {
     let linkProber: LinkProber
     let impairment: ImpairmentMonitor
     let lender: CreditLender
+    let keyCredits: KeyCreditExchange
+    let claims: ClaimSender
+    let reservations: ReservationServer
     let schedules: ScheduleRunner
     let health: HealthMonitor
     let slices: SliceRunner
@@ -83,6 +86,9 @@ actor OwnedQueue: NodeActor {
         linkProber = LinkProber(node)
         impairment = ImpairmentMonitor(node)
         lender = CreditLender(node)
+        keyCredits = KeyCreditExchange(node)
+        claims = ClaimSender(node)
+        reservations = ReservationServer(node)
         schedules = ScheduleRunner(node)
         health = HealthMonitor(node)
         slices = SliceRunner(on: node.scheduler)
@@ -109,6 +115,7 @@ actor OwnedQueue: NodeActor {
         alarm.cancel()
         workers.notifier.stop()
         lender.stop()
+        keyCredits.stop()
         schedules.stop()
         maintenance.stop()
         commits.failAll()

@@ -7,6 +7,7 @@ import ApusViews
 /// one task of a rate-limited or concurrency-limited queue to start.
 extension OwnedQueue {
     func installSettings(of view: View) {
+        keyCredits.install(view, on: self)
         owner.setQueueRules(queueRules(in: view))
         owner.setTypeRules(typeRules(in: view))
         lender.install(view)

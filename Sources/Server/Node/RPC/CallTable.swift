@@ -52,6 +52,8 @@ enum CallTable {
         // Worker leases, between owners and the nodes that workers poll.
         Row(.acquireLeases), Row(.workerOutcomes), Row(.reportProgress), Row(.workerDemand), Row(.wakeWorkers),
         Row(.workerTypes),
+        // Keys and their limits, between owners and homes.
+        Row(.claimKeys), Row(.claimantStatuses), Row(.keyReport), Row(.keyShortage), Row(.keyGrantsReady),
         // Large results.
         Row(.storeResult), Row(.readResult), Row(.scrubResult), Row(.resultNeeds), Row(.reportBadReplica),
         Row(.repairStatus),

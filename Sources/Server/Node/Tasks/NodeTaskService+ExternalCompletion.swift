@@ -55,7 +55,7 @@ extension NodeTaskService {
 
     /// Generates a random fencing token for the completion, and returns the completion with that token. A value that is
     /// too large for the ledger is first stored as a large result.
-    private func prepareCompletion(_ completion: ExternalCompletionRequest, for task: TaskSnapshot)
+    func prepareCompletion(_ completion: ExternalCompletionRequest, for task: TaskSnapshot)
         async throws(TaskLookupError) -> (ExternalCompletion, FencingToken)
     {
         let number = await node.queue.nextRandomNumber()

@@ -14,6 +14,9 @@ final class WorkerNotifier {
     private let node: NodeContext
     private var subscribers = WaitingWorkerNodes()
     private var watched = WatchedInterests()
+    /// The interests of the workers that have recently asked for tasks. Recorded only while there are limits per key.
+    private var recentInterests = BoundedTable<OfferInterest, Void>(
+        "recent_interests", limit: Limits.watchedInterests, age: Limits.watchedInterestAge, whenFull: .dropOldest)
     private let alarm: Alarm<Instant>
     /// The next round of notifications. Nil while no subscriber has a ready task.
     private var nextRound: (at: Instant, nodesPerTask: Int)?
@@ -39,6 +42,7 @@ final class WorkerNotifier {
             demand.interests.isEmpty ? [OfferInterest(types: demand.taskTypes, queues: [])] : demand.interests
         for interest in interests {
             subscribers.subscribe(workerNode, to: interest, at: node.now) { _ in Int(demand.wanted) }
+            if queue.owner.usesKeyLimits { recentInterests.set(interest, to: (), at: node.now) }
             watch(interest)
         }
         if queue.owner.readyCount > 0 || queue.owner.mayRequestCredits { queue.scheduleTurn() }
@@ -47,6 +51,7 @@ final class WorkerNotifier {
     /// Subscribes the node that sent `request`, unless it should lease a matching task now. Returns whether it did.
     func trySubscribe(_ workerNode: NodeID, after request: WorkerLeaseRequest, on queue: isolated OwnedQueue) -> Bool {
         let interest = request.interest
+        if queue.owner.usesKeyLimits { recentInterests.set(interest, to: (), at: node.now) }
         if queue.hasReadyTask(for: interest) {
             // Offering the tasks that arrived during the commit of a grant would wake a second worker.
             guard request.prefetch > 0,
@@ -63,6 +68,17 @@ final class WorkerNotifier {
 
     /// Records that a worker has started to wait for such tasks.
     func watch(_ interest: OfferInterest) { watched.watch(interest, at: node.now) }
+
+    /// Returns how soon a worker of any node would take a task of this kind.
+    func availability(for kind: TaskKind) -> ExecutorAvailability {
+        let serves = { (interest: OfferInterest) in
+            interest.types.contains(kind.type) && (interest.queues.isEmpty || interest.queues.contains(kind.queue))
+        }
+        if node.workerRequests.onLoop({ $0.waiting.interests }).contains(where: serves) { return .idle }
+        let interests = recentInterests.unexpiredKeys(at: node.now).filter(serves)
+        if interests.contains(where: { subscribers.hasSubscriber(to: $0, at: node.now) }) { return .idle }
+        return interests.isEmpty ? .absent : .busy
+    }
 
     // MARK: Notifications
 

@@ -21,7 +21,7 @@ extension TaskOwner {
     ) -> CancelDecision {
         guard let index = ledgerIndex(of: id) else { return .unknown }
         recoverTaskIfNotYetScanned(id, inLedgerAt: index)
-        guard let record = ledgers[index].primary.state[id] else { return .unknown }
+        guard let record = ledgers[index].primary.state[id], !record.spec.isReservation else { return .unknown }
         guard !record.status.isFinal else { return .finished }
         defer { ledgers[index].deferUntilVisibleToClients(.accepted(request: requestID)) }
         return cancelOrRequestStop(record, inLedgerAt: index, timestamp: timestamp, into: &effects)
@@ -30,7 +30,7 @@ extension TaskOwner {
     /// Returns whether a bulk cancellation applies to the task. Bulk cancellations skip workflows, finished tasks and
     /// tasks whose cancellation is already requested.
     public func isBulkCancellable(_ record: TaskRecord) -> Bool {
-        !record.status.isFinal && !record.isCancelRequested && !record.spec.isWorkflow
+        !record.status.isFinal && !record.isCancelRequested && !record.spec.isWorkflow && !record.spec.isReservation
     }
 
     enum Termination {

@@ -77,7 +77,7 @@ extension TaskOwner {
     ) -> TaskChangeDecision {
         guard let index = ledgerIndex(of: id) else { return .unknown }
         recoverTaskIfNotYetScanned(id, inLedgerAt: index)
-        guard let record = ledgers[index].primary.state[id] else { return .unknown }
+        guard let record = ledgers[index].primary.state[id], !record.spec.isReservation else { return .unknown }
         guard isVisible(record), !record.hasPendingCallback else { return .unsettled }
         let decision =
             switch requestedChange {
@@ -142,7 +142,9 @@ extension TaskOwner {
     mutating func amendTask(_ id: TaskID, _ change: Amendment, inLedgerAt index: Int) {
         let before = ledgers[index].primary.state[id]?.expires
         appendEvent(.amended(id, change), inLedgerAt: index)
-        guard let record = ledgers[index].primary.state[id], !record.status.isFinal else { return }
+        guard let record = ledgers[index].primary.state[id], !record.status.isFinal, !record.spec.isReservation else {
+            return
+        }
         if let before, before != record.expires { removeTimer(at: before, for: id, inLedgerAt: index) }
         if let expires = record.expires { ledgers[index].setTimer(at: expires, for: id) }
         if record.status == .scheduled, let due = record.due { ledgers[index].setTimer(at: due, for: id) }

@@ -95,7 +95,14 @@ extension TaskOwner {
                 continue
             }
             guard !ledgers[index].primary.isCongested, budget.tryReserve(bytes: outcome.cost) else { break }
+            let merged = ledgers[index].primary.state.tasks.withRecord(child) { $0.mergedInto == nil ? nil : $0 } ?? nil
+            // A step cannot end before the recovery scan has found the end times of earlier steps.
+            if merged != nil, ledgers[index].recovery.isScanning { break }
             remaining.removeFirst()
+            if let merged {
+                finishMergedTask(merged, with: outcome, inLedgerAt: index, timestamp: timestamp)
+                continue
+            }
             if let root = ledgers[index].primary.state[child], root.spec.isWorkflow {
                 // The child is a nested workflow, and the task that started it has ended, so the workflow is normally
                 // cancelled. The exception is a retried workflow whose starting task failed, because the workflow's own

@@ -85,7 +85,9 @@ extension TaskOwner {
             self.appendEvent(.leased(record.id, lease), inLedgerAt: index)
             chargeLimits(forStartOf: record, inLedgerAt: index, at: now)
         }
-        // A lease may have filled the key of a skipped task, which then must stay out of the ready queue.
+        // A lease may have withdrawn a skipped task of its key, which then must stay out of the ready queue, or may even
+        // have admitted it again.
+        if usesKeyLimits { for item in kept { scheduler.ready.remove(item) } }
         scheduler.ready.putBack(kept.filter { item in !ledgers.contains { $0.keyLimiter.isHolding(item.id) } })
         while grantNeedsMoreTasks(),
             let item = scheduler.ready.popTaskOfNonLocalType(among: types, inQueues: queues)

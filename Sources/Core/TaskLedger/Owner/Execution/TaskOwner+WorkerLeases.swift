@@ -435,7 +435,7 @@ extension TaskOwner {
     public func hasDependentWork(on id: TaskID) -> Bool {
         guard let spec = task(id)?.spec else { return false }
         return spec.workflow != nil || spec.orderingKey != nil || spec.callbackURL != nil || scheduler.isLimited(spec)
-            || parents.isAwaited(id)
+            || spec.keyClaim != nil || parents.isAwaited(id)
     }
 
     /// Returns whether the ledger has recorded an outcome for this attempt. An interruption does not count as an

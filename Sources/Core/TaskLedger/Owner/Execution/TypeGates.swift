@@ -82,7 +82,7 @@ struct TypeGate: Sendable {
 struct TypeGates: Sendable {
     private(set) var byType: [String: TypeGate] = [:]  // Bound: one entry per configured task type.
     /// The `breakerOpenUntil` of each type whose circuit breaker is open.
-    private var cooldownEnds = Deadlines()  // Bound: at most one entry per element of `byType`.
+    private var cooldownEnds = Deadlines<String>()  // Bound: at most one entry per element of `byType`.
 
     var isEmpty: Bool { byType.isEmpty }
     /// When the earliest cooldown ends, or nil if no breaker is open.

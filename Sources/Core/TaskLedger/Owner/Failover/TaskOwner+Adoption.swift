@@ -105,7 +105,7 @@ extension TaskOwner {
                 guard
                     ledgers[index].mayAdopt(
                         acceptance, orphanedFrom: origin?.ledger, isKeyTakenByOtherTask: other != nil, at: now),
-                    !acceptance.spec.isEnqueuedByWorkflow
+                    !acceptance.spec.isEnqueuedByWorkflow, !acceptance.spec.isReservation
                 else { continue }
                 if let part = acceptance.spec.workflow, !ledgers[index].isUnfinishedWorkflow(part.workflow) { continue }
                 if let other {

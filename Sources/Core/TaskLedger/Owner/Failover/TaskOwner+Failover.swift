@@ -167,9 +167,10 @@ extension TaskOwner {
             case .start: slots.endReservation()
             case .ended(let id): uncommittedOutcomes.remove(id)
             case .resultSettled(let id): resultFiles.removeUncommittedChange(for: id)
-            case .grant, .settle, .shardsFrozen, .inherited, .markDirty, .cancelWorkflow: break
+            case .grant, .settle, .shardsFrozen, .inherited, .markDirty, .cancelWorkflow, .claimKey: break
             }
         }
+        effects += owned.claims.heldRequests.map { .unconfirmed(request: $0.id) }
         scheduler.removeTasks(of: owned)
         leases.revoked = leases.revoked.filter { owned.primary.state[$0.key] == nil }
         if let id = slots.isolatedTask, owned.primary.state.contains(id) { slots.endIsolation(of: id) }
@@ -216,6 +217,9 @@ extension TaskOwner {
         let now = ledgers[index].recovery.scanTime
         ledgers[index].primary.copy.repairOrderingKeyBlocking(of: id)
         guard let record = ledgers[index].primary.state[id] else { return }
+        trackLane(of: record, inLedgerAt: index)
+        guard !record.spec.isReservation else { return }
+        trackKeyClaim(of: record, inLedgerAt: index)
         addToWorkflowIndex(record, inLedgerAt: index)
         trackResultsToFetch(of: record)
         if let holder = record.lastRevokedHolder,

@@ -62,7 +62,7 @@ extension TaskOwner {
         else {
             return nil
         }
-        return ledgers[index].primary.state.firstTask(withOrderingKey: key)
+        return ledgers[index].primary.state.firstTask(withOrderingKey: key) { _ in true }?.visibleID
     }
 
     public func waitCause(of record: TaskRecord) -> WaitCause {

@@ -32,13 +32,7 @@ extension OwnedLedger {
     /// task.
     mutating func updateUniqueKeyBindings(afterOutcomeOf record: TaskRecord, limits: Retention) {
         guard let unique = record.spec.unique, let lane = record.spec.orderingKey else { return }
-        if case .period = unique.until, record.willNeverRun,
-            let held = primary.state.keys[Uniqueness.uniqueKeyHolderBindingName(forOrderingKey: lane)],
-            held.task == record.id,
-            held.body != .releasedPeriod
-        {
-            rebindKey(held.name, to: record.id, body: .releasedPeriod, until: held.expiresAt)
-        }
+        if case .period = unique.until, record.willNeverRun { releasePeriod(ofKey: lane, heldBy: record.id) }
         let others = primary.state.unsuccessfulReplacements[lane, default: 0] - (record.status == .completed ? 0 : 1)
         // With the `replace` policy, remember this task as the newest one for its deduplication key, but only if the
         // task has started. A task that never ran has not replaced an older task's work.
@@ -47,6 +41,14 @@ extension OwnedLedger {
         else { return }
         let lifetime = Duration.milliseconds(limits.deadLetterMilliseconds)
         rebindKey(Uniqueness.newestTaskKey(forOrderingKey: lane), to: record.id, until: record.enqueuedAt + lifetime)
+    }
+
+    /// Frees a deduplication key before its fixed period has ended, because its task will never run.
+    mutating func releasePeriod(ofKey lane: String, heldBy task: TaskID) {
+        guard let held = primary.state.keys[Uniqueness.uniqueKeyHolderBindingName(forOrderingKey: lane)],
+            held.task == task, held.body != .releasedPeriod
+        else { return }
+        rebindKey(held.name, to: task, body: .releasedPeriod, until: held.expiresAt)
     }
 
     /// Returns whether retrying this finished task would override newer data: the payload of a later task with the same

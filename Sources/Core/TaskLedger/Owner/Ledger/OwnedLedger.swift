@@ -17,6 +17,13 @@ struct OwnedLedger: Sendable {
     /// See `TaskOwner+TaskFiles.swift`.
     var taskFiles: [TaskID: SortedChunks<TaskID>] = [:]  // Bound: two entries per file.
     var keyLimiter = KeyLimiter()
+    var unreportedKeys = UnreportedKeys()
+    /// The last task that was checked since limits per key were added or removed. Nil once all tasks have been.
+    var keyLimitScanPosition: TaskID?
+    var claims = ClaimTracker()
+    /// When to ask for the status of the task of each reservation that is next in its lane.
+    var reservationChecks = Deadlines<TaskID>()
+    var awaitsRestoredClaimantsUntil = Instant.zero
     private(set) var shards: LedgerShards
     /// Whether outcomes are written to a registry.
     let hasRegistry: Bool
@@ -127,7 +134,7 @@ struct OwnedLedger: Sendable {
         switch action {
         case .ended, .accepted, .markDirty:
             guard fencedUntil == nil || isQuiescing else { return withheldActions.append(action) }
-        case .start, .grant, .settle, .shardsFrozen, .resultSettled, .inherited, .cancelWorkflow: break
+        case .start, .grant, .settle, .shardsFrozen, .resultSettled, .inherited, .cancelWorkflow, .claimKey: break
         }
         primary.whenCommitted(action)
     }

@@ -104,7 +104,7 @@ extension TaskOwner {
 
 extension TaskSpec {
     /// Whether an accepted task needs this one: as its nested workflow, an added step, a signal or a file.
-    var isContinuation: Bool { addedBy != nil || owningTask != nil || startingTask != nil }
+    var isContinuation: Bool { addedBy != nil || owningTask != nil || startingTask != nil || isReservation }
 }
 
 extension Limits {

@@ -23,19 +23,27 @@ extension TaskOwner {
     ///
     /// - Parameter id: The ID that the submission would have as a task of its own.
     /// - Returns: The task into which the submission was merged, or nil if it needs its own task.
-    mutating func coalesceByUniqueKey(_ spec: TaskSpec, submissionID id: TaskID, inLedgerAt index: Int, at now: Instant)
+    mutating func coalesceByUniqueKey(
+        _ spec: TaskSpec, submissionID id: TaskID, statuses: ClaimantStatuses, inLedgerAt index: Int, at now: Instant
+    )
         -> TaskID?
     {
         guard let unique = spec.unique, let lane = spec.orderingKey else { return nil }
         let last = ledgers[index].primary.state.lastTask(withOrderingKey: lane)
         if let last { recoverTaskIfNotYetScanned(last, inLedgerAt: index) }
+        let latest = last.flatMap { last in
+            ledgers[index].primary.state.tasks.withRecord(last) {
+                (id: $0.visibleID, phase: $0.phase(given: statuses, at: now))
+            }
+        }
         guard unique.onRepeat != .keep else {
             return coalesceKeepingExistingTask(
-                lastTask: last, submission: spec, submissionID: id, orderingKey: lane, inLedgerAt: index, at: now)
+                lastTask: last, phase: latest?.phase, submission: spec, submissionID: id, orderingKey: lane,
+                inLedgerAt: index, at: now)
         }
         let marker = KeyName(key: "\(TaskSpec.reservedKeyPrefix)taken/\(id)", orderingKey: lane)
         if let earlier = ledgers[index].primary.state.keys[marker] { return earlier.task }
-        guard let last,
+        guard let last, let latest, latest.phase == .unstarted,
             var change = ledgers[index].primary.state.tasks.withRecord(last, { $0.amendment(merging: spec, at: now) })
                 ?? nil
         else { return nil }
@@ -44,20 +52,21 @@ extension TaskOwner {
             return nil
         }
         change.binding =
-            makeKeyBinding(of: spec, to: last, at: now)
+            makeKeyBinding(of: spec, to: latest.id, at: now)
             ?? KeyBinding(
-                name: marker, body: BodyDigest(high: 0, low: 0), task: last,
+                name: marker, body: BodyDigest(high: 0, low: 0), task: latest.id,
                 expiresAt: now + Limits.coalescedRequestRetention)
         amendTask(last, change, inLedgerAt: index)
-        return last
+        return latest.id
     }
 
     private mutating func coalesceKeepingExistingTask(
-        lastTask last: TaskID?, submission spec: TaskSpec, submissionID id: TaskID, orderingKey lane: String,
+        lastTask last: TaskID?, phase: ClaimantStatus.Phase?, submission spec: TaskSpec, submissionID id: TaskID,
+        orderingKey lane: String,
         inLedgerAt index: Int, at now: Instant
     ) -> TaskID? {
         let unfinished = last.flatMap { ledgers[index].primary.state[$0] }.flatMap {
-            $0.mayStillRun(at: now) ? $0 : nil
+            phase == .unstarted || phase == .started ? $0 : nil
         }
         let held = ledgers[index].primary.state.keys[Uniqueness.uniqueKeyHolderBindingName(forOrderingKey: lane)]
             .flatMap {
@@ -65,9 +74,10 @@ extension TaskOwner {
             }
         let kept: TaskID? =
             switch spec.unique?.until {
-            case .start, nil: unfinished?.wasNeverLeased == true ? last : nil
+            case .start, nil: phase == .unstarted ? unfinished?.visibleID : nil
             case .end:
-                unfinished?.id ?? held.flatMap { spec.isSignal && ledgers[index].mayHaveSignalValue(of: $0) ? $0 : nil }
+                unfinished?.visibleID
+                    ?? held.flatMap { spec.isSignal && ledgers[index].mayHaveSignalValue(of: $0) ? $0 : nil }
             case .period: held.flatMap { ledgers[index].primary.state[$0]?.willNeverRun == true ? nil : $0 }
             }
         guard let kept else { return nil }
@@ -105,19 +115,23 @@ extension BodyDigest {
 extension TaskRecord {
     var willNeverRun: Bool { status == .cancelled || status == .expired }
 
-    fileprivate var wasNeverLeased: Bool {
+    var wasNeverLeased: Bool {
         return run == 1 && attempts == 0
     }
 
-    fileprivate func mayStillRun(at now: Instant) -> Bool { !isCancelRequested && expires.map { $0 > now } ?? true }
+    /// Returns the phase of an unfinished task, or of the task of a reservation.
+    func phase(given statuses: ClaimantStatuses = ClaimantStatuses(), at now: Instant) -> ClaimantStatus.Phase {
+        if isCancelRequested || expires.map({ $0 <= now && !isMergingPayload }) == true { return .stopping }
+        return spec.isReservation ? statuses.phase(ofReservation: self) : wasNeverLeased ? .unstarted : .started
+    }
 
     /// Returns the change that merges the submission `request` into this task, or nil if the two cannot be merged.
     ///
     /// A returned change without a payload means that this task's payload is full. The submission is then not merged,
     /// and the change only makes this task start now.
     fileprivate func amendment(merging request: TaskSpec, at now: Instant) -> Amendment? {
-        guard let own = spec.unique, let wanted = request.unique, own.onRepeat == wanted.onRepeat, wasNeverLeased,
-            mayStillRun(at: now)
+        guard let own = spec.unique, let wanted = request.unique, own.onRepeat == wanted.onRepeat,
+            claimState != .granted, spec.reservation?.mayMerge != false
         else { return nil }
         let immediateStart: Amendment.Start? = due == nil ? nil : .now
         guard own.onRepeat == .append else {
@@ -156,7 +170,7 @@ extension Acceptance {
         guard case .period(let milliseconds)? = spec.unique?.until, let lane = spec.orderingKey else { return nil }
         return KeyBinding(
             name: Uniqueness.uniqueKeyHolderBindingName(forOrderingKey: lane), body: BodyDigest(high: 0, low: 0),
-            task: id,
+            task: spec.reservation?.task ?? id,
             expiresAt: enqueuedAt + .milliseconds(Int64(clamping: milliseconds)))
     }
 }

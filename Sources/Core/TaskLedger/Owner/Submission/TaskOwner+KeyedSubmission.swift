@@ -67,8 +67,10 @@ extension TaskOwner {
     ///   - ids: The ID for each task. If the ledger already knows an ID, the task is treated as a repeated submission.
     ///   - isResend: For each task, whether it may have been sent before.
     ///   - requestID: Identifies the `accepted` effect that is emitted once the decisions are committed.
+    ///   - statuses: The statuses of the tasks behind `reservations(mergeableWith:in:)`.
     public mutating func submit(
         _ specs: [TaskSpec], ids: [TaskID], isResend: [Bool], homeLedger ledger: LedgerID, requestID: UInt64,
+        statuses: ClaimantStatuses = ClaimantStatuses(),
         at now: Instant
     ) throws(KeyedRejection) -> [KeyedDecision] {
         guard let index = ledgerIndex(of: ledger) else { throw .notHome }
@@ -79,7 +81,7 @@ extension TaskOwner {
         }
         if isWorkflow {
             let decision = try decideWorkflowSubmission(specs, ids: ids, inLedgerAt: index, at: now)
-            ledgers[index].primary.whenCommitted(.accepted(request: requestID))
+            acknowledgeSteps(specs, ofWorkflow: decision.task, requestID: requestID, inLedgerAt: index, at: now)
             return [decision]
         }
         // Exclude duplicate submissions from the capacity check, because they create no task. Finding the duplicates
@@ -97,17 +99,21 @@ extension TaskOwner {
         decisions.reserveCapacity(specs.count)
         for (position, spec) in specs.enumerated() {
             decisions.append(
-                decideSubmission(spec, id: ids[position], isResend: isResend[position], inLedgerAt: index, at: now))
+                decideSubmission(
+                    spec, id: ids[position], isResend: isResend[position], statuses: statuses, inLedgerAt: index,
+                    at: now))
         }
         ledgers[index].primary.whenCommitted(.accepted(request: requestID))
         return decisions
     }
 
     private mutating func decideSubmission(
-        _ spec: TaskSpec, id: TaskID, isResend: Bool, inLedgerAt index: Int, at now: Instant
+        _ spec: TaskSpec, id: TaskID, isResend: Bool, statuses: ClaimantStatuses, inLedgerAt index: Int, at now: Instant
     ) -> KeyedDecision {
         if let decision = ledgers[index].duplicateSubmissionDecision(for: spec, id: id, at: now) { return decision }
-        if spec.expiry != 0, let task = coalesceByUniqueKey(spec, submissionID: id, inLedgerAt: index, at: now) {
+        if spec.expiry != 0,
+            let task = coalesceByUniqueKey(spec, submissionID: id, statuses: statuses, inLedgerAt: index, at: now)
+        {
             return .coalesced(task)
         }
         // Only a resent task can have been accepted and evicted before, so skip this check for other tasks. The check
@@ -120,15 +126,18 @@ extension TaskOwner {
         // A FIFO message's sequence number is the time in its ID, so the IDs must ascend in the order of acceptance,
         // whichever nodes generated them. A resent message is still recognized, by its idempotency key.
         let id = spec.isFIFOMessage ? ledgers[index].primary.state.tasks.newest.map(id.advanced) ?? id : id
-        let acceptance = Acceptance(id: id, spec: spec, at: now)
+        acceptKeyedTask(Acceptance(id: id, spec: spec, at: now), inLedgerAt: index)
+        meters.recordArrival(inQueue: spec.queue, at: now)
+        return .accepted(id)
+    }
+
+    mutating func acceptKeyedTask(_ acceptance: Acceptance, inLedgerAt index: Int) {
         appendEvent(.accepted(acceptance), inLedgerAt: index)
         // Make sure that the deduplication key points to the new task. The ledger keeps whichever record of a key
         // expires later, so the key may still point to an earlier, cancelled task.
-        if let period = acceptance.periodBinding, ledgers[index].primary.state.keys[period.name]?.task != id {
-            ledgers[index].rebindKey(period.name, to: id, until: period.expiresAt)
+        if let period = acceptance.periodBinding, ledgers[index].primary.state.keys[period.name]?.task != period.task {
+            ledgers[index].rebindKey(period.name, to: period.task, until: period.expiresAt)
         }
-        meters.recordArrival(inQueue: spec.queue, at: now)
-        return .accepted(id)
     }
 
     /// Accepts or rejects a workflow together with all its steps. Only the workflow's own key is checked for

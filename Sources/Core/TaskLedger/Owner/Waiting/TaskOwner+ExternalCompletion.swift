@@ -39,19 +39,28 @@ extension TaskOwner {
         if let rejection = externalCompletionRejection(token: token, for: record, inLedgerAt: index) {
             return rejection
         }
-        let (id, end) = (record.id, ledgers[index].orderedEndTime(of: record, timestamp: timestamp))
-        switch completion {
-        case .value(let result):
+        if case .value(let result) = completion {
             guard !record.spec.storesValue || canStore(result, for: record, inLedgerAt: index) else {
                 return .storageFull
             }
             ledgers[index].bindSignalKey(of: record, at: now)
-            self.appendEvent(
-                .completed(id, token, result: result, by: me.name, at: end), inLedgerAt: index, afterCommit: .ended(id))
-        case .failure(let failure):
-            self.appendEvent(.failed(id, token, failure, by: nil, at: end), inLedgerAt: index, afterCommit: .ended(id))
         }
+        appendOutcome(completion, token: token, of: record, inLedgerAt: index, timestamp: timestamp)
         return .done
+    }
+
+    /// Finishes a task with an outcome that no attempt has produced.
+    mutating func appendOutcome(
+        _ completion: ExternalCompletion, token: FencingToken, of record: TaskRecord, inLedgerAt index: Int,
+        timestamp: Timestamp
+    ) {
+        let (id, end) = (record.id, ledgers[index].orderedEndTime(of: record, timestamp: timestamp))
+        let event: LedgerEvent =
+            switch completion {
+            case .value(let result): .completed(id, token, result: result, by: me.name, at: end)
+            case .failure(let failure): .failed(id, token, failure, by: nil, at: end)
+            }
+        appendEvent(event, inLedgerAt: index, afterCommit: .ended(id))
     }
 
     /// Returns whether the value of a signal or an uploaded file fits the storage limits. Such values are never evicted

@@ -45,7 +45,7 @@ extension TaskOwner {
             return .unknown
         }
         guard !specs.isEmpty || isLastPart else {
-            ledgers[index].primary.whenCommitted(.accepted(request: requestID))
+            acknowledgeSteps(specs, ofWorkflow: workflowID, requestID: requestID, inLedgerAt: index, at: now)
             return .done
         }
         // Make the client retry later if the ledger is being scanned after a failover, because the existing step names
@@ -84,7 +84,7 @@ extension TaskOwner {
                 inLedgerAt: index,
                 afterCommit: .ended(gate.id))
         }
-        ledgers[index].primary.whenCommitted(.accepted(request: requestID))
+        acknowledgeSteps(specs, ofWorkflow: workflowID, requestID: requestID, inLedgerAt: index, at: now)
         return .done
     }
 

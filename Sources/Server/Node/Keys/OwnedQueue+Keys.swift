@@ -10,6 +10,18 @@ extension OwnedQueue {
     /// Accepts or deduplicates tasks whose keys this node owns, and replies once the decisions are committed. The reply
     /// is nil if the commit cannot be confirmed.
     func acceptKeyedTasks(_ request: KeyedRequest, reply: @escaping @Sendable (KeyedReply?) -> Void) {
+        let duplicates = owner.reservations(mergeableWith: request.specs, in: request.home)
+        guard !duplicates.isEmpty else { return acceptKeyedTasks(request, statuses: ClaimantStatuses(), reply: reply) }
+        startTask { queue in
+            let statuses = await queue.reservations.fetchStatuses(of: duplicates, in: request.home, on: queue)
+            guard statuses.unreachable.isEmpty else { return reply(.unavailable) }
+            queue.acceptKeyedTasks(request, statuses: statuses, reply: reply)
+        }
+    }
+
+    private func acceptKeyedTasks(
+        _ request: KeyedRequest, statuses: ClaimantStatuses, reply: @escaping @Sendable (KeyedReply?) -> Void
+    ) {
         guard !isDraining, !owner.isPaused, !linkProber.isIsolated, placement.hasMinimumReplicas(request.home, on: self)
         else {
             return reply(.unavailable)
@@ -27,8 +39,7 @@ extension OwnedQueue {
             let number = commits.nextRequestNumber()
             let decisions = try owner.submit(
                 request.specs, ids: request.ids, isResend: request.isResend, homeLedger: request.home,
-                requestID: number,
-                at: node.now)
+                requestID: number, statuses: statuses, at: node.now)
             workers.notifier.quickWorkers.recordSubmission(of: request.specs, on: self)
             placement.whenReplicated(requestNumber: number, in: request.home, on: self) { isCommitted in
                 reply(isCommitted ? .decided(decisions, holders: self.owner.replicaNodes(of: request.home)) : nil)
