@@ -102,6 +102,15 @@ import Testing
                 "payload.value: expected Decimal as a JSON number, not a string") == true)
     }
 
+    @Test func compensationsAndCallbacksAreEncodedWithTheirKeys() throws {
+        var workflow = WorkflowBuilder()
+        try workflow.add("first", Job(), undo: Job(), undoOptions: TaskOptions(orderingKey: "account"))
+        try workflow.on(.always, Job(), options: TaskOptions(fairnessKey: "tenant"))
+        let json = try RawJSON(encoding: workflow.nested()).description
+        #expect(json.contains(#""compensate":{"ordering_key":"account","#))
+        #expect(json.contains(#""always":{"fairness_key":"tenant","#))
+    }
+
     /// Idempotency compares bytes, so these must stay the same in every release.
     @Test func nestedWorkflowHasSortedMembersAndExactNumbers() async throws {
         var workflow = WorkflowBuilder("inner")

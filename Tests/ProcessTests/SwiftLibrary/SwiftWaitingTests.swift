@@ -160,6 +160,13 @@ extension ProcessTests {
             let all = try await client.submit(contentsOf: [1, 2, 3].map { Index(number: $0) }, options: append)
             #expect(try await all[2].result() == [1, 2, 3])
             #expect(try await client.submit(Index(number: 9)).result() == [9])
+
+            var period = TaskOptions(unique: .keep("period", until: .seconds(3600)))
+            let original = try await client.submit(Count(number: 5), options: period)
+            period.dependsOn = [original.id]
+            let duplicate = try await client.submit(Count(number: 6), options: period)
+            #expect(duplicate.id != original.id)
+            #expect(try await duplicate.result() == 5)
         }
 
         private func checkExternalCompletion(_ client: Client) async throws {
@@ -223,6 +230,15 @@ extension ProcessTests {
             let workflow = try await client.submit(report)
             #expect(try await workflow.task(sum).result(timeout: .seconds(120)) == 501_501)
             #expect(try await workflow.wait() == "completed")
+        }
+
+        @Test func inMemoryScheduleRunsAreDeduplicated() async throws {
+            let cluster = TestCluster(Self.handlers)
+            let period = TaskOptions(unique: .keep("k", until: .seconds(25)))
+            try await cluster.client.schedule("count", .every(.seconds(10)), Count(number: 1), options: period)
+            await cluster.advance(by: .seconds(40))
+            let runs = try await cluster.submitted(Count.self)
+            #expect(runs.count == 2)
         }
 
         @Test func inMemoryTimeoutsAndExpiriesFollowTestClock() async throws {

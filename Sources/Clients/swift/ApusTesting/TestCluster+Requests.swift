@@ -65,7 +65,15 @@ extension TestCluster: ClusterTransport {
         var task = TestTask(submission, at: time, since: start)
         task.parents = try submission.dependsOn.map { try taskID(forDependency: $0) }
         if let key = submission.key, let known = keys[key] { return known }
-        let mergedID = try mergeIntoTaskWithSameUniqueKey(&task)
+        let uniqueKey = try submission.uniqueKey()
+        if !task.parents.isEmpty, let unique = submission.unique {
+            guard unique.onRepeat == "keep" else {
+                throw Refused(status: 422, detail: "/unique/on_repeat: must be \"keep\" in a task with dependencies")
+            }
+            task.deferredUniqueKey = uniqueKey
+        }
+        applyDeferredUniqueKeys()
+        let mergedID = task.parents.isEmpty ? merge(&task, intoTaskWithUniqueKey: uniqueKey) : nil
         if mergedID == nil { tasks.append(task) }
         if let key = submission.key { keys[key] = mergedID ?? task.id }
         return mergedID ?? task.id
@@ -121,6 +129,9 @@ extension TestCluster: ClusterTransport {
         guard schedule.definition.interval ?? 1 >= 1 else {
             throw Refused(status: 422, detail: "/interval: must be at least 1 second")
         }
+        guard (schedule.task.unique?.onRepeat ?? "keep") == "keep" else {
+            throw Refused(status: 422, detail: "/task/unique/on_repeat: must be \"keep\" in a schedule")
+        }
         if let known = schedules.firstIndex(where: { $0.name == schedule.name }) {
             if !schedules[known].hasSameDefinition(as: schedule) { schedules[known] = schedule }
         } else {
@@ -135,6 +146,7 @@ extension TestCluster: ClusterTransport {
         let unfinished = tasks.indices.filter { tasks[$0].isUnfinished && tasks[$0].schedule == schedule.name }
         if schedule.definition.overlap == "skip", !unfinished.isEmpty { return }
         if schedule.definition.overlap == "replace" { for index in unfinished { tasks[index].status = .cancelled } }
-        tasks.append(TestTask(schedule.task, at: time, since: start, by: schedule.name))
+        var task = TestTask(schedule.task, at: time, since: start, by: schedule.name)
+        if merge(&task, intoTaskWithUniqueKey: schedule.uniqueKey) == nil { tasks.append(task) }
     }
 }

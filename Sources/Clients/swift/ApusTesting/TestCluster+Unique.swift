@@ -33,28 +33,39 @@ struct TestUnique: Decodable {
     }
 }
 
+extension TestSubmission {
+    /// Returns the queue, type and unique key, which together identify duplicates, or nil without a unique key.
+    func uniqueKey() throws -> [String]? {
+        guard let unique else { return nil }
+        return [queue, taskType, try unique.resolvedKey(for: payload)]
+    }
+}
+
 /// Deduplication: submissions with the same unique key are merged into the pending task.
 extension TestCluster {
     /// Merges a submission into an existing task with the same unique key, if the policy allows it.
     ///
     /// - Returns: The ID of the existing task, or nil if the submission becomes a new task.
-    func mergeIntoTaskWithSameUniqueKey(_ task: inout TestTask) throws -> String? {
-        guard let unique = task.submission.unique else { return nil }
+    func merge(_ task: inout TestTask, intoTaskWithUniqueKey uniqueKey: [String]?) -> String? {
+        guard let uniqueKey, let unique = task.submission.unique else { return nil }
         let payload = task.submission.payload
-        let uniqueKey = [task.submission.queue, task.submission.taskType, try unique.resolvedKey(for: payload)]
+        let earlier = tasks.indices.filter { tasks[$0].uniqueKey == uniqueKey }
         task.uniqueKey = uniqueKey
+        task.uniquePlace = (earlier.count, time)
         if let limit = unique.atMost { task.due = min(task.due, time + .seconds(limit)) }
         // Delay the task until the next multiple of `align` seconds. The multiples count from the start of virtual time
         // instead of the real clock, so that tests are deterministic.
         if let align = unique.align { task.due = .seconds(((time.seconds / align).rounded(.down) + 1) * align) }
         if unique.onRepeat == "append" { task.submission.payload = .array([payload]) }
-        guard let index = tasks.lastIndex(where: { $0.uniqueKey == uniqueKey }) else { return nil }
+        guard let index = earlier.first(where: { tasks[$0].uniquePlace.position == earlier.count - 1 }) else {
+            return nil
+        }
         let last = tasks[index]
         let isUnstarted = last.isUnfinished && last.attempt == 0
         if unique.onRepeat == "keep" {
             if last.status == .cancelled || last.status == .expired { return nil }
             if let seconds = unique.until.flatMap({ Double($0.description) }) {
-                return time < last.submittedAt + .seconds(seconds) ? last.id : nil
+                return time < last.uniquePlace.time + .seconds(seconds) ? last.id : nil
             }
             return (unique.until?.string == "end" ? last.isUnfinished : isUnstarted) ? last.id : nil
         }
@@ -76,9 +87,35 @@ extension TestCluster {
         return last.id
     }
 
+    /// Deduplicates the tasks whose dependencies have finished, and gives each duplicate the other task's outcome.
+    func applyDeferredUniqueKeys() {
+        for index in tasks.indices where tasks[index].isUnfinished && tasks[index].deferredUniqueKey != nil {
+            var task = tasks[index]
+            let runsAfterFailure = task.submission.onDependencyFailure == "run"
+            guard parents(of: task).allSatisfy({ runsAfterFailure ? !$0.isUnfinished : $0.status == .completed }) else {
+                continue
+            }
+            let (mergedID, uniqueKey) = (task.mergedInto, task.deferredUniqueKey)
+            let known = tasks.first { $0.id == mergedID && $0.status != .cancelled && $0.status != .expired }
+            let otherID = known?.id ?? merge(&task, intoTaskWithUniqueKey: uniqueKey)
+            task.mergedInto = otherID
+            if let other = tasks.first(where: { $0.id == otherID }) {
+                task.uniqueKey = nil
+                if !other.isUnfinished {
+                    (task.status, task.result, task.error) = (other.status, other.result, other.error)
+                }
+            } else {
+                task.deferredUniqueKey = nil
+            }
+            tasks[index] = task
+        }
+    }
+
     /// Returns whether an earlier task with the same unique key is unfinished. Such tasks run one at a time.
     func isBlockedByUniqueKey(_ task: TestTask) -> Bool {
         guard let uniqueKey = task.uniqueKey, task.isUnfinished else { return false }
-        return tasks.first { $0.uniqueKey == uniqueKey && $0.isUnfinished }?.id != task.id
+        return tasks.contains {
+            $0.uniqueKey == uniqueKey && $0.isUnfinished && $0.uniquePlace.position < task.uniquePlace.position
+        }
     }
 }

@@ -63,6 +63,7 @@ public actor TestCluster {
     public func advance(by duration: Duration) async {
         let end = time + duration
         while !Task.isCancelled {
+            applyDeferredUniqueKeys()
             let task = nextDueTask()
             let firing = schedules.indices.filter { schedules[$0].next != nil }.min {
                 nextFiringTime(ofScheduleAt: $0) < nextFiringTime(ofScheduleAt: $1)
@@ -116,7 +117,7 @@ public actor TestCluster {
 
     private func isBlocked(_ task: TestTask) -> Bool {
         task.isAwaitingCompletion || parents(of: task).contains(where: \.isUnfinished) || isSuspended(task)
-            || isBlockedByUniqueKey(task)
+            || task.mergedInto != nil || isBlockedByUniqueKey(task)
     }
 
     /// Runs a task, together with the other due tasks that belong in its chunk.

@@ -45,6 +45,7 @@ struct TestSchedule {
     let name: String
     let definition: Definition
     let task: TestSubmission
+    let uniqueKey: [String]?
     private let body: Data
     /// The virtual time of the next run. Nil if only the test can fire the schedule.
     private(set) var next: Duration?
@@ -54,6 +55,7 @@ struct TestSchedule {
         self.body = body
         definition = try JSON.decode(Definition.self, from: body)
         task = try JSON.decode(Body.self, from: body).task
+        uniqueKey = try task.uniqueKey()
         next = definition.paused ? nil : definition.interval.map { time + .seconds($0) }
     }
 

@@ -103,6 +103,12 @@ struct TestTask {
     /// The task's queue, type and unique key, which together identify its duplicates. Nil if the task has no unique
     /// key.
     var uniqueKey: [String]?
+    /// The unique key of a task with dependencies, until the task has its place among the tasks of that key.
+    var deferredUniqueKey: [String]?
+    /// The task's place among the tasks of its unique key, and when it took that place.
+    var uniquePlace = (position: 0, time: Duration.zero)
+    /// The ID of the task whose outcome this duplicate takes.
+    var mergedInto: String?
     /// True if the task's dependencies have finished and it is waiting for a client to complete it.
     var isAwaitingCompletion = false
     /// The tasks and signals that the task is waiting for, and the deadline of the wait. Nil unless the task is

@@ -11,8 +11,8 @@ extension Client {
     ///   - name: The name of the schedule. It may contain lowercase letters, digits, `.`, `_` and `-`.
     ///   - times: When the schedule fires.
     ///   - parameters: The task to submit.
-    ///   - options: Options for each task. Start times, keys and dependencies are not allowed, because each run is a
-    ///     separate task.
+    ///   - options: Options for each task. Start times, idempotency keys and dependencies are not allowed, because each
+    ///     run is a separate task. `orderingKey` and `unique` must be set here: they are not inherited from the type.
     ///   - overlap: What to do if the task of an earlier run is still unfinished.
     ///   - catchUp: Which missed runs to make up, for example after an outage.
     ///   - jitter: The maximum random delay added to each task.

@@ -171,8 +171,9 @@ public struct TaskOptions: Encodable, Hashable, Sendable {
             signals: signals ?? fallback.signals, unique: unique ?? fallback.unique)
     }
 
-    /// A copy of the options for use in a schedule, without start times, absolute expiry, deduplication and ordering
-    /// keys, or dependencies. Those options apply to a single task, but a schedule submits a new task for every run.
+    /// The options that a schedule inherits from its task type. Start times, absolute expiry, idempotency keys and
+    /// dependencies apply to a single task. An inherited ordering or deduplication key would delay or merge the runs of
+    /// existing schedules, and nodes before 1.4 would reject it.
     var applicableToSchedule: TaskOptions {
         var options = self
         (options.delay, options.runAt, options.expiresAt) = (nil, nil, nil)

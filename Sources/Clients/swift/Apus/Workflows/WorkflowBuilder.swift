@@ -95,6 +95,18 @@ public struct WorkflowBuilder: Sendable {
         _ ref: String, _ task: Parameters, after parents: [any WorkflowStep] = [], joining group: Group? = nil,
         waitingAtMost maxWait: Duration? = nil, undo: (any TaskParameters)? = nil, options: TaskOptions = TaskOptions()
     ) throws -> Step<Parameters> {
+        try add(
+            ref, task, after: parents, joining: group, waitingAtMost: maxWait, undo: undo, undoOptions: TaskOptions(),
+            options: options)
+    }
+
+    /// Adds a step whose compensating task has its own options, such as a fairness key or an ordering key.
+    @discardableResult
+    public mutating func add<Parameters: TaskParameters>(
+        _ ref: String, _ task: Parameters, after parents: [any WorkflowStep] = [], joining group: Group? = nil,
+        waitingAtMost maxWait: Duration? = nil, undo: (any TaskParameters)?, undoOptions: TaskOptions,
+        options: TaskOptions = TaskOptions()
+    ) throws -> Step<Parameters> {
         var step = try encodeStep(named: ref, task: task, dependencies: parents, options: options)
         if let group {
             step.json = step.json.addingJSONMember("after_group", encodedValue: try JSON.encode(group.name))
@@ -103,7 +115,8 @@ public struct WorkflowBuilder: Sendable {
             step.json = step.json.addingJSONMember("wait_at_most", encodedValue: try JSON.encode(maxWait.seconds))
         }
         if let undo {
-            step.json = step.json.addingJSONMember("compensate", encodedValue: try encodeCompensationOrCallback(undo))
+            let compensation = try encodeCompensationOrCallback(undo, options: undoOptions)
+            step.json = step.json.addingJSONMember("compensate", encodedValue: compensation)
         }
         steps.append(step)
         return Step(ref)
@@ -128,7 +141,12 @@ public struct WorkflowBuilder: Sendable {
     /// Sets a callback task that runs after the steps have finished. It can read the results of the final steps with
     /// `TaskContext.results()`.
     public mutating func on(_ event: CallbackEvent, _ task: some TaskParameters) throws {
-        callbacks[event] = try encodeCompensationOrCallback(task)
+        try on(event, task, options: TaskOptions())
+    }
+
+    /// Sets a callback task with its own options, such as a fairness key or an ordering key.
+    public mutating func on(_ event: CallbackEvent, _ task: some TaskParameters, options: TaskOptions) throws {
+        callbacks[event] = try encodeCompensationOrCallback(task, options: options)
     }
 
     /// Wraps this workflow in a task, for use as a step of another workflow or in a schedule. The workflow must fit
@@ -172,15 +190,17 @@ public struct WorkflowBuilder: Sendable {
         )
     }
 
-    /// Encodes a compensation or callback task. The cluster submits such a task itself, and supports only the queue,
-    /// priority, retry and timeout options for it.
-    private mutating func encodeCompensationOrCallback<Parameters: TaskParameters>(_ task: Parameters) throws -> Data {
+    /// Encodes a compensation or callback task. It inherits only the queue, priority, retry and timeout options of its
+    /// type, which nodes of every version accept for such a task.
+    private mutating func encodeCompensationOrCallback<Parameters: TaskParameters>(
+        _ task: Parameters, options: TaskOptions
+    ) throws -> Data {
         let all = Parameters.options
         types.formUnion(DeclaredTypes.taskTypes(in: task))
-        let options = TaskOptions(
+        let inherited = TaskOptions(
             queue: all.queue, priority: all.priority, maxRetries: all.maxRetries, timeout: all.timeout, retry: all.retry
         )
-        return try Submission(task, options).encodedJSON()
+        return try Submission(task, options.merging(defaults: inherited)).encodedJSON()
     }
 }
 
