@@ -40,6 +40,7 @@ package final class ModelRun {
     package static func plantBug(_ bug: String) {}
 
     /// Runs the test for one seed, followed by `QueueModelRun`.
+    /// `KeyModelRun` runs last.
     /// - Returns: The first difference from the model and the actions that led to it, or nil if there is no difference.
     package static func runAndDescribeFailure(seed: UInt64) -> String? {
         var run: ModelRun?
@@ -51,7 +52,7 @@ package final class ModelRun {
             return (["seed \(seed): \(error), after:"] + (run?.log ?? [])).joined(separator: "\n  ")
         }
         run = nil
-        return QueueModelRun.runAndDescribeFailure(seed: seed)
+        return QueueModelRun.runAndDescribeFailure(seed: seed) ?? KeyModelRun.runAndDescribeFailure(seed: seed)
     }
 
     private init(seed: UInt64) throws {

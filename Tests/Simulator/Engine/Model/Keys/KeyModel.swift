@@ -1,0 +1,197 @@
+/// The rules of ordering keys, deduplication and limits per key, without ledgers, nodes or real time. The model shares no
+/// code with the product.
+///
+/// The consequences of one action can race, as when two duplicates of a cancelled task claim its key again.
+/// `settledStates` therefore returns every state that the rules allow, and the cluster must match one of them.
+struct KeyModel: Hashable {
+    typealias Key = KeyModelTask.Key
+
+    private(set) var tasks: [KeyModelTask] = []
+    var tenantConcurrency: Int?
+    var cancelledWorkflows: Set<Int> = []  // Bound: one entry per workflow of a test run.
+    /// Each key's unfinished tasks, in the order in which they run.
+    private var queues: [Key: [Int]] = [:]  // Bound: one entry per key.
+    private var periodHolders: [Key: Int] = [:]  // Bound: one entry per key.
+
+    var hasShortPeriod: Bool { periodHolders[.shortPeriod] != nil }
+
+    func steps(of workflow: Int?) -> [Int] { tasks.indices.filter { tasks[$0].workflow == workflow } }
+
+    func isReady(_ index: Int) -> Bool {
+        let task = tasks[index]
+        return task.isWaiting && !task.awaitsParent && !task.request.isDelayed
+            && task.key.map { task.claimsKey ? task.keyState == .granted : queues[$0]?.first == index } ?? true
+    }
+
+    func mayLease(_ index: Int) -> Bool {
+        guard isReady(index) else { return false }
+        guard let tenant = tasks[index].tenant, let tenantConcurrency else { return true }
+        return tasks.count { $0.tenant == tenant && $0.status == .running } < tenantConcurrency
+    }
+
+    /// Returns whether a retry of a plain `replace` task must be refused, because it would undo a newer task's work.
+    func isSuperseded(_ index: Int) -> Bool {
+        tasks[index].key == .replace && tasks[index].source == .plain
+            && tasks[(index + 1)...].contains {
+                $0.key == .replace && $0.mergedInto == nil && (!$0.status.isFinal || $0.hasStarted)
+            }
+    }
+
+    // MARK: Actions
+
+    mutating func submit(_ task: KeyModelTask) {
+        let index = tasks.count
+        tasks.append(task)
+        tasks[index].awaitsParent = task.parent != nil
+        if !task.claimsKey || task.parent == nil { joinQueue(index) }
+        if mayBeGranted(index) { grantKey(to: index) }
+    }
+
+    mutating func lease(_ index: Int) { (tasks[index].status, tasks[index].hasStarted) = (.running, true) }
+
+    mutating func complete(_ index: Int) { finish(index, as: .completed, outcomeSource: index) }
+
+    mutating func fail(_ index: Int, isRetryable: Bool) {
+        if tasks[index].isCancelRequested {
+            finish(index, as: .cancelled)
+        } else if isRetryable, !tasks[index].hasUsedAutomaticRetry {
+            (tasks[index].status, tasks[index].hasUsedAutomaticRetry) = (.waiting, true)
+        } else {
+            finish(index, as: .failed, outcomeSource: index)
+        }
+    }
+
+    mutating func cancel(_ index: Int) {
+        if tasks[index].status == .running {
+            tasks[index].isCancelRequested = true
+        } else {
+            finish(index, as: .cancelled)
+        }
+    }
+
+    /// Retries a task or, if it is a step, all unsuccessful steps of its workflow.
+    mutating func retry(_ retried: Int) {
+        for index in tasks[retried].workflow.map({ steps(of: $0) }) ?? [retried]
+        where tasks[index].status.isUnsuccessful {
+            var task = tasks[index]
+            task.request = KeyModelTask.Request(payloads: task.request.payloads)
+            (task.status, task.keyState, task.awaitsParent) = (.waiting, .unclaimed, task.parent != nil)
+            (task.isManualRetry, task.hasUsedAutomaticRetry, task.isCancelRequested) = (true, false, false)
+            task.outcomeSource = nil
+            tasks[index] = task
+            if !task.claimsKey { joinQueue(index) }
+        }
+    }
+
+    /// Ends all running attempts, because a cluster restored from a backup has no leases.
+    mutating func dropAllLeases() {
+        for index in tasks.indices where tasks[index].status == .running {
+            if tasks[index].isCancelRequested { finish(index, as: .cancelled) } else { tasks[index].status = .waiting }
+        }
+    }
+
+    private mutating func finish(_ index: Int, as status: ModelStatus, outcomeSource: Int? = nil) {
+        // Merged payloads become part of a claiming task only when it is granted its key.
+        if tasks[index].isMergingPayload { tasks[index].request.payloads = [index] }
+        (tasks[index].status, tasks[index].outcomeSource, tasks[index].awaitsParent) = (status, outcomeSource, false)
+        tasks[index].request = KeyModelTask.Request(payloads: tasks[index].request.payloads)
+        tasks[index].keyState = .unclaimed
+        guard let key = tasks[index].key else { return }
+        queues[key, default: []].removeAll { $0 == index }
+        if status == .cancelled || status == .expired, periodHolders[key] == index { periodHolders[key] = nil }
+    }
+
+    // MARK: Keys
+
+    /// Adds a task to its key's queue, unless it is a duplicate.
+    private mutating func joinQueue(_ index: Int) {
+        guard let key = tasks[index].key else { return }
+        guard tasks[index].isUnstarted, let other = taskAcceptingDuplicates(of: key) else {
+            if key.hasPeriod, tasks[index].isUnstarted { periodHolders[key] = index }
+            queues[key, default: []].append(index)
+            tasks[index].keyState = .queued
+            return
+        }
+        let request = tasks[index].request
+        tasks[index].keyState = .merged(into: other)
+        if key == .replace { tasks[other].request = request }
+        if key == .append {
+            tasks[other].request.payloads += request.payloads
+            if request.expiry == .unset { tasks[other].request.expiry = .unset }
+        }
+    }
+
+    private func taskAcceptingDuplicates(of key: Key) -> Int? {
+        if key.hasPeriod { return periodHolders[key] }
+        guard key.isUnique, let index = queues[key]?.last, case let last = tasks[index], !last.isCancelRequested,
+            last.request.expiry != .elapsed
+        else { return nil }
+        return key == .untilEnd || last.isUnstarted && !(key.mergesPayloads && last.keyState == .granted) ? index : nil
+    }
+
+    private func mayBeGranted(_ index: Int) -> Bool {
+        let task = tasks[index]
+        guard task.claimsKey, task.keyState == .queued, !(task.isMergingPayload && task.request.isDelayed),
+            let queue = task.key.flatMap({ queues[$0] }), let first = queue.first
+        else { return false }
+        guard tasks[first].awaitsParent else { return first == index }
+        // A task that waits for its dependencies is passed by those claiming tasks that it could depend on.
+        return index
+            == queue.first { tasks[$0].claimsKey && (tasks[$0].source != .subscription || tasks[$0].isManualRetry) }
+    }
+
+    private mutating func grantKey(to index: Int) {
+        guard let key = tasks[index].key, let queue = queues[key] else { return }
+        queues[key] = [index] + queue.filter { $0 != index }
+        tasks[index].keyState = .granted
+    }
+
+    // MARK: Consequences
+
+    /// Applies the automatic transitions in every possible order, and returns the states in which none is left.
+    static func settledStates(from initial: [KeyModel], firingTimers: Bool) -> [KeyModel] {
+        var (unvisited, settled, seen) = (initial, [KeyModel](), Set<KeyModel>())
+        while let state = unvisited.popLast() {
+            guard seen.insert(state).inserted else { continue }
+            let successors = state.successors(firingTimers: firingTimers)
+            if successors.isEmpty { settled.append(state) } else { unvisited += successors }
+        }
+        return settled
+    }
+
+    private func successors(firingTimers: Bool) -> [KeyModel] {
+        var states: [KeyModel] = []
+        func allow(_ transition: (inout KeyModel) -> Void) {
+            var next = self
+            transition(&next)
+            states.append(next)
+        }
+        if firingTimers, hasShortPeriod { allow { $0.periodHolders[.shortPeriod] = nil } }
+        for (index, task) in tasks.enumerated() where task.exists && !task.status.isFinal {
+            if firingTimers, task.request.isDelayed { allow { $0.tasks[index].request.isDelayed = false } }
+            if firingTimers, task.request.expiry == .running { allow { $0.tasks[index].request.expiry = .elapsed } }
+            guard task.isWaiting else { continue }
+            if task.request.expiry == .elapsed, !task.isMergingPayload { allow { $0.finish(index, as: .expired) } }
+            if let workflow = task.workflow, cancelledWorkflows.contains(workflow) { allow { $0.cancel(index) } }
+            if task.awaitsParent, let parent = task.parent {
+                if tasks[parent].status == .completed { allow { $0.tasks[index].awaitsParent = false } }
+                if tasks[parent].status.isUnsuccessful { allow { $0.cancel(index) } }
+            } else if let other = task.mergedInto {
+                if tasks[other].status.isFinal { allow { $0.passOutcome(of: other, toDuplicate: index) } }
+            } else if task.claimsKey, task.keyState == .unclaimed {
+                allow { $0.joinQueue(index) }
+            } else if mayBeGranted(index) {
+                allow { $0.grantKey(to: index) }
+            }
+        }
+        return states
+    }
+
+    private mutating func passOutcome(of other: Int, toDuplicate index: Int) {
+        switch (tasks[other].status, tasks[index].key?.mergesPayloads == true) {
+        case (.completed, _), (.failed, false): finish(index, as: tasks[other].status, outcomeSource: other)
+        case (_, true): finish(index, as: .cancelled)
+        case (_, false): tasks[index].keyState = .unclaimed
+        }
+    }
+}
