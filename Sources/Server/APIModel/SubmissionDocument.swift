@@ -26,9 +26,13 @@ public struct SubmissionDocument: Hashable, Sendable, Decodable {
     public var metadata: [String: String]?
     public var fairnessKey: String?
     public var submittedBy: String?
+    public var orderingKey: String?
+    /// The deduplication settings, as in a request.
+    public var unique: VerbatimJSON?
 
     enum CodingKeys: String, CodingKey {
-        case payload, priority, queue, retry, timeout, delay, delivery, metadata
+        case payload, priority, queue, retry, timeout, delay, delivery, metadata, unique
+        case orderingKey = "ordering_key"
         case taskType = "task_type"
         case maxRetries = "max_retries"
         case expiresIn = "expires_in"
@@ -59,6 +63,20 @@ public struct SubmissionDocument: Hashable, Sendable, Decodable {
         metadata = spec.labels
         fairnessKey = spec.fairnessKey
         submittedBy = spec.submittedBy
+        unique = spec.keyClaim?.unique.map(Self.scheduledUniqueField)
+        orderingKey = unique == nil ? spec.keyClaim?.orderingKey : nil
+    }
+
+    /// Returns the `unique` field of a schedule's task, which can only have the options of `keep`.
+    private static func scheduledUniqueField(_ unique: Uniqueness) -> VerbatimJSON {
+        var json = Array(#"{"key":"#.utf8) + JSONWriter.encodedBytes(of: unique.key)
+        json += #","on_repeat":"keep","until":"#.utf8
+        switch unique.until {
+        case .start: json += JSONWriter.encodedBytes(of: "start")
+        case .end: json += JSONWriter.encodedBytes(of: "end")
+        case .period(let milliseconds): json += JSONWriter.encodedBytes(of: Double(milliseconds) / 1000)
+        }
+        return VerbatimJSON(json + [UInt8(ascii: "}")])
     }
 }
 
@@ -68,7 +86,8 @@ extension SubmissionDocument: JSONWritable {
     /// Writes the submission as a JSON object.
     ///
     /// - Parameter includingNulls: Whether to write nil fields as `null`. A nil `delay` is always omitted, because a
-    ///   schedule's task cannot have a delay.
+    ///   schedule's task cannot have a delay. So are nil `orderingKey` and `unique`, because a schedule may be
+    ///   sent back to an older node, which rejects unknown fields.
     package func write(to json: inout JSONWriter, includingNulls: Bool) {
         json.writeObject(keyedBy: CodingKeys.self) { object in
             func writeMember(_ key: CodingKeys, value: (some JSONWritable)?) {
@@ -89,6 +108,8 @@ extension SubmissionDocument: JSONWritable {
             writeMember(.metadata, value: metadata)
             writeMember(.fairnessKey, value: fairnessKey)
             writeMember(.submittedBy, value: submittedBy)
+            if let orderingKey { writeMember(.orderingKey, value: orderingKey) }
+            if let unique { writeMember(.unique, value: unique) }
         }
     }
 }

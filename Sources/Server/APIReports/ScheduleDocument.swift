@@ -145,8 +145,9 @@ extension Schemas {
                     "The retry limit, or null if each run uses the queue's default. `retry` and `timeout` can be null for the same reason."
                 ),
                 "retry": nullable(retryPolicy), "timeout": nullable(number), "expires_in": nullable(number),
-                "callback_url": nullable(string),
-            ]) { $1 }),
+                "callback_url": nullable(string), "ordering_key": string,
+                "unique": object(["key": string, "on_repeat": string, "until": ["type": ["string", "number"]]]),
+            ]) { $1 }, optional: ["ordering_key", "unique"]),
         "version": described(count, "The schedule's version number, which increases with every change."),
         "created_at": time,
         "changed_at": described(

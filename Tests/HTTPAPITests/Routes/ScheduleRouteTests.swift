@@ -92,7 +92,7 @@ import Testing
         (#"{"interval":1,"jitter":86401,"task":{"task_type":"a"}}"#, ["/jitter"]),
         (#"{"interval":1,"every":1,"task":{"task_type":"a"}}"#, ["/every"]),
         (#"{"interval":1,"interval":2,"task":{"task_type":"a"}}"#, ["/interval"]),
-        (scheduleBody(withTaskFields: #""ordering_key":"k""#), ["/task/ordering_key"]),
+        (scheduleBody(withTaskFields: #""unique":{"key":"k","on_repeat":"replace"}"#), ["/task/unique/on_repeat"]),
         (scheduleBody(withTaskFields: #""idempotency_key":"k""#), ["/task/idempotency_key"]),
         (scheduleBody(withTaskFields: #""idempotency_window":5"#), ["/task/idempotency_window"]),
         (scheduleBody(withTaskFields: #""delay":5"#), ["/task/delay"]),

@@ -42,7 +42,9 @@ import Testing
             (#"{"topic":"a","task":{}}"#, "/task/task_type"),
             (#"{"topic":"a","task":{"task_type":"t","payload":"{{order.id}}"}}"#, "/task/payload"),
             (#"{"topic":"a","task":{"task_type":"t","run_at":"2030-01-01T00:00:00Z"}}"#, "/task/run_at"),
-            (#"{"topic":"a","task":{"task_type":"t","ordering_key":"k"}}"#, "/task/ordering_key"),
+            (#"{"topic":"a","task":{"task_type":"t","ordering_key":"{{id}}"}}"#, "/task/ordering_key"),
+            (#"{"topic":"a","task":{"task_type":"t","unique":"{{topic.id}}"}}"#, "/task/unique"),
+            (#"{"topic":"a","task":{"task_type":"t","fairness_key":"{{topic}}{{id}}"}}"#, "/task/fairness_key"),
             (#"{"topic":"a","task":{"task_type":"t","priority":11}}"#, "/task/priority"),
             (#"{"topic":"a","task":{"task_type":"t"},"tsk":1}"#, "/tsk"),
         ] as [(String, String)])

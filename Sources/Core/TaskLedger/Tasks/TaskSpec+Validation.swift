@@ -59,6 +59,7 @@ extension TaskSpec {
             lengthViolation(of: idempotency?.key, field: "idempotency key", allowedBytes: 1...Limits.keyBytes),
             maximumViolation(of: idempotency?.window ?? 0, field: "idempotency window", upTo: year),
             lengthViolation(of: orderingKey, field: "ordering key", allowedBytes: 1...Limits.keyBytes),
+            lengthViolation(of: keyClaim?.orderingKey, field: "ordering key", allowedBytes: 1...Limits.keyBytes),
             lengthViolation(of: callbackURL, field: "callback URL", allowedBytes: 0...Limits.urlBytes),
             lengthViolation(of: submittedBy, field: "submitter", allowedBytes: 0...Limits.submitterBytes),
         ]

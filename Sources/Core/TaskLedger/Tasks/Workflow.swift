@@ -12,6 +12,9 @@ public struct FollowUp: Hashable, Sendable {
     public var delivery = TaskSpec.Delivery.atLeastOnce
     /// Milliseconds for which the outcome is kept. Nil means the default.
     public var resultTTL: UInt64?
+    public var fairnessKey: String?
+    /// The ordering key, which the task claims when it is enqueued.
+    public var orderingKey: String?
 
     public init(
         type: String, payload: [UInt8] = Array("null".utf8), queue: String = "default", priority: Priority = .normal,
@@ -25,7 +28,9 @@ public struct FollowUp: Hashable, Sendable {
         self.timeout = timeout
     }
 
-    var cost: Int { 64 + payload.count + type.utf8.count + queue.utf8.count }
+    var cost: Int { 64 + payload.count + type.utf8.count + queue.utf8.count + keyBytes }
+
+    private var keyBytes: Int { (fairnessKey?.utf8.count ?? 0) + (orderingKey?.utf8.count ?? 0) }
 }
 
 /// A workflow's failure policy and callbacks.

@@ -29,6 +29,8 @@ extension ByteWriter {
         writeVarint(UInt64(value.timeout))
         writeField(1, value.delivery, unlessEqualTo: .atLeastOnce) { $0.writeUInt8($1.rawValue) }
         writeField(2, value.resultTTL) { $0.writeVarint($1) }
+        writeField(3, value.fairnessKey) { $0.writeString($1) }
+        writeField(4, value.orderingKey) { $0.writeString($1) }
         writeEndOfFields()
     }
 
@@ -78,6 +80,8 @@ extension ByteReader {
             switch number {
             case 1: followUp.delivery = try reader.readDeliveryGuarantee()
             case 2: followUp.resultTTL = try reader.readPeriodMilliseconds("result TTL")
+            case 3: followUp.fairnessKey = try reader.readFairnessKey()
+            case 4: followUp.orderingKey = try reader.readKey("ordering key")
             default: return false
             }
             return true

@@ -1,4 +1,4 @@
-import ApusDigests
+import ApusService
 import ApusTaskLedger
 
 /// Computes a digest of a request. Comparing digests shows whether a request that reuses an idempotency key is a repeat
@@ -20,13 +20,7 @@ enum Fingerprint {
     }
 
     /// Returns a digest of the whole body, for requests that count as equal only if all their bytes are equal.
-    static func digest(ofBytes body: [UInt8]) -> BodyDigest {
-        var words: [UInt64] = [0, 0]
-        for (index, byte) in SHA256.digest(of: body).prefix(16).enumerated() {
-            words[index / 8] = words[index / 8] << 8 | UInt64(byte)
-        }
-        return BodyDigest(high: words[0], low: words[1])
-    }
+    static func digest(ofBytes body: [UInt8]) -> BodyDigest { BodyDigest(hashing: body) }
 
     private static func trimmingWhitespaceAndColons(from range: Range<Int>, in bytes: [UInt8]) -> Range<Int> {
         let isSpace = { (byte: UInt8) in byte == 0x20 || (0x09...0x0D).contains(byte) || byte == UInt8(ascii: ":") }

@@ -151,8 +151,8 @@ extension Schemas {
 
     private static let scheduledTask = described(
         submissionSchema(in: .schedule),
-        "The task to submit on each run. It cannot have a start time, dependencies, or an idempotency, "
-            + "ordering or deduplication key. Its payload is limited to \(Limits.scheduledPayloadBytes) bytes."
+        "The task to submit on each run. It cannot have a start time, dependencies or an idempotency key, "
+            + "and `unique` supports only `keep`. Its payload is limited to \(Limits.scheduledPayloadBytes) bytes."
     )
 
     static let scheduleDraft: JSONValue = [

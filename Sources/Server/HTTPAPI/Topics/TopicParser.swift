@@ -16,10 +16,11 @@ enum TopicParser {
         case .expiresAt:
             "is not allowed in a subscription; use expires_in, which counts from when the message is published"
         case .idempotencyKey, .idempotencyWindow: "is not allowed in a subscription; set it on the published message"
-        case .orderingKey: "is not allowed in a subscription, because the tasks of a message are accepted together"
         default: "is not allowed in a subscription"
         }
     }
+
+    private static let keyContext = KeyContext(isInSubscription: true)
 
     static let topicRule =
         "must be at most \(Limits.topicBytes) bytes of dot-separated words made of letters, digits, _ and -"
@@ -29,7 +30,7 @@ enum TopicParser {
 
     /// Parses the body of `PUT /api/subscriptions/{subscription}`.
     ///
-    /// - Returns: The subscription, and the task that it would create for a message published now.
+    /// - Returns: The subscription, and its task, whose payload and keys are templates.
     static func parseSubscription(
         named name: String, body: [UInt8], now: Timestamp
     ) throws(Problem) -> (subscription: Subscription, task: TaskSpec) {
@@ -85,12 +86,11 @@ enum TopicParser {
             }
         }
         var parser = JSONPullParser(task)
-        switch try SubmissionParser.parse(&parser, now: now) {
+        switch try SubmissionParser.parse(&parser, now: now, keyContext: keyContext) {
         case .spec(let spec):
-            for path in PayloadTemplate(spec.payload).placeholderPaths
-            where !TopicMessage.placeholderRoots.contains(String(path.prefix { $0 != "." })) {
+            if let (field, path) = unknownPlaceholder(in: spec) {
                 reader.reportError(
-                    at: "/task/payload",
+                    at: "/task/" + field.rawValue,
                     "has the unknown placeholder {{\(path)}}; use {{topic}}, {{payload}}, or a field such as {{payload.order.id}}"
                 )
                 return nil
@@ -101,6 +101,25 @@ enum TopicParser {
                 "must have at most \(Limits.metadataEntries - 2) entries, because the topic and subscription names are added to it"
             )
         case .invalid(let items): for item in items { reader.reportError(at: "/task" + item.pointer, item.detail) }
+        }
+        return nil
+    }
+
+    /// Returns the first placeholder in a subscription's task that does not refer to the message.
+    private static func unknownPlaceholder(in spec: TaskSpec) -> (field: TaskField, path: String)? {
+        for path in PayloadTemplate(spec.payload).placeholderPaths
+        where !TopicMessage.placeholderRoots.contains(String(path.prefix { $0 != "." })) {
+            return (.payload, path)
+        }
+        var keys: [(TaskField, String)] = []
+        if let claim = spec.keyClaim {
+            keys.append((claim.unique == nil ? .orderingKey : .unique, claim.unique?.key ?? claim.orderingKey))
+        }
+        if let key = spec.fairnessKey, TopicMessage.isTemplate(key: key) { keys.append((.fairnessKey, key)) }
+        for (field, key) in keys {
+            for path in KeyTemplate(key).placeholderPaths where !TopicMessage.isPlaceholder(path) {
+                return (field, path)
+            }
         }
         return nil
     }
@@ -155,7 +174,10 @@ enum TopicParser {
     static func parseTask(of subscription: Subscription, now: Timestamp, settings: ClusterSettings) -> TaskSpec? {
         var parser = JSONPullParser(subscription.task)
         // Dropped: the JSON error. On nil, the publisher gets an error that names the subscription.
-        guard case .spec(let spec)? = try? SubmissionParser.parse(&parser, now: now, settings: settings) else {
+        guard
+            case .spec(let spec)? = try? SubmissionParser.parse(
+                &parser, now: now, settings: settings, keyContext: keyContext)
+        else {
             return nil
         }
         return spec

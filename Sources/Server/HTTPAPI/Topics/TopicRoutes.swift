@@ -119,6 +119,12 @@ extension API {
                 at: "/payload",
                 "would make the task payload of subscription \(quoted(subscription)) larger than \(Limits.payloadBytes) bytes"
             )
+        case .invalidKey(let subscription, let key):
+            let detail =
+                "does not fit subscription \(quoted(subscription)), whose \"\(key.field)\" \(key.failure.detail)"
+            throw Problem.invalid(
+                [ProblemDocument.Item(pointer: "/payload", detail: detail)], in: "message",
+                effect: "nothing was published")
         case .tooLarge(let tasks, let bytes):
             throw Problem.invalid(
                 at: "/payload",
@@ -254,7 +260,9 @@ extension Schemas {
             ),
             "task": described(
                 submissionSchema(in: .subscription),
-                "The task to submit for each message. By default, its payload is the message's payload."),
+                "The task to submit for each message. By default, its payload is the message's payload. "
+                    + "In its payload, `ordering_key`, `fairness_key` and `unique` key, {{payload.NAME}} and {{topic}} refer to the message."
+            ),
         ],
     ]
 

@@ -174,6 +174,13 @@ extension WorkflowParser {
                 atJSONPointer: task.pointer + (task.gather != nil ? "/gather" : "/on_dependency_failure"),
                 detail: "requires at least one task in \"depends_on\"")
         }
+        // The dependencies of a chain's steps and of the gather step are known only now.
+        let context = KeyContext(
+            source: .step, hasDependencies: !task.dependsOn.isEmpty || task.afterGroup != nil,
+            hasCompensation: task.compensation != nil)
+        if let conflict = context.conflict(withClaimOf: spec) {
+            reportError(atJSONPointer: task.pointer + conflict.pointer, detail: conflict.detail)
+        }
         return WorkflowDraft.Step(ref: task.ref, spec: spec, parents: parents, compensation: task.compensation)
     }
 

@@ -47,6 +47,8 @@ struct WorkflowParser {
     private let settings: ClusterSettings?
     /// Whether the request adds steps to an existing workflow.
     let isExtension: Bool
+    /// What encloses the workflow, if it is nested.
+    private let keyContext: KeyContext
     private var idempotencyFields: IdempotencyFields
     private(set) var errors: [ProblemDocument.Item] = []
     private(set) var name: String?
@@ -69,8 +71,10 @@ struct WorkflowParser {
     ///   - idempotencyKey: The value of the `Idempotency-Key` header, or nil if the header is absent.
     ///   - settings: The cluster settings, which supply the type and queue defaults for omitted fields.
     init(
-        _ body: [UInt8], now: Timestamp, idempotencyKey: String? = nil, settings: ClusterSettings?, isExtension: Bool
+        _ body: [UInt8], now: Timestamp, idempotencyKey: String? = nil, settings: ClusterSettings?, isExtension: Bool,
+        keyContext: KeyContext = KeyContext()
     ) throws(Problem) {
+        self.keyContext = keyContext
         self.now = now
         idempotencyFields = IdempotencyFields(header: idempotencyKey)
         self.settings = settings
@@ -86,19 +90,22 @@ struct WorkflowParser {
 
     /// Parses and validates a workflow.
     static func parse(
-        _ body: [UInt8], now: Timestamp, idempotencyKey: String? = nil, settings: ClusterSettings? = nil
+        _ body: [UInt8], now: Timestamp, idempotencyKey: String? = nil, settings: ClusterSettings? = nil,
+        keyContext: KeyContext = KeyContext()
     ) throws(Problem) -> WorkflowDraft {
         var workflow = try WorkflowParser(
-            body, now: now, idempotencyKey: idempotencyKey, settings: settings, isExtension: false)
+            body, now: now, idempotencyKey: idempotencyKey, settings: settings, isExtension: false,
+            keyContext: keyContext)
         return try workflow.validatedDraft(requestBody: body, existingStepIDs: [:])
     }
 
     /// Returns the validation errors in the payload of a nested workflow task.
-    static func validationErrors(inNestedWorkflow body: [UInt8], now: Timestamp, settings: ClusterSettings?)
-        -> [ProblemDocument.Item]
-    {
+    static func validationErrors(
+        inNestedWorkflow body: [UInt8], now: Timestamp, settings: ClusterSettings?,
+        keyContext: KeyContext = KeyContext()
+    ) -> [ProblemDocument.Item] {
         do {
-            let draft = try parse(body, now: now, settings: settings)
+            let draft = try parse(body, now: now, settings: settings, keyContext: keyContext)
             guard draft.idempotency != nil || draft.steps.last?.ref == TaskSpec.gateRef else { return [] }
             let detail = "must not set \"idempotency_key\" or \"more\" in a nested workflow"
             return [ProblemDocument.Item(pointer: "", detail: detail)]
@@ -286,7 +293,7 @@ struct WorkflowParser {
                 reportError(atJSONPointer: pointer + "/ref", detail: "is required")
             }
         }
-        step.spec = try parseTaskSpec(from: taskJSON, atJSONPointer: pointer)
+        step.spec = try parseTaskSpec(from: taskJSON, source: .step, atJSONPointer: pointer)
         if isExtension {
             step.errors = Array(errors[earlierErrorCount...])
             errors.removeLast(step.errors.count)
@@ -399,18 +406,18 @@ struct WorkflowParser {
         }
     }
 
-    private mutating func parseTaskSpec(from json: [UInt8], atJSONPointer pointer: String) throws(JSONError)
-        -> TaskSpec?
+    private mutating func parseTaskSpec(from json: [UInt8], source: KeyContext.Source, atJSONPointer pointer: String)
+        throws(JSONError) -> TaskSpec?
     {
         var parser = JSONPullParser(json)
-        switch try SubmissionParser.parse(&parser, now: now, settings: settings) {
+        var context = keyContext
+        context.source = source
+        switch try SubmissionParser.parse(&parser, now: now, settings: settings, keyContext: context) {
         case .spec(let spec):
-            guard spec.homeShard == nil else {
+            guard spec.idempotency == nil else {
                 reportError(
                     atJSONPointer: pointer,
-                    detail: "must not set " + (spec.unique == nil ? "" : "\"unique\", ")
-                        + "\"idempotency_key\" or \"ordering_key\"; set the idempotency key on the workflow, "
-                        + "and order steps with \"depends_on\"")
+                    detail: "must not set \"idempotency_key\"; set the idempotency key on the workflow")
                 return nil
             }
             return spec
@@ -426,10 +433,12 @@ struct WorkflowParser {
         throws(JSONError) -> FollowUp?
     {
         let range = try parser.skipValue()
-        guard let spec = try parseTaskSpec(from: Array(parser.bytes[range]), atJSONPointer: pointer) else { return nil }
-        let plain = TaskSpec(
+        guard let spec = try parseTaskSpec(from: Array(parser.bytes[range]), source: .followUp, atJSONPointer: pointer)
+        else { return nil }
+        var plain = TaskSpec(
             type: spec.type, payload: spec.payload, priority: spec.priority, queue: spec.queue, retry: spec.retry,
-            timeout: spec.timeout, delivery: spec.delivery, resultTTL: spec.resultTTL)
+            timeout: spec.timeout, delivery: spec.delivery, resultTTL: spec.resultTTL, fairnessKey: spec.fairnessKey)
+        plain.keyClaim = spec.keyClaim
         guard !spec.isExternalWait else {
             reportError(
                 atJSONPointer: pointer + "/task_type",
@@ -440,7 +449,7 @@ struct WorkflowParser {
             reportError(
                 atJSONPointer: pointer,
                 detail:
-                    "can only set task_type, payload, queue, priority, max_retries, retry, timeout, delivery and result_ttl"
+                    "can only set task_type, payload, queue, priority, max_retries, retry, timeout, delivery, result_ttl, fairness_key and ordering_key"
             )
             return nil
         }
@@ -448,6 +457,8 @@ struct WorkflowParser {
             type: spec.type, payload: spec.payload, queue: spec.queue, priority: spec.priority, retry: spec.retry,
             timeout: spec.timeout)
         followUp.delivery = spec.delivery
+        followUp.fairnessKey = spec.fairnessKey
+        followUp.orderingKey = spec.keyClaim?.orderingKey
         if spec.resultTTL != TaskSpec(type: spec.type).resultTTL { followUp.resultTTL = spec.resultTTL }
         return followUp
     }

@@ -21,9 +21,8 @@ extension Schemas {
         "description": "How many dependencies must complete: `all`, `any`, or a number.",
     ]
 
-    /// Released schemas list two fields that the parser accepts only as null.
-    static let followUp = submissionSchema(
-        in: .followUp, extraProperties: ["fairness_key": onlyNull, "callback_url": onlyNull])
+    /// Released schemas list `callback_url`, which the parser accepts only as null.
+    static let followUp = submissionSchema(in: .followUp, extraProperties: ["callback_url": onlyNull])
     private static let onlyNull = described(["type": "null"], "Not supported in this kind of task.")
 
     static let workflowTask = submissionSchema(

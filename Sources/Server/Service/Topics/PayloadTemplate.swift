@@ -56,6 +56,17 @@ public struct PayloadTemplate: Sendable {
         return output.count <= limit ? output : nil
     }
 
+    /// Returns the JSON value of a `payload` or `topic` placeholder, or nil if there is none.
+    static func value(atPath path: String, payload: [UInt8], topic: String?) -> ArraySlice<UInt8>? {
+        let components = path.split(separator: ".")
+        switch components.first {
+        case "payload": return JSONPullParser.rawValue(atPath: components.dropFirst(), in: payload)
+        // A topic name contains no characters that need JSON escaping.
+        case "topic" where components.count == 1: return topic.map { Array("\"\($0)\"".utf8)[...] }
+        default: return nil
+        }
+    }
+
     private static func renderedString<Failure: Error>(
         _ unquotedText: ArraySlice<UInt8>, maxBytes limit: Int,
         valueAtPath value: (String) throws(Failure) -> ArraySlice<UInt8>?

@@ -31,6 +31,8 @@ public enum PublishOutcome: Sendable, Hashable {
     case unreadable(subscription: String)
     /// The rendered payload of this subscription exceeds the payload size limit.
     case payloadTooLarge(subscription: String)
+    /// The message does not yield a valid key for the task of this subscription.
+    case invalidKey(subscription: String, TopicMessage.InvalidKey)
     /// The message's tasks together exceed the size limit of a workflow.
     case tooLarge(tasks: Int, bytes: Int)
     case rejected(SubmissionRejection)
@@ -48,7 +50,7 @@ extension ClusterService {
     /// subscriptions have changed.
     ///
     /// - Parameter decodeSubscriptionTask: decodes the task of a subscription, and returns nil if this node cannot
-    ///   decode it.
+    ///   decode it. The payload and keys of the task are templates.
     public func publish(
         _ message: TopicMessage,
         decodingTasksWith decodeSubscriptionTask: @Sendable (Subscription, ClusterSettings) -> TaskSpec?
@@ -58,8 +60,11 @@ extension ClusterService {
         guard !subscriptions.isEmpty || message.idempotency != nil else { return .noSubscribers }
         var steps: [WorkflowDraft.Step] = []
         for subscription in subscriptions {
-            guard let spec = decodeSubscriptionTask(subscription, settings) else {
+            guard var spec = decodeSubscriptionTask(subscription, settings) else {
                 return .unreadable(subscription: subscription.name)
+            }
+            do throws(TopicMessage.InvalidKey) { try message.renderKeys(of: &spec) } catch {
+                return .invalidKey(subscription: subscription.name, error)
             }
             guard let step = message.makeWorkflowStep(for: subscription, taskTemplate: spec) else {
                 return .payloadTooLarge(subscription: subscription.name)
@@ -82,6 +87,13 @@ extension ClusterService {
 }
 
 extension TopicMessage {
+    /// A key of a subscription's task that cannot be rendered for a message.
+    public struct InvalidKey: Error, Hashable, Sendable {
+        /// The key's field name in the API.
+        public let field: String
+        public let failure: KeyTemplate.Failure
+    }
+
     /// The metadata key under which a message's tasks record their topic.
     public static let topicLabel = TaskSpec.topicLabel
     public static let subscriptionLabel = TaskSpec.subscriptionLabel
@@ -94,14 +106,46 @@ extension TopicMessage {
     /// Renders a subscription's payload template. Returns nil if the result exceeds the payload size limit.
     private func renderedPayload(from template: [UInt8]) -> [UInt8]? {
         PayloadTemplate(template).rendered(maxBytes: Limits.payloadBytes) { path in
-            let components = path.split(separator: ".")
-            switch components.first {
-            case "payload": return JSONPullParser.rawValue(atPath: components.dropFirst(), in: payload)
-            // A topic name contains no characters that need JSON escaping.
-            case "topic" where components.count == 1: return Array("\"\(topic)\"".utf8)[...]
-            default: return nil
+            PayloadTemplate.value(atPath: path, payload: payload, topic: topic)
+        }
+    }
+
+    /// Returns whether a message can have a value for a placeholder's path.
+    public static func isPlaceholder(_ path: String) -> Bool {
+        path == "topic" || path.split(separator: ".").first == "payload"
+    }
+
+    /// Returns whether a subscription's key refers to the message. Any other key is literal text, even if it has braces,
+    /// which Apus 1.3 allows in a fairness key.
+    public static func isTemplate(key: String) -> Bool {
+        KeyTemplate(key).placeholderPaths.contains(where: isPlaceholder)
+    }
+
+    private func renderedKey(_ key: String, field: String, maxBytes: Int) throws(InvalidKey) -> String {
+        do throws(KeyTemplate.Failure) {
+            return try KeyTemplate(key).rendered(payload: payload, topic: topic, maxBytes: maxBytes)
+        } catch {
+            throw InvalidKey(field: field, failure: error)
+        }
+    }
+
+    /// Replaces the placeholders in the keys of a subscription's task.
+    fileprivate func renderKeys(of spec: inout TaskSpec) throws(InvalidKey) {
+        if let key = spec.fairnessKey, Self.isTemplate(key: key) {
+            spec.fairnessKey = try renderedKey(key, field: "fairness_key", maxBytes: Limits.fairnessKeyBytes)
+        }
+        guard var claim = spec.keyClaim, Self.isTemplate(key: claim.unique?.key ?? claim.orderingKey) else { return }
+        if let template = claim.unique?.key {
+            let key = try renderedKey(template, field: "unique", maxBytes: Limits.keyBytes)
+            claim.unique?.key = key
+            claim.orderingKey = spec.derivedOrderingKey(forUniqueKey: key)
+        } else {
+            claim.orderingKey = try renderedKey(claim.orderingKey, field: "ordering_key", maxBytes: Limits.keyBytes)
+            if TaskSpec.isReserved(key: claim.orderingKey) {
+                throw InvalidKey(field: "ordering_key", failure: .reserved)
             }
         }
+        spec.keyClaim = claim
     }
 
     /// Returns the message's workflow step for one subscription, or nil if the payload exceeds the size limit.
@@ -113,6 +157,10 @@ extension TopicMessage {
         }
         var spec = task
         spec.payload = payload
+        if spec.keyClaim?.unique?.onRepeat == .append {
+            spec.wrapPayloadInArray()
+            guard spec.payload.count <= Limits.payloadBytes else { return nil }
+        }
         if let priority { spec.priority = priority }
         spec.metadata += [
             TaskSpec.Label(key: Self.topicLabel, value: topic),

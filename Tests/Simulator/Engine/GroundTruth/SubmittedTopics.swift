@@ -211,7 +211,7 @@ final class SubmittedTopics: @unchecked Sendable {
                 ofTopic: topic, subscriptionVersions: Dictionary(versions, uniquingKeysWith: { first, _ in first }),
                 fromNode: node, sentAt: sent, at: now,
                 exemptUntil: exemptUntil)
-        case .unreadable, .payloadTooLarge, .tooLarge, .unknownTaskTypes:
+        case .unreadable, .payloadTooLarge, .invalidKey, .tooLarge, .unknownTaskTypes:
             return Violation(.falseMessage, "\(topic) was rejected at node \(node): \(publication)", at: now)
         case .rejected, .unavailable: return nil
         }

@@ -117,7 +117,8 @@ extension Clients {
             switch publication {
             case .rejected(.unconfirmed) where !isKeyed: break
             case .rejected, .unavailable: retry()
-            case .accepted, .repeated, .noSubscribers, .unreadable, .payloadTooLarge, .tooLarge, .unknownTaskTypes:
+            case .accepted, .repeated, .noSubscribers, .unreadable, .payloadTooLarge, .invalidKey, .tooLarge,
+                .unknownTaskTypes:
                 break
             }
         }

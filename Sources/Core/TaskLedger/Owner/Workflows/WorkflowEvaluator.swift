@@ -134,7 +134,9 @@ struct WorkflowEvaluator {
         var spec = TaskSpec(
             type: followUp.type, payload: followUp.payload, priority: followUp.priority, queue: followUp.queue,
             retry: followUp.retry, timeout: followUp.timeout, delivery: followUp.delivery,
-            dependencies: TaskDependencies(parents: parents, onFailure: .run))
+            dependencies: TaskDependencies(parents: parents, onFailure: .run), orderingKey: followUp.orderingKey,
+            fairnessKey: followUp.fairnessKey)
+        spec.convertKeyToClaim()
         spec.workflow = WorkflowPart(workflow: root, ref: ref, role: role)
         let workflow = owner.ledgers[index].primary.state[root]
         spec.round = (workflow?.run ?? 1) - 1

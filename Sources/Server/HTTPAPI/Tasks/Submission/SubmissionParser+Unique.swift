@@ -69,9 +69,6 @@ extension SubmissionParser {
     /// Validates the `unique` field and applies it to the task. Deduplication uses an internal ordering key, which is
     /// derived from the task's queue, type and deduplication key.
     mutating func applyUniqueFields(_ fields: UniqueFields) {
-        for field in [TaskField.orderingKey, .dependsOn] where hasNonNullValue(field) {
-            reader.reportError(at: "/unique", "cannot be combined with \"\(field.rawValue)\"")
-        }
         var unique = fields.value
         guard let key = expandPlaceholders(in: unique.key) else { return }
         unique.key = key
@@ -91,48 +88,38 @@ extension SubmissionParser {
             }
         }
         if let limit = unique.maxDelayMilliseconds { spec.delay = min(spec.delay, limit) }
-        if unique.onRepeat == .append {
+        // A subscription's payload is wrapped after it has been rendered for a message.
+        if unique.onRepeat == .append, !keyContext.isInSubscription {
             guard spec.payload.count + 2 <= Limits.payloadBytes else {
                 return reader.reportError(
                     at: "/payload", "must be at most \(Limits.payloadBytes - 2) bytes with \"on_repeat\": \"append\"")
             }
-            spec.payload = [UInt8(ascii: "[")] + spec.payload + [UInt8(ascii: "]")]
+            spec.wrapPayloadInArray()
         }
         spec.unique = unique
-        // Join the three parts with newlines. The result is unambiguous, because queue names and task types cannot
-        // contain a newline.
-        spec.orderingKey = Uniqueness.orderingKey(
-            for: Fingerprint.digest(ofBytes: Array("\(spec.queue)\n\(spec.type)\n\(key)".utf8)))
+        spec.orderingKey = spec.derivedOrderingKey(forUniqueKey: key)
     }
 
     /// Returns the key with its placeholders replaced by payload values. Nil if an error was reported.
     private mutating func expandPlaceholders(in key: String) -> String? {
-        guard key.utf8.contains(UInt8(ascii: "{")) else { return key }
-        var missing: String?
-        let payload = spec.payload
-        // Prepend a space to the key, so that the template always renders a JSON string. A key that is just one
-        // placeholder would otherwise render as the payload value itself, which may have any JSON type.
-        let json = PayloadTemplate(JSONWriter.encodedBytes(of: " " + key)).rendered(maxBytes: 8 * Limits.keyBytes) {
-            path in
-            let components = path.split(separator: ".")
-            let value =
-                components.first == "payload"
-                ? JSONPullParser.rawValue(atPath: components.dropFirst(), in: payload) : nil
-            if value == nil { missing = missing ?? path }
-            return value
-        }
-        if let missing {
-            reader.reportError(at: "/unique/key", "refers to \(quoted(missing)), which is not a field of the payload")
+        guard !keyContext.isInSubscription else { return key }
+        do throws(KeyTemplate.Failure) {
+            return try KeyTemplate(key).rendered(payload: spec.payload, maxBytes: Limits.keyBytes)
+        } catch {
+            reader.reportError(at: "/unique/key", error.detail)
             return nil
         }
-        var parser = JSONPullParser(json ?? [])
-        // Dropped: the parse error. It means that the expanded key was too long, which the guard reports.
-        guard let text = try? parser.readString(), (2...Limits.keyBytes + 1).contains(text.utf8.count) else {
-            reader.reportError(
-                at: "/unique/key", "must be 1 to \(Limits.keyBytes) bytes long after payload values are substituted")
-            return nil
+    }
+}
+
+extension KeyTemplate.Failure {
+    /// The error message, whose subject is the key.
+    var detail: String {
+        switch self {
+        case .missingValue(let path): "refers to \(quoted(path)), which is not a field of the payload"
+        case .invalidLength(let maxBytes): "must be 1 to \(maxBytes) bytes long after payload values are substituted"
+        case .reserved: "must not start with U+0000, which is reserved for internal keys"
         }
-        return String(decoding: text.utf8.dropFirst(), as: UTF8.self)
     }
 }
 

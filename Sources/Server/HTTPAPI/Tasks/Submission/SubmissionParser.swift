@@ -22,7 +22,8 @@ struct SubmissionParser {
     var expiresAt: Timestamp?
     var idempotencyFields: IdempotencyFields
     var unique: UniqueFields?
-    private var isScheduled = false
+    private(set) var keyContext = KeyContext()
+    private var isScheduled: Bool { keyContext.source == .schedule }
     /// The fields seen so far, each with the name or alias that the client used.
     private var seenFields: [(field: TaskField, name: String)] = []
     /// The fields whose values came from the task type's declared defaults.
@@ -48,17 +49,17 @@ struct SubmissionParser {
     ///   - settings: The cluster settings, which supply the type and queue defaults. If nil, no such defaults apply.
     static func parse(
         _ parser: inout JSONPullParser, now: Timestamp, idempotencyKey: String? = nil, settings: ClusterSettings? = nil,
-        errorLimit: Int = APILimits.reportedErrors
+        errorLimit: Int = APILimits.reportedErrors, keyContext: KeyContext = KeyContext()
     ) throws(JSONError) -> Outcome {
         var submission = SubmissionParser(
             parser, now: now, idempotencyKey: idempotencyKey, settings: settings, errorLimit: errorLimit)
+        submission.keyContext = keyContext
         let outcome = try submission.parseTaskObject()
         parser = submission.reader.parser
         return outcome
     }
 
-    /// Parses the task that a schedule submits. Such a task cannot have a start time, dependencies, an idempotency key,
-    /// an ordering key or a deduplication key.
+    /// Parses the task that a schedule submits. Such a task cannot have a start time, dependencies or an idempotency key.
     ///
     /// - Returns: The parse outcome, and the fields whose values are taken from the queue's settings each time the
     ///   schedule runs.
@@ -67,7 +68,7 @@ struct SubmissionParser {
     ) throws(JSONError) -> (outcome: Outcome, inherited: ScheduleSettings.Inherited) {
         var submission = SubmissionParser(
             parser, now: now, idempotencyKey: nil, settings: settings, errorLimit: APILimits.reportedErrors)
-        submission.isScheduled = true
+        submission.keyContext.source = .schedule
         let outcome = try submission.parseTaskObject()
         parser = submission.reader.parser
         var inherited: ScheduleSettings.Inherited = []
@@ -96,7 +97,7 @@ struct SubmissionParser {
         while let key = try reader.parser.readNextKey(isFirst: &isFirst) { try readField(named: key) }
         applyDefaults()
         validateFieldCombinations()
-        if let unique { applyUniqueFields(unique) }
+        if unique != nil || spec.orderingKey != nil { applyKeys() }
         if spec.type.hasPrefix(TaskSpec.reservedTypePrefix) { validateReservedType() }
         applyIdempotencyFields()
         return reader.errors.isEmpty ? .spec(spec) : .invalid(reader.errors)
@@ -137,6 +138,21 @@ struct SubmissionParser {
         try readValue(of: field, at: jsonPointer)
         values.append((field, start..<reader.parser.position))
         if reader.parser.bytes[reader.parser.position - 1] != UInt8(ascii: "l") { setFields.append(field) }
+    }
+
+    /// Validates and applies `ordering_key` and `unique`.
+    private mutating func applyKeys() {
+        keyContext.hasDependencies = !spec.dependencies.isEmpty
+        if let conflict = keyContext.conflict(
+            taskType: spec.type, hasOrderingKey: spec.orderingKey != nil, unique: unique?.value)
+        {
+            return reader.reportError(at: conflict.pointer, conflict.detail)
+        }
+        if let unique { applyUniqueFields(unique) }
+        // Only a plain submission can be stored at its key's home. It would be merged on arrival there, which is too
+        // early if it has dependencies.
+        let isPlain = keyContext.source == .submission && !keyContext.isInSubscription
+        if !isPlain || unique != nil && keyContext.hasDependencies { spec.convertKeyToClaim() }
     }
 
     private mutating func applyIdempotencyFields() {
@@ -232,7 +248,7 @@ struct SubmissionParser {
     private mutating func validateReservedType() {
         if spec.isExternalWait {
             if isScheduled { reader.reportError(at: "/task_type", "cannot be \(TaskSpec.waitType) in a schedule") }
-            for field in [TaskField.delay, .runAt, .orderingKey, .unique] where hasNonNullValue(field) {
+            for field in [TaskField.delay, .runAt] where hasNonNullValue(field) {
                 reader.reportError(at: "/\(field.rawValue)", "is not allowed for a task of type \(TaskSpec.waitType)")
             }
             if hasNonNullValue(.expiresAt), !spec.dependencies.isEmpty {
@@ -248,7 +264,10 @@ struct SubmissionParser {
                     "cannot be at_most_once for a nested workflow, whose task runs once to start it and again to collect the results"
                 )
             }
-            let errors = WorkflowParser.validationErrors(inNestedWorkflow: spec.payload, now: now, settings: settings)
+            let errors = WorkflowParser.validationErrors(
+                inNestedWorkflow: spec.payload, now: now, settings: settings,
+                keyContext: keyContext.nested(
+                    hasOrderingKey: hasNonNullValue(.orderingKey), hasUniqueKey: unique != nil))
             if idempotencyFields.hasKey, !errors.isEmpty,
                 errors.allSatisfy({ $0.detail == Self.timeMustBeInFutureMessage(now: now) })
             {

@@ -52,10 +52,11 @@ enum TaskField: String, CaseIterable {
     func isAllowed(in context: Context) -> Bool {
         switch self {
         case .taskType, .payload, .priority, .queue, .maxRetries, .retry, .timeout, .delivery, .resultTTL: true
-        case .expiresIn, .metadata, .submittedBy, .fairnessKey, .callbackURL: context != .followUp
+        case .fairnessKey, .orderingKey: true
+        case .expiresIn, .metadata, .submittedBy, .callbackURL, .unique: context != .followUp
         case .delay: context == .subscription || context == .workflow
         case .runAt, .expiresAt, .dependsOn, .onDependencyFailure: context == .workflow
-        case .idempotencyKey, .idempotencyWindow, .orderingKey, .unique: false
+        case .idempotencyKey, .idempotencyWindow: false
         }
     }
 }
