@@ -65,6 +65,22 @@ def test_file_and_merged_submissions_are_explained(cluster: Cluster, page: Page)
     page.open_task(cluster, id, "Deduplication key words (2 submissions merged)")
 
 
+def test_steps_name_the_key_that_blocks_them(cluster: Cluster, page: Page) -> None:
+    keys = [{"ordering_key": "account-7"}, {"unique": {"key": "rebuild"}}]
+    tasks = [{"task_type": "echo", "queue": "kinds"} | key for key in keys]
+    holders = [cluster.request("node-1", "/api/tasks", task | {"delay": 3600})["id"] for task in tasks]
+    workflow = cluster.request("node-1", "/api/workflows", {"tasks": [task | {"ref": ref} for task, ref in zip(tasks, "ab")]})
+    ordered, merged = (step["id"] for step in workflow["tasks"])
+    page.open_task(cluster, ordered, 'Waiting for 1 earlier task with ordering key "account-7"')
+    page.await_text(".panel", "Ordering key account-7")
+    page.open_task(cluster, merged, 'Merged by deduplication key "rebuild"')
+    page.await_text(".panel", "Merged into")
+    cluster.request("node-1", f"/api/workflows/{workflow['id']}", method="DELETE")
+    for id in holders:
+        cluster.request("node-1", f"/api/tasks/{id}", method="DELETE")
+    assert page.errors() == []
+
+
 def test_node_list_counts_tasks_where_they_ran(cluster: Cluster, page: Page) -> None:
     def counts(field: str) -> list[str]:
         return [f"{member[field]:,}" for member in cluster.request("node-1", "/api/cluster")["members"]]

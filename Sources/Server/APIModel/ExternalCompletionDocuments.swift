@@ -9,17 +9,21 @@ extension TaskDocument {
         /// What happens to the task's payload when a duplicate is submitted: `keep`, `replace` or `append`.
         public var onRepeat: String
         public var requests: Int
+        /// The task whose outcome this duplicate takes. Nil, and omitted from the JSON, unless the task was merged.
+        public var mergedInto: TaskID?
 
         enum CodingKeys: String, CodingKey {
             case key
             case onRepeat = "on_repeat"
             case requests
+            case mergedInto = "merged_into"
         }
 
-        init(_ unique: Uniqueness) {
+        init(_ unique: Uniqueness, mergedInto: TaskID?) {
             key = unique.key
             onRepeat = unique.onRepeat.name
             requests = Int(unique.count)
+            self.mergedInto = mergedInto
         }
 
         public func write(to json: inout JSONWriter) {
@@ -27,6 +31,7 @@ extension TaskDocument {
                 object.writeMember(.key, key)
                 object.writeMember(.onRepeat, onRepeat)
                 object.writeMember(.requests, requests)
+                if let mergedInto { object.writeMember(.mergedInto, mergedInto) }
             }
         }
     }

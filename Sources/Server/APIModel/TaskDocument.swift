@@ -226,7 +226,8 @@ public struct TaskDocument: Hashable, Sendable, Decodable {
         // A task that a schedule submitted has internally generated idempotency and ordering keys, which are hidden
         // from clients.
         idempotencyKey = firing == nil ? spec.idempotency?.key : nil
-        orderingKey = firing == nil && spec.unique == nil ? spec.displayedOrderingKey : nil
+        let hasOwnKey = firing == nil || spec.keyClaim != nil
+        orderingKey = hasOwnKey && spec.displayedUnique == nil ? spec.displayedOrderingKey : nil
         fairnessKey = spec.fairnessKey
         submittedBy = spec.submittedBy
         createdAt = task.createdAt
@@ -254,7 +255,7 @@ public struct TaskDocument: Hashable, Sendable, Decodable {
         onDependencyFailure = spec.dependencies.isEmpty ? nil : spec.dependencies.onFailure.name
         parents = Parent.makeDependencyList(ids: spec.dependencies.parents, outcomes: task.parents)
         callback = spec.callbackURL.map { Callback(url: $0, taskID: task.webhookTaskID, status: callbackStatus) }
-        unique = spec.unique.map { Unique($0) }
+        unique = spec.displayedUnique.map { Unique($0, mergedInto: task.mergedInto) }
         awaited = task.awaited.isEmpty ? nil : task.awaited.map { Parent($0) }
         group = spec.group
         afterGroup = spec.join?.group

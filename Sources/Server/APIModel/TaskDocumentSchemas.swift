@@ -66,10 +66,12 @@ extension Schemas {
             nullable(object(["url": string, "task_id": nullable(uuid), "status": nullable(status)])),
             "The webhook. `task_id` is the delivery task, which is created when this task finishes. `status` is the delivery "
                 + "task's status; it is null in lists and after either task has been evicted."),
-        "unique": object([
-            "key": string, "on_repeat": string,
-            "requests": described(count, "The number of submissions whose payloads were merged into the task."),
-        ]),
+        "unique": object(
+            [
+                "key": string, "on_repeat": string,
+                "requests": described(count, "The number of submissions whose payloads were merged into the task."),
+                "merged_into": described(uuid, "Present if the task is a duplicate: the task that runs in its place."),
+            ], optional: ["merged_into"]),
         "awaited": described(
             array(parent),
             "The tasks and signals that this task has waited for. An entry's `status` is null until its task finishes or its signal is sent."

@@ -75,8 +75,9 @@ struct TaskSpans {
                 token: entry.token, node: entry.node, from: entry.startedAt ?? entry.leasedAt, waitingSince: &since,
                 until: entry.at, failure: problem)
         }
-        guard let token = record.finalToken, token.run == record.run else {
-            return addWaitSpan(from: since, until: end, id: spanID(for: .end), errorType: record.status.name)
+        guard let token = record.finalToken, token.run == record.run, record.mergedInto == nil else {
+            let errorType = record.mergedInto != nil && record.status == .completed ? nil : record.status.name
+            return addWaitSpan(from: since, until: end, id: spanID(for: .end), errorType: errorType)
         }
         let start = record.leasedAt.map { record.startedAt ?? $0 }
         var problem = record.failure

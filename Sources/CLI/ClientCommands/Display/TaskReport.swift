@@ -111,6 +111,7 @@ struct TaskReport {
             fields.append(
                 ("unique", "\(unique.key) (on repeat: \(unique.onRepeat); \(pluralize(unique.requests, "submission")))")
             )
+            if let other = unique.mergedInto { fields.append(("merged", "into task \(other)")) }
         }
         if let callback = task.callback {
             let status = callback.status.map { " (\(statusDisplayText($0)))" } ?? ""

@@ -27,6 +27,8 @@ public struct LedgerState: Sendable {
     private var lanes = OrderingLanes()
     /// The number of records that are reservations. See `TaskOwner+Reservations.swift`.
     public private(set) var reservationCount = 0
+    /// The number of unfinished tasks that users see. `usage` includes reservations, because they take up capacity.
+    var unfinishedTaskCount: Int { usage.unfinishedCount - reservationCount }
     /// The number of tasks in each shard that have an ordering key or a limit per key, and have not completed.
     private var orderedTasksByShard: [KeyShard: Int] = [:]  // Bound: one entry per key shard.
     /// The task that the last applied event unblocked, by moving it to the front of the tasks that share its ordering

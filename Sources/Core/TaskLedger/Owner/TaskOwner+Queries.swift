@@ -46,8 +46,9 @@ extension TaskOwner {
         Dictionary(uniqueKeysWithValues: ledgers.map { ($0.primary.id, $0.primary.term) })
     }
 
+    /// Returns the number of a ledger's unfinished tasks, excluding reservations.
     public func unfinishedCount(of ledger: LedgerID) -> Int? {
-        ledgerIndex(of: ledger).map { ledgers[$0].primary.state.usage.unfinishedCount }
+        ledgerIndex(of: ledger).map { ledgers[$0].primary.state.unfinishedTaskCount }
     }
 
     /// Returns this node's copy of a ledger, or nil if this node is not the ledger's primary.
@@ -65,6 +66,10 @@ extension TaskOwner {
         }
     }
 
+    /// The number of unfinished tasks that users see.
+    public var unfinishedTaskCount: Int { ledgers.reduce(0) { $0 + $1.primary.state.unfinishedTaskCount } }
+
+    /// The number of unfinished records, including reservations.
     public var unfinishedCount: Int { ledgers.reduce(0) { $0 + $1.primary.state.usage.unfinishedCount } }
 
     /// Returns whether `attempt` produced its task's final outcome and that outcome is not committed yet, so that

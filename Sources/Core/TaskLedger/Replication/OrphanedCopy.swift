@@ -188,6 +188,9 @@ public struct OrphanedCopy: Sendable {
         }
         if !areStepsKnown {
             if let part = record.spec.workflow, part.isStep { steps[part.workflow, default: []].append(record.id) }
+        } else if record.spec.isReservation {
+            // A waiting task repeats its claim at the key's new home.
+            return
         } else if record.spec.homeShard != nil, unconfirmed.contains(record.id) {
             return
         } else if record.spec.workflow != nil {

@@ -193,8 +193,8 @@ extension TaskRecord {
         if status.isFinal {
             let end = TaskHistory.Entry(
                 kind: .ended(status, failure), at: finishedAt ?? id.createdAt, run: run,
-                token: spec.isExternalWait ? nil : finalToken,
-                node: finalToken == nil ? nil : worker, leasedAt: leasedAt, startedAt: startedAt)
+                token: finishesWithoutAttempt ? nil : finalToken,
+                node: finalToken == nil ? nil : displayedWorker, leasedAt: leasedAt, startedAt: startedAt)
             all += transitions(of: end)
         } else if let lease {
             all += attemptTransitions(

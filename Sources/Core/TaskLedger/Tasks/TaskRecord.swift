@@ -105,7 +105,7 @@ public struct TaskRecord: Hashable, Sendable {
     /// until the outcome may be shown. The copy only approximates the task's earlier state.
     public var withoutOutcome: TaskRecord {
         var copy = self
-        copy.status = spec.isWorkflow || spec.isExternalWait ? .blocked : .pending
+        copy.status = spec.isWorkflow || spec.isExternalWait || lacksClaimedKey ? .blocked : .pending
         copy.finishedAt = nil
         copy.result = nil
         copy.failure = nil
@@ -113,6 +113,12 @@ public struct TaskRecord: Hashable, Sendable {
         copy.hasCallbackDelivery = false
         return copy
     }
+
+    /// Whether the outcome comes from a client or from a duplicate, so that `finalToken` belongs to no attempt.
+    public var finishesWithoutAttempt: Bool { spec.isExternalWait || mergedInto != nil }
+
+    /// The executor to show to users. For a merged task, `worker` is only the node that copied the outcome.
+    public var displayedWorker: NodeName? { mergedInto == nil ? worker : nil }
 
     /// The number of attempts in this run that are known to have started.
     public var startedAttempts: UInt32 {
@@ -371,7 +377,8 @@ public struct TaskRecord: Hashable, Sendable {
     private mutating func startNewRun(_ run: UInt32, enqueuedAt: Instant, at: Timestamp, timing: RunTiming) {
         guard run == self.run &+ 1 else { return }
         moveAttemptToHistory(
-            as: .ended(status, failure), token: finalToken?.run == self.run ? finalToken : nil, at: finishedAt ?? at)
+            as: .ended(status, failure), token: finalToken?.run == self.run && mergedInto == nil ? finalToken : nil,
+            at: finishedAt ?? at)
         self.run = run
         history.append(TaskHistory.Entry(kind: .retried, at: at, run: run, due: timing.due))
         self.enqueuedAt = enqueuedAt

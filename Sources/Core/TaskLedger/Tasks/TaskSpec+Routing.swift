@@ -13,7 +13,10 @@ extension TaskSpec {
     public var isFIFOMessage: Bool { orderingKey.map(Self.isFIFOKey) ?? false }
 
     /// The ordering key to show to users. For a FIFO message, this is the message group.
-    public var displayedOrderingKey: String? { isFIFOMessage ? fairnessKey : orderingKey }
+    public var displayedOrderingKey: String? { isFIFOMessage ? fairnessKey : keyClaim?.orderingKey ?? orderingKey }
+
+    /// The deduplication settings to show to users, wherever the task is stored.
+    public var displayedUnique: Uniqueness? { unique ?? keyClaim?.unique }
 
     public static func isFIFOKey(_ key: String) -> Bool {
         key.utf8.first == 0 && key.utf8.starts(with: KeyShard.fifoPrefix.utf8)

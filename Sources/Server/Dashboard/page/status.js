@@ -83,8 +83,11 @@ export function describeReceives({ attempt, queue }) {
   return max ? `${formatNumber(attempt)} of ${plural(max, "time")}` : plural(attempt, "time");
 }
 
+const describeMerge = ({ unique }) => `Merged into another task with deduplication key ${unique.key}`;
+
 function describeBlocked(task) {
   const dependencies = task.parents?.filter((parent) => !parent.status).length;
+  if (task.unique?.merged_into) return describeMerge(task);
   if (task.task_type === "apus.workflow" && task.attempt) return "Waiting for its nested workflow";
   if (awaitedSignal(task)) return `Waiting for signal ${awaitedSignal(task)}`;
   if (task.awaited?.some((one) => !one.status)) return "Suspended until another task finishes";
@@ -95,9 +98,11 @@ function describeBlocked(task) {
   if (dependencies) {
     return `Waiting for ${formatNumber(dependencies)} ${dependencies === 1 ? "dependency" : "dependencies"}`;
   }
-  if (task.after_group) return `Waiting for group ${task.after_group}`;
+  // A task's document does not say which of the two it waits for.
+  const key = task.ordering_key ?? task.unique?.key, orKey = key ? `, or for key ${key}` : "";
+  if (task.after_group) return `Waiting for group ${task.after_group}${orKey}`;
+  if (task.schedule) return `Waiting for the previous run of schedule ${task.schedule}${orKey}`;
   if (task.unique) return `Waiting for an earlier task with deduplication key ${task.unique.key}`;
-  if (task.schedule) return `Waiting for the previous run of schedule ${task.schedule}`;
   if (!task.ordering_key) return "Waiting for another task or a signal";
   return `Waiting for an earlier ${
     isMessage(task) ? "message in group" : "task with ordering key"
@@ -114,6 +119,9 @@ const waitDetails = {
 
 function describeWait(task) {
   const { status, error, attempt, run_at: due } = task, when = due ? formatRelative(due) : "later";
+  if (task.waiting === "limit" && task.fairness_key && knownQueue(task.queue)?.per_key) {
+    return `Subject to the limits of fairness key ${task.fairness_key}`;
+  }
   if (waitDetails[task.waiting]) return waitDetails[task.waiting];
   if (status === "blocked") return describeBlocked(task);
   if (status === "pending") {
@@ -139,6 +147,7 @@ export function describeStatus(task) {
   if (status !== "completed") {
     return error ? `${hasEarlierError(task) ? "Last error: " : ""}${errorSummary(error)}` : "";
   }
+  if (task.unique?.merged_into) return describeMerge(task);
   if (isMessage(task)) return "Deleted or moved to another queue";
   if (isExternal(task)) {
     return isFile(task) ? "Uploaded" : signalName(task) ? "Signal was sent" : "Completed by a client";

@@ -87,6 +87,7 @@ const keyFacts = ({ unique, ...task }) => ({
   "Idempotency key": task.idempotency_key,
   "Deduplication key": unique && !signalName(task) &&
     [unique.key, unique.requests > 1 && ` (${plural(unique.requests, "submission")} merged)`],
+  "Merged into": unique?.merged_into && taskLink(unique.merged_into),
 });
 
 function taskFacts(task, events) {

@@ -20,7 +20,7 @@ struct ErrorMeter: Sendable {
             for entry in entries {
                 switch entry.event {
                 case .rescheduled(let id, _, let failure, _, let time), .failed(let id, _, let failure, _, let time):
-                    if let record = lookUpTask(id) {
+                    if let record = lookUpTask(id), record.mergedInto == nil {
                         recordFailure(ErrorGroup(failure, of: record, at: time), inQueue: record.spec.queue)
                     }
                 default: break

@@ -59,9 +59,9 @@ extension ArchiveEntry {
         run = record.run
         startedAt = record.startedAt
         workflow = record.spec.workflow?.workflow
-        worker = record.worker?.rawValue ?? ""
+        worker = record.displayedWorker?.rawValue ?? ""
         idempotencyKey = record.spec.idempotency?.key ?? ""
-        orderingKey = record.spec.unique?.key ?? record.spec.displayedOrderingKey ?? ""
+        orderingKey = record.spec.displayedUnique?.key ?? record.spec.displayedOrderingKey ?? ""
         submittedBy = record.spec.submittedBy ?? ""
         metadata = record.spec.metadata.map { Label(key: $0.key, value: $0.value) }
         guard let failure = record.failure else { return }

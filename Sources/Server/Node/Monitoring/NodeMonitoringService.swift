@@ -66,10 +66,13 @@ struct NodeMonitoringService: MonitoringService {
     }
 
     /// Fetches the ordering keys whose first task has blocked later tasks for a long time. Queries only the nodes that
-    /// have blocked tasks and support the request.
+    /// support the request and have blocked tasks, or may have the reservations of another node's blocked tasks.
     private func fetchStalledOrderingKeys(from statuses: NodeStatuses) async -> StalledKeys {
-        let owners = statuses.responses.filter { _, status in
-            status.featureLevel >= Limits.alertsFeatureLevel && (status.waiting ?? []).contains { $0.reason == .others }
+        let blocked = statuses.responses.filter { _, status in (status.waiting ?? []).contains { $0.reason == .others }
+        }
+        guard !blocked.isEmpty else { return StalledKeys() }
+        let owners = statuses.responses.filter { name, status in
+            status.featureLevel >= (blocked[name] == nil ? Limits.keyClaimsFeatureLevel : Limits.alertsFeatureLevel)
         }
         let replies: [StalledKeys?] = await concurrentMap(owners.keys.indexSorted()) { [self] owner in
             let reply = await node.rpc.call(.stalledKeys, (), at: owner, within: .seconds(2))

@@ -10,7 +10,7 @@ import ApusWire
 extension OwnedQueue {
     func currentLoadDigest() -> LoadDigest {
         LoadDigest(
-            ready: UInt32(clamping: owner.readyCount), unfinished: UInt32(clamping: owner.unfinishedCount),
+            ready: UInt32(clamping: owner.readyCount), unfinished: UInt32(clamping: owner.unfinishedTaskCount),
             headPriority: owner.bestPriority?.rawValue ?? 0, isDraining: isDrainAnnounced,
             freeSlots: UInt16(clamping: node.slots.onLoop { $0.freeSlots }),
             oldestAge: UInt32(clamping: owner.nextReadyTaskWaitTime(at: node.now).milliseconds / 100))

@@ -123,7 +123,7 @@ struct TaskMeter: Sendable {
                     }
                 case .completed(let id, let token, _, _, let end):
                     guard let record = lookUpTask(id) else { continue }
-                    if !record.spec.isExternalWait {
+                    if !record.finishesWithoutAttempt {
                         countAttemptEnd(of: record, token: token, outcome: .completed, at: end)
                     }
                     countFinishedTask(record, status: .completed)
@@ -174,7 +174,7 @@ struct TaskMeter: Sendable {
     // Workflows are not counted, because they belong to no queue and never run.
 
     private mutating func countAcceptedTask(_ acceptance: Acceptance) {
-        guard !acceptance.spec.isWorkflow else { return }
+        guard !acceptance.spec.isWorkflow, !acceptance.spec.isReservation else { return }
         queues[counterIndex(ofQueue: acceptance.spec.queue)].accepted += 1
         historyEvents.append(HistoryEvent(.accepted, of: acceptance.spec))
     }

@@ -136,7 +136,7 @@ extension OwnedQueue {
     // MARK: Lookup and cancellation
 
     func lookUpTask(_ id: TaskID, waitingUpTo timeout: Duration, reply: @escaping @Sendable (LookupReply) -> Void) {
-        guard let record = owner.task(id) else {
+        guard let record = owner.task(id), !record.spec.isReservation else {
             if isAuthoritative, owner.hasEvicted(id) { return reply(.evicted) }
             if node.replicas.onLoop({ $0.isRecoveringTask(id) }) { return reply(.unsettled) }
             return reply(.unknown(viewNumber: servesAllAssignedLedgers ? view?.number ?? 0 : 0))

@@ -1,6 +1,7 @@
 import ApusPrimitives
 import ApusService
 import ApusTaskLedger
+import ApusViews
 import ApusWire
 
 /// Finds the tasks and signals that block a task. A failed lookup only makes the explanation less specific.
@@ -29,8 +30,8 @@ struct BlockerFinder: Sendable {
         if headID == nil { headID = await findFirstTaskOfOrderingKey(of: spec, at: owner) }
         if let headID {
             var head = Blocker(.task, id: headID)
-            if let found = await node.taskFinder.inspectTask(headID, at: owner) {
-                let task = makeSnapshot(of: found.record, owner: owner)
+            if let (found, headOwner) = await node.taskFinder.inspectTask(headID) {
+                let task = makeSnapshot(of: found.record, owner: headOwner)
                 head = makeBlocker(for: task, waitReason: await node.waitReasons.waitReason(for: found.cause, of: task))
             }
             explanation = Explanation(
@@ -38,6 +39,30 @@ struct BlockerFinder: Sendable {
         }
         explanation.ahead = count
         return explanation
+    }
+
+    /// Explains why a task does not hold the key that it claims, from its reservation at the key's home.
+    func explainClaim(_ claim: KeyClaim, ofTask id: TaskID) async -> Explanation {
+        let home = node.view.flatMap { $0.ledger($0.shards[Int(claim.shard.rawValue)])?.primary.name } ?? node.name
+        let result = await node.rpc.call(.inspect, claim.reservationID(of: id), at: home, within: .seconds(2))
+        guard let reply = node.valueOrLogError(result, at: .request, effect: TaskExplainer.incompleteExplanation) else {
+            return Explanation(
+                reason: .homeUnreachable,
+                detail: "Waiting for \(claim.displayName). The node that manages the key, \(home), is unreachable.")
+        }
+        if let reservation = reply {
+            if case .order(let count) = reservation.cause, count > 0 {
+                return await explainOrderingKeyWait(reservation, earlierTaskCount: count, at: home)
+            }
+            if let due = makeSnapshot(of: reservation.record, owner: home).dueAt, due > node.timestamp {
+                let start = MessageText.timeUntil(due, from: node.timestamp)
+                return Explanation(
+                    reason: .notDue,
+                    detail: "Collecting submissions with \(claim.displayName), and scheduled to start \(start).",
+                    until: due)
+            }
+        }
+        return Explanation(reason: .order, detail: "Waiting for \(home) to grant \(claim.displayName).")
     }
 
     /// Searches the owner's task list for the first unfinished task with the ordering key of `spec`, because an owner
@@ -69,6 +94,11 @@ struct BlockerFinder: Sendable {
     }
 
     func explainDependencies(of record: TaskRecord, snapshot task: TaskSnapshot) async -> Explanation {
+        if let other = record.mergedInto, let claim = record.spec.keyClaim {
+            let sentence = Explanation.BlockerSentence("Merged by \(claim.displayName) into", total: 1)
+            let blocker = await fetchBlockerDetails(Blocker(.task, id: other))
+            return Explanation(reason: .dependencies, sentence, blockers: [blocker])
+        }
         let awaited = task.unfinishedDependencies
         guard awaited.isEmpty else {
             let blockers = await concurrentMap(Array(awaited.prefix(Limits.blockers))) { [self] partialBlocker in
@@ -165,6 +195,8 @@ struct BlockerFinder: Sendable {
             let awaited = task.unfinishedDependencies
             if let signal = awaited.first(where: { $0.kind == .signal }) {
                 blocker.activity = "waiting for \(signal.text)"
+            } else if let claim = task.awaitedClaim {
+                blocker.activity = "waiting for \(claim.blockerDescription)"
             } else if !spec.isExternalWait || spec.isGate || !awaited.isEmpty {
                 blocker.activity = spec.isWorkflow ? "running" : "waiting for other tasks"
             }
@@ -188,7 +220,18 @@ extension TaskSnapshot {
     }
 }
 
+extension KeyClaim {
+    fileprivate var displayName: String {
+        unique.map { "deduplication key \"\($0.key)\"" } ?? "ordering key \"\(orderingKey)\""
+    }
+
+    fileprivate var blockerDescription: String { "other tasks with \(displayName)" }
+}
+
 extension TaskRecord {
+    /// The claim of a task that waits for its key, or for the duplicate into which it was merged.
+    var awaitedClaim: KeyClaim? { isClaimingKey || status == .blocked && mergedInto != nil ? spec.keyClaim : nil }
+
     /// The names of the signals that this task depends on and that have not been sent yet.
     var unsentSignals: [String] {
         let open = pendingParents
@@ -197,6 +240,7 @@ extension TaskRecord {
 
     /// A noun phrase that describes what a blocked task waits for, built without looking up other tasks.
     var blockerDescription: String {
+        if let awaitedClaim { return awaitedClaim.blockerDescription }
         let open = pendingParents
         if isSuspended {
             let names = awaited.filter(\.isOpen).map { $0.signal.map { "signal \"\($0)\"" } ?? "task \($0.id)" }

@@ -32,7 +32,15 @@ extension Call {
     /// Returns a task's history and the reason why the task is waiting. The reply is nil if the node does not own the
     /// task, or cannot confirm the task's state yet.
     static var inspect: Call<TaskID, TaskInspection?> {
-        .init(.inspect, from: .members, .taskID, .inspection, by: \.queue) { queue, id, _ in queue.inspectTask(id) }
+        .init(.inspect, from: .members, .taskID, .inspection, deferredBy: \.queue) { queue, id, _, reply in
+            let found = queue.inspectTask(id)
+            guard let inspection = found, case .keyLimited = inspection.cause else { return reply(.some(found)) }
+            queue.startTask { queue in
+                var resolved = inspection
+                resolved.cause = await queue.resolveKeyLimitCause(of: inspection.record)
+                reply(.some(resolved))
+            }
+        }
     }
 
     static var cancel: Call<TaskID, CancelReply> {

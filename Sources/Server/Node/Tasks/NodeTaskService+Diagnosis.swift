@@ -49,6 +49,7 @@ extension TaskSnapshot {
             duplicatesDiscarded: isLast ? duplicatesDiscarded : 0)
         earlier.spec.priority = state.priority
         earlier.retriesUsed = state.retriesUsed
+        earlier.mergedInto = isLast ? mergedInto : nil
         return earlier
     }
 }

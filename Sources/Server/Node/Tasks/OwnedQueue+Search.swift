@@ -145,7 +145,7 @@ extension OwnedQueue {
         var scan = StalledKeyScan()
         slices.runUntilTrue { [self] in
             let isFinished = owner.inspector.advanceStalledKeyScan(&scan, at: node.now, timestamp: node.timestamp)
-            if isFinished { reply(scan.found) }
+            if isFinished { startTask { [scan] queue in reply(await queue.resolveStalledKeys(of: scan)) } }
             return isFinished
         }
     }

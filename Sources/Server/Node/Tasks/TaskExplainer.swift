@@ -46,6 +46,9 @@ struct TaskExplainer: Sendable {
                 until: due
             )
         case .dependencies:
+            if inspection.record.isClaimingKey, let claim = task.spec.keyClaim {
+                return await node.blockerFinder.explainClaim(claim, ofTask: task.id)
+            }
             var explanation = await node.blockerFinder.explainDependencies(of: inspection.record, snapshot: task)
             explanation.until = inspection.record.isSuspended ? due : nil
             explanation.waitsFor = inspection.record.pendingParents
@@ -61,7 +64,8 @@ struct TaskExplainer: Sendable {
             return limitExplanation(
                 .queuePaused, detail: "Queue \"\(displayName(ofQueue: queue))\" is paused. Resume it to run the task.",
                 queue: queue)
-        case .queueLimited(let shortage): return await explainLimit(shortage, ofQueue: queue)
+        case .queueLimited(let shortage):
+            return await explainLimit(shortage, ofQueue: queue, fairnessKey: task.spec.fairnessKey)
         case .keyLimited(let isRateLimit): return explainKeyLimit(of: task.spec, isRateLimit: isRateLimit)
         case .breakerOpen(let state): return explainCircuitBreaker(state, ofTaskType: type, at: owner)
         case .typeLimited:
@@ -240,7 +244,9 @@ struct TaskExplainer: Sendable {
         return "rate limited to \(number) \(perSecond == 1 ? "task" : "tasks") per second"
     }
 
-    private func explainLimit(_ shortage: CreditShortage, ofQueue queue: String) async -> Explanation {
+    private func explainLimit(_ shortage: CreditShortage, ofQueue queue: String, fairnessKey: String?) async
+        -> Explanation
+    {
         let limits = node.settings?.queueSettings(named: queue)
         let rate = limits?.rate.map { Double($0) / 1000 }
         switch shortage {
@@ -277,6 +283,11 @@ struct TaskExplainer: Sendable {
             ]
             for (reason, value) in values where value != nil {
                 explanation.blockers += limitExplanation(reason, detail: "", queue: queue, limitValue: value).blockers
+            }
+            if let fairnessKey, rate == nil, limits?.concurrency == nil {
+                explanation.detail =
+                    "The node that enforces the limits of key \"\(fairnessKey)\" of queue \"\(displayName(ofQueue: queue))\" "
+                    + "is unreachable or still counting running tasks."
             }
             return explanation
         }

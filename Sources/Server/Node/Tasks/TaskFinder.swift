@@ -156,11 +156,31 @@ struct TaskFinder: Sendable {
         }
     }
 
-    func inspectTask(_ id: TaskID, at owner: NodeName) async -> TaskInspection? {
+    func inspectTask(_ id: TaskID, at owner: NodeName, within timeout: Duration = .seconds(2)) async -> TaskInspection?
+    {
         node.valueOrLogError(
-            await node.rpc.call(.inspect, id, at: owner, within: .seconds(2)), at: .request,
+            await node.rpc.call(.inspect, id, at: owner, within: timeout), at: .request,
             effect: TaskExplainer.incompleteExplanation) ?? nil
     }
+
+    /// Inspects a task at the owner that its ID names, and then at all others. Unlike `queryOwner`, it never retries.
+    func inspectTask(_ id: TaskID) async -> (inspection: TaskInspection, owner: NodeName)? {
+        let ledgers = node.view?.ledgers ?? []
+        let named = Set(ledgers.filter { TaskID.tag(of: $0.id) == id.ledgerTag }.map(\.primary.name))
+        let others = Set(ledgers.map(\.primary.name)).subtracting(named)
+        for owners in [named.indexSorted(), others.indexSorted()] {
+            let replies = await concurrentMap(owners) { [self] owner in
+                await inspectTask(id, at: owner, within: Limits.inspectionRoundTimeout)
+            }
+            for case (let inspection?, let owner) in zip(replies, owners) { return (inspection, owner) }
+        }
+        return nil
+    }
+}
+
+extension Limits {
+    /// Two rounds of inspections must fit in the timeout of a request for stalled keys.
+    fileprivate static let inspectionRoundTimeout = Duration.milliseconds(750)
 }
 
 extension TaskLookupError {

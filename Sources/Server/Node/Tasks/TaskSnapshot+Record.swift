@@ -15,7 +15,7 @@ extension TaskSnapshot {
         func wallClockTime(of instant: Instant) -> Timestamp {
             Timestamp(milliseconds: timestamp.milliseconds + (instant - now).milliseconds)
         }
-        let worker = record.worker
+        let worker = record.displayedWorker
         let founder = view?.ledgers.first { TaskID.tag(of: $0.id) == record.id.ledgerTag }?.founder.name
         self.init(
             id: record.id, spec: record.spec, status: record.status, owner: owner, attempt: record.startedAttempts,
@@ -28,6 +28,8 @@ extension TaskSnapshot {
             duplicatesDiscarded: record.duplicatesDiscarded, parents: record.parents, progress: record.progress,
             checkpoint: record.checkpoint)
         awaited = record.awaited
+        mergedInto = record.mergedInto
+        awaitedClaim = record.awaitedClaim
         groups = record.groups
         isBeingRestored = record.isBeingRestored
         retriesUsed = record.retriesUsed

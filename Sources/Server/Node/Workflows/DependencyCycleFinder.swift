@@ -60,6 +60,7 @@ struct DependencyCycleFinder {
                 return await loadSteps(of: id).map(Vertex.task) + Self.dependencies(of: task.spec)
             }
             guard task.status == .blocked else { return task.spec.nestedDependencies.map(Vertex.task) }
+            if let other = task.mergedInto { return [.task(other)] }
             let group = task.spec.workflow?.workflow == workflow ? task.spec.join?.group : nil
             let others = task.awaited.filter(\.isOpen).map(\.id) + (await groupedSteps(awaitedBy: task))
             return Self.dependencies(of: task.spec) + others.map(Vertex.task) + (group.map { [.group($0)] } ?? [])

@@ -61,14 +61,19 @@ extension OwnedQueue {
     func workflowProgress(of ids: [TaskID], _ reply: @escaping @Sendable ([WorkflowProgress]?) -> Void) {
         var remaining = ids[...]
         var analyses: [WorkflowAnalysis] = []
-        var causes: [WorkflowAnalysis.Lane: WaitCause] = [:]
+        var causes: [TaskID: WaitCause] = [:]
+        var laneCauses: [WorkflowAnalysis.Lane: WaitCause] = [:]
         var unexplained: [TaskRecord] = []
         slices.runUntilTrue { [self] in
             // Determine the wait reason for only one pair of queue and task type, and then yield to the event loop.
             // Finding a reason is slow, because it counts the tasks that are ahead in the queue.
             while let task = unexplained.popLast() {
-                guard causes[WorkflowAnalysis.Lane(task)] == nil else { continue }
-                causes[WorkflowAnalysis.Lane(task)] = owner.waitCause(of: task)
+                // A limit per key says nothing about the other tasks of the queue and type.
+                let lane = WorkflowAnalysis.Lane(task)
+                causes[task.id] = owner.awaitsKeyCredit(task) ? owner.waitCause(of: task) : laneCauses[lane]
+                guard causes[task.id] == nil else { continue }
+                laneCauses[lane] = owner.waitCause(of: task)
+                causes[task.id] = laneCauses[lane]
                 return false
             }
             guard remaining.isEmpty else {
@@ -86,9 +91,21 @@ extension OwnedQueue {
                 }
                 return false
             }
-            reply(analyses.map { $0.workflowProgress(waitCauses: causes, at: node.now, timestamp: node.timestamp) })
+            startTask { [analyses, causes] queue in reply(await queue.makeProgress(of: analyses, waitCauses: causes)) }
             return true
         }
+    }
+
+    /// Builds the progress reports, after asking the homes of limited keys whether their limits are reached.
+    private func makeProgress(of analyses: [WorkflowAnalysis], waitCauses: [TaskID: WaitCause]) async
+        -> [WorkflowProgress]
+    {
+        let limited = analyses.flatMap(\.ready).filter {
+            if case .keyLimited? = waitCauses[$0.id] { true } else { false }
+        }
+        let resolved = await concurrentMap(limited) { await self.resolveKeyLimitCause(of: $0) }
+        let causes = waitCauses.merging(zip(limited.map(\.id), resolved)) { $1 }
+        return analyses.map { $0.workflowProgress(waitCauses: causes, at: node.now, timestamp: node.timestamp) }
     }
 
     /// Returns the records with as much detail as fits in a message or a registry document.

@@ -74,9 +74,9 @@ struct WorkflowAnalysis {
         return other.map { time < $0 } ?? true
     }
 
-    /// Returns the workflow's step counts and blockers. The first argument gives the reason why ready tasks are
-    /// waiting, for each pair of queue and task type.
-    func workflowProgress(waitCauses causes: [Lane: WaitCause], at now: Instant, timestamp: Timestamp)
+    /// Returns the workflow's step counts and blockers. The first argument gives the reason why each task in
+    /// `ready` is waiting.
+    func workflowProgress(waitCauses causes: [TaskID: WaitCause], at now: Instant, timestamp: Timestamp)
         -> WorkflowProgress
     {
         func describeTiming(_ task: TaskRecord) -> String {
@@ -85,7 +85,7 @@ struct WorkflowAnalysis {
             }
             return "running for \(MessageText.formatDuration(timestamp - (task.startedAt ?? timestamp)))"
         }
-        var holds = ready.map { Self.makeBlocker(forReadyTask: $0, waitCause: causes[Lane($0)] ?? .next) }
+        var holds = ready.map { Self.makeBlocker(forReadyTask: $0, waitCause: causes[$0.id] ?? .next) }
         if let failed {
             holds.append(
                 WorkflowBlocker(
@@ -111,8 +111,12 @@ struct WorkflowAnalysis {
         let (queue, type) = (task.spec.queue, task.spec.type)
         return switch cause {
         case .queuePaused: WorkflowBlocker(.paused, task, "queue \(queue) is paused")
+        case .queueLimited(.learning), .queueLimited(.noHome):
+            WorkflowBlocker(.limit, task, "waiting for the node that enforces the limits of queue \(queue)")
         case .queueLimited: WorkflowBlocker(.limit, task, "queue \(queue) is at its rate or concurrency limit")
-        case .keyLimited: WorkflowBlocker(.limit, task, "its fairness key is at a limit")
+        case .keyLimited:
+            WorkflowBlocker(
+                .limit, task, "fairness key \"\(task.spec.fairnessKey ?? "")\" is at its rate or concurrency limit")
         case .typeLimited: WorkflowBlocker(.limit, task, "type \(type) is at its concurrency limit")
         case .breakerOpen: WorkflowBlocker(.breaker, task, "the circuit breaker for type \(type) is open")
         case .fence, .ownerPaused: WorkflowBlocker(.moving, task, "moving to another node")
@@ -123,9 +127,11 @@ struct WorkflowAnalysis {
     }
 }
 
-/// Returns whether a blocked task waits for a signal, an approval or the end of a suspension, and not only for its parents.
+/// Returns whether a blocked task waits for a signal, an approval, a key or the end of a suspension, and not only for
+/// its parents.
 private func waitsForExternalEvent(_ task: TaskRecord) -> Bool {
     task.isSuspended || task.spec.isExternalWait && task.pendingParents.isEmpty || !task.unsentSignals.isEmpty
+        || task.awaitedClaim != nil
 }
 
 extension WorkflowBlocker {

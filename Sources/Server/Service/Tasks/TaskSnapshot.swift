@@ -60,6 +60,10 @@ public struct TaskSnapshot: Sendable, Hashable {
     public var isStolen = false
     /// When the visibility timeout ends. Nil unless an SQS consumer holds the task.
     public var visibleAt: Timestamp?
+    /// The task whose outcome this duplicate takes, or nil if it was not merged.
+    public var mergedInto: TaskID?
+    /// The claimed key that blocks the task, or nil if none does.
+    public var awaitedClaim: KeyClaim?
 
     public init(
         id: TaskID, spec: TaskSpec, status: TaskStatus, owner: NodeName?, attempt: UInt32 = 0,

@@ -92,7 +92,7 @@ extension TaskOwner {
             resultFiles.incrementChangeCount()
             countRunningTasksTowardTypeLimits(inLedgerAt: position)
             countRunningTasksTowardKeyLimits(inLedgerAt: position)
-            let recovered = ledgers[position].primary.state.usage.unfinishedCount
+            let recovered = ledgers[position].primary.state.unfinishedTaskCount
             if role.mayLackEntries || role.term.rawValue >= copy.last.term.rawValue &+ Limits.forcedFailoverTermGap {
                 ledgers[position].recordGap(at: now, timestamp: timestamp)
             }

@@ -13,6 +13,26 @@ public struct StalledKey: Hashable, Sendable {
         self.waiting = waiting
         self.age = age
     }
+
+    /// Returns nil if the key is making progress, or `head` has not blocked it for long enough.
+    ///
+    /// A first task that is ready or running and has never failed does not count as a stall. A busy key can have an old
+    /// backlog, and other alerts cover a paused queue or a missing worker.
+    public init?(behind head: TaskRecord, waiting: UInt64, longestWait: Duration, at timestamp: Timestamp) {
+        guard head.failures > 0 || head.status == .scheduled || head.status == .blocked, !head.status.isFinal,
+            !head.isClaimingKey
+        else { return nil }
+        // The ledger does not record when a task reached the front of its ordering key. Use the time of the task's
+        // first attempt instead, because only the front task can run.
+        var age = longestWait
+        let entries = head.history.entries
+        let isTruncated = head.history.truncatedCount > 0 && entries.first?.run == head.run
+        if !isTruncated, let firstAttempt = entries.first(where: { $0.run == head.run && $0.token != nil }) {
+            age = min(age, timestamp - (firstAttempt.leasedAt ?? firstAttempt.at))
+        }
+        guard age >= Limits.stalledKeyAge else { return nil }
+        self.init(head: head.summary, waiting: waiting, age: age)
+    }
 }
 
 /// The longest-stalled ordering keys, and how many keys are stalled in total.
@@ -34,9 +54,18 @@ public struct StalledKeys: Hashable, Sendable {
 /// tasks.
 public struct StalledKeyScan: Sendable {
     public fileprivate(set) var found = StalledKeys()
+    /// The keys whose first record is a reservation, oldest first. Only that task's owner knows whether they are stalled.
+    public private(set) var reserved: [StalledKey] = []
     fileprivate var nextShard = 0
 
     public init() {}
+
+    fileprivate mutating func add(_ key: StalledKey) {
+        guard key.head.spec.isReservation else { return found.add([key], totalCount: 1) }
+        let position = reserved.firstIndex { ($0.age, key.head.id) < (key.age, $0.head.id) }
+        reserved.insert(key, at: position ?? reserved.count)
+        if reserved.count > Limits.examinedReservations { reserved.removeLast() }
+    }
 }
 
 extension LedgerInspector {
@@ -51,41 +80,16 @@ extension LedgerInspector {
                     // expected to wait behind those keys.
                     guard !TaskSpec.isReserved(key: key) || TaskSpec.isFIFOKey(key),
                         let head = first.first.flatMap({ task($0) }),
-                        let age = stallDuration(
-                            behindFirstTask: head, waitingTasks: first.dropFirst().compactMap { task($0) },
-                            at: now, timestamp: timestamp),
-                        age >= Limits.stalledKeyAge
+                        let since = first.dropFirst().compactMap({ task($0) }).map({ $0.due ?? $0.enqueuedAt }).min(),
+                        let stalled = StalledKey(
+                            behind: head, waiting: UInt64(count - 1), longestWait: now - since, at: timestamp)
                     else { return }
-                    scan.found.add(
-                        [StalledKey(head: head.summary, waiting: UInt64(count - 1), age: age)], totalCount: 1)
+                    scan.add(stalled)
                 }
             }
             scan.nextShard += 1
         }
         return scan.nextShard == Limits.keyShards
-    }
-
-    /// Returns how long `head`, the first task of an ordering key, has blocked the tasks behind it. Returns nil if the
-    /// key is making progress.
-    ///
-    /// A first task that is ready or running and has never failed does not count as a stall. A busy key can have an old
-    /// backlog, and other alerts cover a paused queue or a missing worker.
-    private func stallDuration(
-        behindFirstTask head: TaskRecord, waitingTasks followers: [TaskRecord], at now: Instant, timestamp: Timestamp
-    )
-        -> Duration?
-    {
-        guard head.failures > 0 || head.status == .scheduled || head.status == .blocked,
-            let waitingSince = followers.map({ $0.due ?? $0.enqueuedAt }).min()
-        else { return nil }
-        // The ledger does not record when a task reached the front of its ordering key. Use the time of the task's
-        // first attempt instead, because only the front task can run.
-        let entries = head.history.entries
-        let isTruncated = head.history.truncatedCount > 0 && entries.first?.run == head.run
-        guard !isTruncated, let firstAttempt = entries.first(where: { $0.run == head.run && $0.token != nil }) else {
-            return now - waitingSince
-        }
-        return min(now - waitingSince, timestamp - (firstAttempt.leasedAt ?? firstAttempt.at))
     }
 }
 
@@ -95,4 +99,6 @@ extension Limits {
     public static let stalledKeys = 10
     /// The number of tasks at the front of each ordering key that the scan for stalled keys examines.
     static let examinedTasksPerLane = 8
+    /// The maximum number of reservations whose tasks are looked up after a scan for stalled keys.
+    static let examinedReservations = 100
 }

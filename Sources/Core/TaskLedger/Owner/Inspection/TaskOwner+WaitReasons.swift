@@ -65,7 +65,13 @@ extension TaskOwner {
         return ledgers[index].primary.state.firstTask(withOrderingKey: key) { _ in true }?.visibleID
     }
 
-    public func waitCause(of record: TaskRecord) -> WaitCause {
+    /// Returns whether a pending task waits for a credit of its fairness key.
+    public func awaitsKeyCredit(_ record: TaskRecord) -> Bool {
+        ledgerIndex(of: record.id).flatMap { keyLimitCause(of: record, inLedgerAt: $0) } != nil
+    }
+
+    /// - Parameter ignoringKeyLimits: Whether the home of the task's fairness key has reported that no limit is reached.
+    public func waitCause(of record: TaskRecord, ignoringKeyLimits: Bool = false) -> WaitCause {
         switch record.status {
         case .completed, .failed, .cancelled, .expired: return .ended
         case .processing: return record.lease?.isStarted == true ? .running : .granted
@@ -84,7 +90,7 @@ extension TaskOwner {
         if isPaused { return .ownerPaused }
         if let cause = scheduler.gates.waitCause(ofType: record.spec.type) { return cause }
         guard let index = ledgerIndex(of: record.id) else { return .next }
-        if let cause = keyLimitCause(of: record, inLedgerAt: index) { return cause }
+        if !ignoringKeyLimits, let cause = keyLimitCause(of: record, inLedgerAt: index) { return cause }
         if let shortage = scheduler.limits.creditShortage(ofQueue: record.spec.queue) { return .queueLimited(shortage) }
         let (items, isMore) = scheduler.ready.itemsAhead(
             of: readyQueueItem(for: record, in: ledgers[index].primary.id), limit: Limits.countedAhead + 1)

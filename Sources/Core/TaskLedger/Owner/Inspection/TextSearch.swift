@@ -30,7 +30,7 @@ public struct TextSearch: Sendable {
         for label in spec.metadata where matches(label) { return true }
         if let part = spec.workflow, matches(part.ref) || matches(part.workflow) { return true }
         if matches(spec.idempotency?.key) || matches(spec.orderingKey) || matches(spec.fairnessKey)
-            || matches(spec.submittedBy)
+            || matches(spec.keyClaim?.orderingKey) || matches(spec.submittedBy)
         {
             return true
         }
