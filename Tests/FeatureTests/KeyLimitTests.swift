@@ -27,6 +27,35 @@ import Testing
 
     private func leaseIDs() throws -> [String] { try cluster.leaseReadyTasks().map(\.lease.attempt.id.description) }
 
+    /// Leases tasks for a second, which gives credits time to pass between nodes.
+    private func leaseAdmittedTasks() throws -> [LeasedTask] {
+        try (0..<4).flatMap { _ -> [LeasedTask] in
+            cluster.world.run(for: .milliseconds(250))
+            return try cluster.leaseReadyTasks()
+        }
+    }
+
+    private func complete(_ tasks: some Sequence<LeasedTask>) throws {
+        for task in tasks { try cluster.reportOutcome(task.lease, .completed([0x31])) }
+    }
+
+    private static let key = #""queue": "crawl", "fairness_key": "a""#
+    private static let task = #""task_type": "work", \#(key)"#
+
+    /// Submits a workflow of independent steps, which `node` stores.
+    private func submitSteps(_ count: Int, _ fields: String = KeyLimitTests.task, at node: Int) throws {
+        let steps = (0..<count).map { #"{"ref": "s\#($0)", \#(fields)}"# }.joined(separator: ",")
+        try cluster.post("/api/workflows", #"{"tasks": [\#(steps)]}"#, at: node)
+    }
+
+    private func expectTasksToRunInPairs(count: Int, sourceLocation: SourceLocation = #_sourceLocation) throws {
+        for _ in 0..<count / 2 {
+            let running = try leaseAdmittedTasks()
+            try #require(running.count == 2, sourceLocation: sourceLocation)
+            try complete(running)
+        }
+    }
+
     @Test func eachKeyHasItsOwnLimitAndTasksWithoutAKeyHaveNone() throws {
         let ids = try submit(6, key: "a")
         try submit(6, key: "b")
@@ -77,24 +106,147 @@ import Testing
         }
     }
 
-    @Test func limitsCanChangeButNotBeRemovedWhileTasksAreUnfinished() throws {
-        try submit(5, key: "a")
-        #expect(try leaseIDs().count == 2 && setLimits("null").status == 409)
-        #expect(try setLimits(#"{"concurrency": 3}"#).status == 200 && leaseIDs().count == 1)
-        try cluster.submit(#""queue": "other""#)
-        let response = try cluster.request("PATCH", "/api/queues/other", #"{"per_key": {"concurrency": 1}}"#)
-        #expect(response.status == 409 && response.text.contains("other"))
+    @Test func limitsCanBeAddedChangedAndRemovedOnABusyQueue() throws {
+        try #require(try setLimits("null").status == 200)
+        try submit(3, key: "a")
+        let running = try leaseAdmittedTasks()
+        try #require(running.count == 3)
+        try submit(9, key: "a")
+        #expect(try setLimits(#"{"concurrency": 2}"#).status == 200 && leaseAdmittedTasks().isEmpty)
+        try complete(running.prefix(2))
+        #expect(try leaseAdmittedTasks().count == 1)
+        #expect(try setLimits(#"{"concurrency": 4}"#).status == 200 && leaseAdmittedTasks().count == 2)
+        #expect(try setLimits(#"{"concurrency": 1}"#).status == 200)
+        try complete(running.suffix(1))
+        #expect(try leaseAdmittedTasks().isEmpty)
+        #expect(try setLimits("null").status == 200 && leaseAdmittedTasks().count == 6)
     }
 
     @Test(arguments: [
-        ("tasks", #"{TASK, "ordering_key": "o"}"#), ("tasks", #"{TASK, "unique": {"key": "u"}}"#),
-        ("workflows", #"{"tasks": [{TASK, "ref": "a"}]}"#),
+        ("tasks", #"{TASK, "ordering_key": "oNUMBER"}"#), ("tasks", #"{TASK, "unique": {"key": "uNUMBER"}}"#),
+        ("workflows", #"{"chain": [{TASK}]}"#), ("workflows", #"{"chain": [{TASK, "ordering_key": "oNUMBER"}]}"#),
+        ("workflows", #"{"chain": [{"task_type": "run_number"}], "on_success": {TASK}}"#),
+        ("tasks", #"{"task_type": "apus.workflow", "payload": {"chain": [{TASK}]}}"#),
     ])
-    func taskWithAnotherHomeIsRejected(path: String, body: String) throws {
-        let task = #""task_type": "work", "queue": "crawl", "fairness_key": "a""#
-        let response = try cluster.request("POST", "/api/\(path)", body.replacing("TASK", with: task))
-        #expect(response.status == 422 && response.text.contains("per_key"), "\(response.text)")
-        #expect(try leaseIDs().isEmpty)
+    func tasksInAllLedgersShareTheLimit(path: String, body: String) throws {
+        for number in 0..<6 {
+            try cluster.post(
+                "/api/\(path)", body.replacing("TASK", with: Self.task).replacing("NUMBER", with: "\(number)"))
+        }
+        try submit(2, key: "a")
+        try expectTasksToRunInPairs(count: 8)
+    }
+
+    @Test func addedStepsAreLimited() throws {
+        for node in 0..<3 {
+            let id = try cluster.post("/api/workflows", #"{"chain": [{"task_type": "work", "delay": 600}]}"#, at: node)
+            try cluster.post(
+                "/api/workflows/\(id)/tasks", #"{"tasks": [{"ref": "x", \#(Self.task)}, {"ref": "y", \#(Self.task)}]}"#)
+        }
+        try expectTasksToRunInPairs(count: 6)
+    }
+
+    @Test func compensationsAreLimited() throws {
+        let body = #"{"chain": [{"task_type": "run_number", "compensate": {\#(Self.task)}}, {"task_type": "work"}]}"#
+        for _ in 0..<6 { try cluster.post("/api/workflows", body) }
+        for step in try leaseAdmittedTasks() {
+            try cluster.reportOutcome(step.lease, .failed(TaskFailure(type: "e", message: "m", isRetryable: false)))
+        }
+        try expectTasksToRunInPairs(count: 6)
+    }
+
+    @Test(arguments: [("subscriptions", #""topic": "t""#), ("schedules", #""interval": 2"#)], [false, true])
+    func subscriptionsAndSchedulesAreLimited(source: (path: String, fields: String), isNested: Bool) throws {
+        let task = isNested ? #""task_type": "apus.workflow", "payload": {"chain": [{\#(Self.task)}]}"# : Self.task
+        for number in 0..<6 {
+            let response = try cluster.request(
+                "PUT", "/api/\(source.path)/s\(number)", #"{\#(source.fields), "task": {\#(task)}}"#)
+            try #require(response.status < 300, "\(response.text)")
+        }
+        for _ in 0..<3 { try cluster.post("/api/topics/t", #"{"payload": 1}"#) }
+        cluster.world.run(for: .seconds(3))
+        try expectTasksToRunInPairs(count: 6)
+    }
+
+    @Test func webhookDeliveriesAreLimited() throws {
+        try #require(
+            try cluster.request("PATCH", "/api/queues/callbacks", #"{"per_key": {"rate_limit": 0.01}}"#).status == 200)
+        for _ in 0..<6 { try cluster.submit(#""fairness_key": "a", "callback_url": "https://receiver.example/""#) }
+        #expect(try cluster.runReadyTasks().count == 6)
+        cluster.world.run(for: .seconds(1))
+        let list = try cluster.request("GET", "/api/tasks?queue=callbacks")
+        #expect((0..<6).compactMap { list["tasks.\($0).attempt"] }.sorted() == ["0", "0", "0", "0", "0", "1"])
+    }
+
+    @Test func fifoMessagesAndPlainTasksShareTheLimit() throws {
+        try cluster.createQueue("q.fifo")
+        let groups = ["a", "b", "c", "d", "e", "f"]
+        let ids = try groups.map { try cluster.send($0, to: "q.fifo", group: $0) }
+        let queue = try #require(try cluster.get(ids[0])["queue"])
+        try #require(
+            try cluster.request("PATCH", "/api/queues/\(queue)", #"{"per_key": {"concurrency": 1}}"#).status == 200)
+        var messages = try cluster.receive(from: "q.fifo")
+        try cluster.wait(for: "all messages") {
+            messages += try cluster.receive(from: "q.fifo")
+            return messages.count == groups.count
+        }
+        for group in groups { try cluster.submit(#""queue": "\#(queue)", "fairness_key": "\#(group)""#) }
+        #expect(try leaseAdmittedTasks().isEmpty)
+        for message in messages { _ = try cluster.delete(message, from: "q.fifo") }
+        #expect(try leaseAdmittedTasks().count == groups.count)
+    }
+
+    @Test(arguments: [false, true]) func limitHoldsThroughFailover(ofHome: Bool) throws {
+        let view = try cluster.newestView
+        let name = view.homeLedger(of: LimitedKey(queue: "crawl", name: "a").shard)?.primary.name
+        let home = try #require(cluster.world.nodes.firstIndex { $0.name == name })
+        let owner = (home + 1) % 3
+        try submitSteps(2, at: owner)
+        let running = try leaseAdmittedTasks()
+        for node in 0..<3 { try submitSteps(2, at: node) }
+        cluster.world.nodes[ofHome ? home : owner].crash(.kill)
+        try cluster.waitUntilReplicated()
+        cluster.world.run(for: Limits.fencingDelay)
+        #expect(try running.count == 2 && leaseAdmittedTasks().isEmpty)
+        try complete(running)
+        try expectTasksToRunInPairs(count: 6)
+    }
+
+    @Test(arguments: 0..<3) func priorityDecidesBetweenTypesAndLedgers(node: Int) throws {
+        let worker = try PollingWorker("w", at: cluster.world.nodes[0])
+        for _ in 0..<40 { _ = try cluster.submitScript(milliseconds: 500, Self.key + #", "priority": 1"#, at: 0) }
+        try submitSteps(1, Self.task + #", "priority": 10"#, at: node)
+        try cluster.wait(for: "the urgent step", upTo: .seconds(2)) { worker.completedCount == 1 }
+    }
+
+    @Test(arguments: 0..<3) func typeWithoutWorkersDoesNotBlockOtherTypes(node: Int) throws {
+        try #require(try cluster.request("PUT", "/api/apps/shop", #"{"types": {"unserved": {}}}"#).status < 300)
+        try submitSteps(4, #""task_type": "unserved", "priority": 10, \#(Self.key)"#, at: node)
+        cluster.world.run(for: .seconds(1))
+        for owner in 0..<3 { try submitSteps(2, at: owner) }
+        let worker = try PollingWorker("w", at: cluster.world.nodes[0])
+        try cluster.wait(for: "the other steps", upTo: .seconds(3)) { worker.completedCount == 6 }
+    }
+
+    @Test func loweringTheRateGrantsNoStarts() throws {
+        try #require(try setLimits(#"{"concurrency": null, "rate_limit": 0.02}"#).status == 200)
+        for node in 0..<3 { try submitSteps(3, at: node) }
+        #expect(try leaseAdmittedTasks().count == 1)
+        for rate in ["0.015", "0.012", "0.01"] {
+            #expect(try setLimits(#"{"rate_limit": \#(rate)}"#).status == 200 && leaseAdmittedTasks().isEmpty)
+        }
+    }
+
+    @Test func repeatIsRecognizedAfterLimitsAreRemovedOrAdded() throws {
+        let (first, second) = (#", "idempotency_key": "first""#, #", "idempotency_key": "second""#)
+        let limited = try submit(1, key: "a", first)
+        try #require(try setLimits("null").status == 200)
+        #expect(try cluster.newestView.settings.queues.isEmpty)
+        #expect(try submit(1, key: "a", first) == limited)
+        let unlimited = try submit(1, key: "a", second)
+        try #require(try setLimits(#"{"concurrency": 9}"#).status == 200)
+        #expect(try submit(1, key: "a", second) == unlimited && submit(1, key: "a", first) == limited)
+        #expect(try submit(1, key: "b", second) != unlimited && leaseAdmittedTasks().count == 3)
     }
 
     @Test func idempotencyKeyCountsWithinItsFairnessKey() throws {
@@ -111,22 +263,41 @@ import Testing
 
     @Test func restoreAppliesLimitsThatAreNewerThanTheBackup() throws {
         let old = try APICluster(nodes: 3) { $0.seed = 2 }
-        for _ in 0..<30 { try old.submit(#""queue": "crawl", "fairness_key": "a""#) }
-        let lines = try old.exportBackup()
-        #expect(try cluster.callService { try? await $0.backups.restoreBackup(lines, RestoreOptions()).tasks } == 30)
-        #expect(try leaseIDs().count == 2)
+        var ids: [String] = []
+        for number in 0..<4 {
+            ids.append(try old.submit(Self.key + #", "idempotency_key": "i\#(number)""#))
+            try old.submit(Self.key + #", "ordering_key": "o\#(number)""#)
+            try old.submit(Self.key + #", "unique": "u\#(number)""#)
+            try old.submitWorkflow(["a": Self.key])
+        }
+        try cluster.restore(try old.exportBackup())
+        #expect(try (0..<4).map { try cluster.submit(Self.key + #", "idempotency_key": "i\#($0)""#) } == ids)
+        try expectTasksToRunInPairs(count: 16)
     }
 
-    @Test func limitsAreRejectedWhereTheyCouldNotBeEnforced() throws {
-        try cluster.submit(#""queue": "failing""#)
-        #expect(try cluster.runReadyTasks(failing: ["null"]).count == 1)
-        for queue in ["failing", "callbacks"] {
-            #expect(
-                try cluster.request("PATCH", "/api/queues/\(queue)", #"{"per_key": {"concurrency": 1}}"#).status == 409)
-        }
-        let app = #"{"queues": {"failing": {"per_key": {"concurrency": 1}}}}"#
-        let response = try cluster.request("PUT", "/api/apps/shop?dry_run=true", app)
-        #expect(response.status == 409, "\(response.text)")
+    @Test func restoreAddsLimitsToAQueueThatHasTasks() throws {
+        try submit(5, key: "a")
+        try cluster.replace(byRestoring: try cluster.exportBackup(), nodes: 3) { _ = try submit(3, key: "a") }
+        try expectTasksToRunInPairs(count: 8)
+    }
+
+    @Test func backupCountsExcludeReservations() throws {
+        let old = try APICluster(nodes: 3) { $0.seed = 2 }
+        for _ in 0..<3 { try old.submitWorkflow(["a": #""ordering_key": "o""#]) }
+        let lines = try old.exportBackup()
+        let text = String(decoding: lines, as: UTF8.self)
+        #expect(text.contains(#""kind":"reservation""#) && text.contains(#""tasks":3,"#))
+        let report = try cluster.callService { try? await $0.backups.restoreBackup(lines, RestoreOptions()) }
+        #expect(report?.tasks == 3 && report?.known == 0)
+    }
+
+    @Test func retriedDeadLettersObeyNewerLimits() throws {
+        try #require(try setLimits("null").status == 200)
+        let ids = try submit(6, key: "a")
+        #expect(try cluster.runReadyTasks(failing: ["null"]).count == 6)
+        try #require(try setLimits(#"{"concurrency": 2}"#).status == 200)
+        for id in ids { try cluster.post("/api/tasks/\(id)/retry") }
+        try expectTasksToRunInPairs(count: 6)
     }
 
     @Test func removingAbsentLimitsKeepsTheFeatureLevel() throws {
@@ -143,6 +314,15 @@ import Testing
         for task in running { try cluster.reportOutcome(task.lease, .completed([0x31])) }
         let response = try cluster.request("GET", "/api/scaling?queue=crawl")
         #expect(try #require(response["queues.0.slots_wanted"].flatMap(Double.init), "\(response.text)") < 10)
+    }
+
+    @Test func heldArrivalsAreNoDemandForSlots() throws {
+        try submit(200, key: "a")
+        let running = try cluster.leaseReadyTasks()
+        cluster.world.run(for: .seconds(5))
+        try complete(running)
+        let response = try cluster.request("GET", "/api/scaling?queue=crawl")
+        #expect(try #require(response["queues.0.slots_wanted"].flatMap(Double.init), "\(response.text)") <= 3)
     }
 
     @Test func messageGroupIsTheKeyOfAnSQSMessage() throws {

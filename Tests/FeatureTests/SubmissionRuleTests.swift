@@ -154,21 +154,6 @@ import Testing
         #expect(other[idPath] == nil && other.text.contains("invalid-input"), "\(other.text)")
     }
 
-    @Test(
-        arguments: [("/api/subscriptions", #""topic": "t""#), ("/api/schedules", #""interval": 60"#)], [false, true])
-    func limitPerKeyThatWouldBreakATaskSourceIsRefused(source: (path: String, fields: String), isNested: Bool) throws {
-        try declare(#"{"queue": "q"}"#)
-        let keyed = #"{"task_type": "work", "fairness_key": "a"}"#
-        let task = isNested ? #"{"task_type": "apus.workflow", "payload": {"chain": [\#(keyed)]}}"# : keyed
-        let (body, limit) = (#"{\#(source.fields), "task": \#(task)}"#, #"{"per_key": {"concurrency": 1}}"#)
-        #expect(try cluster.request("PUT", source.path + "/s", body).status < 300)
-        #expect(try cluster.request("PATCH", "/api/queues/q", limit).status == 409)
-        #expect(try cluster.request("DELETE", source.path + "/s").status < 300)
-        #expect(try cluster.request("PATCH", "/api/queues/q", limit).status == 200)
-        #expect(try cluster.request("PUT", source.path + "/s", body).status == 409)
-        if isNested { #expect(try cluster.request("POST", "/api/tasks", task).status == 422) }
-    }
-
     @Test(arguments: [false, true]) func concurrentChangesLeaveAnAdministrator(revokingBoth: Bool) throws {
         try StandingPromises(APICluster(nodes: 3)).raceForLockout(revokingBoth: revokingBoth)
     }

@@ -1,6 +1,7 @@
 """A rolling upgrade from the previous release, and a rolling rollback to it, under load.
 
-Both releases support the same feature level, so a mixed cluster accepts every feature, and no feature prevents the rollback.
+A mixed cluster accepts the features of the previous release, and none of them prevents the rollback. Keys that apply across
+ledgers need every node to be upgraded.
 """
 
 import concurrent.futures
@@ -23,6 +24,20 @@ FEATURE_REQUESTS = [
     ("/api/tasks", {"task_type": "apus.workflow", "payload": {"chain": [{"task_type": "echo"}]}}),
     ("/api/workflows", {"tasks": [{"ref": "a", "task_type": "echo", "group": "g"}]}),
     ("/api/workflows", {"chain": [{"task_type": "echo"}], "on_task_failure": "pause"}),
+]
+LIMIT = {"per_key": {"concurrency": 1}}
+LIMITED = {"task_type": "echo", "queue": "crawl", "fairness_key": "k"}
+ORDERED = {"task_type": "echo", "ordering_key": "o"}
+#: The previous release supports none of these, if `crawl` has limits per key and `busy` has tasks.
+KEY_REQUESTS = [
+    ("POST", "/api/workflows", {"chain": [LIMITED]}),
+    ("POST", "/api/workflows", {"chain": [ORDERED]}),
+    ("POST", "/api/tasks", LIMITED | ORDERED),
+    ("POST", "/api/tasks", {"task_type": "apus.workflow", "payload": {"chain": [LIMITED]}}),
+    ("PUT", "/api/schedules/s", {"interval": 600, "task": LIMITED}),
+    ("PUT", "/api/subscriptions/s", {"topic": "t", "task": LIMITED}),
+    ("PATCH", "/api/queues/busy", LIMIT),
+    ("PATCH", "/api/queues/callbacks", LIMIT),
 ]
 
 
@@ -68,9 +83,11 @@ def test_a_rolling_upgrade_and_rollback_under_load_lose_no_tasks(nodes, earlier_
             replace_under_load("b")
             for path, body in FEATURE_REQUESTS:
                 nodes.call("POST", path, body, at="a")
-            # Limits per key need the highest feature level.
-            nodes.call("PATCH", "/api/queues/crawl", {"per_key": {"concurrency": 1}}, at="a")
+            nodes.call("PATCH", "/api/queues/crawl", LIMIT, at="a")
             replace_under_load("c")
+            # Declaring the same limits again, and using them, must leave the rollback possible.
+            nodes.call("PUT", "/api/apps/shop", {"queues": {"crawl": LIMIT}})
+            nodes.call("POST", "/api/tasks", LIMITED)
             for name in nodes.names:
                 replace_under_load(name, binary=earlier_binary)
         finally:
@@ -84,6 +101,23 @@ def test_a_rolling_upgrade_and_rollback_under_load_lose_no_tasks(nodes, earlier_
         nodes.start(*nodes.names, binary=binary)
         nodes.wait_until_healthy()
         check()
+
+
+def test_keys_apply_across_ledgers_once_all_nodes_are_upgraded(nodes):
+    nodes.wait_until_healthy()
+    replace_node(nodes, "a")
+    replace_node(nodes, "b")
+    nodes.call("PATCH", "/api/queues/crawl", LIMIT, at="a")
+    nodes.submit("echo", queue="busy", delay=600)
+    assert nodes.wait_for_task(nodes.call("POST", "/api/tasks", LIMITED, at="a")["id"])["status"] == "completed"
+    for request in KEY_REQUESTS:
+        status, problem, _ = nodes.send(*request, at="a")
+        assert status == 409 and "older-member" in problem["type"], (request, problem)
+    replace_node(nodes, "c")
+    for method, path, body in KEY_REQUESTS:
+        response = nodes.call(method, path, body)
+        if method == "POST":
+            assert nodes.wait_for_task(response["id"])["status"] == "completed"
 
 
 def test_numbered_checkpoints_pass_between_releases_and_survive_a_rollback(nodes, earlier_binary):

@@ -172,13 +172,6 @@ extension TaskOwner {
 }
 
 extension TaskRecord {
-    /// The record as it must be stored in a queue with limits per key, unless another key or its workflow decides its home.
-    public var routedByFairnessKey: TaskRecord {
-        var record = self
-        record.spec.isRoutedByFairnessKey = spec.orderingKey == nil && spec.workflow == nil
-        return record
-    }
-
     /// Returns the record with another idempotency key, and the binding of that key. Nil if the record has no key.
     public func replacingIdempotencyKey(with key: String) -> (record: TaskRecord, binding: KeyBinding)? {
         var record = self

@@ -26,6 +26,8 @@ public struct ClusterSettings: Hashable, Sendable {
     /// The cluster's feature level, which determines the kinds of entries and messages that nodes may write. The level
     /// never decreases.
     public var featureLevel: UInt64 = 0
+    /// When each queue's limits per key were last added or removed. See `IdempotencyScopes.swift`.
+    public var idempotencyScopeChanges: [String: Timestamp] = [:]  // Bound: `Limits.configuredQueues`.
 
     public init(
         copies: UInt8 = 2, queues: [QueueSettings] = [], subscriptions: [Subscription] = [],

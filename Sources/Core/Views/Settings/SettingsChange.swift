@@ -29,6 +29,9 @@ public enum SettingsOperation: Hashable, Sendable {
     case requireClusterKey(Bool)
     /// Raises the cluster's feature level to at least this value.
     case featureLevel(UInt64)
+    /// Records that the limits per key of these queues are about to be added or removed. Needs
+    /// `Limits.keyClaimsFeatureLevel`.
+    case idempotencyScopeChange(queues: [String], at: Timestamp)
 }
 
 /// A queue setting and its new value. Nil restores the default.
@@ -139,6 +142,7 @@ extension ClusterSettings {
             guard !isLockedOut(next) || isLockedOut(self) else { throw .invalid }
         case .requireClusterKey(let requiresKey): next.requiresClusterKey = requiresKey
         case .featureLevel(let number): next.featureLevel = max(featureLevel, number)
+        case .idempotencyScopeChange(let names, let time): next.recordIdempotencyScopeChange(ofQueues: names, at: time)
         }
         if operation.needsSQSFeatureLevel { next.featureLevel = max(featureLevel, Limits.sqsFeatureLevel) }
         do throws(ViewError) {

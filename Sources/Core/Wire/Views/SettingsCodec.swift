@@ -34,6 +34,12 @@ extension ByteWriter {
         // Mark the field as essential, so that decoders cannot skip it. The feature level determines which kinds of
         // ledger entries nodes may write, so a node that does not support the field cannot read the ledgers.
         if value.featureLevel > 0 { writeField(5, isEssential: true) { $0.writeVarint(value.featureLevel) } }
+        writeField(6, value.idempotencyScopeChanges, unlessEqualTo: [:]) { writer, changes in
+            writer.writeArray(Array(changes).indexSorted { $0.key < $1.key }) { writer, change in
+                writer.writeString(change.key)
+                writer.writeTimestamp(change.value)
+            }
+        }
         writeEndOfFields()
     }
 
@@ -142,6 +148,10 @@ extension ByteWriter {
         case .featureLevel(let number):
             writeUInt8(21)
             writeVarint(number)
+        case .idempotencyScopeChange(let queues, let time):
+            writeUInt8(23)
+            writeArray(queues) { $0.writeString($1) }
+            writeTimestamp(time)
         }
     }
 
@@ -225,6 +235,12 @@ extension ByteReader {
                 }
             case 4: settings.requiresClusterKey = try reader.readBool()
             case 5: settings.featureLevel = try reader.readBoundedVarint(upTo: Limits.featureLevel, "vocabulary")
+            case 6:
+                let count = try reader.readCount(upTo: Limits.configuredQueues, "queues")
+                for _ in 0..<count {
+                    let queue = try reader.readQueueName()
+                    settings.idempotencyScopeChanges[queue] = try reader.readTimestamp()
+                }
             default: return false
             }
             return true
@@ -330,6 +346,12 @@ extension ByteReader {
         case 17: .requireTokens(try readBool())
         case 20: .requireClusterKey(try readBool())
         case 21: .featureLevel(try readBoundedVarint(upTo: Limits.featureLevel, "vocabulary"))
+        case 23:
+            // One app declaration can remove the limits of all queues, and add them to as many others.
+            .idempotencyScopeChange(
+                queues: try readArray(upTo: 2 * Limits.configuredQueues, "queues") { (reader) throws(WireError) in
+                    try reader.readQueueName()
+                }, at: try readTimestamp())
         default: throw .invalid("operation on the settings")
         }
     }

@@ -39,8 +39,7 @@ extension Problem {
     }
 
     static func settingsConflict(_ conflict: SettingsConflict) -> Problem {
-        let kind: Kind = if case .memberTooOld = conflict { .olderMember } else { .wrongState }
-        return Problem(kind, "\(conflict.message); nothing was changed")
+        Problem(.olderMember, "\(conflict.message); nothing was changed")
     }
 
     static func settingsRejected(_ rejection: SettingsRejection) -> Problem {

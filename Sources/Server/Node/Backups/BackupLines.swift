@@ -114,7 +114,7 @@ struct BackupLines: Sendable {
             return "has a checksum that does not match the preceding lines: "
                 + (isCRLF
                     ? "their line endings were changed to CRLF; convert them to LF" : "some were modified or removed")
-        case "key", "task", "workflow", "workflow_end":
+        case "key", "task", "reservation", "workflow", "workflow_end":
             return Self.decodeDataOrReturnError(of: line, unixEpoch: unixEpoch) { (reader) throws(WireError) in
                 let (cluster, ledger) = (try reader.readClusterID(), try reader.readLedgerID())
                 let entry = try reader.readBackupEntry()

@@ -125,6 +125,7 @@ struct BackupWriter {
             cursor.counts.keys &+= 1
             return "key"
         case .task, .step:
+            if entry.isReservation { return "reservation" }
             cursor.counts.tasks &+= 1
             return "task"
         case .workflowHeader:
@@ -164,6 +165,9 @@ extension JSONWriter {
 }
 
 extension BackupEntry {
+    /// Whether the entry holds a task's place at the home of its key. Counts that users see exclude such entries.
+    var isReservation: Bool { record?.spec.isReservation == true }
+
     /// Whether the entry is an unfinished backup task. Such a task is neither exported nor restored, because it would
     /// back up the restored cluster to the destination of the original cluster.
     var isOpenBackupTask: Bool { record.map { $0.spec.type == TaskSpec.backupType && !$0.status.isFinal } ?? false }

@@ -26,13 +26,7 @@ extension NodeBackupService {
         // Raise the cluster's feature level first, which succeeds only if no member is too old. A restored task is
         // recorded in a `restored` ledger entry, which nodes that run Apus 1.1 cannot read.
         if !lines.items.isEmpty || settings.contains(where: \.needsNewFeatureLevel) {
-            let level = lines.items.map(\.entry.requiredFeatureLevel).max() ?? Limits.waitsFeatureLevel
-            switch await node.settingsService.raiseFeatureLevel(to: level) {
-            case nil: break
-            case .olderMember(let name)?: throw .memberTooOld(name)
-            case .some:
-                throw .unavailable("not all nodes have confirmed that they support restoring a backup; try again")
-            }
+            try await raiseFeatureLevel(for: lines.items)
         }
         if options.pausesQueues {
             report.paused = Set(settings.flatMap(\.queues) + lines.items.flatMap(\.entry.queues)).indexSorted()
@@ -58,6 +52,8 @@ extension NodeBackupService {
             changed += try await applySettingsChanges([operationToRestore(setting)])
         }
         changed += try await applySettingsChanges(settings.filter { $0.kind != "app" }.map(operationToRestore))
+        // The restored settings may have put the tasks under limits per key.
+        if !changed.isEmpty, !lines.items.isEmpty { try await raiseFeatureLevel(for: lines.items) }
         report.settings = changed.count
         report.changed = changed.compactMap { BackupSetting($0) }.map { "\($0.kind) \($0.name)" }
         report.stillPaused = options.pausesQueues ? [] : stillPaused
@@ -70,9 +66,18 @@ extension NodeBackupService {
                 try await restoreEntries(part, in: view, isFromOtherCluster: options.isForeign, updating: &report)
             }
         }
-        let named = lines.items.count { $0.entry.restoredID != nil } + lines.skippedTasks
+        let named = lines.items.count { $0.entry.restoredID != nil && !$0.entry.isReservation } + lines.skippedTasks
         report.known = max(0, named - report.tasks - report.workflows)
         return report
+    }
+
+    private func raiseFeatureLevel(for items: [BackupLines.Item]) async throws(BackupFailure) {
+        let level = items.map { $0.entry.requiredFeatureLevel(at: node) }.max() ?? Limits.waitsFeatureLevel
+        switch await node.settingsService.raiseFeatureLevel(to: level) {
+        case nil: break
+        case .olderMember(let name)?: throw .memberTooOld(name)
+        case .some: throw .unavailable("not all nodes have confirmed that they support restoring a backup; try again")
+        }
     }
 
     /// Applies changes to the cluster settings, skipping those that would have no effect. The changes are sent
@@ -114,11 +119,6 @@ extension NodeBackupService {
         updating report: inout ImportSummaryDocument
     ) async throws(BackupFailure) {
         var items = items
-        // The queue may have received its limits per key after the backup was made.
-        for index in items.indices {
-            guard case .task(let record) = items[index].entry, node.hasKeyLimits(record.spec) else { continue }
-            items[index].entry = .task(record.routedByFairnessKey)
-        }
         // A queue that existed before the restore, or was deleted since the backup, has another generation.
         var keys: [TaskID: KeyBinding] = [:]
         for index in items.indices {
@@ -227,11 +227,15 @@ extension BackupEntry {
     /// marker.
     fileprivate var restoredID: TaskID? { if case .workflowTrailer = self { nil } else { record?.id } }
 
-    fileprivate var requiredFeatureLevel: UInt64 {
+    fileprivate func requiredFeatureLevel(at node: NodeContext) -> UInt64 {
         if case .key(let binding) = self, binding.name.orderingKey.map(TaskSpec.isFIFOKey) == true {
             return Limits.sqsFeatureLevel
         }
-        guard let spec = record?.spec else { return Limits.waitsFeatureLevel }
+        guard let record else { return Limits.waitsFeatureLevel }
+        var spec = record.spec
+        // Like Apus 1.3, ignore limits per key for a finished task, unless it is a dead letter.
+        if record.status.isFinal, record.status != .failed { spec.fairnessKey = nil }
+        if node.requiredFeatureLevel(for: spec) == Limits.keyClaimsFeatureLevel { return Limits.keyClaimsFeatureLevel }
         if spec.owningTask != nil { return Limits.taskFilesFeatureLevel }
         return spec.isFIFOMessage || spec.isRoutedByFairnessKey ? Limits.sqsFeatureLevel : Limits.waitsFeatureLevel
     }

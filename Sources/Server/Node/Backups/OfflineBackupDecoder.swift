@@ -9,7 +9,7 @@ package enum OfflineBackupDecoder: BackupDecoder {
     {
         let lines = try BackupLines(lines, unixEpoch: .zero, firstLineNumber: firstLineNumber)
         for setting in lines.settings { contents.settings[setting.kind, default: []].append(setting.name) }
-        for item in lines.items {
+        for item in lines.items where !item.entry.isReservation {
             switch item.entry {
             case .task(let task), .step(let task):
                 contents.tasks[task.spec.queue, default: [:]][task.status.name, default: 0] += 1

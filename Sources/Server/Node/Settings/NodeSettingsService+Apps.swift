@@ -69,7 +69,7 @@ extension NodeSettingsService {
 
     /// Returns the outcome that a settings change would have, without making it.
     private func preview(_ operation: SettingsOperation, in view: View) async -> SettingsOutcome {
-        if let failure = await SettingsConflictFinder(node: node).failure(of: operation) { return failure }
+        if case .failed(let failure) = await SettingsConflictFinder(node: node).check(operation) { return failure }
         do { return .applied(try view.settings.applying(operation, forViewNumber: view.number &+ 1)) } catch {
             return .rejected(error)
         }

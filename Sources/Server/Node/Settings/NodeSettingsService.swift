@@ -58,8 +58,20 @@ struct NodeSettingsService: SettingsService {
         {
             operation = plain
         }
-        if let failure = await SettingsConflictFinder(node: node).failure(of: operation) { return failure }
-        let outcome = await node.awaitCallbackOnLoop { [node, operation] done in
+        switch await SettingsConflictFinder(node: node).check(operation) {
+        case .failed(let failure): return failure
+        case .allowed(let prerequisites):
+            for prerequisite in prerequisites {
+                guard case .applied = await proposeAndConfirm(prerequisite) else {
+                    return .unavailable("not all nodes have confirmed that they are ready for this change; try again")
+                }
+            }
+            return await proposeAndConfirm(operation)
+        }
+    }
+
+    private func proposeAndConfirm(_ operation: SettingsOperation) async -> SettingsOutcome {
+        let outcome = await node.awaitCallbackOnLoop { [node] done in
             node.views.onLoop { $0.changeSettings(operation, done) }
         }
         guard case .applied = outcome, let view = node.view else { return outcome }

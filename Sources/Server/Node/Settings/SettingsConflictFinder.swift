@@ -4,73 +4,66 @@ import ApusTaskLedger
 import ApusViews
 import ApusWire
 
-/// Checks the preconditions of a settings change that the settings alone do not show: the versions of the members, and
-/// the tasks of a queue whose limits per key are added or removed.
-///
-/// A task that is submitted between this check and the change stays on the node that accepted it, which then counts it
-/// separately from the key's home.
+/// Checks that all members support a settings change, and finds the changes that must precede it.
 struct SettingsConflictFinder: Sendable {
+    enum Finding {
+        /// The change may be proposed once these operations are in effect.
+        case allowed(after: [SettingsOperation])
+        case failed(SettingsOutcome)
+    }
+
     let node: NodeContext
 
-    /// Returns the outcome with which the change must fail, or nil if it may be proposed.
-    func failure(of operation: SettingsOperation) async -> SettingsOutcome? {
-        guard let view = node.view else { return nil }
-        if operation.needsSQSFeatureLevel, view.settings.featureLevel < Limits.sqsFeatureLevel {
-            switch await node.settingsService.upgradeBlocker(for: Limits.sqsFeatureLevel, in: view) {
-            case nil: break
-            case .memberTooOld(let name): return .conflict(.memberTooOld(name))
-            case .unresponsive(let name):
-                return .unavailable("cannot check the version of \(name), because it is not responding")
-            }
+    func check(_ operation: SettingsOperation) async -> Finding {
+        guard let view = node.view else { return .allowed(after: []) }
+        let current = view.settings
+        if operation.needsSQSFeatureLevel, current.featureLevel < Limits.sqsFeatureLevel,
+            let blocker = await node.settingsService.upgradeBlocker(for: Limits.sqsFeatureLevel, in: view)
+        {
+            return .failed(outcome(for: blocker))
         }
-        let before = view.settings.queuesWithKeyLimits
-        guard operation.needsSQSFeatureLevel || !before.isEmpty else { return nil }
         // Dropped: the rejection of an invalid operation, because proposing the operation reports it.
-        guard let next = try? view.settings.applying(operation, forViewNumber: view.number &+ 1) else { return nil }
-        if let conflict = next.keyedTaskSourceConflict { return .conflict(conflict) }
-        let toggled = before.symmetricDifference(next.queuesWithKeyLimits)
-        guard !toggled.isEmpty else { return nil }
+        guard let next = try? current.applying(operation, forViewNumber: view.number &+ 1) else {
+            return .allowed(after: [])
+        }
+        let toggled = current.queuesWithKeyLimits.symmetricDifference(next.queuesWithKeyLimits)
+        let now = Timestamp(milliseconds: min(max(node.timestamp.milliseconds, 0), Limits.lastMillisecond))
+        let scopeChange: [SettingsOperation] =
+            toggled.isEmpty ? [] : [.idempotencyScopeChange(queues: toggled.indexSorted(), at: now)]
+        guard current.featureLevel < Limits.keyClaimsFeatureLevel else { return .allowed(after: scopeChange) }
+        let needsLevel = next.needsKeyClaimsLevel(replacing: current)
+        guard needsLevel || !toggled.isEmpty else { return .allowed(after: []) }
+        guard let blocker = await node.settingsService.upgradeBlocker(for: Limits.keyClaimsFeatureLevel, in: view)
+        else {
+            return .allowed(after: [.featureLevel(Limits.keyClaimsFeatureLevel)] + scopeChange)
+        }
+        // Apus 1.3 can add or remove the limits of an empty queue.
+        if case .memberTooOld = blocker, !needsLevel, await areEmpty(toggled, under: current) {
+            return .allowed(after: [])
+        }
+        return .failed(outcome(for: blocker))
+    }
+
+    private func outcome(for blocker: UpgradeBlocker) -> SettingsOutcome {
+        switch blocker {
+        case .memberTooOld(let name): .conflict(.memberTooOld(name))
+        case .unresponsive(let name): .unavailable("cannot check the version of \(name), because it is not responding")
+        }
+    }
+
+    /// Returns whether the queues certainly have no task that could run apart from its key's home.
+    private func areEmpty(_ queues: Set<String>, under settings: ClusterSettings) async -> Bool {
         let statuses = await node.fanOut.collectStatuses()
-        for queue in node.reportBuilder.queueSummaries(from: statuses) where toggled.contains(queue.name) {
+        for queue in node.reportBuilder.queueSummaries(from: statuses) where queues.contains(queue.name) {
             // A retried dead letter stays in its ledger, where the home of its key could not count it.
-            let hasDeadLetters = queue.depth[.failed] ?? 0 > 0 && !before.contains(queue.name)
-            if hasDeadLetters || queue.depth.contains(where: { !$0.key.isFinal && $0.value > 0 }) {
-                return .conflict(.queueHasTasks(queue.name))
-            }
+            let hasDeadLetters =
+                queue.depth[.failed] ?? 0 > 0 && settings.queueSettings(named: queue.name).perKey.isEmpty
+            if hasDeadLetters || queue.depth.contains(where: { !$0.key.isFinal && $0.value > 0 }) { return false }
         }
-        return statuses.missing.first.map {
-            .unavailable("cannot count the tasks on \($0), because it is not responding")
-        }
+        return statuses.missing.isEmpty
     }
 }
 
 extension ClusterSettings {
     fileprivate var queuesWithKeyLimits: Set<String> { Set(queues.filter { !$0.perKey.isEmpty }.map(\.name)) }
-
-    /// The first source of tasks that have a limited key, but are stored where the key's home cannot count them: with
-    /// their schedule, their message, or the task whose webhook they deliver.
-    fileprivate var keyedTaskSourceConflict: SettingsConflict? {
-        if !queueSettings(named: TaskSpec.deliveryQueue).perKey.isEmpty { return .webhookQueue }
-        for schedule in schedules {
-            // Dropped: the decoding error, because such a task is never submitted.
-            guard let spec = try? TaskSpec(encoded: schedule.task),
-                let queue = hasKeyLimits(spec) ? spec.queue : queueWithKeyLimits(amongStepsOf: spec)
-            else { continue }
-            return .keyedTaskSource(source: "schedule \(schedule.name)", queue: queue)
-        }
-        for subscription in subscriptions {
-            guard let queue = queueWithKeyLimits(inSubmission: subscription.task) else { continue }
-            return .keyedTaskSource(source: "subscription \(subscription.name)", queue: queue)
-        }
-        return nil
-    }
-
-    fileprivate func hasKeyLimits(_ spec: TaskSpec) -> Bool {
-        spec.fairnessKey != nil && !queueSettings(named: spec.queue).perKey.isEmpty
-    }
-}
-
-extension NodeContext {
-    /// Returns whether the task has a fairness key, and its queue has limits per key.
-    func hasKeyLimits(_ spec: TaskSpec) -> Bool { spec.fairnessKey != nil && settings?.hasKeyLimits(spec) == true }
 }

@@ -24,7 +24,12 @@ struct NodeSubmissionService: SubmissionService {
 
     func resubmit(_ specs: [TaskSpec]) async -> [SubmissionOutcome] {
         let specs = routedByFairnessKey(specs)
-        var outcomes = await validateAndSubmit(specs)
+        var outcomes: [SubmissionOutcome]
+        if specs.contains(where: mayRepeatTaskInOtherScope) {
+            outcomes = await validateAndSubmit(specs, except: await outcomesInOtherScope(of: specs))
+        } else {
+            outcomes = await validateAndSubmit(specs)
+        }
         let invalid = outcomes.indices.filter { outcomes[$0].isValidationFailure && specs[$0].idempotency != nil }
         if !invalid.isEmpty {
             for (index, earlier) in zip(invalid, await earlierOutcomes(of: invalid.map { specs[$0] })) {
@@ -69,16 +74,7 @@ struct NodeSubmissionService: SubmissionService {
     /// Looks up the idempotency keys of tasks, without accepting any. Returns nil for a key that is free, and otherwise
     /// the response to a repeat or a conflict. If a key's home is unreachable, the result is that rejection.
     private func earlierOutcomes(of specs: [TaskSpec]) async -> [SubmissionOutcome?] {
-        let probes = specs.map { spec in
-            // A key's home recognizes a repeat before it rejects a task that has already expired.
-            var probe = TaskSpec(
-                type: spec.type, queue: spec.queue, expiry: 0, idempotency: spec.idempotency,
-                orderingKey: spec.orderingKey,
-                fairnessKey: spec.fairnessKey)
-            probe.isRoutedByFairnessKey = spec.isRoutedByFairnessKey
-            return probe
-        }
-        return await node.keyRouter.submitKeyed(probes).map { outcome in
+        await node.keyRouter.submitKeyed(specs.map(\.idempotencyProbe)).map { outcome in
             switch outcome {
             case .accepted, .rejected(.keyConflict), .rejected(.unavailable), .rejected(.keyPending): outcome
             case .rejected: nil
@@ -86,9 +82,42 @@ struct NodeSubmissionService: SubmissionService {
         }
     }
 
+    /// Returns whether the queue's limits per key were added or removed within the lifetime of the task's idempotency
+    /// key. See `IdempotencyScopes.swift`.
+    private func mayRepeatTaskInOtherScope(_ spec: TaskSpec) -> Bool {
+        guard spec.fairnessKey != nil, spec.orderingKey == nil, let window = spec.idempotency?.window else {
+            return false
+        }
+        let lifetime = Duration.milliseconds(Int64(clamping: spec.delay + window))
+        return node.settings?.hasIdempotencyScopeChanged(ofQueue: spec.queue, since: node.timestamp - lifetime) == true
+    }
+
+    /// Returns the response to each task that repeats one in the other scope, or for which that cannot be ruled out.
+    private func outcomesInOtherScope(of specs: [TaskSpec]) async -> [SubmissionOutcome?] {
+        let positions = specs.indices.filter { mayRepeatTaskInOtherScope(specs[$0]) }
+        var probes = positions.map { specs[$0].idempotencyProbe }
+        for index in probes.indices { probes[index].isRoutedByFairnessKey.toggle() }
+        var outcomes = [SubmissionOutcome?](repeating: nil, count: specs.count)
+        var unchecked: [Int] = []
+        for (position, outcome) in zip(positions, await node.keyRouter.submitKeyed(probes)) {
+            switch outcome {
+            // The key is free, or belongs to a different request, perhaps with another fairness key.
+            case .rejected(.late), .rejected(.keyConflict): continue
+            case .rejected: unchecked.append(position)
+            case .accepted: break
+            }
+            outcomes[position] = outcome
+        }
+        // A repeat within the current scope succeeds even if the other scope's home is full or unreachable.
+        for (position, earlier) in zip(unchecked, await earlierOutcomes(of: unchecked.map { specs[$0] })) {
+            outcomes[position] = earlier ?? outcomes[position]
+        }
+        return outcomes
+    }
+
     func keyAdvice(after specs: [TaskSpec]) async -> KeyAdvice? { await node.queue.keyAdvice(after: specs) }
 
-    /// Marks the tasks whose limits per key require that they are stored at the home of their fairness key.
+    /// Routes limited tasks to the home of their fairness key, where they can start without a request for credits.
     private func routedByFairnessKey(_ specs: [TaskSpec]) -> [TaskSpec] {
         var specs = specs
         for index in specs.indices where node.hasKeyLimits(specs[index]) && specs[index].orderingKey == nil {
@@ -97,19 +126,20 @@ struct NodeSubmissionService: SubmissionService {
         return specs
     }
 
-    /// Returns whether the task's ordering or deduplication key would store it apart from the other tasks of its limited
-    /// key. All messages of a FIFO queue have one home, so they can be limited.
-    private func conflictsWithKeyLimits(_ spec: TaskSpec) -> Bool {
-        node.hasKeyLimits(spec) && spec.orderingKey != nil && !spec.isFIFOMessage
+    /// Submits the tasks whose element of `decided` is nil, and returns the outcomes of all tasks.
+    private func validateAndSubmit(_ specs: [TaskSpec], except decided: [SubmissionOutcome?]) async
+        -> [SubmissionOutcome]
+    {
+        let submitted = await validateAndSubmit(zip(specs, decided).filter { $0.1 == nil }.map(\.0))
+        return interleaveOutcomes(
+            submitted, decided.compactMap(\.self), takingFromFirstWhere: decided.map { $0 == nil })
     }
 
     private func validateAndSubmit(_ specs: [TaskSpec]) async -> [SubmissionOutcome] {
         if specs.allSatisfy(canAcceptWithoutLookup) { return specs.isEmpty ? [] : await acceptOrForward(specs) }
-        if specs.contains(where: \.needsNewFeatureLevel), let rejection = await node.settingsService.raiseFeatureLevel()
-        {
-            let others = await validateAndSubmit(specs.filter { !$0.needsNewFeatureLevel })
-            let rejected = specs.filter(\.needsNewFeatureLevel).map { _ in SubmissionOutcome.rejected(rejection) }
-            return interleaveOutcomes(rejected, others, takingFromFirstWhere: specs.map(\.needsNewFeatureLevel))
+        let levels = specs.map { node.requiredFeatureLevel(for: $0) }
+        if let level = levels.max(), let rejection = await node.settingsService.raiseFeatureLevel(to: level) {
+            return await validateAndSubmit(specs, except: levels.map { $0 == level ? .rejected(rejection) : nil })
         }
         var specs = specs
         let required = specs.map(\.requiredTypes)
@@ -121,10 +151,6 @@ struct NodeSubmissionService: SubmissionService {
         let validationFailures = zip(specs, required).map { spec, types -> SubmissionRejection? in
             if let nearest = nearest[spec.type] { return .unknownTaskType(nearest: nearest) }
             for type in types { if let nearest = nearest[type] { return .unknownNestedType(type, nearest: nearest) } }
-            if conflictsWithKeyLimits(spec) { return .keyLimitConflict(queue: spec.queue) }
-            if let queue = node.settings?.queueWithKeyLimits(amongStepsOf: spec) {
-                return .keyLimitConflict(queue: queue)
-            }
             // Reject a task with a callback URL if this node cannot sign webhooks, because webhooks are never sent
             // unsigned.
             return spec.callbackURL != nil && !node.configuration.signsCallbacks ? .callbackUnsigned : nil
@@ -144,7 +170,7 @@ struct NodeSubmissionService: SubmissionService {
             && (node.slots.hasHandler(forTaskType: spec.type)
                 || node.capabilities.taskTypesOfWorkers.contains(spec.type)
                 || node.settings?.isSQSTaskType(spec.type) == true)
-            && !conflictsWithKeyLimits(spec)
+            && (!node.hasKeyLimits(spec) || spec.isStoredAtHomeOfLimitedKey)
     }
 
     /// Merges two lists of outcomes back into the order in which the tasks were submitted. `takingFromFirstWhere` has
@@ -233,10 +259,7 @@ struct NodeSubmissionService: SubmissionService {
             return .unknownTaskTypes(unknown, nearest: nearestName(to: first, among: known))
         }
         if workflow.hasCallbacks, !node.configuration.signsCallbacks { return .rejected(.callbackUnsigned, step: nil) }
-        if let step = workflow.steps.firstIndex(where: { node.hasKeyLimits($0.spec) }) {
-            return .rejected(.keyLimitConflict(queue: workflow.steps[step].spec.queue), step: step)
-        }
-        if workflow.needsNewFeatureLevel, let rejection = await node.settingsService.raiseFeatureLevel() {
+        if let rejection = await node.settingsService.raiseFeatureLevel(to: node.requiredFeatureLevel(for: workflow)) {
             return .rejected(rejection, step: nil)
         }
         var workflow = workflow
@@ -272,13 +295,25 @@ struct NodeSubmissionService: SubmissionService {
     }
 }
 
+extension TaskSpec {
+    /// A task with the same idempotency key that is never accepted. A key's home recognizes a repeat before it rejects a
+    /// task that has already expired.
+    fileprivate var idempotencyProbe: TaskSpec {
+        var probe = TaskSpec(
+            type: type, queue: queue, expiry: 0, idempotency: idempotency, orderingKey: orderingKey,
+            fairnessKey: fairnessKey)
+        probe.isRoutedByFairnessKey = isRoutedByFairnessKey
+        return probe
+    }
+}
+
 extension SubmissionOutcome {
     /// Whether the submission failed a check whose result depends on time or on the cluster's state.
     fileprivate var isValidationFailure: Bool {
         switch self {
         case .rejected(.unknownTaskType), .rejected(.unknownNestedType), .rejected(.unknownParents),
             .rejected(.callbackUnsigned),
-            .rejected(.olderMember), .rejected(.keyLimitConflict):
+            .rejected(.olderMember):
             true
         case .accepted, .rejected: false
         }

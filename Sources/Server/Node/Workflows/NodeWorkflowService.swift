@@ -20,10 +20,9 @@ struct NodeWorkflowService: WorkflowService {
         if additionalSteps.hasCallbacks, !node.configuration.signsCallbacks {
             return .rejected(.callbackUnsigned, step: nil)
         }
-        if let step = additionalSteps.steps.firstIndex(where: { node.hasKeyLimits($0.spec) }) {
-            return .rejected(.keyLimitConflict(queue: additionalSteps.steps[step].spec.queue), step: step)
-        }
-        if additionalSteps.needsNewFeatureLevel, let rejection = await node.settingsService.raiseFeatureLevel() {
+        if let rejection = await node.settingsService.raiseFeatureLevel(
+            to: node.requiredFeatureLevel(for: additionalSteps))
+        {
             return .rejected(rejection, step: nil)
         }
         var additionalSteps = additionalSteps

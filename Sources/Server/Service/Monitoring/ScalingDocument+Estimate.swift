@@ -53,9 +53,12 @@ extension ScalingDocument.Queue {
         let running = summary.depth[.processing] ?? 0
         // More slots would not start the tasks that a limit per key holds back.
         let held = summary.settings.perKey.isEmpty ? 0 : min(ready, Int(clamping: summary.waiting?[.limit] ?? 0))
+        // The held tasks may be older than the arrivals, so still count as many arrivals as there were runs.
+        let startableRate = min(arrivalRate, max(arrivalRate - Double(held) / seconds, Double(runs.total) / seconds))
         let longRunningOnNodes = Double(runningTaskAges.count { $0 > Limits.statsWindow })
         let all = Workload(
-            arrivalRate: arrivalRate, runTime: meanRunTime, finished: runs.total, ready: ready - held, running: running,
+            arrivalRate: startableRate, runTime: meanRunTime, finished: runs.total, ready: ready - held,
+            running: running,
             longRunning: longRunningOnNodes + Double(workers.longRunning))
         var queue = Self()
         (queue.name, queue.arrivalRate, queue.runSeconds) = (summary.name, arrivalRate, meanRunTime?.secondsValue)
@@ -68,7 +71,7 @@ extension ScalingDocument.Queue {
             ready: min(all.ready, readyForNodes ?? .max), running: runningTaskAges.count,
             longRunning: longRunningOnNodes)
         // Arrivals are not counted by task type, so assume that they divide like the queue's recent and current tasks.
-        onNodes.arrivalRate = arrivalRate * min(1, onNodes.taskCount / max(1, all.taskCount))
+        onNodes.arrivalRate = startableRate * min(1, onNodes.taskCount / max(1, all.taskCount))
         let load = onNodes.load(under: summary.settings)
         return (queue, load > 0 || onNodes.ready > 0 && !summary.settings.isPaused ? load : nil)
     }

@@ -18,28 +18,13 @@ public enum SettingsOutcome: Sendable, Hashable {
 
 /// A state of the cluster that prevents a valid settings change.
 public enum SettingsConflict: Sendable, Hashable {
-    /// This member runs a version that does not support SQS queues, access keys or limits per key.
+    /// This member runs a version that does not support the change.
     case memberTooOld(NodeName)
-    /// The change adds or removes the limits per key of this queue, which has unfinished tasks. Those tasks were
-    /// placed on nodes under the previous setting.
-    case queueHasTasks(String)
-    /// A schedule or subscription (`source`) would submit tasks with a fairness key to a queue with limits per key.
-    case keyedTaskSource(source: String, queue: String)
-    /// The change sets limits per key for the queue of webhook deliveries.
-    case webhookQueue
 
     public var message: String {
         switch self {
         case .memberTooOld(let node):
             "\(node) runs an older version that does not support this setting; upgrade it first"
-        case .queueHasTasks(let queue):
-            "per_key can be added or removed only while queue \"\(queue)\" has no unfinished tasks, and added only while it has no dead letters; "
-                + "wait, cancel or purge them, or use a new queue (existing limits can be changed at any time)"
-        case .webhookQueue:
-            "per_key cannot limit webhook deliveries; set concurrency or rate_limit for the whole queue instead"
-        case .keyedTaskSource(let source, let queue):
-            "\(source) cannot submit tasks with a fairness_key to queue \"\(queue)\" while it has per_key limits; "
-                + "remove the fairness_key or use another queue"
         }
     }
 }

@@ -46,9 +46,6 @@ public enum SubmissionRejection: Sendable, Hashable {
     /// The task uses a feature that the named member cannot support, because that member runs an older version (HTTP
     /// 409).
     case olderMember(NodeName)
-    /// The task has a fairness key in this queue with limits per key, but must be stored with other tasks: it has an
-    /// ordering or deduplication key, or is a workflow step (HTTP 422).
-    case keyLimitConflict(queue: String)
 }
 
 extension SubmissionRejection {
@@ -66,7 +63,7 @@ extension SubmissionRejection {
         case (.full, .diskFull), (.unknownTaskType, _), (.unknownNestedType, _), (.unknownParents, _),
             (.unconfirmed, _), (.keyConflict, _),
             (.keyPending, _), (.queueFull, _), (.keysFull, _), (.callbackUnsigned, _), (.late, _),
-            (.olderMember, _), (.keyLimitConflict, _):
+            (.olderMember, _):
             self
         case (.diskFull, _), (.full, _), (.unavailable, _): other
         }

@@ -15,20 +15,4 @@ extension ClusterSettings {
     public func declaredDefault(_ field: String, ofTaskType type: String) -> String? {
         defaultOptionsJSON(ofTaskType: type).flatMap { TaskJSON($0).string(field) }
     }
-
-    /// For an `apus.workflow` task, returns a queue whose limits per key would apply to one of its steps.
-    public func queueWithKeyLimits(amongStepsOf spec: TaskSpec) -> String? {
-        queueWithKeyLimits(among: spec.nestedTasks)
-    }
-
-    /// Returns a queue whose limits per key would apply to the task in this submission body, or to one of its steps.
-    public func queueWithKeyLimits(inSubmission json: [UInt8]) -> String? {
-        queueWithKeyLimits(among: TaskJSON(json).withNestedTasks)
-    }
-
-    private func queueWithKeyLimits(among tasks: [TaskJSON]) -> String? {
-        tasks.filter { $0.string("fairness_key") != nil }
-            .map { $0.string("queue") ?? declaredDefault("queue", ofTaskType: $0.type) ?? "default" }
-            .first { !queueSettings(named: $0).perKey.isEmpty }
-    }
 }

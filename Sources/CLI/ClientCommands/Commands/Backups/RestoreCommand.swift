@@ -87,7 +87,9 @@ struct ApplyCommand: AsyncParsableCommand {
         // Blank out the lines that are not settings. Lines of an unknown kind are still sent, so that the node reports
         // them as errors.
         var body = backup.parts.flatMap {
-            BackupText.blankingLines(ofKinds: ["key", "task", "workflow", "workflow_end", "more", "end"], in: $0).bytes
+            BackupText.blankingLines(
+                ofKinds: ["key", "task", "reservation", "workflow", "workflow_end", "more", "end"], in: $0
+            ).bytes
         }
         while body.last == 0x0A { body.removeLast() }
         var report = try await importBackupParts([body], of: backup, queryParameters: [], to: options.cluster)

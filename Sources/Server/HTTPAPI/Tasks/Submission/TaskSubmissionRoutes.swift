@@ -206,11 +206,6 @@ extension API {
                     + "(task \(id)); use a new key for a new task; nothing was accepted", id: id,
                 headers: [.location: "/api/tasks/\(id)"])
         case .callbackUnsigned: .callbackUnsigned
-        case .keyLimitConflict(let queue):
-            .invalid(
-                at: "/fairness_key",
-                "cannot be combined with ordering_key or unique, or used in a workflow, because queue \(quoted(queue)) has per_key limits; remove it or use another queue"
-            )
         case .olderMember(let node):
             Problem(
                 .olderMember,
