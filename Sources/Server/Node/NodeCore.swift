@@ -249,6 +249,7 @@ extension NodeCore {
 
     /// The number of fairness keys for which this node keeps the state of a limit.
     package var limitedKeyCount: Int { context.queue.onLoop { $0.owner.limitedKeyCount } }
+    package var usesKeyClaims: Bool { context.queue.onLoop { $0.owner.usesKeyClaims } }
 
     /// A description of the first internal invariant that the queue's state violates, or nil if all invariants hold.
     /// See `TaskOwner.firstInvariantViolation`.

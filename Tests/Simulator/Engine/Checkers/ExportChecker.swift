@@ -23,6 +23,10 @@ final class ExportChecker: @unchecked Sendable {
     private var committed: Set<TaskID> = []
     /// The IDs of the tasks that the backup contains so far. Never iterated, because set order is not deterministic.
     private var exported: Set<TaskID> = []
+    /// The reservations among `committed`. A retry makes another one with the same ID.
+    private var reservations: Set<Reservation> = []  // Bound: one entry per unfinished task.
+    /// The number of unfinished tasks of `TenantClients` in the backup.
+    private(set) var tenantTaskCount = 0
     private var openWorkflow: TaskID?
     private var formatError: String?
     /// The concatenated bytes of all pages received so far.
@@ -38,6 +42,7 @@ final class ExportChecker: @unchecked Sendable {
                 for served in node.inspect({ $0.servedLedgers }) ?? []
                 where served.committed == served.copy.last.sequence {
                     committed.formUnion(served.copy.state.tasks.lazy.map(\.id))
+                    reservations.formUnion(served.copy.state.tasks.compactMap(\.spec.reservation))
                 }
             }
         }
@@ -70,8 +75,9 @@ final class ExportChecker: @unchecked Sendable {
         do {
             // The record follows the format version, the cluster, the ledger and the kind of entry.
             _ = try (reader.readUInt16(), reader.readClusterID(), reader.readLedgerID(), reader.readUInt8())
-            groundTruth.world.observations.recordPayload(
-                try reader.readTaskRecord().spec.payload, of: id, readBy: .backup)
+            let record = try reader.readTaskRecord()
+            if record.spec.isTenantTask, !record.status.isFinal { tenantTaskCount += 1 }
+            groundTruth.world.observations.recordPayload(record.spec.payload, of: id, readBy: .backup)
         } catch {
             formatError = "the record of \(id) is unreadable: \(error)"
         }
@@ -109,6 +115,7 @@ final class ExportChecker: @unchecked Sendable {
 
     private func isMissingFromBackup(_ record: TaskRecord, ledgerState state: LedgerState) -> Bool {
         guard !exported.contains(record.id) else { return false }
+        if let reservation = record.spec.reservation { return reservations.contains(reservation) }
         // The backup may omit a finished step whose workflow has been evicted.
         if let root = record.spec.workflow?.workflow, state[root] == nil { return false }
         return committed.contains(record.id) || submissions[record.id]?.acceptedAt.map { $0 < began } ?? false

@@ -100,6 +100,18 @@ struct FinalChecker {
         return nil
     }
 
+    /// A description of the state that a node still has for keys, although all tasks have finished.
+    private var remainingKeyState: String? {
+        if let record = groundTruth.currentRecords(where: \.spec.isReservation).first {
+            return "the reservation of \(record.visibleID) remains"
+        }
+        for node in world.nodes {
+            if node.inspect(\.usesKeyClaims) == true { return "node \(node.index) still tracks claims" }
+            if node.inspect(\.limitedKeyCount) ?? 0 > 0 { return "node \(node.index) still tracks limited keys" }
+        }
+        return nil
+    }
+
     /// Checks that the cluster is healthy, and that every acknowledged task has the correct outcome.
     func firstViolation() -> Violation? {
         let now = world.now
@@ -112,7 +124,7 @@ struct FinalChecker {
             return nil
         }
         if let problem = viewDisagreement { return Violation(.disagreement, problem, at: now) }
-        if let problem = openTasksDescription { return Violation(.notDrained, problem, at: now) }
+        if let problem = openTasksDescription ?? remainingKeyState { return Violation(.notDrained, problem, at: now) }
         var records: [TaskID: TaskRecord] = [:]
         for node in world.nodes {
             node.inspect { core in

@@ -492,7 +492,7 @@ final class HandlerRunChecker: @unchecked Sendable {
                     item.priority != record.spec.priority
                         ? item.key < level : item.hasSameQueueAndFairnessKey(as: record),
                     case let rules = view.settings.queueSettings(named: item.queue), !rules.isPaused, rules.rate == nil,
-                    rules.concurrency == nil
+                    rules.concurrency == nil, rules.perKey.isEmpty || item.fairnessKey == nil
                 else { continue }
                 guard let ledger = served.first(where: { $0.copy.state[item.id] != nil })?.copy,
                     !core.isQuiescing(ledger.id),

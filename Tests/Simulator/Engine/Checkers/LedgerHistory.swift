@@ -11,6 +11,7 @@ import ApusTaskLedger
 /// - A failure, a retry or an interruption belongs to the attempt that holds the lease.
 /// - A task with a pending cancellation is not leased again.
 /// - A task with dependencies is not leased until enough of them are recorded as finished, as its policy requires.
+/// - A task that claims a key is leased only while it holds the key. A reservation is only amended and evicted.
 /// - A new run begins only after the previous run has ended, and no lease is granted for another run. A running task is
 ///   not changed.
 /// - The steps of a workflow have distinct refs. A workflow ends when all its tasks have ended, and accepts no steps
@@ -41,6 +42,9 @@ struct LedgerHistory {
         var hasNestedWorkflow = false
         var dependencies = TaskDependencies.none
         var isFailing = false
+        /// Nil if the task claims no key.
+        var claimState: KeyClaim.State?
+        var isMerged: Bool { if case .merged? = claimState { true } else { false } }
         var isScenarioTask = false
         /// The step's name within its workflow, if another step added this step. Nil for all other tasks. A retry of
         /// the workflow may remove such a step, after which the name can be used again.
@@ -111,6 +115,7 @@ struct LedgerHistory {
     /// The tasks that this ledger took over from a ledger that no longer exists. Their earlier leases are not in this
     /// history.
     private var adopted: Set<TaskID> = []
+    private var reservations: Set<TaskID> = []  // Bound: one entry per record of the ledger.
     private(set) var entryCount = 0
     /// Whether this history contains every committed entry of the ledger. False after a reset. For example, a reset
     /// happens when a primary starts from a snapshot, and the history has missed some of the entries that the snapshot
@@ -134,6 +139,7 @@ struct LedgerHistory {
         workflowMembers = [:]
         preexisting = []
         adopted = []
+        reservations = []
     }
 
     /// Appends and checks the entries that a primary has committed since the last inspection.
@@ -145,11 +151,16 @@ struct LedgerHistory {
             firstSequence = copy.last.sequence + 1
             for record in copy.state.tasks {
                 let id = record.id
+                guard !record.spec.isReservation else {
+                    reservations.insert(id)
+                    continue
+                }
                 tasks[id] = History(
                     lease: record.lease?.token, leases: [],
                     end: record.status.isFinal ? (record.finalToken, "earlier") : nil, run: record.run)
                 preexisting.insert(id)
                 tasks[id]?.recordSpec(record.spec)
+                if record.spec.keyClaim != nil { tasks[id]?.claimState = record.claimState }
             }
             return nil
         }
@@ -228,6 +239,10 @@ struct LedgerHistory {
             }
         }
         guard let id = entry.event.task else { return nil }
+        if case .accepted(let acceptance) = entry.event, acceptance.spec.isReservation {
+            return reservations.insert(id).inserted ? nil : (.resurrected, "the reservation \(id) was made twice")
+        }
+        if reservations.contains(id) { return replay(entry.event, ofReservation: id) }
         var history = tasks[id] ?? History()
         let isKnown = tasks[id] != nil
         defer {
@@ -243,6 +258,7 @@ struct LedgerHistory {
         case .accepted(let acceptance):
             guard !isKnown || preexisting.contains(id) else { return (.resurrected, "\(id) was accepted twice") }
             history.recordSpec(acceptance.spec)
+            if acceptance.spec.keyClaim != nil { history.claimState = .waiting }
             history.acceptedPayload = acceptance.spec.payload
             history.dependencies = acceptance.spec.dependencies
             history.openParents = acceptance.spec.dependencies.parents
@@ -272,6 +288,9 @@ struct LedgerHistory {
                 return (.tokenTwice, "\(lease.token) of \(id) was granted in run \(history.run)")
             }
             if let reason = history.blockedReason { return (.startedBlocked, "\(id) was leased, but \(reason)") }
+            if let state = history.claimState, state != .granted {
+                return (.startedBlocked, "\(id) was leased, but its claim is \(state)")
+            }
             history.awaited = []
             history.lease = lease.token
             history.leases.append(lease.token)
@@ -306,6 +325,7 @@ struct LedgerHistory {
         case .failed(_, let token, _, _, _):
             guard
                 history.lease == token || history.end != nil || history.canFailWithoutLease && history.lease == nil
+                    || history.isMerged
                     || isLeaseUnknown(for: id, history: history)
             else {
                 return (
@@ -328,7 +348,9 @@ struct LedgerHistory {
                 if !history.awaited.isEmpty { history.hasNestedWorkflow = history.startsWorkflow }
             }
         case .released: history.awaited = []
-        case .amended(_, let change): for parent in change.staleParents { history.parentEnds[parent] = nil }
+        case .amended(_, let change):
+            for parent in change.staleParents { history.parentEnds[parent] = nil }
+            if let state = change.claimState { history.claimState = state }
         case .cancelled: return recordTaskOutcome(in: &history, of: id, token: history.lease, statusName: "cancelled")
         case .expired: return recordTaskOutcome(in: &history, of: id, token: history.lease, statusName: "expired")
         case .evicted:
@@ -355,6 +377,7 @@ struct LedgerHistory {
             history.isFailing = false
             history.awaited = []
             history.run = run
+            if history.claimState != nil { history.claimState = .waiting }
             history.end = nil
             history.lease = nil
             history.isCancelRequested = false
@@ -374,6 +397,15 @@ struct LedgerHistory {
         case .dependencyEnded(_, let parent, let outcome, _):
             if history.awaited.contains(parent), outcome.end != .completed { history.hasNestedWorkflow = false }
             return recordParentOutcome(in: &history, of: id, parent: parent, outcome: outcome.end)
+        }
+        return nil
+    }
+
+    private mutating func replay(_ event: LedgerEvent, ofReservation id: TaskID) -> (Invariant, String)? {
+        switch event {
+        case .amended: break
+        case .evicted: reservations.remove(id)
+        default: return (.impossibleChange, "the reservation \(id) was treated as a task: \(event)")
         }
         return nil
     }

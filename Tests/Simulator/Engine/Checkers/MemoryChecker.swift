@@ -66,7 +66,7 @@ final class MemoryChecker {
             // An owner reads the payload of a nested workflow, and changes that of a task that collects requests.
             let resident = large.filter {
                 $0.spec.payloadReference == nil && $0.spec.type != TaskSpec.nestedType
-                    && $0.spec.unique?.onRepeat != .append
+                    && $0.spec.unique?.onRepeat != .append && $0.spec.keyClaim?.mergesPayloads != true
             }
             guard resident.reduce(0, { $0 + $1.spec.payloadByteCount }) > cacheBytes, let first = resident.first else {
                 continue

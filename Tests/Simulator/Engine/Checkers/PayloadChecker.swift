@@ -41,6 +41,12 @@ final class PayloadChecker {
             if reading.payload == expected { continue }
             // Requests replace and extend the payloads of scenario tasks. `ScenarioChecker` checks which one an attempt gets.
             if history?.isScenarioTask == true, !ScenarioTask.decodeAll(from: reading.payload).isEmpty { continue }
+            // `SharedKeyChecker` checks merged payloads.
+            if let key = ScenarioTask.decodeAll(from: expected).first?.sharedKey, key.mergesPayloads,
+                ScenarioTask.decodeAll(from: reading.payload).first?.sharedKey == key
+            {
+                continue
+            }
             if isReportedLoss(reading), inspector.isExemptFromChecks(reading.task, sentAt: known?.sentAt) { continue }
             let (got, wanted) = (
                 String(decoding: reading.payload.prefix(200), as: UTF8.self),

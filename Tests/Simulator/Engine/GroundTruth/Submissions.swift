@@ -133,6 +133,8 @@ final class Submissions: @unchecked Sendable {
         // Skip tasks that deliver callbacks. `CallbackChecker` checks them at the end of the simulation, because the
         // task that a callback reports on may not be known yet.
         if spec.isDelivery { return nil }
+        // `TenantChecker` checks these tasks.
+        if spec.isTenantTask { return nil }
         guard let serial = PlannedTask.serialNumber(of: spec), let request = sent[serial] else {
             return Violation(.resurrected, "\(id) is in a ledger, but was never submitted", at: now)
         }

@@ -226,6 +226,9 @@ package struct PlanOption: Sendable {
                 "scenarios per minute: unique keys, external completion, signals, suspension, groups, retries",
                 [(0, 60), (12, 30), (40, 10)], in: 0...10_000),
             PlanOption(
+                "tenants", "bursts per minute of tasks from every source that share keys and limits per key",
+                [(0, 50), (4, 30), (12, 20)], in: 0...1000),
+            PlanOption(
                 "sqs", "SQS messages per minute, to a standard queue, a FIFO queue and a queue with limits per key",
                 [(0, 75), (20, 15), (60, 10)], in: 0...10_000),
             PlanOption("lookups", "lookups, waits and cancellations per minute", [(10, 40), (30, 60)], in: 0...10_000),

@@ -139,6 +139,7 @@ extension SimulationPlan {
         operations.sort { ($0.at, $0.salt) < ($1.at, $1.salt) }
         for index in operations.indices { operations[index].number = index }
         drawScenarios(withinMilliseconds: time)
+        drawTenantBursts(withinMilliseconds: time)
         // Shorten the handler durations if necessary, so that the tasks use about a third of the cluster's slot time at
         // most.
         let capacity = Double(nodes * options["slots"]) * Double(time) / 1000 / 3
@@ -251,6 +252,16 @@ extension SimulationPlan {
         var random = SeededGenerator(seed: seed, for: "errands of the run")
         for _ in 0..<options["scenarios"] * time / 60_000 {
             var operation = drawOperation(.scenario, withinMilliseconds: time, using: &random)
+            operation.number = operations.count
+            operations.append(operation)
+        }
+    }
+
+    private mutating func drawTenantBursts(withinMilliseconds time: Int) {
+        guard hasTenants else { return }
+        var random = SeededGenerator(seed: seed, for: "tenants of the run")
+        for _ in 0..<options["tenants"] * time / 60_000 {
+            var operation = drawOperation(.tenantBurst, withinMilliseconds: time, using: &random)
             operation.number = operations.count
             operations.append(operation)
         }

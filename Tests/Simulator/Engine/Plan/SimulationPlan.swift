@@ -107,6 +107,8 @@ package struct Operation: Hashable, Sendable {
         case limit
         /// Runs one scenario of `ScenarioClients`.
         case scenario
+        /// Sends one burst of `TenantClients`.
+        case tenantBurst
     }
 
     /// The operation's position in the generated plan, which the `operations=` filter refers to.

@@ -3,6 +3,8 @@ import ApusTaskLedger
 
 extension SimulationPlan {
     var checksFence: Bool { options["fence"] == 1 }
+    /// With a small limit on idempotency keys, nested workflows and merged requests could wait a day for capacity.
+    var hasTenants: Bool { options["tenants"] > 0 && options["key-bytes"] == 0 }
 }
 
 extension PlanOptions {

@@ -12,6 +12,7 @@ struct RunCheckers {
     let payloads: PayloadChecker
     let memory: MemoryChecker
     let placement: PlacementChecker
+    let tenants: TenantChecker
 
     init(_ plan: SimulationPlan, _ groundTruth: GroundTruth, _ submissions: Submissions, _ eventLog: EventLog) {
         inspector = ClusterInspector(groundTruth, submissions, eventLog)
@@ -26,6 +27,7 @@ struct RunCheckers {
         payloads = PayloadChecker(groundTruth.world, inspector, submissions)
         memory = MemoryChecker(groundTruth.world)
         placement = PlacementChecker(groundTruth)
+        tenants = TenantChecker(groundTruth, updateGroundTruth: inspector.inspectAllNodes)
     }
 
     /// The number of times that each check applied, by its name in the report.
@@ -42,6 +44,7 @@ struct RunCheckers {
             "outcomes reported": responses.outcomeCount,
             "starts during any pause": runs.startsDuringAnyPause,
             "starts in limited queues": queues.limitedStarts,
+            "starts of limited keys": tenants.limits.checkCount,
             "starts in paused queues": queues.pausedStarts,
             "pauses confirmed": queues.confirmedPauses,
             "firing checks": schedules.checkCount,

@@ -11,6 +11,8 @@ import ApusViews
 ///    view, every ledger is fully replicated, every task has finished, and every call has a response.
 /// 4. Drill: the cluster must handle one more failure within a deadline. See `Drill`.
 ///
+/// Afterwards, `RestoreRun` restores one of the backups into a new cluster.
+///
 /// The first violation ends the run.
 ///
 /// `@unchecked`: used only on the simulation thread.
@@ -34,6 +36,9 @@ package final class SimulationRun: @unchecked Sendable {
     private var workers: SimulatedWorkers?
     private var sqsClients: SQSClients?
     private var scenarioClients: ScenarioClients?
+    private var tenantClients: TenantClients?
+    /// The backup with the most unfinished tasks of `TenantClients`.
+    private var busiestBackup: ExportChecker?
     private var checkedScenarioTasks = 0
     private var hasPassedDrill = false
     private var violation: Violation?
@@ -79,12 +84,17 @@ package final class SimulationRun: @unchecked Sendable {
         runFaultPhase()
         runHealedPhase()
         checkScenarios()
+        if violation == nil, let tenantClients {
+            recordViolation(checkers.tenants.finalViolation(for: tenantClients.requests))
+        }
         recordViolation(checkers.messages.finalViolation())
         checkTaskArchive()
         runDrill()
         recordViolation(checkers.payloads.finalViolation())
-        let report = makeReport()
+        var report = makeReport()
         world.shutDown()
+        report.counts["starts after restores"] = restoreBusiestBackup()
+        addViolation(to: &report)
         return report
     }
 
@@ -96,6 +106,7 @@ package final class SimulationRun: @unchecked Sendable {
             report: { [self] in checkClientResponse($0) })
         self.clients = clients
         scenarioClients = ScenarioClients(clients)
+        if plan.hasTenants { tenantClients = TenantClients(clients) { [self] in recordViolation($0) } }
         sqsClients = SQSClients(plan, world: world, checker: checkers.messages, eventLog: eventLog)
         workers = SimulatedWorkers(plan, world: world, prefetchChecker: checkers.prefetch, eventLog: eventLog)
         submissions.pauses.observer = { [self] in checkers.queues.recordConfirmedPause(ofQueue: $0) }
@@ -124,6 +135,9 @@ package final class SimulationRun: @unchecked Sendable {
         // been destroyed by a fault or moved to Redis.
         if response.isNotFound { recordViolation(checkers.inspector.inspectAllNodes()) }
         recordViolation(checkers.responses.checkResponse(response))
+        if case .backup(let backup) = response, backup.tenantTaskCount > busiestBackup?.tenantTaskCount ?? 0 {
+            busiestBackup = backup
+        }
         guard case .accepted(let tasks, let node) = response else { return }
         gaps.recordAcceptance(at: world.now)
         injector.injectFault(
@@ -145,6 +159,11 @@ package final class SimulationRun: @unchecked Sendable {
         }
         eventLog.record(world.now, "node \(run.node) starts \(run.task) \(run.token)")
         checkers.runs.recordAndCheckStart(ofRunAt: index)
+        if let tenantClients {
+            runAfterCurrentEvent { [self] in
+                recordViolation(checkers.tenants.checkStart(ofRunAt: index, requests: tenantClients.requests))
+            }
+        }
         // Skip the permit and limit checks for an external worker, because the task's owner enforced both when it
         // granted the lease.
         guard run.worker == nil else {
@@ -207,6 +226,7 @@ package final class SimulationRun: @unchecked Sendable {
             recordViolation(checkers.inspector.inspectAllNodes())
             recordViolation(checkers.runs.resolveSuspectedViolations())
             checkers.queues.refreshLimits()
+            checkers.tenants.limits.recordBaseline()
             groundTruth.recordMaxClockError()
         }
         if world.settings.hasClusterKey {
@@ -225,6 +245,7 @@ package final class SimulationRun: @unchecked Sendable {
             recordViolation(checkers.prefetch.firstViolation)
             recordViolation(checkers.messages.firstViolation)
             recordViolation(checkTasksPerSliceLimit())
+            if tenantClients != nil { recordViolation(checkers.tenants.checkDuplicatesAreMerged()) }
         }
         repeatEvery(.seconds(2)) { [self] in
             recordViolation(checkers.inspector.checkDerivedStateMatchesTasks())
@@ -269,6 +290,8 @@ package final class SimulationRun: @unchecked Sendable {
         injector.scheduleFaults()
         clients?.scheduleOperations()
         scenarioClients?.scheduleOperations()
+        tenantClients?.scheduleOperations()
+        if let tenantClients { repeatEvery(.seconds(10)) { tenantClients.deleteSchedules() } }
         workers?.start()
         sqsClients?.start()
         // Check for overdue calls during the run, because a process exit ends the node's pending calls and would hide
@@ -339,6 +362,20 @@ package final class SimulationRun: @unchecked Sendable {
             hasPassedDrill = true
         } catch {
             recordViolation(error)
+        }
+    }
+
+    /// Returns the number of attempts that were checked in the new cluster.
+    private func restoreBusiestBackup() -> Int {
+        guard violation == nil, groundTruth.exemptLedgers.isEmpty, let backup = busiestBackup else { return 0 }
+        do {
+            return try RestoreRun(plan, at: backup.began, eventLog: eventLog).restoreAndCheck(backup.lines)
+        } catch {
+            let found = error as? Violation
+            recordViolation(
+                Violation(
+                    found?.invariant ?? .notExported, "after a restore: \(found?.detail ?? "\(error)")", at: world.now))
+            return 0
         }
     }
 
@@ -447,15 +484,17 @@ package final class SimulationRun: @unchecked Sendable {
         return report
     }
 
+    private func addViolation(to report: inout SimulationReport) {
+        guard let violation else { return }
+        report.failure = SimulationReport.Failure(
+            property: violation.invariant.rawValue, meaning: violation.invariant.meaning, detail: violation.detail,
+            seconds: Double(violation.at.nanoseconds) / 1e9)
+        report.plan = plan.description
+        report.lastEvents = eventLog.lines
+    }
+
     private func makeReport() -> SimulationReport {
         var report = SimulationReport(seed: plan.seed)
-        if let violation {
-            report.failure = SimulationReport.Failure(
-                property: violation.invariant.rawValue, meaning: violation.invariant.meaning, detail: violation.detail,
-                seconds: Double(violation.at.nanoseconds) / 1e9)
-            report.plan = plan.description
-            report.lastEvents = eventLog.lines
-        }
         report.traceHash = world.traceHash
         report.seconds = Double(world.now.nanoseconds) / 1e9
         report.events = world.eventCount
@@ -495,6 +534,10 @@ package final class SimulationRun: @unchecked Sendable {
             "forced recoveries": clusterOperator.recoveryCount,
             "recoveries with --give-up": clusterOperator.giveUpCount,
         ]
+        for start in checkers.tenants.keys.starts where start.key != nil {
+            guard let source = tenantClients?.requests[start.numbers[0]].source else { continue }
+            report.counts["keyed starts (\(source.rawValue))", default: 0] += 1
+        }
         if hasPassedDrill { report.counts["\(plan.options.drill.rawValue) drills"] = 1 }
         report.counts.merge(checkers.counts, uniquingKeysWith: +)
         return report

@@ -21,7 +21,7 @@ extension Clients {
         let version = "\(operation.number)"
         var change = SettingsOperation.unsubscribe(name)
         var subscribed: SubmittedTopics.Subscribed?
-        if !generator.drawBool(percent: 25), let pattern = TopicPattern(Self.drawTopicPattern(using: &generator)) {
+        if !generator.drawBool(percent: 25), let pattern = TopicPattern(drawTopicPattern(using: &generator)) {
             subscribed = SubmittedTopics.Subscribed(pattern: pattern, version: version)
             let task = makeSubscriptionTask(subscriptionName: name, version: version, using: &generator)
             // The cluster view stores the subscription's task template as opaque bytes. Any encoding works, provided
@@ -41,13 +41,15 @@ extension Clients {
         }
     }
 
-    private static func drawTopicPattern(using generator: inout SeededGenerator) -> String {
+    private func drawTopicPattern(using generator: inout SeededGenerator) -> String {
         let (first, second) = (
-            topicSegments[0].randomElement(using: &generator) ?? "",
-            topicSegments[1].randomElement(using: &generator) ?? ""
+            Self.topicSegments[0].randomElement(using: &generator) ?? "",
+            Self.topicSegments[1].randomElement(using: &generator) ?? ""
         )
+        // No pattern may match the topics of `TenantClients`, which have one segment.
         return generator.pickWeighted([
-            (value: "#", weight: 2), ("\(first).#", 3), ("\(first).\(second).*", 2), ("*.\(second).*", 3),
+            (value: plan.hasTenants ? "*.*.#" : "#", weight: 2), ("\(first).#", 3), ("\(first).\(second).*", 2),
+            ("*.\(second).*", 3),
             ("\(first).*", 1), ("#.\(second).#", 1),
         ])
     }

@@ -126,7 +126,7 @@ final class Clients: @unchecked Sendable {
     }
 
     func scheduleOperations() {
-        for operation in plan.operations where operation.kind != .scenario {
+        for operation in plan.operations where operation.kind != .scenario && operation.kind != .tenantBurst {
             world.schedule(after: .milliseconds(Int64(operation.at))) { [self] in perform(operation) }
         }
     }
@@ -177,7 +177,7 @@ final class Clients: @unchecked Sendable {
         case .schedule: changeSchedule(operation)
         case .subscribe: changeSubscription(operation)
         case .publish: publishMessage(operation)
-        case .scenario: break
+        case .scenario, .tenantBurst: break
         }
     }
 

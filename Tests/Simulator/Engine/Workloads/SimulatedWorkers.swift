@@ -259,7 +259,8 @@ final class SimulatedWorkers: @unchecked Sendable {
 
     private func startTask(_ task: LeasedTask, onWorkerAt workerIndex: Int, leasedFrom node: Int) {
         world.observations.recordPayload(task.spec.payload, of: task.lease.attempt.id, readBy: .worker)
-        let scenarioTasks = ScenarioTask.decodeAll(from: task.spec.isScenarioTask ? task.spec.payload : [])
+        let scenarioTasks = ScenarioTask.decodeAll(
+            from: task.spec.isScenarioTask || task.spec.isTenantTask ? task.spec.payload : [])
         let scenarioScript = scenarioTasks.first.map { HandlerScript(milliseconds: $0.milliseconds) }
         guard let script = scenarioScript ?? HandlerScript(task.spec.payload) else { return }
         let attempt = task.lease.attempt

@@ -3,7 +3,7 @@ import ApusService
 import ApusTaskLedger
 import Foundation
 
-/// The JSON payload of a task from `ScenarioClients`, which tests unique keys, waits and workflow retries.
+/// The JSON payload of a task from `ScenarioClients` or `TenantClients`.
 ///
 /// Each attempt suspends itself with the element of `pauses` that its checkpoint selects. The attempt after the last
 /// pause finishes as `end` specifies.
@@ -34,6 +34,11 @@ struct ScenarioTask: Codable, Hashable, Sendable {
     var milliseconds: UInt32
     var end = End.completes
     var pauses: [Pause] = []
+    /// The number of attempts of each run that fail with a retryable error first.
+    var failingAttempts: UInt32?
+    /// Set only for the tasks of `TenantClients`.
+    var tenant: String?
+    var sharedKey: SharedKey?
 
     var payload: [UInt8] {
         let encoder = JSONEncoder()
@@ -58,6 +63,7 @@ struct ScenarioTask: Codable, Hashable, Sendable {
             observations.recordRunEnd(runIndex, .suspended)
             return .suspended(suspension)
         }
+        let end = observations.runs[runIndex].token.attempt <= failingAttempts ?? 0 ? .failsRetryably : end
         guard end != .completes else {
             observations.recordRunEnd(runIndex, .completed)
             return .completed(Array("1".utf8))

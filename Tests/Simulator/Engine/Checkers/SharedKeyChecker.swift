@@ -1,0 +1,122 @@
+import ApusPrimitives
+import ApusTaskLedger
+
+/// Checks the ordering and deduplication keys of `TenantClients`. An attempt's key comes from its payload, so a key that
+/// the cluster dropped is detected too.
+///
+/// - A task starts only when every other task of its key that has started has finished, including its automatic retries.
+/// - The tasks of an ordering key start in the order in which they were acknowledged.
+/// - A deduplication key never has two tasks into which a request could be merged, or two tasks within its period.
+/// - An appended payload runs in exactly one task, unless a client retries a task.
+/// - Every other acknowledged request runs, or a task runs that its policy accepts in its place.
+/// - A merged task completes only if the other task has.
+struct SharedKeyChecker {
+    struct Start {
+        let run: Observations.HandlerRun
+        let key: SharedKey?
+        /// The requests in the attempt's payload.
+        let numbers: [Int]
+    }
+
+    /// The time for which nodes certainly recognize a plain submission that they resend to each other.
+    private static let repeatWindow = Duration.seconds(20)
+
+    let groundTruth: GroundTruth
+    var starts: [Start] = []
+
+    private func makeViolation(_ invariant: Invariant, _ detail: String) -> Violation {
+        Violation(invariant, detail, at: groundTruth.world.now)
+    }
+
+    private func otherStarts(withKeyOf start: Start) -> [Start] {
+        start.key == nil ? [] : starts.filter { $0.key == start.key && $0.run.task != start.run.task }
+    }
+
+    func checkExclusion(of start: Start) -> Violation? {
+        let ledgers = groundTruth.currentLedgers
+        for other in otherStarts(withKeyOf: start).map(\.run) {
+            guard let record = ledgers.lazy.compactMap({ $0.state[other.task] }).first, !record.status.isFinal,
+                record.run == other.token.run
+            else { continue }
+            return makeViolation(
+                .outOfOrder,
+                "\(start.run.task) started while \(other.task) holds the key \(start.key?.name ?? "") and is \(record.status.name)"
+            )
+        }
+        return nil
+    }
+
+    func check(_ start: Start, against requests: [TenantRequest]) -> Violation? {
+        guard let key = start.key, start.run.token.run == 1 else { return nil }
+        let (id, request) = (start.run.task, requests[start.numbers[0]])
+        for other in otherStarts(withKeyOf: start) {
+            let otherRequest = requests[other.numbers[0]]
+            if key.policy == .ordered, request.precedes(otherRequest) {
+                return makeViolation(.outOfOrder, "\(id) started after \(other.run.task), a later task of \(key.name)")
+            }
+            let span = start.run.began - min(request.sentAt, otherRequest.sentAt) + groundTruth.clockError * 2
+            if key.policy == .period, !key.isDisrupted, span < .seconds(SharedKey.periodSeconds) * 0.97 {
+                return makeViolation(.uniqueTwice, "\(id) and \(other.run.task) both ran within their key's period")
+            }
+        }
+        guard key.mergesPayloads else { return nil }
+        for number in start.numbers where isSubmittedOnce(requests[number]) {
+            let other = otherStarts(withKeyOf: start).first { $0.run.token.run == 1 && $0.numbers.contains(number) }
+            guard other != nil || start.numbers.count(where: { $0 == number }) > 1 else { continue }
+            return makeViolation(.payloadLost, "request \(number) ran in \(other?.run.task ?? id), and again in \(id)")
+        }
+        return nil
+    }
+
+    private func isSubmittedOnce(_ request: TenantRequest) -> Bool {
+        switch request.source {
+        case .plain: request.acceptedAt.map { $0 - request.sentAt < Self.repeatWindow } ?? false
+        // The retry of an `apus.workflow` task may submit its workflow again.
+        case .nestedStep: !request.isDisrupted
+        default: true
+        }
+    }
+
+    func checkDuplicatesAreMerged() -> Violation? {
+        let places = groundTruth.currentRecords { !$0.status.isFinal && $0.spec.isTenantTask && $0.spec.unique != nil }
+        for key in SharedKey.all where !key.isDisrupted && key.policy != .period {
+            let open = places.filter { place in
+                guard place.spec.unique?.key == key.name, let task = groundTruth.currentRecord(of: place.visibleID),
+                    !task.status.isFinal, task.mergedInto == nil
+                else { return false }
+                return key.policy == .untilEnd || task.attempts == 0 && place.claimState != .granted
+            }
+            guard open.count > 1 else { continue }
+            return makeViolation(.uniqueTwice, "\(open.map(\.visibleID)) have the key \(key.name), but were not merged")
+        }
+        return nil
+    }
+
+    /// Must be called after all tasks have finished.
+    func finalViolation(for requests: [TenantRequest]) -> Violation? {
+        for (number, request) in requests.enumerated() where request.acceptedAt != nil && !request.isDisrupted {
+            let hasRun = starts.contains { start in
+                guard start.key == request.key else { return false }
+                return switch request.key?.policy {
+                case nil, .ordered, .append: start.numbers.contains(number)
+                case .replace: start.run.began >= request.sentAt && !requests[start.numbers[0]].precedes(request)
+                case .untilStart: start.run.began >= request.sentAt
+                case .untilEnd, .period: true
+                }
+            }
+            guard !hasRun else { continue }
+            return makeViolation(.payloadLost, "no task ran for request \(number): \(request)")
+        }
+        for record in groundTruth.currentRecords(where: { $0.status == .completed }) {
+            guard let other = record.mergedInto,
+                !groundTruth.world.observations.runs(of: other).contains(where: { $0.end == .completed })
+            else { continue }
+            // Within a period, a duplicate of a task whose outcome is no longer stored completes with `null`.
+            if case .period? = record.spec.keyClaim?.unique?.until, groundTruth.currentRecord(of: other) == nil {
+                continue
+            }
+            return makeViolation(.impossibleOutcome, "\(record.id) completed as a duplicate of \(other), which did not")
+        }
+        return nil
+    }
+}
