@@ -419,7 +419,7 @@ enum GoldenSamples {
             GoldenSample(
                 "journal-\(name)", record, { $0.writeJournalRecord($1) },
                 { reader throws(WireError) in try reader.readJournalRecord() })
-        } + messages + views + monitoringSamples + sqsSamples
+        } + messages + views + monitoringSamples + sqsSamples + keyClaimSamples
     }
 
     private static var monitoringSamples: [GoldenSample] {

@@ -23,6 +23,7 @@ import Testing
             .placementReport: 95, .moveLedger: 96, .echo: 97, .fetchPayload: 100, .storageAllowance: 101,
             .relay: 65, .tokenless: 70, .keys: 71, .underReplicatedResults: 72,
             .errors: 79, .retried: 80, .stalledKeys: 87, .keepResults: 88, .createTaskFile: 89, .countMessages: 90,
+            .claimKeys: 102, .claimantStatuses: 103, .keyReport: 104, .keyShortage: 105, .keyGrantsReady: 106,
         ]
         for tag in MessageTag.allCases { #expect(expected[tag] == tag.rawValue, "\(tag)") }
         #expect(Set(MessageTag.allCases.map(\.rawValue)).count == MessageTag.allCases.count)

@@ -194,11 +194,8 @@ private struct ExportPartBuilder {
             record.due = nil
             if !record.lacksClaimedKey { record.status = .pending }
         }
-        // A task that had to wait may have merged its payload after the duplicate was exported, so it merges again.
-        let mayHaveWaited = !record.parents.isEmpty || record.spec.join != nil || record.spec.orderingKey != nil
-        if !record.status.isFinal, let other = record.mergedInto,
-            max(other, record.id) > newest || mayHaveWaited && record.isMergingPayload
-        {
+        // The backup may lack the duplicate, or the payload that a new step has merged into it.
+        if !record.status.isFinal, let other = record.mergedInto, max(other, record.id) > newest {
             record.claimState = .waiting
         }
         return record

@@ -105,20 +105,25 @@ extension TaskRecord {
         spec.keyClaim?.mergesPayloads == true && wasNeverLeased && (isClaimingKey || mergedInto != nil)
     }
 
+    /// For a reservation, the time until which it collects payloads. Any other delay is left to the task's owner.
+    public var collectsUntil: Instant? {
+        spec.reservedClaim.mergesPayloads && spec.reservation?.mayMerge == true ? due : nil
+    }
+
     /// Returns the spec of the task's reservation, or nil if the task is not claiming a key.
     func reservationSpec(at now: Instant) -> TaskSpec? {
         guard isClaimingKey, let claim = spec.keyClaim else { return nil }
         var reserved = TaskSpec(type: spec.type, queue: spec.queue, orderingKey: claim.orderingKey)
         reserved.unique = claim.unique
         // A message has its place before its ID is known, so no earlier task of the key can depend on it.
-        let isMessage = run == 1 && spec.dependencies.isEmpty && spec.labels[TaskSpec.subscriptionLabel] != nil
+        let isMessage = run == 1 && spec.dependencies.isEmpty && spec.isSubscriptionTask
         reserved.reservation = Reservation(task: id, run: run, mayMerge: wasNeverLeased, mayOvertake: !isMessage)
+        let remaining = { (time: Instant) in
+            min(UInt64(clamping: (time - now).milliseconds + 1), Limits.horizonMilliseconds)
+        }
+        reserved.delay = due.map(remaining) ?? 0
         if isMergingPayload {
-            let remaining = { (time: Instant) in
-                min(UInt64(clamping: (time - now).milliseconds + 1), Limits.horizonMilliseconds)
-            }
             reserved.payload = spec.payload
-            reserved.delay = due.map(remaining) ?? 0
             reserved.expiry = expires.map(remaining)
         }
         return reserved

@@ -124,7 +124,9 @@ extension TaskOwner {
     }
 
     /// Applies the home's decisions, or queues the batch again if `decisions` is nil.
-    public mutating func finishClaimBatch(_ batch: ClaimBatch, decisions: [ClaimDecision]?, at now: Instant) {
+    public mutating func finishClaimBatch(
+        _ batch: ClaimBatch, decisions: [ClaimDecision]?, at now: Instant, timestamp: Timestamp
+    ) {
         guard let index = ledgerIndex(of: batch.ledger), ledgers[index].primary.term == batch.term else { return }
         let (specs, retryAt) = (batch.request.reservations, now + Limits.claimRetryDelay)
         let decisions = decisions?.count == specs.count ? decisions : nil
@@ -137,16 +139,16 @@ extension TaskOwner {
             guard let reservation = spec.reservation, let record = ledgers[index].primary.state[reservation.task],
                 record.run == reservation.run, record.isClaimingKey
             else { continue }
-            apply(decisions?[position] ?? .postponed, to: record, inLedgerAt: index, at: now)
+            apply(decisions?[position] ?? .postponed, to: record, inLedgerAt: index, at: now, timestamp: timestamp)
         }
         resumeHeldRequests(inLedgerAt: index, at: now)
     }
 
     private mutating func apply(
-        _ decision: ClaimDecision, to record: TaskRecord, inLedgerAt index: Int, at now: Instant
+        _ decision: ClaimDecision, to record: TaskRecord, inLedgerAt index: Int, at now: Instant, timestamp: Timestamp
     ) {
         var change = Amendment()
-        change.claimState = .granted
+        (change.claimState, change.grantedAt) = (.granted, timestamp)
         switch decision {
         case .postponed:
             guard let shard = record.spec.keyClaim?.shard else { return }
@@ -162,7 +164,7 @@ extension TaskOwner {
             }
             change.removesExpiry = expires == nil
         case .merged(let other):
-            change.claimState = .merged(into: other)
+            (change.claimState, change.grantedAt) = (.merged(into: other), nil)
             parents.addChildren(CollectionOfOne(record.id), of: other)
         }
         amendTask(record.id, change, inLedgerAt: index)

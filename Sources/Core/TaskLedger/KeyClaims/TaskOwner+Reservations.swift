@@ -55,7 +55,7 @@ extension TaskOwner {
             }
         }
         guard let next = nextReservation(ofKey: spec.reservedClaim.orderingKey, inLedgerAt: index), next.id == id,
-            next.due.map({ $0 <= now }) ?? true
+            next.collectsUntil.map({ $0 <= now }) ?? true
         else { return .waiting }
         return grantKey(to: next, isMergeable: wanted.mayMerge, inLedgerAt: index, at: now)
     }
@@ -134,7 +134,7 @@ extension TaskOwner {
             let next = nextReservation(ofKey: key, inLedgerAt: index),
             next.id == record.id || ledgers[index].reservationChecks[next.id] == nil
         else { return }
-        ledgers[index].reservationChecks[next.id] = next.due ?? .zero
+        ledgers[index].reservationChecks[next.id] = next.collectsUntil ?? .zero
     }
 
     // MARK: Checking on tasks
@@ -177,7 +177,7 @@ extension TaskOwner {
         guard let status, status.phase != .missing || now >= ledgers[index].awaitsRestoredClaimantsUntil else {
             let check = ledgers[index].reservationChecks[record.id]
             ledgers[index].reservationChecks[record.id] = check.map {
-                min($0, max(record.due ?? now, now + Limits.reservationRetryInterval))
+                min($0, max(record.collectsUntil ?? now, now + Limits.reservationRetryInterval))
             }
             return
         }

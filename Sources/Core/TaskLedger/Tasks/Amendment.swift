@@ -50,6 +50,8 @@ public struct Amendment: Hashable, Sendable {
     /// The new state of the task's `KeyClaim`, and the number of submissions that were merged into its reservation.
     public var claimState: KeyClaim.State?
     public var mergedRequests: UInt32?
+    /// When the task was granted its key, for its history.
+    public var grantedAt: Timestamp?
     /// The position that moves a reservation to the front of its lane.
     public var ordinal: UInt64?
 
@@ -115,6 +117,9 @@ extension TaskRecord {
         if !change.signalParents.isEmpty { replaceSignalParents(with: change.signalParents) }
         if let count = change.mergedRequests { spec.keyClaim?.unique?.count = count }
         if let state = change.claimState { applyClaimState(state) }
+        if let at = change.grantedAt, status != .blocked {
+            history.append(TaskHistory.Entry(kind: .released, at: at, run: run, due: change.start == nil ? due : nil))
+        }
         guard let start = change.start else { return }
         if case .at(let time) = start { due = time } else { due = nil }
         changes = min(changes + 1, 1 << 30)

@@ -72,12 +72,6 @@ extension TaskRecord {
             state.status = .pending
             state.due = nil
         }
-        // The history does not record when a key was granted, so the task counts as blocked until its next event, if any.
-        if claimState == .granted, state.status == .blocked, status == .pending || status == .scheduled,
-            events.allSatisfy({ $0.at <= time })
-        {
-            (state.status, state.due) = (status, due.map(toWallClock))
-        }
         return .found(state)
     }
 

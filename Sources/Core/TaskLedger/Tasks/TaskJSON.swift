@@ -44,7 +44,8 @@ package struct TaskJSON {
     package var withNestedTasks: [TaskJSON] {
         let type = type
         guard !type.isEmpty else { return [] }
-        return [self] + (type == TaskSpec.nestedType ? Self.tasks(inWorkflow: member("payload") ?? []) : [])
+        return [self]
+            + (type == TaskSpec.nestedType ? Self.tasks(inWorkflow: member("payload") ?? member("data") ?? []) : [])
             + (member("compensate").map { TaskJSON($0, isFollowUp: true).withNestedTasks } ?? [])
     }
 

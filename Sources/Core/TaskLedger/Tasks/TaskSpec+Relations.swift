@@ -85,10 +85,13 @@ extension TaskSpec {
     }
 
     /// The `apus.workflow` task that started this nested workflow, or nil if the task is not a nested workflow.
+    public var startingTask: TaskID? { isWorkflow ? idempotency?.startingTask : nil }
+}
+
+extension TaskSpec.Idempotency {
+    /// The task that the key names, if it is that of a nested workflow.
     public var startingTask: TaskID? {
-        guard isWorkflow, let parts = idempotency?.key.split(separator: "/"), parts.count == 3,
-            parts[0] == Self.nestedType
-        else { return nil }
-        return TaskID(String(parts[1]))
+        let parts = key.split(separator: "/")
+        return parts.count == 3 && parts[0] == TaskSpec.nestedType ? TaskID(String(parts[1])) : nil
     }
 }

@@ -123,6 +123,7 @@ extension ByteWriter {
         writeField(12, value.claimState) { $0.writeClaimState($1) }
         writeField(13, value.mergedRequests) { $0.writeVarint(UInt64($1)) }
         writeField(14, value.ordinal) { $0.writeVarint($1 - 1) }
+        writeField(15, value.grantedAt) { $0.writeTimestamp($1) }
         writeEndOfFields()
     }
 
@@ -262,6 +263,7 @@ extension ByteReader {
             case 12: change.claimState = try reader.readClaimState()
             case 13: change.mergedRequests = try reader.readCounter("merged submissions")
             case 14: change.ordinal = 1 + (try reader.readBoundedVarint(upTo: 1 << 62 - 1, "ordinal"))
+            case 15: change.grantedAt = try reader.readTimestamp()
             default: return false
             }
             return true

@@ -31,7 +31,7 @@ final class ClaimSender {
         let decisions = node.valueOrLogError(
             await node.rpc.call(.claimKeys, batch.request, at: home, within: Limits.claimRequestTimeout), at: .request,
             effect: "the request for ordering and deduplication keys at \(home) will be retried")
-        queue.owner.finishClaimBatch(batch, decisions: decisions ?? nil, at: node.now)
+        queue.owner.finishClaimBatch(batch, decisions: decisions ?? nil, at: node.now, timestamp: node.timestamp)
         queue.scheduleTurn()
     }
 

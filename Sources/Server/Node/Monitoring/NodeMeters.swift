@@ -62,7 +62,7 @@ final class NodeMeters: Sendable {
         case .queueFull: reason = .queueFull
         case .diskFull: reason = .diskFull
         case .unavailable, .keyPending: reason = .unavailable
-        case .unknownTaskType, .unknownNestedType, .unknownParents, .keyConflict, .late,
+        case .unknownTaskType, .unknownNestedType, .unknownParents, .keyConflict, .late, .keyDeadlock,
             .callbackUnsigned,
             .olderMember:
             reason = .invalid

@@ -262,6 +262,9 @@ struct NodeSubmissionService: SubmissionService {
         if let rejection = await node.settingsService.raiseFeatureLevel(to: node.requiredFeatureLevel(for: workflow)) {
             return .rejected(rejection, step: nil)
         }
+        if await node.taskFinder.isKeyOfStepsHeld(workflow, within: workflow.idempotency?.startingTask) {
+            return .rejected(.keyDeadlock, step: nil)
+        }
         var workflow = workflow
         if let (step, rejection) = await node.dependencyResolver.resolveDependencies(of: &workflow) {
             return .rejected(rejection, step: step)

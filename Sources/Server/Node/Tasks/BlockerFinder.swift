@@ -54,7 +54,9 @@ struct BlockerFinder: Sendable {
             if case .order(let count) = reservation.cause, count > 0 {
                 return await explainOrderingKeyWait(reservation, earlierTaskCount: count, at: home)
             }
-            if let due = makeSnapshot(of: reservation.record, owner: home).dueAt, due > node.timestamp {
+            if reservation.record.collectsUntil != nil,
+                let due = makeSnapshot(of: reservation.record, owner: home).dueAt, due > node.timestamp
+            {
                 let start = MessageText.timeUntil(due, from: node.timestamp)
                 return Explanation(
                     reason: .notDue,

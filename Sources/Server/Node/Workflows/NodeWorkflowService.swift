@@ -25,6 +25,9 @@ struct NodeWorkflowService: WorkflowService {
         {
             return .rejected(rejection, step: nil)
         }
+        if await node.taskFinder.isKeyOfStepsHeld(additionalSteps, within: id) {
+            return .rejected(.keyDeadlock, step: nil)
+        }
         var additionalSteps = additionalSteps
         if let (step, rejection) = await node.dependencyResolver.resolveDependencies(of: &additionalSteps) {
             return .rejected(rejection, step: step)

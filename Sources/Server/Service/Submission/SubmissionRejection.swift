@@ -38,6 +38,8 @@ public enum SubmissionRejection: Sendable, Hashable {
     case keyConflict(TaskID)
     /// The task's start deadline has passed, and the task was not accepted earlier (HTTP 422).
     case late
+    /// A step has the ordering or deduplication key of an `apus.workflow` task that waits for it.
+    case keyDeadlock
     /// The task has a callback URL, but this node has no secret with which to sign webhooks (HTTP 422).
     case callbackUnsigned
     /// An earlier request with the same idempotency key may have been accepted, but this cannot be confirmed yet (HTTP
@@ -62,7 +64,7 @@ extension SubmissionRejection {
         case (.full(let mine), .full(let other)): .full(retryAfter: min(mine, other))
         case (.full, .diskFull), (.unknownTaskType, _), (.unknownNestedType, _), (.unknownParents, _),
             (.unconfirmed, _), (.keyConflict, _),
-            (.keyPending, _), (.queueFull, _), (.keysFull, _), (.callbackUnsigned, _), (.late, _),
+            (.keyPending, _), (.queueFull, _), (.keysFull, _), (.callbackUnsigned, _), (.late, _), (.keyDeadlock, _),
             (.olderMember, _):
             self
         case (.diskFull, _), (.full, _), (.unavailable, _): other

@@ -58,23 +58,29 @@ extension ClusterService {
         guard let settings = await settings.currentSettings() else { return .unavailable }
         let subscriptions = settings.subscriptions(matchingTopic: message.topic)
         guard !subscriptions.isEmpty || message.idempotency != nil else { return .noSubscribers }
+        // A repeat succeeds even if a subscription that was changed since then cannot use the message.
+        func unlessRepeated(_ rejection: PublishOutcome) async -> PublishOutcome {
+            await submission.workflow(acceptedWith: message.idempotency).map { .repeated($0) } ?? rejection
+        }
         var steps: [WorkflowDraft.Step] = []
         for subscription in subscriptions {
             guard var spec = decodeSubscriptionTask(subscription, settings) else {
                 return .unreadable(subscription: subscription.name)
             }
             do throws(TopicMessage.InvalidKey) { try message.renderKeys(of: &spec) } catch {
-                return .invalidKey(subscription: subscription.name, error)
+                return await unlessRepeated(.invalidKey(subscription: subscription.name, error))
             }
             guard let step = message.makeWorkflowStep(for: subscription, taskTemplate: spec) else {
-                return .payloadTooLarge(subscription: subscription.name)
+                return await unlessRepeated(.payloadTooLarge(subscription: subscription.name))
             }
             steps.append(step)
         }
         let draft = WorkflowDraft(
             name: message.topic, plan: WorkflowPlan(stopsOnFailure: false), steps: steps,
             idempotency: message.idempotency)
-        guard draft.cost <= Limits.workflowBytes else { return .tooLarge(tasks: steps.count, bytes: draft.cost) }
+        guard draft.cost <= Limits.workflowBytes else {
+            return await unlessRepeated(.tooLarge(tasks: steps.count, bytes: draft.cost))
+        }
         switch await submission.submit(draft) {
         case .accepted(let tasks): return .accepted(tasks, of: draft)
         case .repeated(let id): return .repeated(id)

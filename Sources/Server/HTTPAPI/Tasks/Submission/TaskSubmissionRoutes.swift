@@ -211,6 +211,11 @@ extension API {
                 .olderMember,
                 "\(node) runs an older version that does not support this request; upgrade it first; nothing was changed"
             )
+        case .keyDeadlock:
+            .invalid(
+                at: "/tasks",
+                "would deadlock, because a task has the \"ordering_key\" or \"unique\" key of an enclosing \(TaskSpec.nestedType) task; remove one of the keys"
+            )
         case .late: .invalid(at: "/expires_at", SubmissionParser.timeMustBeInFutureMessage(now: clock()))
         case .keyPending:
             Problem(
