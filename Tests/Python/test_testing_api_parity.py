@@ -25,6 +25,19 @@ def get(path):
     return "GET", path, None
 
 
+def steps(*tasks, **fields):
+    return "POST", "/api/workflows", {"tasks": list(tasks)} | fields
+
+
+def nested(*tasks):
+    return {"task_type": "apus.workflow", "payload": {"tasks": list(tasks)}}
+
+
+def subscribe(**fields):
+    return "PUT", "/api/subscriptions/keys", {"topic": "keys", "task": {"task_type": "echo"} | fields}
+
+
+APPEND = {"key": "k", "on_repeat": "append"}
 MISSPELT = {"task_type": "apus.workflow", "payload": {"tasks": [step("a", task_type="eccho")]}}
 REPLACING = {"task_type": "fail", "max_retries": 0, "unique": {"key": "replaced", "on_repeat": "replace"}}
 
@@ -378,7 +391,7 @@ REQUESTS = {
                 {"topic": "a", "task": 7},
                 {"topic": "a", "task": {"task_type": "eccho"}},
                 {"topic": "a", "task": {"task_type": "echo", "run_at": "2030-01-31T23:59:59Z"}},
-                {"topic": "a", "task": {"task_type": "echo", "ordering_key": "a"}},
+                {"topic": "a", "task": {"task_type": "echo", "ordering_key": "{{a}}"}},
                 {"topic": "a", "task": {"task_type": "echo", "payload": "{{b}}"}},
             )
         ),
@@ -445,6 +458,43 @@ REQUESTS = {
         ("DELETE", "/api/workflows/#8", None),
         get("/api/workflows/#8?until=over"),
     ],
+    "rejected keys": [
+        steps(step("a", unique="k", ordering_key="k")),
+        steps(step("a", idempotency_key="k")),
+        steps(step("a", task_type="apus.wait", ordering_key="k")),
+        steps(step("a", task_type="for_each", unique="k")),
+        steps(step("a", unique="k", compensate={"task_type": "echo"})),
+        steps(step("a", compensate={"task_type": "echo", "unique": "k"}), always={"task_type": "echo", "unique": "k"}),
+        steps(step("a", group="g"), step("b", unique=APPEND, depends_on=["a"]), step("c", unique=APPEND, after_group="g")),
+        steps(step("a"), gather={"task_type": "echo", "unique": APPEND}),
+        task(unique=APPEND, depends_on=[UNKNOWN_ID]),
+        task(unique=APPEND, **nested(step("a"))),
+        task(ordering_key="k", **nested(step("a", **nested(step("b", ordering_key="other"))))),
+        task(unique="k", **nested(step("a", unique="other", **nested(step("b"))))),
+        ("PUT", "/api/schedules/keys", {"interval": 600, "task": {"task_type": "echo", "unique": APPEND}}),
+        subscribe(unique="{{topic.a}}"),
+        subscribe(fairness_key="{{topic}}{{a}}"),
+        subscribe(fairness_key="{{a}}", ordering_key="{{payload.a}}"),
+        *(("POST", "/api/topics/keys", {"payload": payload}) for payload in ({}, {"a": ""}, {"a": LONG}, {"a": "\0"})),
+        ("DELETE", "/api/subscriptions/keys", None),
+    ],
+    "keys of steps and schedules": [
+        task(ordering_key="steps"),
+        task(unique="steps"),
+        steps(step("ordered", ordering_key="steps"), step("duplicate", unique="steps")),
+        *(get(f"/api/tasks/#{number}{route}") for number in (3, 4) for route in ("", "/why")),
+        ("PATCH", "/api/tasks/#0?until=accepted", {"run_at": None}),
+        get("/api/tasks/#3?wait=10"),
+        get("/api/tasks/#2/why"),
+        ("PATCH", "/api/tasks/#1?until=accepted", {"run_at": None}),
+        get("/api/workflows/#2?until=over"),
+        get("/api/tasks/#4"),
+        *(
+            ("PUT", "/api/schedules/keys", {"interval": 600, "task": {"task_type": "echo"} | keys})
+            for keys in ({"ordering_key": "k"}, {"unique": "k"}, {"unique": {"key": "k", "until": 90}})
+        ),
+        ("DELETE", "/api/schedules/keys", None),
+    ],
     "unique keys": [
         task(unique="k-{{payload.a.0}}", payload={"a": [7]}),
         task(unique="k-7", payload=2),
@@ -483,8 +533,6 @@ REQUESTS = {
         task(unique="k", ordering_key="k"),
         task(unique="k", depends_on=["#0"]),
         task(unique="{{payload}}", payload=LONG),
-        ("PUT", "/api/schedules/unique", {"interval": 5, "task": {"task_type": "echo", "unique": "k"}}),
-        ("POST", "/api/workflows", {"tasks": [step("a", unique="k")]}),
     ],
     "display names and log lines": [
         ("PATCH", "/api/queues/named", {"paused": True}),

@@ -89,8 +89,8 @@ def test_null_means_omitted_in_a_subscription(cluster, payload):
     [delivery] = cluster.client.call("POST", f"/api/topics/{name}", {"payload": 2})["tasks"]
     assert wait_for_task(cluster, delivery["id"])["result"] == 1
     with pytest.raises(apus.Refused) as refused:
-        cluster.client.call("PUT", f"/api/subscriptions/{name}", {"topic": name, "task": task | {"unique": {"key": "k"}}})
-    assert refused.value.problem["errors"] == [{"pointer": "/task/unique", "detail": "is not allowed in a subscription"}]
+        cluster.client.call("PUT", f"/api/subscriptions/{name}", {"topic": name, "task": task | {"depends_on": [delivery["id"]]}})
+    assert refused.value.problem["errors"] == [{"pointer": "/task/depends_on", "detail": "is not allowed in a subscription"}]
 
 
 def test_compensations_and_callbacks_have_a_delivery_and_a_result_ttl(cluster):

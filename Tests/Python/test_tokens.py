@@ -1,5 +1,6 @@
 """Clients and workers with API tokens. A node verifies every token that it receives, even if it does not require one."""
 
+import apus
 import pytest
 from test_process_worker import Worker
 
@@ -48,6 +49,18 @@ def test_clients_and_workers_send_their_token(node, run, token):
     )
     assert program.wait_for_exit() == 0, program.output
     assert all(line in program.output for line in ("result shop", "async shop", "refused 403")), program.output
+
+
+def test_a_restricted_token_shares_unique_keys_only_with_steps_in_its_queues(node, token):
+    client, unique = apus.Client(node.url, token=token), {"key": "report", "until": 600}
+    steps = [{"ref": queue, "task_type": "echo", "queue": queue, "payload": queue, "unique": unique} for queue in ("private", "shop")]
+    _, step = (task["id"] for task in node.request("POST", "/api/workflows", {"tasks": steps})["tasks"])
+    assert client.submit("echo", queue="shop", unique=unique) == step
+    duplicate = client.submit("echo", queue="shop", unique=unique, depends_on=[client.submit("echo", queue="shop")])
+    assert client.result(duplicate) == "shop" and client.task(duplicate)["unique"]["merged_into"] == step
+    with pytest.raises(apus.Refused) as refused:
+        client.submit("echo", queue="private", unique=unique)
+    assert refused.value.status == 403
 
 
 def test_a_worker_reads_its_token_from_the_environment_and_exits_when_it_is_revoked(node, token, tmp_path):

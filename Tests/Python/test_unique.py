@@ -100,7 +100,8 @@ def test_invalid_unique_options_are_rejected_with_their_path(nodes):
     ):
         status, text = nodes.expect_rejection("POST", "/api/tasks", {"task_type": "echo"} | fields)
         assert status == 422 and message in text
-    assert "unique" in nodes.expect_rejection("POST", "/api/workflows", {"chain": [{"task_type": "echo", "unique": "k"}]})[1]
+    step = {"task_type": "echo", "unique": "k", "compensate": {"task_type": "echo"}}
+    assert "/chain/0/unique" in nodes.expect_rejection("POST", "/api/workflows", {"chain": [step]})[1]
 
 
 def test_each_payload_is_batched_once_and_in_order_across_a_node_failure(nodes):

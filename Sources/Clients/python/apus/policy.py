@@ -74,7 +74,8 @@ def cron(
 
     - `args`, `kwargs`: the arguments that the function is called with.
     - `name`: the schedule's name in the cluster. By default it is derived from the task type.
-    - `options`: other fields of a schedule, such as `catch_up="one"`.
+    - `options`: other fields of a schedule, such as `catch_up="one"`, and the `fairness_key`, `ordering_key` or `unique` of its runs.
+      The function's constant keys apply by default, but its computed keys do not.
     """
     return {"cron": expression, "time_zone": time_zone} | options_to_json(options) | _schedule_call(args, kwargs, name)
 

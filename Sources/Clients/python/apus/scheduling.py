@@ -13,6 +13,8 @@ from apus.limits import MAX_NAME_BYTES
 from apus.options import TYPE_DEFAULT_OPTIONS, options_to_json
 
 _DIGEST_LENGTH = 8
+#: The options of `cron` and `every` that belong to the schedule's task.
+_TASK_KEYS = ("fairness_key", "ordering_key", "unique")
 
 
 def resource_name(text: str) -> str:
@@ -31,7 +33,10 @@ def named_schedules(definition: Definition) -> list[tuple[str, dict[str, typing.
         if "args" in schedule or "kwargs" in schedule:
             payload = current_codec().write(definition.name, payload, "payload")
         fields = {field: value for field, value in schedule.items() if field not in ("name", "args", "kwargs")}
-        schedules.append((name, fields | {"task": {"task_type": definition.name, "payload": payload} | options}))
+        task = {"task_type": definition.name, "payload": payload} | options | {key: fields.pop(key) for key in _TASK_KEYS if key in fields}
+        if isinstance(unique := task.get("unique"), dict) and callable(unique.get("key")):
+            raise TypeError(f'{definition.name}: a schedule cannot compute the key of `unique`; set it there: apus.every(60, unique="KEY")')
+        schedules.append((name, fields | {"task": task}))
     return schedules
 
 

@@ -55,10 +55,12 @@ def explain(task: Task, ledger: Ledger) -> JSON:
     elif reason == "retry_rest":
         detail = f"The last attempt failed ({_error_text(task)}). Next retry {_time_until(task, ledger)}."
     elif reason == "order":
-        lane = ledger.lanes[task.spec.ordering_key or ""]
+        lane, scope = ledger.lanes[task.spec.ordering_key or ""], _ordering_scope(task)
+        if task.id not in lane:
+            lane, scope = ledger.lanes[task.spec.initial_lane or ""], f'of schedule "{task.spec.schedule}"'
         ahead, head = lane.index(task.id), ledger.tasks[lane[0]]
         blockers = [_blocker(head, ledger, with_wait_reason=True)]
-        earlier = f"1 earlier task {_ordering_scope(task)}:" if ahead == 1 else f"{ahead} earlier tasks {_ordering_scope(task)}, starting with"
+        earlier = f"1 earlier task {scope}:" if ahead == 1 else f"{ahead} earlier tasks {scope}, starting with"
         detail = f"Waiting for {earlier} {blockers[0].text}."
     elif reason == "dependencies":
         detail, blockers = _explain_dependencies(task, ledger)
@@ -88,7 +90,7 @@ def _reason(task: Task, ledger: Ledger) -> str:
         return "running"
     if task.status == "scheduled":
         return "retry_rest" if task.failures and task.error else "not_due"
-    if task.is_behind and task.spec.ordering_key:
+    if task.is_behind:
         return "order"
     if task.status == "blocked":
         return "dependencies"
@@ -96,6 +98,9 @@ def _reason(task: Task, ledger: Ledger) -> str:
 
 
 def _explain_dependencies(task: Task, ledger: Ledger) -> tuple[str, list[_Blocker]]:
+    if task.merged_into and task.spec.unique:
+        other = _blocker(ledger.tasks[task.merged_into], ledger)
+        return f'Merged by deduplication key "{task.spec.unique.key}" into {other.text}.', [other]
     if awaited := [ledger.tasks[id] for id in _awaited_ids(task)]:
         blockers = [_signal(each) if _signal_name(each) else _blocker(each, ledger) for each in awaited[:_MAX_BLOCKERS]]
         needed = len(awaited)
@@ -123,6 +128,8 @@ def _explain_dependencies(task: Task, ledger: Ledger) -> tuple[str, list[_Blocke
 
 def _awaited_ids(task: Task) -> list[str]:
     """The unfinished tasks that the task waits for, including those that represent signals."""
+    if task.merged_into:
+        return [task.merged_into]
     if task.is_suspended:
         return [each.id for each in task.awaited if each.is_open]
     return [id for id in task.spec.depends_on if id not in task.parents]
@@ -175,13 +182,13 @@ def _activity(task: Task, ledger: Ledger, with_wait_reason: bool) -> str:
         return "running"
     if task.status == "scheduled":
         return f"{'retrying' if task.error else 'starting'} {_time_until(task, ledger)}"
+    if task.merged_into or task.spec.claims_key and task.is_behind and task.id in ledger.lanes[task.spec.ordering_key or ""]:
+        return f"waiting for other tasks {_ordering_scope(task)}"
     signals = [ledger.tasks[id] for id in _awaited_ids(task) if _signal_name(ledger.tasks[id])]
     return f"waiting for {_signal(signals[0]).text if signals else 'other tasks'}"
 
 
 def _ordering_scope(task: Task) -> str:
-    if task.spec.schedule:
-        return f'of schedule "{task.spec.schedule}"'
     if task.spec.unique:
         return f'{"for signal" if _signal_name(task) else "with deduplication key"} "{task.spec.unique.key}"'
     return f'with ordering key "{task.spec.ordering_key}"'

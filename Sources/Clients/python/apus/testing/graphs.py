@@ -9,6 +9,7 @@ import json
 import typing
 
 from .fields import DAY, HORIZON, NAME_BYTES, Reader, kind
+from .key_context import PLAIN_SUBMISSION, KeyContext, TaskSource
 from .problems import JSON, NotInMemory, Problem, hint, quoted, written
 from .records import GATE, SIGNAL, WAIT, Spec
 from .submissions import NO_KEY, Defaults, Submission, is_id
@@ -34,7 +35,19 @@ _MEMBERS = (
 )
 OCCASIONS = ("on_success", "on_failure", "always")
 #: The fields that a compensation or callback can set.
-_FOLLOW_UP_FIELDS = ("task_type", "payload", "queue", "priority", "max_retries", "retry", "timeout", "delivery", "result_ttl")
+_FOLLOW_UP_FIELDS = (
+    "task_type",
+    "payload",
+    "queue",
+    "priority",
+    "max_retries",
+    "retry",
+    "timeout",
+    "delivery",
+    "result_ttl",
+    "fairness_key",
+    "ordering_key",
+)
 #: Fields that only workflow steps have, or that mean something else for them.
 _OWN = ("ref", "depends_on", "on_dependency_failure", "compensate", "gather", "policy", "group", "after_group", "wait_at_most")
 
@@ -67,7 +80,9 @@ class Graph:
         known: dict[str, str] | None = None,
         *,
         is_message: bool = False,
+        context: KeyContext = PLAIN_SUBMISSION,
     ) -> None:
+        self.context = context
         self.reader = Reader()
         self.now = now
         self.defaults = defaults
@@ -176,7 +191,7 @@ class Graph:
             if default_ref is None:
                 reader.report(f"{place}/ref", "is required")
             step.ref = default_ref or ""
-        step.spec = self._spec({name: member for name, member in value.items() if name not in _OWN}, place) or step.spec
+        step.spec = self._spec({name: member for name, member in value.items() if name not in _OWN}, place, "step") or step.spec
         return step
 
     def _refs(self, value: typing.Any, place: str) -> list[str]:
@@ -195,31 +210,27 @@ class Graph:
             refs.append(ref)
         return refs
 
-    def _spec(self, body: JSON, place: str) -> Spec | None:
-        submission = read_submission(body, self.now, self.defaults)
+    def _spec(self, body: JSON, place: str, source: TaskSource) -> Spec | None:
+        submission = read_submission(body, self.now, self.defaults, dataclasses.replace(self.context, source=source))
         for error in submission.reader.errors:
             self.reader.report(place + error["pointer"], error["detail"])
         if submission.reader.errors:
             return None
-        if submission.spec.key or submission.spec.ordering_key:
-            unique = '"unique", ' if submission.spec.unique else ""
-            self.reader.report(
-                place,
-                f'must not set {unique}"idempotency_key" or "ordering_key"; set the idempotency key on the workflow, and order steps '
-                'with "depends_on"',
-            )
+        if submission.spec.key:
+            self.reader.report(place, 'must not set "idempotency_key"; set the idempotency key on the workflow')
             return None
         return submission.spec
 
     def _deferred_task(self, body: JSON, place: str) -> Spec | None:
         """Parses a compensation or callback, which is enqueued later."""
-        spec = self._spec(body, place)
+        spec = self._spec(body, place, "follow_up")
         if not spec:
             return None
         if spec.task_type == WAIT:
             self.reader.report(f"{place}/task_type", "cannot be apus.wait in a compensation or an on_success, on_failure or always task")
             return None
-        if spec == Spec(**{name: getattr(spec, name) for name in (*_FOLLOW_UP_FIELDS, "fingerprint", "nested_types", "nested_dependencies")}):
+        derived = ("claims_key", "fingerprint", "nested_types", "nested_dependencies")
+        if spec == Spec(**{name: getattr(spec, name) for name in (*_FOLLOW_UP_FIELDS, *derived)}):
             return spec
         self.reader.report(place, f"can only set {', '.join(_FOLLOW_UP_FIELDS[:-1])} and {_FOLLOW_UP_FIELDS[-1]}")
         return None
@@ -248,6 +259,7 @@ class Graph:
                 places.setdefault(step.ref, place)
         for step in self.steps:
             self._find_parents(step, places)
+            self._check_unique(step)
         cycle = None if reader.errors else self._cycle()
         if cycle:
             path = " -> ".join(self.steps[place].ref for place in cycle)
@@ -326,6 +338,14 @@ class Graph:
         elif step.gather or step.policy and not step.after_group:
             self.reader.report(f"{step.place}/{'gather' if step.gather else 'on_dependency_failure'}", 'requires at least one task in "depends_on"')
 
+    def _check_unique(self, step: Step) -> None:
+        """The dependencies of a chain's steps and of the gather step are known only after all steps are parsed."""
+        conflict = step.spec.unique and KeyContext("step").conflict(
+            step.spec.task_type, step.spec.unique, has_dependencies=bool(step.needs or step.after_group), has_compensation=bool(step.compensation)
+        )
+        if conflict:
+            self.reader.report(step.place + conflict[0], conflict[1])
+
     def _cycle(self) -> list[int] | None:
         """The indexes of the steps in a cycle, with the first one repeated at the end."""
         before = [
@@ -346,15 +366,15 @@ class Graph:
         return [*path[path.index(place) :], place][::-1]
 
 
-def read_submission(body: typing.Any, now: int, defaults: Defaults, *, is_scheduled: bool = False) -> Submission:
+def read_submission(body: typing.Any, now: int, defaults: Defaults, context: KeyContext = PLAIN_SUBMISSION) -> Submission:
     """Parses a task, including any workflow in its payload."""
-    return Submission(body, now, defaults, _read_nested, is_scheduled=is_scheduled)
+    return Submission(body, now, defaults, _read_nested, context)
 
 
-def _read_nested(spec: Spec, now: int, defaults: Defaults) -> list[JSON]:
+def _read_nested(spec: Spec, now: int, defaults: Defaults, context: KeyContext) -> list[JSON]:
     """Parses the payload of a task that starts a workflow, sets the task's `nested_*` fields, and returns the payload's errors."""
     try:
-        graph = Graph(json.loads(spec.payload), now, defaults)
+        graph = Graph(json.loads(spec.payload), now, defaults, context=context)
     except Problem as problem:
         return typing.cast(list[JSON], problem.document["errors"])
     specs = [each for step in graph.steps for each in (step.spec, step.compensation) if each] + list(graph.callbacks.values())

@@ -110,7 +110,7 @@ class Ledger:
 
     def submit(self, spec: Spec) -> tuple[Task, bool]:
         """Returns the task, and whether the request was a duplicate."""
-        name = (spec.key or "", spec.ordering_key)
+        name = (spec.key or "", spec.initial_lane)
         if known := self.bound(name):
             fingerprint, id, _ = known
             if fingerprint != spec.fingerprint:
@@ -127,7 +127,7 @@ class Ledger:
         self.check([spec])
         if spec.expiry == 0:
             raise Problem.at(spec.expired_pointer, must_be_later(self.now))
-        if not (task := self.merge(spec)):
+        if spec.claims_key or not (task := self.merge(spec)):
             self.check_capacity(spec)
             task = self.accept(spec)
         if spec.key:
@@ -136,6 +136,10 @@ class Ledger:
 
     def merge(self, spec: Spec) -> Task | None:
         """Merges the submission into a task with the same unique key, and returns that task if there is one."""
+        raise NotImplementedError
+
+    def claim_key(self, task: Task) -> bool:
+        """Gives the task its place under its key or merges it into a duplicate, and returns whether it holds the key."""
         raise NotImplementedError
 
     def wake(self, task: Task) -> None:
@@ -169,11 +173,11 @@ class Ledger:
         self.tasks[id] = task
         task.note("accepted", self.now)
         self._enqueue(task)
-        is_held = spec.depends_on or spec.after_group or spec.task_type == WAIT or task.role == "root"
+        is_held = spec.depends_on or spec.after_group or spec.claims_key or spec.task_type == WAIT or task.role == "root"
         task.status = "blocked" if is_held else "scheduled" if task.due else "pending"
-        if spec.ordering_key:
-            self.lanes[spec.ordering_key].append(id)
-            if self.lanes[spec.ordering_key][0] != id:
+        if lane := spec.initial_lane:
+            self.lanes[lane].append(id)
+            if self.lanes[lane][0] != id:
                 task.is_behind, task.status = True, "blocked"
         for parent in spec.depends_on:
             self.children[parent].append(id)
@@ -183,10 +187,12 @@ class Ledger:
         return task
 
     def settle(self, task: Task) -> None:
-        """Notifies a new task of the dependencies that have already ended."""
+        """Notifies a new task of the dependencies that have already ended, and lets it claim its key."""
         for parent in task.spec.depends_on:
             if parent in self.tasks and not self.tasks[parent].is_open:
                 self._record_parent(task, self.tasks[parent])
+        if task.spec.claims_key and task.status == "blocked":
+            self._release(task)
 
     def find(self, id: str) -> Task | None:
         """Returns None if the task is unknown, purged, or past its retention."""
@@ -293,6 +299,8 @@ class Ledger:
             task.expires = self.now + task.spec.expiry
         if task.spec.task_type == WAIT or task.awaits_group:
             return self.schedule(task)
+        if task.spec.claims_key and not self.claim_key(task):
+            return
         task.status = "scheduled" if task.due is not None and task.due > self.now else "pending"
         if task.status == "pending":
             task.due = None
@@ -396,13 +404,24 @@ class Ledger:
         finally:
             self._is_notifying = False
 
+    def _lane_head(self, key: str) -> Task:
+        """The task whose turn it is. A claim passes a task that waits for its dependencies, because the two could deadlock."""
+        lane = self.lanes[key]
+        first = self.tasks[lane[0]]
+        for task in (self.tasks[id] for id in lane) if self._verdict(first) == "waits" else ():
+            is_message = task.run == 1 and not task.spec.depends_on and "subscription" in task.spec.metadata
+            if task.spec.claims_key and task.is_open and not is_message:
+                lane.remove(task.id)
+                lane.insert(0, task.id)
+                first.is_behind = first.is_open
+                return task
+        return first
+
     def _notify(self, task: Task) -> None:
-        key = task.spec.ordering_key
-        if key and task.id in self.lanes[key]:
-            self.lanes[key].remove(task.id)
-            if self.lanes[key]:
-                first = self.tasks[self.lanes[key][0]]
-                if first.is_behind:
+        for key in (task.spec.ordering_key, task.spec.initial_lane):
+            if key and task.id in self.lanes[key]:
+                self.lanes[key].remove(task.id)
+                if self.lanes[key] and (first := self._lane_head(key)).is_behind:
                     first.is_behind = False
                     self._release(first)
         for child in list(self.children[task.id]):
@@ -463,7 +482,7 @@ class Ledger:
         arrived = [each for each in task.awaited if each.outcome and each.outcome["status"] == "completed" and task.status != "completed"]
         task.begun_at, task.awaited, task.has_met_group, task.result = self.now, arrived, False, None
         task.attempt = task.failures = 0
-        task.expires = task.spec.expiry = task.error = task.started_at = task.finished_at = None
+        task.expires = task.spec.expiry = task.error = task.started_at = task.finished_at = task.merged_into = None
         task.is_cancel_requested = False
         task.parents = {id: end for id, end in task.parents.items() if end["status"] == "completed"}
         task.note("retried", self.now)
@@ -471,8 +490,8 @@ class Ledger:
         task.status = "blocked"
 
     def start_run(self, task: Task) -> None:
-        if task.spec.ordering_key:
-            self.lanes[task.spec.ordering_key].append(task.id)
-            task.is_behind = self.lanes[task.spec.ordering_key][0] != task.id
+        if lane := task.spec.initial_lane:
+            self.lanes[lane].append(task.id)
+            task.is_behind = self.lanes[lane][0] != task.id
         self._release(task)
         self.settle(task)

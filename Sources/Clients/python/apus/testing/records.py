@@ -102,6 +102,8 @@ class Spec:
     schedule: str | None = None
     scheduled_for: int | None = None
     unique: Unique | None = None
+    #: It takes its place under `ordering_key` when it waits for nothing else, instead of when it is accepted.
+    claims_key: bool = False
     group: str | None = None
     after_group: str | None = None
     #: For a task that starts a workflow: the types of that workflow's tasks, at any depth.
@@ -115,6 +117,11 @@ class Spec:
     wait_timeout: int | None = None
     #: Its parents must be requested page by page.
     is_paged: bool = False
+
+    @property
+    def initial_lane(self) -> str | None:
+        """The key under which the task takes its place when it is accepted."""
+        return f"\0schedule/{self.schedule}" if self.schedule else None if self.claims_key else self.ordering_key
 
 
 @dataclasses.dataclass
@@ -158,6 +165,8 @@ class Task:
     compensation: Spec | None = None
     #: How many submissions were merged into it, including its own.
     requests: int = 1
+    #: The task whose outcome this duplicate takes.
+    merged_into: str | None = None
     awaited: list[Awaited] = dataclasses.field(default_factory=list)
     awaits_any: bool = False
     has_met_group: bool = False
@@ -172,7 +181,7 @@ class Task:
     @property
     def worker(self) -> str | None:
         """The node that ran it, or that accepted a client's result."""
-        return NODE if self.attempt or self.result else None
+        return NODE if self.attempt or self.result and not self.merged_into else None
 
     @property
     def display_status(self) -> str:
@@ -307,7 +316,7 @@ class Task:
             "result_ttl": spec.result_ttl / 1000,
             "metadata": spec.metadata,
             "idempotency_key": spec.key,
-            "ordering_key": None if spec.schedule or spec.unique else spec.ordering_key,
+            "ordering_key": None if spec.unique else spec.ordering_key,
             "fairness_key": spec.fairness_key,
             "submitted_by": spec.submitted_by,
             "schedule": spec.schedule,
@@ -323,6 +332,8 @@ class Task:
             "callback": None,
         }
         unique = spec.unique and {"key": spec.unique.key, "on_repeat": spec.unique.on_repeat, "requests": self.requests}
+        if unique and self.merged_into:
+            unique["merged_into"] = self.merged_into
         some = {"unique": unique, "awaited": [each.document for each in self.awaited], "group": spec.group, "after_group": spec.after_group}
         document |= {name: value for name, value in some.items() if value}
         if is_summary:

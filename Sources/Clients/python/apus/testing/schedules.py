@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import copy
 import dataclasses
 import re
 import typing
@@ -11,6 +10,7 @@ import zoneinfo
 from .cron import cron, interval
 from .fields import DAY, HORIZON, NAME, NAME_BYTES, NAME_RULE, Reader, kind, rfc3339
 from .graphs import read_submission
+from .key_context import KeyContext
 from .ledger import Ledger
 from .problems import JSON, Problem, quoted
 from .records import NODE, Raw, Spec
@@ -54,7 +54,7 @@ class Schedule:
         while time is not None and len(next) < _SHOWN and (time := self.after(time)) is not None:
             next.append(rfc3339(time))
         spec = self.task
-        task = {
+        task: JSON = {
             "task_type": spec.task_type,
             "payload": Raw(spec.payload),
             "priority": spec.priority,
@@ -70,6 +70,10 @@ class Schedule:
             "fairness_key": spec.fairness_key,
             "submitted_by": spec.submitted_by,
         }
+        if unique := spec.unique:
+            task["unique"] = {"key": unique.key, "on_repeat": "keep", "until": unique.until / 1000 if isinstance(unique.until, int) else unique.until}
+        elif spec.ordering_key:
+            task["ordering_key"] = spec.ordering_key
         return {
             "name": self.name,
             "cron": self.cron,
@@ -164,7 +168,7 @@ class Schedules:
 
     def _task(self, value: typing.Any, place: str, reader: Reader, schedule: Schedule) -> Spec | None:
         submission = read_submission(
-            value, self.ledger.now, lambda kind, name: self.defaults(kind, name) if kind == "types" else {}, is_scheduled=True
+            value, self.ledger.now, lambda kind, name: self.defaults(kind, name) if kind == "types" else {}, KeyContext("schedule")
         )
         for error in submission.reader.errors:
             reader.report(place + error["pointer"], error["detail"])
@@ -198,18 +202,17 @@ class Schedules:
         for schedule in list(self.all.values()):
             if schedule.changed_at == now or schedule.after(now - 1) != now:
                 continue
-            lane = f"\0schedule/{schedule.name}"
-            open = list(self.ledger.lanes[lane])
+            spec = dataclasses.replace(schedule.task, schedule=schedule.name, scheduled_for=now)
+            open = list(self.ledger.lanes[spec.initial_lane or ""])
             if open and schedule.overlap == "skip":
                 outcome, id = "left_out", open[0]
             else:
                 if schedule.overlap == "replace":
                     for earlier in open:
                         self.ledger.cancel(self.ledger.tasks[earlier])
-                spec = copy.copy(schedule.task)
-                spec.ordering_key, spec.schedule, spec.scheduled_for = lane, schedule.name, now
                 for name, value in self.defaults("queues", spec.queue).items():
                     if name in schedule.inherited:
                         setattr(spec, name, value)
                 outcome, id = "fired", self.ledger.accept(spec).id
+                self.ledger.settle(self.ledger.tasks[id])
             schedule.recent = [*schedule.recent, {"time": rfc3339(now), "outcome": outcome, "task_id": id}][-_KEPT:]

@@ -10,6 +10,7 @@ import typing
 import uuid
 
 from .fields import DAY, HORIZON, KEY_BYTES, NAME_BYTES, RETRIES, Reader, kind, rfc3339
+from .key_context import KeyContext
 from .problems import JSON, NotInMemory, hint, pointer, quoted, written
 from .records import NESTED, PAYLOAD_BYTES, SIGNAL, WAIT, Spec
 from .uniqueness import UniqueFields
@@ -50,10 +51,8 @@ _OF_ONE_TASK = (
     "expires_at",
     "idempotency_window",
     "idempotency_key",
-    "ordering_key",
     "depends_on",
     "on_dependency_failure",
-    "unique",
 )
 _DEPENDENCIES = 100
 _METADATA = (16, 64, 512)
@@ -77,13 +76,14 @@ def must_be_later(now: int) -> str:
 
 
 #: Parses the workflow in the payload of a task, and returns its errors. It is a parameter because a workflow consists of submissions.
-NestedReader = collections.abc.Callable[[Spec, int, Defaults], list[JSON]]
+NestedReader = collections.abc.Callable[[Spec, int, Defaults, KeyContext], list[JSON]]
 
 
 class Submission:
     """Parses one task into `spec`, and collects its validation errors in `reader.errors`."""
 
-    def __init__(self, body: typing.Any, now: int, defaults: Defaults, read_nested: NestedReader, *, is_scheduled: bool = False) -> None:
+    def __init__(self, body: typing.Any, now: int, defaults: Defaults, read_nested: NestedReader, context: KeyContext) -> None:
+        self.context, is_scheduled = context, context.source == "schedule"
         self.reader = Reader()
         self.spec = Spec()
         self.now = now
@@ -102,13 +102,21 @@ class Submission:
         self._take(defaults("queues", self.spec.queue))
         named = {name for name, value in body.items() if value is not None}
         self._check_together()
-        if self.unique:
-            self.unique.settle(self.spec, named, now)
+        if self.unique or self.spec.ordering_key:
+            self._apply_keys(named)
         # The fingerprint comes first, because the result of checking a nested workflow depends on the time.
         self.spec.fingerprint = self._fingerprint(body)
         self._check_own_type(named, defaults, read_nested, is_scheduled)
         if self.window is not None and self.spec.key is None:
             self.reader.report("/idempotency_window", NO_KEY)
+
+    def _apply_keys(self, named: set[str]) -> None:
+        spec, unique = self.spec, self.unique.unique if self.unique else None
+        if conflict := self.context.conflict(spec.task_type, unique, is_ordered=bool(spec.ordering_key), has_dependencies=bool(spec.depends_on)):
+            return self.reader.report(*conflict)
+        if self.unique:
+            self.unique.settle(spec, named, self.now, is_template=not self.context.is_in_subscription)
+        spec.claims_key = self.context.source != "submission" or bool(unique and spec.depends_on)
 
     def _fingerprint(self, body: JSON) -> str:
         """Equal for equivalent requests, regardless of member order and explicit defaults."""
@@ -230,7 +238,7 @@ class Submission:
         if spec.task_type == WAIT:
             if is_scheduled:
                 reader.report("/task_type", "cannot be apus.wait in a schedule")
-            for field in ("delay", "run_at", "ordering_key", "unique"):
+            for field in ("delay", "run_at"):
                 if field in named:
                     reader.report(f"/{field}", "is not allowed for a task of type apus.wait")
             if "expires_at" in named and spec.depends_on:
@@ -242,7 +250,7 @@ class Submission:
                 reader.report(
                     "/delivery", ("cannot be at_most_once for a nested workflow, whose task runs once to start it and again to collect the results")
                 )
-            errors = read_nested(spec, self.now, defaults)
+            errors = read_nested(spec, self.now, defaults, self.context.nested(named))
             if spec.key and errors and all(error["detail"] == must_be_later(self.now) for error in errors):
                 # It may be a retry of an earlier request, as with the task's own `expires_at`.
                 spec.expiry, spec.expired_pointer = 0, "/payload" + errors[0]["pointer"]

@@ -24,7 +24,7 @@ class TaskRoutes(RouteBase):
             raise Problem.of(submission.reader.errors, "task", "nothing was accepted")
         task, is_repeated = self.ledger.submit(submission.spec)
         accepted = self._accepted(task)
-        if submission.spec.unique and not is_repeated:
+        if submission.spec.unique and not submission.spec.claims_key and not is_repeated:
             accepted["taken_in"] = task.spec is not submission.spec
         if not is_repeated:
             self.ledger.settle(task)

@@ -7,24 +7,27 @@ import typing
 
 from .fields import NAME, NAME_RULE, Reader, kind
 from .graphs import Graph, read_submission
+from .key_context import KeyContext
 from .problems import JSON, Problem, hint, pointer, quoted, written
+from .records import Spec
 from .route_base import Query, Response, RouteBase
+from .uniqueness import rendered_key
 
 _TOPIC = re.compile(r"[\w-]+(\.[\w-]+)*", re.ASCII)
 _PATTERN = re.compile(r"([\w-]+|\*|#)(\.([\w-]+|\*|#))*", re.ASCII)
 _TOPIC_RULE = "must be at most 255 bytes of dot-separated words made of letters, digits, _ and -"
 _PLACE = re.compile(r"\{\{(.*?)\}\}")
+_KEY_FIELDS = ("fairness_key", "ordering_key", "unique")
 #: Fields that a subscription's task cannot have, with the reason.
 _LATER = {
     "run_at": "is not allowed in a subscription; use delay, which counts from when the message is published",
     "expires_at": ("is not allowed in a subscription; use expires_in, which counts from when the message is published"),
     "idempotency_key": ("is not allowed in a subscription; set it on the published message"),
     "idempotency_window": "is not allowed in a subscription; set it on the published message",
-    "ordering_key": ("is not allowed in a subscription, because the tasks of a message are accepted together"),
     "depends_on": "is not allowed in a subscription",
     "on_dependency_failure": "is not allowed in a subscription",
-    "unique": "is not allowed in a subscription",
 }
+_IN_SUBSCRIPTION = KeyContext(is_in_subscription=True)
 
 
 def _fits(pattern: list[str], topic: list[str]) -> bool:
@@ -61,6 +64,37 @@ def _filled(template: typing.Any, values: JSON) -> typing.Any:
         return "" if found is None else found if isinstance(found, str) else written(found)
 
     return _PLACE.sub(text, template)
+
+
+def _refers_to_message(path: str) -> bool:
+    return path.strip() == "topic" or path.strip().split(".")[0] == "payload"
+
+
+def _is_template(key: str) -> bool:
+    return any(map(_refers_to_message, _PLACE.findall(key)))
+
+
+def _unknown_placeholders(spec: Spec) -> list[tuple[str, str]]:
+    """The field and path of each one. A fairness key that never refers to the message is literal text."""
+    keys = {"unique": spec.unique.key} if spec.unique else {"ordering_key": spec.ordering_key or ""}
+    if spec.fairness_key and _is_template(spec.fairness_key):
+        keys["fairness_key"] = spec.fairness_key
+    unknown = [("payload", path) for path in _PLACE.findall(spec.payload) if path.replace(" ", "").split(".")[0] not in ("payload", "topic")]
+    return unknown + [(field, path) for field, key in keys.items() for path in _PLACE.findall(key) if not _refers_to_message(path)]
+
+
+def _message_key(value: str | JSON, field: str, subscription: str, message: JSON) -> str | JSON:
+    """Replaces the placeholders in one of the `_KEY_FIELDS` of a subscription's task."""
+    if isinstance(value, dict):
+        return value | {"key": _message_key(value["key"], field, subscription, message)}
+    try:
+        key = rendered_key(value, message) if _is_template(value) else value
+        if field == "ordering_key" and key.startswith("\0"):
+            raise ValueError("must not start with U+0000, which is reserved for internal keys")
+    except ValueError as error:
+        detail = f'does not fit subscription {quoted(subscription)}, whose "{field}" {error}'
+        raise Problem.of([{"pointer": "/payload", "detail": detail}], "message", "nothing was published") from None
+    return key
 
 
 class TopicRoutes(RouteBase):
@@ -114,14 +148,12 @@ class TopicRoutes(RouteBase):
         for name, value in task.items():
             if name in _LATER and value is not None:
                 reader.report(f"/task{pointer(name)}", _LATER[name])
-        submission = read_submission(task, self.ledger.now, lambda _, __: {})
+        submission = read_submission(task, self.ledger.now, lambda _, __: {}, _IN_SUBSCRIPTION)
         for error in submission.reader.errors:
             reader.report(f"/task{error['pointer']}", error["detail"])
-        for path in _PLACE.findall(submission.spec.payload):
-            if path.replace(" ", "").split(".")[0] not in ("payload", "topic"):
-                places = "{{topic}}, {{payload}}, or a field such as {{payload.order.id}}"
-                reader.report("/task/payload", f"has the unknown placeholder {{{{{path}}}}}; use {places}")
-                break
+        for field, path in [] if submission.reader.errors else _unknown_placeholders(submission.spec)[:1]:
+            places = "{{topic}}, {{payload}}, or a field such as {{payload.order.id}}"
+            reader.report(f"/task/{field}", f"has the unknown placeholder {{{{{path}}}}}; use {places}")
         if not reader.errors:
             self.ledger.check_types(submission.spec, "/task")
 
@@ -149,7 +181,8 @@ class TopicRoutes(RouteBase):
         if not tasks and given["idempotency_key"] is None:
             return 200, {"id": None, "topic": topic, "tasks": []}
         keys = {name: given[name] for name in ("idempotency_key", "idempotency_window")}
-        graph = Graph({"name": topic, "on_task_failure": "continue", "tasks": tasks} | keys, self.ledger.now, self.defaults, is_message=True)
+        request = {"name": topic, "on_task_failure": "continue", "tasks": tasks} | keys
+        graph = Graph(request, self.ledger.now, self.defaults, is_message=True, context=_IN_SUBSCRIPTION)
         graph.fingerprint = written([topic, body])
         workflow, is_repeated = self.workflows.submit(graph)
         deliveries = [{"subscription": ref, "id": id} for ref, id in workflow.refs.items()]
@@ -162,6 +195,7 @@ class TopicRoutes(RouteBase):
         own = {name: value for name, value in task.items() if name not in ("payload", "data")}
         return (
             own
+            | {field: _message_key(own[field], field, subscription["name"], message) for field in _KEY_FIELDS if field in own}
             | {
                 "ref": subscription["name"],
                 "payload": message["payload"] if template is None else _filled(template, message),

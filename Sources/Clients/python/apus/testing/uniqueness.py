@@ -8,7 +8,7 @@ import re
 import typing
 
 from .fields import DAY, HORIZON, KEY_BYTES, Reader
-from .problems import quoted, written
+from .problems import JSON, quoted, written
 from .records import PAYLOAD_BYTES, Spec, Unique
 
 _MODES = {"until": "keep", "at_most": "replace", "size": "append", "align": "append"}
@@ -54,18 +54,13 @@ class UniqueFields:
                 return reader.whole(value, place, 2, Unique.size)
         return reader.seconds(value, place, DAY if name == "align" else HORIZON, allows_zero=name == "at_most")
 
-    def settle(self, spec: Spec, named: set[str], now: int) -> None:
+    def settle(self, spec: Spec, named: set[str], now: int, *, is_template: bool) -> None:
         """Derives the task's ordering key from its queue, type and unique key."""
         reader, unique = self.reader, self.unique
-        for field in ("ordering_key", "depends_on"):
-            if field in named:
-                reader.report("/unique", f'cannot be combined with "{field}"')
         try:
-            unique.key = re.sub(r"\{\{(.*?)\}\}", lambda place: _text(place[1].replace(" ", ""), spec.payload), unique.key)
-        except LookupError as error:
-            return reader.report("/unique/key", f"refers to {quoted(error.args[0])}, which is not a field of the payload")
-        if not 1 <= len(unique.key.encode()) <= KEY_BYTES:
-            return reader.report("/unique/key", f"must be 1 to {KEY_BYTES} bytes long after payload values are substituted")
+            unique.key = rendered_key(unique.key, {"payload": json.loads(spec.payload)}) if is_template else unique.key
+        except ValueError as error:
+            return reader.report("/unique/key", f"{error}")
         if self.align:
             if named & {"delay", "run_at"}:
                 reader.report("/unique/align", 'cannot be combined with "delay" or "run_at", because it sets the start time')
@@ -80,14 +75,21 @@ class UniqueFields:
         spec.unique, spec.ordering_key = unique, f"\0unique/{spec.queue}\n{spec.task_type}\n{unique.key}"
 
 
-def _text(path: str, payload: str) -> str:
-    """Raises `LookupError` if the payload has no such value."""
-    found: typing.Any = {"payload": json.loads(payload)}
+def rendered_key(template: str, values: JSON) -> str:
+    """Replaces the placeholders of a key. Raises `ValueError` with a message whose subject is the key."""
+    key = re.sub(r"\{\{(.*?)\}\}", lambda place: _text(place[1].replace(" ", ""), values), template)
+    if not 1 <= len(key.encode()) <= KEY_BYTES:
+        raise ValueError(f"must be 1 to {KEY_BYTES} bytes long after payload values are substituted")
+    return key
+
+
+def _text(path: str, values: JSON) -> str:
+    found: typing.Any = values
     for step in path.split("."):
         if isinstance(found, list) and step.isdecimal() and int(step) < len(found):
             found = found[int(step)]
         elif isinstance(found, dict) and step in found:
             found = found[step]
         else:
-            raise LookupError(path)
-    return "" if found is None else found if isinstance(found, str) else written(found)
+            raise ValueError(f"refers to {quoted(path)}, which is not a field of the payload")
+    return found if isinstance(found, str) else written(found)

@@ -23,7 +23,7 @@ class WaitingLedger(Ledger):
         if not unique or not lane:
             return None
         last = self.tasks[self.lanes[lane][-1]] if self.lanes[lane] else None
-        last = last if last and not last.is_cancel_requested and (last.expires is None or last.expires > self.now) else None
+        last = last if last and last.is_open and not last.is_cancel_requested and (last.expires is None or last.expires > self.now) else None
         if unique.on_repeat == "keep" and unique.until != "start":
             held = self.bound(("\0", lane))
             holder = self.tasks[held[1]] if held else None
@@ -62,9 +62,42 @@ class WaitingLedger(Ledger):
     def accept(self, spec: Spec, **more: object) -> Task:
         spec.depends_on = [self.signal(id[1:], spec.expiry).id if id.startswith(SIGNAL) else id for id in spec.depends_on]
         task = super().accept(spec, **more)
-        if spec.unique and isinstance(spec.unique.until, int):
-            self.keys["\0", spec.ordering_key] = "", task.id, self.now + spec.unique.until
+        if not spec.claims_key:
+            self._start_period(task)
         return task
+
+    def _start_period(self, task: Task) -> None:
+        if task.spec.unique and isinstance(task.spec.unique.until, int) and task.run == 1:
+            self.keys["\0", task.spec.ordering_key] = "", task.id, self.now + task.spec.unique.until
+
+    def claim_key(self, task: Task) -> bool:
+        key = task.spec.ordering_key or ""
+        if task.merged_into or not task.is_open:
+            return False
+        if task.id not in self.lanes[key]:
+            if task.run == 1 and (other := self.merge(task.spec)):
+                task.merged_into = other.id
+                self.children[other.id].append(task.id)
+                self._follow_duplicate(task, other)
+                return False
+            self.lanes[key].append(task.id)
+            self._start_period(task)
+        task.is_behind = self._lane_head(key) is not task
+        return not task.is_behind
+
+    def _follow_duplicate(self, task: Task, other: Task) -> None:
+        """Gives a merged task the outcome of the other task, once that has ended."""
+        has_own_payload = task.spec.unique and task.spec.unique.on_repeat == "keep"
+        if other.is_open:
+            task.expires = task.expires if has_own_payload else None
+        elif other.status == "completed" or other.status == "failed" and has_own_payload:
+            task.result, task.error = other.result, other.error
+            self.end(task, other.status)
+        elif has_own_payload:
+            task.merged_into = None
+            self._release(task)
+        else:
+            self.end(task, "cancelled")
 
     def retry(self, task: Task, payload: str | None = None) -> None:
         is_signal = task.spec.task_type == WAIT and task.spec.unique is not None
@@ -75,7 +108,7 @@ class WaitingLedger(Ledger):
 
     def _is_superseded(self, task: Task, is_signal: bool) -> bool:
         """Whether a new run would hide a signal's value, or override a newer payload of a `replace` key."""
-        unique, lane = task.spec.unique, task.spec.ordering_key
+        unique, lane = task.spec.unique, task.spec.initial_lane
         if not unique or not lane:
             return False
         if is_signal:
@@ -164,6 +197,8 @@ class WaitingLedger(Ledger):
     def _record_parent(self, task: Task, parent: Task) -> None:
         if task.is_suspended:
             self._record_awaited(task, parent.outcome)
+        elif task.is_open and task.merged_into == parent.id:
+            self._follow_duplicate(task, parent)
         else:
             super()._record_parent(task, parent)
 

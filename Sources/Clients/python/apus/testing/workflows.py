@@ -216,6 +216,8 @@ class Workflows:
                 return list(range(len(steps))) if task is workflow.root else [step.id for step in self.all[task.id].tasks]
             if task.status != "blocked":
                 return list(task.spec.nested_dependencies)
+            if task.merged_into:
+                return [task.merged_into]
             return dependencies(task.spec, task.workflow) + [each.id for each in task.awaited if each.is_open]
 
         graph: dict[object, list[object]] = {}
