@@ -57,6 +57,9 @@ struct Simulate: ParsableCommand {
     @Flag(help: "Compare random client actions with the reference model of tasks and workflows instead. Uses one core.")
     var model = false
 
+    @Flag(help: "With --model, run only the model of keys and their limits.")
+    var onlyKeys = false
+
     @Flag(help: .hidden)
     var worker = false
 
@@ -117,12 +120,16 @@ struct Simulate: ParsableCommand {
                 ReportFormatter.printAndFlush("\(bug): seed \(seed): \(Invariant.assertionFailed.rawValue): \(message)")
                 _exit(0)
             }
-            if let failure = ModelRun.runAndDescribeFailure(seed: seed) {
+            if let failure = runModel(seed: seed) {
                 return print("\(bug): \(failure.prefix { $0 != "\n" })")
             }
         }
         print("\(bug): NOT FOUND")
         throw ExitCode(1)
+    }
+
+    private func runModel(seed: UInt64) -> String? {
+        onlyKeys ? KeyModelRun.runAndDescribeFailure(seed: seed) : ModelRun.runAndDescribeFailure(seed: seed)
     }
 
     private func runModelTests() throws {
@@ -135,7 +142,7 @@ struct Simulate: ParsableCommand {
                 ReportFormatter.printAndFlush("again:  scripts/simulate --model --seed \(seed)")
                 _exit(1)
             }
-            guard let failure = ModelRun.runAndDescribeFailure(seed: seed) else { continue }
+            guard let failure = runModel(seed: seed) else { continue }
             print(failure)
             failures += 1
         }

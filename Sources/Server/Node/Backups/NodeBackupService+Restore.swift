@@ -174,9 +174,10 @@ extension NodeBackupService {
             guard let id = item.entry.restoredID else { return view.homeLedger(of: shard)?.id }
             // Do not restore a task that may have finished since the backup and then been removed from its ledger. This
             // can be checked only in the cluster that made the backup, because ledger IDs are unique only within a
-            // cluster.
+            // cluster. A released reservation leaves no trace, so it is restored only if its ledger was lost.
             if item.cluster == view.cluster, !isFromOtherCluster,
                 possiblyEvicted[item.ledger]?.contains(id) == true || view.wasLedgerDeletedAfterDraining(item.ledger)
+                    || item.entry.isReservation && view.hasIntactLedger(item.ledger)
             {
                 return nil
             }
@@ -213,6 +214,10 @@ extension NodeBackupService {
 }
 
 extension View {
+    fileprivate func hasIntactLedger(_ id: LedgerID) -> Bool {
+        ledger(id) != nil && !losses.contains { $0.ledger == id }
+    }
+
     /// Returns whether the ledger was deleted normally after all its tasks had finished, as opposed to being lost in a
     /// failure. Returns false if the view's list of lost ledgers is full, because a lost ledger could then be missing
     /// from that list.

@@ -51,7 +51,8 @@ struct SharedKeyChecker {
         let (id, request) = (start.run.task, requests[start.numbers[0]])
         for other in otherStarts(withKeyOf: start) {
             let otherRequest = requests[other.numbers[0]]
-            if key.policy == .ordered, request.precedes(otherRequest) {
+            if key.policy == .ordered, request.precedes(otherRequest), !mayPass(request, start: other, among: requests)
+            {
                 return makeViolation(.outOfOrder, "\(id) started after \(other.run.task), a later task of \(key.name)")
             }
             let span = start.run.began - min(request.sentAt, otherRequest.sentAt) + groundTruth.clockError * 2
@@ -66,6 +67,20 @@ struct SharedKeyChecker {
             return makeViolation(.payloadLost, "request \(number) ran in \(other?.run.task ?? id), and again in \(id)")
         }
         return nil
+    }
+
+    /// A step passes a standalone task that waits for its dependencies, and the standalone tasks and messages behind that
+    /// one, because they could otherwise wait for each other. So does a message's task after a manual retry.
+    private func mayPass(_ earlier: TenantRequest, start: Start, among requests: [TenantRequest]) -> Bool {
+        let source = requests[start.numbers[0]].source
+        guard earlier.source.isStandalone || earlier.source == .subscription, !source.isStandalone,
+            source != .subscription || start.run.token.run > 1
+        else { return false }
+        return requests.enumerated().contains { number, blocker in
+            blocker.source == .dependent && blocker.key == earlier.key && blocker.sentAt <= earlier.acceptedAt ?? .zero
+                && (blocker.isDisrupted
+                    || !starts.contains { $0.numbers == [number] && $0.run.began < start.run.began })
+        }
     }
 
     private func isSubmittedOnce(_ request: TenantRequest) -> Bool {

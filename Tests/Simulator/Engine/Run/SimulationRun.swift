@@ -93,6 +93,7 @@ package final class SimulationRun: @unchecked Sendable {
         recordViolation(checkers.payloads.finalViolation())
         var report = makeReport()
         world.shutDown()
+        guard violation == nil else { return report }
         report.counts["starts after restores"] = restoreBusiestBackup()
         addViolation(to: &report)
         return report
@@ -367,7 +368,7 @@ package final class SimulationRun: @unchecked Sendable {
 
     /// Returns the number of attempts that were checked in the new cluster.
     private func restoreBusiestBackup() -> Int {
-        guard violation == nil, groundTruth.exemptLedgers.isEmpty, let backup = busiestBackup else { return 0 }
+        guard groundTruth.exemptLedgers.isEmpty, let backup = busiestBackup else { return 0 }
         do {
             return try RestoreRun(plan, at: backup.began, eventLog: eventLog).restoreAndCheck(backup.lines)
         } catch {
@@ -495,6 +496,7 @@ package final class SimulationRun: @unchecked Sendable {
 
     private func makeReport() -> SimulationReport {
         var report = SimulationReport(seed: plan.seed)
+        addViolation(to: &report)
         report.traceHash = world.traceHash
         report.seconds = Double(world.now.nanoseconds) / 1e9
         report.events = world.eventCount
