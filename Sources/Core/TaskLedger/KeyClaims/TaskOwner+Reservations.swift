@@ -109,9 +109,12 @@ extension TaskOwner {
         let (status, id) = (release.status, release.claim.reservationID(of: release.status.task))
         let isAbandoned = status.phase == .abandoned || status.phase == .missing
         if isAbandoned { ledgers[index].releasePeriod(ofKey: release.claim.orderingKey, heldBy: status.task) }
-        guard let run = ledgers[index].primary.state[id]?.spec.reservation?.run,
+        guard let record = ledgers[index].primary.state[id], let run = record.spec.reservation?.run,
             run < status.run || run == status.run && (isAbandoned || status.phase == .finished)
         else { return }
+        if status.phase == .finished, release.claim.unique?.onRepeat == .replace {
+            ledgers[index].recordNewestReplacement(record, limits: settings.retention)
+        }
         appendEvent(.evicted(id), inLedgerAt: index)
         ledgers[index].reservationChecks[id] = nil
     }

@@ -36,11 +36,18 @@ extension OwnedLedger {
         let others = primary.state.unsuccessfulReplacements[lane, default: 0] - (record.status == .completed ? 0 : 1)
         // With the `replace` policy, remember this task as the newest one for its deduplication key, but only if the
         // task has started. A task that never ran has not replaced an older task's work.
-        guard unique.onRepeat == .replace, others > 0, record.attempts > 0,
-            primary.state.keys[Uniqueness.newestTaskKey(forOrderingKey: lane)].map({ $0.task < record.id }) ?? true
+        guard unique.onRepeat == .replace, others > 0, record.attempts > 0 else { return }
+        recordNewestReplacement(record, limits: limits)
+    }
+
+    /// Remembers that a `replace` task, or the task of a reservation, has run, so that no older task is retried over it.
+    mutating func recordNewestReplacement(_ record: TaskRecord, limits: Retention) {
+        guard let lane = record.spec.orderingKey, primary.state.unsuccessfulReplacements[lane] != nil,
+            case let name = Uniqueness.newestTaskKey(forOrderingKey: lane),
+            primary.state.keys[name].map({ $0.task < record.visibleID }) ?? true
         else { return }
         let lifetime = Duration.milliseconds(limits.deadLetterMilliseconds)
-        rebindKey(Uniqueness.newestTaskKey(forOrderingKey: lane), to: record.id, until: record.enqueuedAt + lifetime)
+        rebindKey(name, to: record.visibleID, until: record.enqueuedAt + lifetime)
     }
 
     /// Frees a deduplication key before its fixed period has ended, because its task will never run.
@@ -58,7 +65,8 @@ extension OwnedLedger {
         if record.spec.isSignal { return hasTaskForSignal(record.spec, at: now) }
         guard record.spec.unique?.onRepeat == .replace else { return false }
         let ended = primary.state.keys[Uniqueness.newestTaskKey(forOrderingKey: lane)].map { [$0.task] } ?? []
-        return (primary.state.taskIDs(withOrderingKey: lane) + ended).contains { $0 > record.id }
+        let unfinished = primary.state.taskIDs(withOrderingKey: lane).compactMap { primary.state[$0]?.visibleID }
+        return (unfinished + ended).contains { $0 > record.id }
     }
 
     // MARK: Signals
