@@ -65,6 +65,8 @@ final class QueueModelRun {
         let response = try cluster.request("PATCH", "/api/queues/limited", #"{"per_key": {"concurrency": \#(limit)}}"#)
         guard response.status == 200 else { throw APICluster.Failure(response.text) }
         model.keyConcurrency = limit
+        // No task of a limited key starts until every node has reported its running tasks under the new limit.
+        cluster.world.run(for: .milliseconds(30))
     }
 
     private func setRedrivePolicy(_ isOn: Bool) throws {

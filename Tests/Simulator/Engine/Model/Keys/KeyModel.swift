@@ -33,7 +33,8 @@ struct KeyModel: Hashable {
     func isSuperseded(_ index: Int) -> Bool {
         tasks[index].key == .replace && tasks[index].source == .plain
             && tasks[(index + 1)...].contains {
-                $0.key == .replace && $0.mergedInto == nil && (!$0.status.isFinal || $0.hasStarted)
+                $0.key == .replace && $0.mergedInto == nil
+                    && (!$0.status.isFinal || ($0.claimsKey ? $0.hadOwnOutcome : $0.hasStarted))
             }
     }
 
@@ -71,7 +72,7 @@ struct KeyModel: Hashable {
 
     /// Retries a task or, if it is a step, all unsuccessful steps of its workflow.
     mutating func retry(_ retried: Int) {
-        for index in tasks[retried].workflow.map({ steps(of: $0) }) ?? [retried]
+        for index in tasks[retried].retriedWorkflow.map({ steps(of: $0) }) ?? [retried]
         where tasks[index].status.isUnsuccessful {
             var task = tasks[index]
             task.request = KeyModelTask.Request(payloads: task.request.payloads)
@@ -91,6 +92,7 @@ struct KeyModel: Hashable {
     }
 
     private mutating func finish(_ index: Int, as status: ModelStatus, outcomeSource: Int? = nil) {
+        if outcomeSource == index { tasks[index].hadOwnOutcome = true }
         // Merged payloads become part of a claiming task only when it is granted its key.
         if tasks[index].isMergingPayload { tasks[index].request.payloads = [index] }
         (tasks[index].status, tasks[index].outcomeSource, tasks[index].awaitsParent) = (status, outcomeSource, false)

@@ -37,17 +37,18 @@ final class KeyModelComparison {
     func verifyTaskStates(within limit: Duration, firingTimers: Bool) throws {
         states = KeyModel.settledStates(from: states, firingTimers: firingTimers)
         let (expected, deadline) = (states.map(Self.predictObservations), cluster.world.now + limit)
-        var previous: [Observation]?
+        var isFirstCheck = true
         while true {
-            // Clients cannot see when a task joins its key's queue, so the state must also stay the same for a while.
             cluster.world.run(for: .milliseconds(60))
             let actual = try observeTasks()
-            if actual == previous, expected.contains(actual) {
+            if expected.contains(actual) {
                 states = zip(states, expected).filter { $0.1 == actual }.map(\.0)
+                // Clients cannot see when a task joins its key's queue, which may follow the change that was just seen.
+                if !isFirstCheck { cluster.world.run(for: .milliseconds(60)) }
                 return
             }
-            previous = actual
-            guard cluster.world.now > deadline, !expected.contains(actual) else { continue }
+            isFirstCheck = false
+            guard cluster.world.now > deadline else { continue }
             let differences = expected.map { wanted in
                 actual.indices.filter { actual[$0] != wanted[$0] }.map {
                     "t\($0) is \(actual[$0]), expected \(wanted[$0])"

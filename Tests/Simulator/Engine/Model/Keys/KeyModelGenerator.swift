@@ -4,7 +4,7 @@ import ApusPrimitives
 struct KeyModelGenerator {
     var random: SeededGenerator
     /// The keys of this run. They are few, so that tasks from different sources often share one.
-    let keys: [KeyModelTask.Key]
+    private let keys: [KeyModelTask.Key]
     /// How many more delays and expiry times may be drawn. Each one multiplies the states that the model explores.
     var remainingTimers = 0
 

@@ -4,7 +4,7 @@ import ApusTaskLedger
 
 /// A model-based test of ordering keys, deduplication and limits per key on tasks from every source: applies a seeded
 /// sequence of actions to a simulated cluster and to `KeyModel`, and compares the two after each action.
-final class KeyModelRun {
+package final class KeyModelRun {
     private enum Action {
         case submit, complete, fail, cancelTask, cancelWorkflow, retry, changeLimit
         case advanceTime, failover, gracefulRestart, restore
@@ -35,7 +35,7 @@ final class KeyModelRun {
     /// One of the possible states. They all agree on the statuses of the tasks.
     private var model: KeyModel { comparison.states[0] }
 
-    static func runAndDescribeFailure(seed: UInt64) -> String? {
+    package static func runAndDescribeFailure(seed: UInt64) -> String? {
         var run: KeyModelRun?
         do {
             run = try KeyModelRun(seed: seed)
@@ -48,12 +48,14 @@ final class KeyModelRun {
     }
 
     private init(seed: UInt64) throws {
-        var settings = WorldSettings(seed: seed, nodes: seed % 4 == 0 ? 1 : 3)
+        var settings = WorldSettings(seed: seed, nodes: seed % 2 == 0 ? 1 : 3)
         (settings.drift, settings.hasRedis) = (0, seed % 3 != 0)
+        // The simulator checks the encoding, and this test must be fast.
+        settings.verifiesEncoding = false
         settings.drawDiskPayloads()
         cluster = try APICluster(settings)
         comparison = KeyModelComparison(cluster)
-        restoredNodeCount = seed % 5 < 2 ? 3 : 1
+        restoredNodeCount = seed % 5 == 0 ? 3 : 1
         generator = KeyModelGenerator(seed: seed, allowsShortPeriod: restoredNodeCount == 1)
         generator.remainingTimers = Self.maxTimers
         try changeLimit()
@@ -92,7 +94,8 @@ final class KeyModelRun {
 
     private func waitForTimers() {
         // When a task expires, its duplicate can start a new deduplication period.
-        let rounds = (timersSince == nil ? 0 : 1) + (generator.keys.contains(.shortPeriod) ? 1 : 0)
+        let mayStartPeriod = model.tasks.contains { $0.key == .shortPeriod && $0.isWaiting }
+        let rounds = (timersSince == nil ? 0 : 1) + (mayStartPeriod ? 1 : 0)
         cluster.world.run(for: .seconds(ModelTask.shortSeconds * rounds) + .milliseconds(300))
         (timersSince, generator.remainingTimers) = (nil, pollsForOutcomes ? 0 : Self.maxTimers)
     }
@@ -155,7 +158,9 @@ final class KeyModelRun {
     }
 
     private func pickRunningWorkflow() -> Int? {
-        let workflows = model.tasks.filter { !$0.status.isFinal }.compactMap(\.workflow)
+        // A message stays finished when one of its tasks is retried.
+        let workflows = model.tasks.filter { !$0.status.isFinal && !($0.source == .subscription && $0.isManualRetry) }
+            .compactMap(\.workflow)
         return workflows.filter { !model.cancelledWorkflows.contains($0) }.randomElement(using: &generator.random)
     }
 

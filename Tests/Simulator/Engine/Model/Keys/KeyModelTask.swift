@@ -38,6 +38,8 @@ struct KeyModelTask: Hashable {
     /// Whether the task has yet to learn its parent's outcome.
     var awaitsParent = false
     var hasStarted = false
+    /// Whether any run has ended with a result or error of its own.
+    var hadOwnOutcome = false
     var hasUsedAutomaticRetry = false
     var isManualRetry = false
     var isCancelRequested = false
@@ -46,6 +48,8 @@ struct KeyModelTask: Hashable {
 
     /// Whether the task joins its key's queue only after its dependencies, and keeps its ID if it is a duplicate.
     var claimsKey: Bool { source == .dependent ? key?.isUnique == true : source != .plain && key != nil }
+    /// The workflow that a retry of this task resumes. The tasks of a message are retried separately.
+    var retriedWorkflow: Int? { source == .subscription ? nil : workflow }
     var mergedInto: Int? { if case .merged(let other) = keyState { other } else { nil } }
     /// False for a plain submission that was merged, because it has no task of its own.
     var exists: Bool { claimsKey || mergedInto == nil }
