@@ -158,7 +158,12 @@ import Testing
         try cluster.reportOutcome(
             leaseOnlyTask().lease, .failed(TaskFailure(type: "e", message: "", isRetryable: false)))
         try cluster.wait(for: tasks[1], toBe: "cancelled")
-        try cluster.post("/api/tasks/\(tasks[0])/retry")
+        try cluster.wait(for: "the retry") {
+            let status = try cluster.request("POST", "/api/tasks/\(tasks[0])/retry").status
+            // The message keeps its tasks unchanged until the registry has its outcome.
+            try #require(status != 409)
+            return status < 300
+        }
         #expect(try run(1, within: .seconds(70)) == ["[1,2]"])
     }
 }

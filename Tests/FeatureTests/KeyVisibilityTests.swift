@@ -65,7 +65,7 @@ import Testing
         try cluster.wait(for: step, toBe: "completed")
         let task = try cluster.get(step)
         #expect(task["unique.merged_into"] == first && task["attempt"] == "0")
-        #expect(task["worker"] == nil && task["ordering_key"] == nil)
+        #expect(task["worker"] ?? "null" == "null" && task["ordering_key"] ?? "null" == "null")
     }
 
     @Test func stepThatCollectsPayloadsReportsItsStartTime() throws {

@@ -42,7 +42,7 @@ extension TaskOwner {
     private func singleTaskRetryRejection(
         for record: TaskRecord, hasNewPayload: Bool, inLedgerAt index: Int, at now: Instant
     ) -> TaskChangeDecision? {
-        if ledgers[index].isRetainedByWorkflow(record) { return .inWorkflow }
+        if let rejection = ledgers[index].rejectionWhileRetainedByWorkflow(record) { return rejection }
         guard record.status.isFinal else { return .notEnded }
         guard record.status != .completed else { return .completed }
         if let part = record.spec.workflow {

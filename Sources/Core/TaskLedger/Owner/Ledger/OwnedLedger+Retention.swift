@@ -128,6 +128,13 @@ extension OwnedLedger {
         return !status.isFinal || hasRegistry && !workflows.isOutcomeStored(ofWorkflow: part.workflow)
     }
 
+    /// Returns why a step cannot be retried or purged on its own yet, or nil if its workflow no longer needs it. A finished
+    /// workflow needs it only until the registry has the outcome, so the client should try again.
+    func rejectionWhileRetainedByWorkflow(_ record: TaskRecord) -> TaskChangeDecision? {
+        guard isRetainedByWorkflow(record), let root = record.spec.workflow?.workflow else { return nil }
+        return primary.state.status(of: root)?.isFinal == true ? .unsettled : .inWorkflow
+    }
+
     /// Returns whether a workflow's own record is in the ledger, and is needed neither for the registry nor for a retry.
     func isEvictable(workflow root: TaskID) -> Bool {
         guard let record = primary.state[root], record.status.isFinal, !recovery.awaitsScan(record) else {

@@ -123,7 +123,8 @@ extension TaskOwner {
 
     mutating func purgeDeadLetter(_ record: TaskRecord, inLedgerAt index: Int) -> TaskChangeDecision {
         guard isVisible(record), !record.hasPendingCallback else { return .unsettled }
-        if record.spec.isWorkflow || ledgers[index].isRetainedByWorkflow(record) { return .inWorkflow }
+        if record.spec.isWorkflow { return .inWorkflow }
+        if let rejection = ledgers[index].rejectionWhileRetainedByWorkflow(record) { return rejection }
         guard record.isDeadLetter else { return .notDeadLetter }
         evict(record, inLedgerAt: index)
         if let part = record.spec.workflow, part.isStep { ledgers[index].releaseFailedWorkflow(part.workflow) }
