@@ -18,7 +18,7 @@ final class RestoreRun: @unchecked Sendable {
     private let checker: TenantChecker
     private var violation: Violation?
 
-    /// - Parameter time: The true time at which the backup began.
+    /// - Parameter time: The time at which the new cluster's wall clocks start.
     init(_ plan: SimulationPlan, at time: Instant, eventLog: EventLog) throws {
         self.plan = plan
         self.eventLog = eventLog
@@ -78,7 +78,7 @@ final class RestoreRun: @unchecked Sendable {
             }
             // A backup is not a snapshot, and a task waits an hour for another one that the backup lacks.
             for record in open {
-                let awaited = record.pendingParents + record.awaited.map(\.id) + [record.mergedInto].compactMap(\.self)
+                let awaited = record.pendingParents + record.awaited.map(\.id)
                 guard awaited.contains(where: { groundTruth.currentRecord(of: $0) == nil }) else { continue }
                 guard record.spec.type != TaskSpec.nestedType else { return }
                 _ = try cluster.request("DELETE", "/api/tasks/\(record.id)")

@@ -370,7 +370,9 @@ package final class SimulationRun: @unchecked Sendable {
     private func restoreBusiestBackup() -> Int {
         guard groundTruth.exemptLedgers.isEmpty, let backup = busiestBackup else { return 0 }
         do {
-            return try RestoreRun(plan, at: backup.began, eventLog: eventLog).restoreAndCheck(backup.lines)
+            // A backup has wall-clock times, so a delay would grow if the new cluster's clocks were behind.
+            let time = backup.began + groundTruth.clockError * 2
+            return try RestoreRun(plan, at: time, eventLog: eventLog).restoreAndCheck(backup.lines)
         } catch {
             let found = error as? Violation
             recordViolation(
