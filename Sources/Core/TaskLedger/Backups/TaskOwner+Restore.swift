@@ -124,7 +124,7 @@ extension TaskOwner {
             guard !task.spec.isReservation else {
                 return ledgers[index].awaitsRestoredClaimantsUntil = now + Limits.restoredReservationGracePeriod
             }
-            ledgers[index].claims.markPlaced(task.id, pollingAt: now + Limits.restoredClaimDelay)
+            if task.spec.keyClaim != nil { ledgers[index].claims.recordRestore(of: task.id, at: now) }
             counts.tasks += 1
             if failure != nil { counts.failed += 1 }
         case .workflowHeader(let exported):

@@ -21,22 +21,41 @@ struct ClaimTracker: Sendable {
     private var unplacedCounts: [TaskID: Int] = [:]  // Bound: one entry per unfinished workflow.
     var outboxes: [KeyShard: Outbox] = [:]  // Bound: one entry per key shard.
     /// When each placed claim is polled, in case its reservation was lost.
-    var polls = Deadlines<TaskID>()
+    private var polls = Deadlines<TaskID>()
     /// The submissions whose responses wait until their workflow's claims are placed.
     var heldRequests: [(id: UInt64, workflow: TaskID, deadline: Instant)] = []
     /// The duplicates that need a copy of a large result.
     var resultsToCopy = SortedChunks<TaskID>()  // Bound: one entry per blocked task.
 
-    var isIdle: Bool { outboxes.isEmpty && open.isEmpty && heldRequests.isEmpty && resultsToCopy.isEmpty }
+    /// The newest task of a recent restore, and until when the restored tasks must not claim their keys.
+    private var restore: (newest: TaskID, until: Instant)?
+
+    var isIdle: Bool {
+        restore == nil && outboxes.isEmpty && open.isEmpty && heldRequests.isEmpty && resultsToCopy.isEmpty
+    }
 
     func isOpen(_ id: TaskID) -> Bool { open[id] != nil }
-    func isPlaced(_ id: TaskID) -> Bool { open[id]?.isPlaced == true }
     func hasUnplacedClaims(inWorkflow id: TaskID) -> Bool { unplacedCounts[id] != nil }
 
     mutating func openClaim(of record: TaskRecord) {
         let workflow = record.spec.workflow?.workflow
         open[record.id] = (false, workflow)
         if let workflow { unplacedCounts[workflow, default: 0] += 1 }
+    }
+
+    /// Queues a new claim. That of a restored task is delayed, so that it cannot pass records that are still being restored.
+    mutating func queueClaim(of id: TaskID, in shard: KeyShard) {
+        if let restore, id <= restore.newest { return markPlaced(id, pollingAt: restore.until) }
+        outboxes[shard, default: Outbox()].unplaced.append(id)
+    }
+
+    mutating func recordRestore(of id: TaskID, at now: Instant) {
+        restore = (max(id, restore?.newest ?? id), now + Limits.restoredClaimDelay)
+    }
+
+    mutating func takeDuePolls(at now: Instant, upTo limit: Int) -> [TaskID] {
+        if restore?.until ?? now <= now { restore = nil }
+        return polls.takeDueNames(at: now, upTo: limit)
     }
 
     mutating func markPlaced(_ id: TaskID, pollingAt time: Instant?) {

@@ -36,10 +36,9 @@ extension TaskOwner {
     }
 
     mutating func queueClaim(of id: TaskID, run: UInt32, inLedgerAt index: Int) {
-        guard let record = ledgers[index].primary.state[id], record.run == run, let claim = record.spec.keyClaim,
-            !ledgers[index].claims.isPlaced(id)
+        guard let record = ledgers[index].primary.state[id], record.run == run, let claim = record.spec.keyClaim
         else { return }
-        ledgers[index].claims.outboxes[claim.shard, default: .init()].unplaced.append(id)
+        ledgers[index].claims.queueClaim(of: id, in: claim.shard)
     }
 
     /// Releases the key of a task whose outcome is committed.
@@ -88,7 +87,7 @@ extension TaskOwner {
     {
         guard let index = ledgerIndex(of: ledger) else { return [] }
         resumeHeldRequests(inLedgerAt: index, at: now)
-        for id in ledgers[index].claims.polls.takeDueNames(at: now, upTo: settings.tasksPerSlice) {
+        for id in ledgers[index].claims.takeDuePolls(at: now, upTo: settings.tasksPerSlice) {
             if let record = ledgers[index].primary.state[id] { ledgers[index].claims.poll(record) }
         }
         var batches: [ClaimBatch] = []

@@ -15,15 +15,6 @@ struct KeyModel: Hashable {
 
     var hasShortPeriod: Bool { periodHolders[.shortPeriod] != nil }
 
-    /// Whether a restore could cancel or expire a task whose duplicates would then claim its key again.
-    var hasDuplicateOfStoppingTask: Bool {
-        tasks.filter(\.isWaiting).compactMap(\.mergedInto).contains { index in
-            let task = tasks[index]
-            return task.isCancelRequested || task.request.expiry != .unset
-                || task.workflow.map(cancelledWorkflows.contains) == true
-        }
-    }
-
     func steps(of workflow: Int?) -> [Int] { tasks.indices.filter { tasks[$0].workflow == workflow } }
 
     func isReady(_ index: Int) -> Bool {

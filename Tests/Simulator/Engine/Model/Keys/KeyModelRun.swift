@@ -121,8 +121,6 @@ package final class KeyModelRun {
             log.append("advance time")
         case .failover, .gracefulRestart: try restartRandomNode(gracefully: action == .gracefulRestart)
         case .restore:
-            // A claim that is made during a restore can pass tasks that are not restored yet, as a new submission can.
-            guard !model.hasDuplicateOfStoppingTask else { return false }
             log.append("back up, and restore into \(restoredNodeCount) nodes")
             try cluster.replaceByRestoredBackup(nodes: restoredNodeCount)
             cluster.world.run(for: Limits.restoredClaimDelay)
