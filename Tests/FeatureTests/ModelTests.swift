@@ -10,4 +10,7 @@ import Testing
     func clientActionsAgreeWithTheReferenceModel(seed: UInt64) {
         if let failure = ModelRun.runAndDescribeFailure(seed: seed) { Issue.record("\(failure)") }
     }
+
+    /// The restore cancels a task, whose duplicate must not pass the tasks that are restored after it.
+    @Test func claimDuringARestoreKeepsTheOrder() { #expect(KeyModelRun.runAndDescribeFailure(seed: 82) == nil) }
 }
