@@ -55,7 +55,8 @@ final class SimulatedWorkers: @unchecked Sendable {
         for number in 0..<plan.options["workers"] {
             workers.append(
                 Worker(
-                    node: Int.random(in: 0..<plan.nodes, using: &random), slots: Int.random(in: 1...4, using: &random),
+                    node: Int.random(in: 0..<world.nodes.count, using: &random),
+                    slots: Int.random(in: 1...4, using: &random),
                     leaseDuration: .seconds(Int64(random.drawLogUniform(in: 5...30)))))
             guard random.drawBool(percent: 30) else {
                 workers[number].prefetch = random.drawBool(percent: 70) ? Int.random(in: 1...8, using: &random) : 0
