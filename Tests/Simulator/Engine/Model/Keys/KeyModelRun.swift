@@ -242,10 +242,11 @@ package final class KeyModelRun {
     private func retryIfPossible() throws -> Bool {
         guard let index = pickTask(where: { $0.status.isUnsuccessful }) else { return false }
         if let workflow = model.tasks[index].workflow {
-            // A workflow's retry keeps the timers of cancelled steps. `ReferenceModel` covers those rules.
+            // A workflow's retry keeps the timers of steps that never started. `ReferenceModel` covers those rules.
             let steps = model.steps(of: workflow)
             let keepsTimers = steps.contains {
-                model.tasks[$0].status == .cancelled
+                (model.tasks[$0].status == .cancelled
+                    || model.tasks[$0].status == .failed && !model.tasks[$0].hasStarted)
                     && (timersSince != nil || tasksWithExpiry.contains($0)
                         || model.tasks[$0].key == .replace && !tasksWithExpiry.isEmpty)
             }
