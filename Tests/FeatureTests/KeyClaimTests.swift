@@ -75,6 +75,18 @@ import Testing
         #expect(try run(1, within: .seconds(2)) == ["-1"])
     }
 
+    @Test func restoredScheduleRunGivesUpItsPlaceToTheRunsBeforeIt() throws {
+        let schedule = #"{"interval": 1, "overlap": "queue", "task": {"task_type": "work", "ordering_key": "k"}}"#
+        let fireTwice = { [cluster] in
+            try #require(try cluster.request("PUT", "/api/schedules/s", schedule).status == 201)
+            try cluster.wait(for: "two runs") { try cluster.request("GET", "/api/tasks")["tasks.1.id"] != nil }
+            _ = try cluster.request("DELETE", "/api/schedules/s")
+        }
+        try fireTwice()
+        try cluster.replace(byRestoring: cluster.exportBackup(), nodes: 2, afterPreparing: fireTwice)
+        #expect(try run(4).count == 4)
+    }
+
     @Test func stepPassesATaskThatDependsOnIt() throws {
         let workflow = try cluster.submitWorkflow(["a": "", "b": #""depends_on": ["a"], "ordering_key": "k""#])
         let last = try cluster.submit(#""ordering_key": "k", "payload": 3, "depends_on": ["\#(workflow)"]"#)

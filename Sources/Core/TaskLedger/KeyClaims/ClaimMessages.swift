@@ -8,7 +8,7 @@ public struct ClaimantStatus: Hashable, Sendable {
         /// The task is being cancelled, or its expiry time has passed.
         case stopping
         case finished
-        /// The task was cancelled, has expired, or was merged into another one.
+        /// The task was cancelled, has expired, was merged into another one, or is not ready to claim the key.
         case abandoned
         /// No ledger has the task.
         case missing

@@ -181,10 +181,14 @@ extension TaskOwner {
                 ? ClaimantStatus(task: reservation.task, run: reservation.run, phase: .finished) : nil
         }
         if isNext, record.run == reservation.run { ledgers[index].claims.poll(record) }
+        // A restored task may have to wait for others again. It gives up its place, because they may be behind it.
+        let isPremature =
+            record.run <= reservation.run && record.status == .blocked && record.lacksClaimedKey
+            && !record.isClaimingKey
         let phase: ClaimantStatus.Phase =
             if !isVisible(record) {
                 record.willNeverRun ? .stopping : .started
-            } else if record.willNeverRun || record.mergedInto != nil {
+            } else if record.willNeverRun || record.mergedInto != nil || isPremature {
                 .abandoned
             } else if record.status.isFinal {
                 .finished

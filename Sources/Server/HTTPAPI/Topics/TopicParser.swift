@@ -174,10 +174,9 @@ enum TopicParser {
     static func parseTask(of subscription: Subscription, now: Timestamp, settings: ClusterSettings) -> TaskSpec? {
         var parser = JSONPullParser(subscription.task)
         // Dropped: the JSON error. On nil, the publisher gets an error that names the subscription.
-        guard
-            case .spec(let spec)? = try? SubmissionParser.parse(
-                &parser, now: now, settings: settings, keyContext: keyContext)
-        else {
+        let parsed = try? SubmissionParser.parse(
+            &parser, now: now, settings: settings, keyContext: keyContext)
+        guard case .spec(let spec)? = parsed else {
             return nil
         }
         return spec
