@@ -69,6 +69,15 @@ import Testing
         #expect(try cluster.get(cluster.submit(replacement, at: 0))["payload"] == "2")
     }
 
+    @Test(arguments: [2, 3], [("append", "[1,2,3]"), ("replace", "3")])
+    func payloadsThatWereMergedIntoAStepAreRecovered(nodes: Int, mode: (name: String, payload: String)) throws {
+        let cluster = try makeCluster(nodes: nodes)
+        try makeChangesOnSurvivorAndMerge(in: cluster) {
+            try cluster.collectPayloads(#""unique": {"key": "u", "on_repeat": "\#(mode.name)"}"#)
+        }
+        #expect(try cluster.runReadyTasks().contains(mode.payload))
+    }
+
     @Test func blockedTaskKeepsItsStartTime() throws {
         let cluster = try makeCluster(nodes: 2)
         var id = ""

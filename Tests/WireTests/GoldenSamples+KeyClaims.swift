@@ -30,7 +30,13 @@ extension GoldenSamples {
         ]
         var settings = ClusterSettings()
         settings.idempotencyScopeChanges = ["q": at]
+        var (step, compensation) = (TaskSpec(type: "t"), followUp)
+        (compensation.fairnessKey, compensation.orderingKey) = ("f", "o")
+        step.workflow = WorkflowPart(workflow: id, ref: "r", role: .step, compensation: compensation)
         return [
+            GoldenSample(
+                "compensation-keys", step, { $0.writeTaskSpec($1) },
+                { reader throws(WireError) in try reader.readTaskSpec() }),
             GoldenSample(
                 "scope-settings", settings, { $0.writeClusterSettings($1) },
                 { reader throws(WireError) in try reader.readClusterSettings() }),

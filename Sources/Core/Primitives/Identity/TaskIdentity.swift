@@ -37,12 +37,13 @@ public struct TaskID: Hashable, Comparable, Sendable, CustomStringConvertible {
     }
 
     /// Derives the ID of a follow-up task, such as a webhook delivery, that is created when one run of `task` finishes.
-    /// Every node derives the same ID. The ID contains the time `endedAt` and the ledger tag of `task`.
-    public init(after task: TaskID, run: UInt32, endedAt: Timestamp) {
+    /// Every node derives the same ID. The ID contains the time `endedAt` and the tag of `ledger`, or else that of `task`.
+    public init(after task: TaskID, run: UInt32, endedAt: Timestamp, in ledger: LedgerID? = nil) {
+        let tag = ledger.map(Self.tag(of:)) ?? task.ledgerTag
         var hash = SeededGenerator(seed: task.high ^ task.low &* 0x9E37_79B9_7F4A_7C15 &+ UInt64(run))
         let milliseconds = UInt64(max(0, endedAt.milliseconds)) & (1 << 48 - 1)
         high = milliseconds << 16 | 0x7000 | hash.next() & 0xFFF
-        low = 1 << 63 | UInt64(task.ledgerTag) << Self.tagShift | hash.next() & (1 << Self.tagShift - 1)
+        low = 1 << 63 | UInt64(tag) << Self.tagShift | hash.next() & (1 << Self.tagShift - 1)
     }
 
     static let tagBits: UInt64 = 20

@@ -239,7 +239,9 @@ extension OwnedLedger {
         }
         // An at-most-once task must fail, because it may have run since the backup was made. The exception is a task
         // whose start time is still in the future.
-        guard task.spec.delivery == .atMostOnce, task.due.map({ $0 <= now }) ?? true else { return nil }
+        guard task.spec.delivery == .atMostOnce, !task.spec.isReservation, task.due.map({ $0 <= now }) ?? true else {
+            return nil
+        }
         return TaskFailure(
             type: "interrupted",
             message: "this at-most-once task was restored from a backup and may already have run", isRetryable: false)

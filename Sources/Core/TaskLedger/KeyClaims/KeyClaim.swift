@@ -123,7 +123,7 @@ extension TaskRecord {
         }
         reserved.delay = due.map(remaining) ?? 0
         if isMergingPayload {
-            reserved.payload = spec.payload
+            reserved.copyPayloadAndOptions(of: spec)
             reserved.expiry = expires.map(remaining)
         }
         return reserved

@@ -16,18 +16,19 @@ extension TaskOwner {
     ///
     /// - Parameter requestID: Identifies the `accepted` effect that is emitted once the decisions are committed.
     public mutating func decideClaims(
-        _ request: ClaimRequest, statuses: ClaimantStatuses, requestID: UInt64, at now: Instant
+        _ request: ClaimRequest, statuses: ClaimantStatuses, requestID: UInt64, at now: Instant, timestamp: Timestamp
     ) -> [ClaimDecision]? {
         let claims = request.releases.map(\.claim) + request.reservations.map(\.reservedClaim)
         guard let index = ledgerIndex(of: request.home),
             claims.allSatisfy({ ledgers[index].shards.acceptsKeys(of: $0.shard) })
         else { return nil }
-        for release in request.releases { apply(release, inLedgerAt: index) }
+        for release in request.releases { apply(release, inLedgerAt: index, timestamp: timestamp) }
         var (decisions, budget): ([ClaimDecision], _) = ([], Bound.claims.budget)
         var postponedKeys: Set<String?> = []
         for spec in request.reservations {
             let mayAdd = !postponedKeys.contains(spec.orderingKey)
-            var decision = decideClaim(spec, mayAdd: mayAdd, statuses: statuses, inLedgerAt: index, at: now)
+            var decision = decideClaim(
+                spec, mayAdd: mayAdd, statuses: statuses, inLedgerAt: index, at: now, timestamp: timestamp)
             if case .grantedWithPayload(let payload, _, _) = decision, !budget.tryReserve(bytes: payload.count) {
                 decision = .postponed
             }
@@ -39,12 +40,13 @@ extension TaskOwner {
     }
 
     private mutating func decideClaim(
-        _ spec: TaskSpec, mayAdd: Bool, statuses: ClaimantStatuses, inLedgerAt index: Int, at now: Instant
+        _ spec: TaskSpec, mayAdd: Bool, statuses: ClaimantStatuses, inLedgerAt index: Int, at now: Instant,
+        timestamp: Timestamp
     ) -> ClaimDecision {
         guard let wanted = spec.reservation else { return .postponed }
         let id = spec.reservedClaim.reservationID(of: wanted.task)
         let status = ClaimantStatus(task: wanted.task, run: wanted.run, phase: .unstarted)
-        apply(KeyRelease(claim: spec.reservedClaim, status: status), inLedgerAt: index)
+        apply(KeyRelease(claim: spec.reservedClaim, status: status), inLedgerAt: index, timestamp: timestamp)
         if !ledgers[index].primary.state.contains(id) {
             let duplicate = lastReservation(mergeableWith: spec, inLedgerAt: index)
             guard mayAdd, duplicate.map({ statuses.unreachable.contains($0.visibleID) }) != true,
@@ -105,7 +107,7 @@ extension TaskOwner {
     }
 
     /// Removes a task's reservation if the status shows that its run has ended.
-    private mutating func apply(_ release: KeyRelease, inLedgerAt index: Int) {
+    private mutating func apply(_ release: KeyRelease, inLedgerAt index: Int, timestamp: Timestamp) {
         let (status, id) = (release.status, release.claim.reservationID(of: release.status.task))
         let isAbandoned = status.phase == .abandoned || status.phase == .missing
         if isAbandoned { ledgers[index].releasePeriod(ofKey: release.claim.orderingKey, heldBy: status.task) }
@@ -117,6 +119,7 @@ extension TaskOwner {
         }
         appendEvent(.evicted(id), inLedgerAt: index)
         ledgers[index].reservationChecks[id] = nil
+        keepCollectedPayloads(of: record, after: status.phase, inLedgerAt: index, timestamp: timestamp)
     }
 
     // MARK: Lanes
@@ -174,7 +177,8 @@ extension TaskOwner {
 
     /// Applies the status of a reservation's task, which is nil if its owner did not respond.
     public mutating func apply(
-        _ status: ClaimantStatus?, toReservation record: TaskRecord, in ledger: LedgerID, at now: Instant
+        _ status: ClaimantStatus?, toReservation record: TaskRecord, in ledger: LedgerID, at now: Instant,
+        timestamp: Timestamp
     ) {
         guard let index = ledgerIndex(of: ledger), ledgers[index].primary.state.contains(record.id) else { return }
         guard let status, status.phase != .missing || now >= ledgers[index].awaitsRestoredClaimantsUntil else {
@@ -187,7 +191,7 @@ extension TaskOwner {
         // The owner's answer is newer than the reservation, so a lower run means that the reserved one was lost.
         var current = status
         current.run = max(status.run, record.spec.reservation?.run ?? 0)
-        apply(KeyRelease(claim: record.spec.reservedClaim, status: current), inLedgerAt: index)
+        apply(KeyRelease(claim: record.spec.reservedClaim, status: current), inLedgerAt: index, timestamp: timestamp)
     }
 }
 

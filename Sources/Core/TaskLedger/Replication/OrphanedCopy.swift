@@ -189,8 +189,10 @@ public struct OrphanedCopy: Sendable {
         if !areStepsKnown {
             if let part = record.spec.workflow, part.isStep { steps[part.workflow, default: []].append(record.id) }
         } else if record.spec.isReservation {
-            // A waiting task repeats its claim at the key's new home.
-            return
+            // A waiting task repeats its claim at the key's new home, but only with its own payload.
+            guard let task = record.taskOfCollectedPayloads(in: copy.id) else { return }
+            let events = [.accepted(task)] + Self.outcomeEvents(of: TaskRecord(task), in: copy, at: now)
+            pendingItems = [Item(id: task.id, spec: task.spec, events: events)]
         } else if record.spec.homeShard != nil, unconfirmed.contains(record.id) {
             return
         } else if record.spec.workflow != nil {
@@ -327,7 +329,7 @@ public struct OrphanedCopy: Sendable {
 
     /// Returns the event that marks the task as finished in the ledger that takes it over, or nil if the task may still
     /// run. The event belongs to run 1, because the task is new to that ledger.
-    private static func finalEvent(of record: TaskRecord, at now: Timestamp) -> LedgerEvent? {
+    static func finalEvent(of record: TaskRecord, at now: Timestamp) -> LedgerEvent? {
         let end = record.finishedAt ?? now
         let token = FencingToken(
             run: 1, term: record.finalToken?.term ?? Term(0), attempt: record.finalToken?.attempt ?? 0)

@@ -17,7 +17,8 @@ struct ReservationServer: Sendable {
         let statuses = await fetchStatuses(of: duplicates, in: request.home, on: queue)
         let number = queue.commits.nextRequestNumber()
         guard !queue.owner.isPaused, !queue.mover.isQuiescing(request.home),
-            let decisions = queue.owner.decideClaims(request, statuses: statuses, requestID: number, at: node.now)
+            let decisions = queue.owner.decideClaims(
+                request, statuses: statuses, requestID: number, at: node.now, timestamp: node.timestamp)
         else { return reply(nil) }
         queue.whenCommitted(requestNumber: number) { reply($0 ? decisions : nil) }
         queue.scheduleTurn()
@@ -42,7 +43,7 @@ struct ReservationServer: Sendable {
         let found = await lookUp(records.compactMap(\.spec.reservation), areNext: areNext, in: view)
         for record in records {
             let status = found[record.visibleID]
-            queue.owner.apply(status, toReservation: record, in: ledger, at: node.now)
+            queue.owner.apply(status, toReservation: record, in: ledger, at: node.now, timestamp: node.timestamp)
             statuses.phases[record.visibleID] = status?.phase
             if status == nil { statuses.unreachable.insert(record.visibleID) }
         }
