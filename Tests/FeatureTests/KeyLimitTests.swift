@@ -249,6 +249,31 @@ import Testing
         #expect(try submit(1, key: "b", second) != unlimited && leaseAdmittedTasks().count == 3)
     }
 
+    @Test func repeatWithAStartTimeIsRecognizedLongAfterLimitsAreRemoved() throws {
+        let start = Timestamp(milliseconds: Int64(cluster.world.nodes[0].clock.microsecondsSince1970 / 1000) + 400_000)
+        let fields = #", "idempotency_key": "i", "idempotency_window": 10, "run_at": "\#(start.rfc3339)""#
+        let first = try submit(1, key: "a", fields)
+        try #require(try setLimits("null").status == 200)
+        cluster.world.run(for: .seconds(390))
+        #expect(try submit(1, key: "a", fields) == first)
+    }
+
+    @Test func repeatIsRecognizedAfterARestoreWithoutTheLimits() throws {
+        let first = try submit(1, key: "a", #", "idempotency_key": "i""#)
+        try #require(try setLimits("null").status == 200)
+        try cluster.replaceByRestoredBackup(nodes: 2)
+        #expect(try submit(1, key: "a", #", "idempotency_key": "i""#) == first)
+    }
+
+    @Test func repeatIsRecognizedAfterARestoreUnderOlderLimits() throws {
+        let fields = Self.key + #", "idempotency_key": "i", "idempotency_window": 20"#
+        let old = try APICluster(nodes: 1) { $0.seed = 2 }
+        for world in [cluster.world, old.world] { world.run(for: .seconds(330)) }
+        let first = try old.submit(fields)
+        try cluster.restore(try old.exportBackup())
+        #expect(try cluster.submit(fields) == first)
+    }
+
     @Test func idempotencyKeyCountsWithinItsFairnessKey() throws {
         let ids = try ["a", "b"].flatMap { try submit(3, key: $0, #", "idempotency_key": "once""#) }
         #expect(Set(ids[..<3]).count == 1 && Set(ids).count == 2)

@@ -16,7 +16,16 @@ public struct LimitedKey: Hashable, Comparable, Sendable, Ordered {
     /// The queue and an FNV-1a hash of the name, because the two together could exceed `Limits.keyBytes`.
     var homeKey: String {
         let hash = name.text.utf8.reduce(0xCBF2_9CE4_8422_2325 as UInt64) { ($0 ^ UInt64($1)) &* 0x0000_0100_0000_01B3 }
-        return TaskSpec.reservedKeyPrefix + "limit/" + queue + "/" + String(hash, radix: 36)
+        return Self.homeKeyPrefix + queue + "/" + String(hash, radix: 36)
+    }
+
+    private static let homeKeyPrefix = TaskSpec.reservedKeyPrefix + "limit/"
+
+    /// Returns the queue of a `homeKey`, or nil for any other key.
+    public static func queue(ofHomeKey key: String) -> String? {
+        guard key.hasPrefix(homeKeyPrefix), let end = key.lastIndex(of: "/") else { return nil }
+        let queue = String(key[..<end].dropFirst(homeKeyPrefix.count))
+        return NodeName.isValid(queue) ? queue : nil
     }
 
     var key: LimitedKey { self }

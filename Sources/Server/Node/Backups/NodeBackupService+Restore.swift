@@ -54,6 +54,7 @@ extension NodeBackupService {
         changed += try await applySettingsChanges(settings.filter { $0.kind != "app" }.map(operationToRestore))
         // The restored settings may have put the tasks under limits per key.
         if !changed.isEmpty, !lines.items.isEmpty { try await raiseFeatureLevel(for: lines.items) }
+        try await recordIdempotencyScopeChanges(for: lines.items, at: now)
         report.settings = changed.count
         report.changed = changed.compactMap { BackupSetting($0) }.map { "\($0.kind) \($0.name)" }
         report.stillPaused = options.pausesQueues ? [] : stillPaused
@@ -77,6 +78,30 @@ extension NodeBackupService {
         case nil: break
         case .olderMember(let name)?: throw .memberTooOld(name)
         case .some: throw .unavailable("not all nodes have confirmed that they support restoring a backup; try again")
+        }
+    }
+
+    /// Lets submissions find restored idempotency keys that were bound under another `per_key` setting than the current
+    /// one. See `IdempotencyScopes.swift`.
+    private func recordIdempotencyScopeChanges(for items: [BackupLines.Item], at now: Timestamp)
+        async throws(BackupFailure)
+    {
+        guard let settings = node.settings else { return }
+        let limited = settings.queuesWithKeyLimits
+        let scopes = items.compactMap(\.entry.idempotencyKeyName).map(\.orderingKey)
+        var queues = Set(scopes.compactMap { $0.flatMap(LimitedKey.queue(ofHomeKey:)) }).subtracting(limited)
+        // A cluster-wide key does not name its queue, so it is no reason to raise the feature level.
+        if scopes.contains(nil), settings.featureLevel >= Limits.keyClaimsFeatureLevel { queues.formUnion(limited) }
+        // A recent change covers this one, so a long restore does not change the view for every request.
+        queues = queues.filter { !settings.hasIdempotencyScopeChanged(ofQueue: $0, since: now) }
+        guard !queues.isEmpty else { return }
+        switch await node.settingsService.raiseFeatureLevel(to: Limits.keyClaimsFeatureLevel) {
+        case nil:
+            let names = Array(queues.indexSorted().prefix(Limits.configuredQueues))
+            _ = try await applySettingsChanges([.idempotencyScopeChange(queues: names, at: now)])
+        // Apus 1.3 searches only the current scope.
+        case .olderMember?: break
+        case .some: throw .unavailable("not all nodes have confirmed their version; try again")
         }
     }
 
@@ -231,6 +256,8 @@ extension BackupEntry {
     /// The ID of the task or workflow that this entry restores. Nil for an idempotency key and for a workflow's end
     /// marker.
     fileprivate var restoredID: TaskID? { if case .workflowTrailer = self { nil } else { record?.id } }
+
+    fileprivate var idempotencyKeyName: KeyName? { if case .key(let binding) = self { binding.name } else { nil } }
 
     fileprivate func requiredFeatureLevel(at node: NodeContext) -> UInt64 {
         if case .key(let binding) = self, binding.name.orderingKey.map(TaskSpec.isFIFOKey) == true {

@@ -65,5 +65,5 @@ struct SettingsConflictFinder: Sendable {
 }
 
 extension ClusterSettings {
-    fileprivate var queuesWithKeyLimits: Set<String> { Set(queues.filter { !$0.perKey.isEmpty }.map(\.name)) }
+    var queuesWithKeyLimits: Set<String> { Set(queues.filter { !$0.perKey.isEmpty }.map(\.name)) }
 }

@@ -88,7 +88,9 @@ struct NodeSubmissionService: SubmissionService {
         guard spec.fairnessKey != nil, spec.orderingKey == nil, let window = spec.idempotency?.window else {
             return false
         }
-        let lifetime = Duration.milliseconds(Int64(clamping: spec.delay + window))
+        // With `run_at`, the original's delay was longer than that of its repeat, by an unknown time.
+        let lifetime = Duration.milliseconds(
+            Int64(clamping: (spec.delay > 0 ? Limits.horizonMilliseconds : 0) + window))
         return node.settings?.hasIdempotencyScopeChanged(ofQueue: spec.queue, since: node.timestamp - lifetime) == true
     }
 
