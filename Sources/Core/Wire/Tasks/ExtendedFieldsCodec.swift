@@ -262,7 +262,9 @@ extension ByteReader {
             case 11: change.shortensHistory = try reader.readBool()
             case 12: change.claimState = try reader.readClaimState()
             case 13: change.mergedRequests = try reader.readCounter("merged submissions")
-            case 14: change.ordinal = 1 + (try reader.readBoundedVarint(upTo: 1 << 62 - 1, "ordinal"))
+            case 14:
+                change.ordinal =
+                    1 + (try reader.readBoundedVarint(upTo: Limits.logPositionNumber - 1, "ordering position"))
             case 15: change.grantedAt = try reader.readTimestamp()
             default: return false
             }
