@@ -254,7 +254,7 @@ import Testing
         let fields = #", "idempotency_key": "i", "idempotency_window": 10, "run_at": "\#(start.rfc3339)""#
         let first = try submit(1, key: "a", fields)
         try #require(try setLimits("null").status == 200)
-        cluster.world.run(for: .seconds(390))
+        for node in cluster.world.nodes { node.clock.jumpWallClock(by: .seconds(390)) }
         #expect(try submit(1, key: "a", fields) == first)
     }
 
@@ -268,7 +268,7 @@ import Testing
     @Test func repeatIsRecognizedAfterARestoreUnderOlderLimits() throws {
         let fields = Self.key + #", "idempotency_key": "i", "idempotency_window": 20"#
         let old = try APICluster(nodes: 1) { $0.seed = 2 }
-        for world in [cluster.world, old.world] { world.run(for: .seconds(330)) }
+        for node in cluster.world.nodes + old.world.nodes { node.clock.jumpWallClock(by: .seconds(330)) }
         let first = try old.submit(fields)
         try cluster.restore(try old.exportBackup())
         #expect(try cluster.submit(fields) == first)
