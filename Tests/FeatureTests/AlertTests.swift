@@ -1,3 +1,4 @@
+import ApusMutator
 import ApusPrimitives
 import ApusService
 import ApusTaskLedger
@@ -52,7 +53,8 @@ import Testing
         #expect(try !cluster.request("GET", "/api/alerts").text.contains("stalled_key"))
     }
 
-    @Test func onlyTheOldestStalledKeysAreListed() throws {
+    @Test(.disabled(if: TestScale.isQuick, "runs only with --thorough"))
+    func onlyTheOldestStalledKeysAreListed() throws {
         let cluster = try APICluster(nodes: 2)
         for key in 0..<Limits.stalledKeys + 2 {
             try cluster.submit(#""ordering_key": "k\#(key)", "delay": 3600"#)

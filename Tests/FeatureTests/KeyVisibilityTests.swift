@@ -1,3 +1,4 @@
+import ApusMutator
 import ApusPrimitives
 import ApusService
 import ApusTaskLedger
@@ -75,7 +76,8 @@ import Testing
         #expect(why["detail"]?.contains(#"deduplication key \"words\""#) == true)
     }
 
-    @Test func keyIsStalledOnlyIfTheStepThatHoldsItIsWaiting() throws {
+    @Test(.disabled(if: TestScale.isQuick, "runs only with --thorough"))
+    func keyIsStalledOnlyIfTheStepThatHoldsItIsWaiting() throws {
         let head = try submitStep(ordered + #", "delay": 3600"#).id
         _ = try submitStep(ordered)
         for _ in 0..<2 { _ = try submitStep(#""ordering_key": "ready-key""#) }

@@ -1,3 +1,4 @@
+import ApusMutator
 import ApusPrimitives
 import ApusService
 import ApusTaskLedger
@@ -33,7 +34,8 @@ import Testing
         #expect(try cluster.request("POST", "/api/signals/x", "8")["recorded"] == "false")
     }
 
-    @Test func aSignalWithoutAValueExpiresWhenNoTaskWaitsForIt() throws {
+    @Test(.disabled(if: TestScale.isQuick, "runs only with --thorough"))
+    func aSignalWithoutAValueExpiresWhenNoTaskWaitsForIt() throws {
         let cluster = try APICluster(nodes: 2)
         let waiters = try (0..<4).map { try cluster.submit(#""depends_on": [{"signal": "s\#($0)"}]"#, at: $0 % 2) }
         let signals = try waiters.map { try #require(try cluster.get($0)["depends_on.0"]) }

@@ -94,11 +94,11 @@ def test_the_example_handles_commits_rollbacks_and_a_database_restart(example, n
 
 
 @pytest.mark.parametrize("example", COMMANDS)
-def test_the_example_is_short_and_passes_strict_type_checks(example, tmp_path):
+def test_the_example_is_short_and_passes_strict_type_checks(example, tmp_path, tmp_path_factory):
     source = EXAMPLES / example / "shop.py"
     assert len(source.read_text().splitlines()) < 150
     result = subprocess.run(
-        [sys.executable, "-m", "mypy", "--strict", "--follow-imports=silent", "--cache-dir", tmp_path, source],
+        [sys.executable, "-m", "mypy", "--strict", "--follow-imports=silent", "--cache-dir", tmp_path_factory.getbasetemp() / "mypy", source],
         cwd=tmp_path,
         env=os.environ | {"MYPYPATH": f"{LIBRARY}"},
         capture_output=True,

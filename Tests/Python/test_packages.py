@@ -105,6 +105,7 @@ def test_the_source_distribution_provides_a_worker(packages, environment, tmp_pa
     assert worker_completes_task(environment(packages[1]), tmp_path, node.url)
 
 
+@pytest.mark.thorough
 def test_the_library_installs_from_a_git_url_and_as_editable(environment, tmp_path, node):
     repository = tmp_path / "repository"
     shutil.copytree(LIBRARY, repository / "Sources/Clients/python", ignore=shutil.ignore_patterns("__pycache__"))

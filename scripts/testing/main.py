@@ -151,7 +151,7 @@ def other_steps(tests: plan.Plan, groups: set[str]) -> list[Step]:
     if "first processes" in groups:
         steps.append(tests.python_tests(Tier.FIRST))
     if "second processes" in groups:
-        steps += [plan.packages(install=True), tests.browser_tests(), tests.python_tests(Tier.SECOND), *tests.python_versions()]
+        steps += [plan.packages(install=tests.is_thorough), tests.browser_tests(), tests.python_tests(Tier.SECOND), *tests.python_versions()]
         steps += [tests.swift_interop(), tests.worker_conformance(), tests.field_tests(with_long=tests.is_thorough), tests.library_headers()]
     if "field" in groups:
         steps += [plan.packages(install=False), tests.field_tests(with_long=True)]

@@ -263,10 +263,10 @@ final class ClusterFixture: @unchecked Sendable {
         }
     }
 
-    @Test func hundredCrashesLeakNoJobs() {
+    @Test func repeatedCrashesLeakNoJobs() {
         let cluster = ClusterFixture(WorldSettings(seed: 10, nodes: 3))
         #expect(cluster.waitUntilConverged())
-        for round in 0..<100 {
+        for round in 0..<(TestScale.isQuick ? 18 : 100) {
             let node = cluster.world.nodes[round % 3]
             cluster.submit(3, to: round % 3, HandlerScript(milliseconds: 300, outcome: .ignoresCancellation))
             cluster.world.run(for: .milliseconds(40))

@@ -1,3 +1,4 @@
+import ApusMutator
 import ApusPrimitives
 import Testing
 
@@ -34,7 +35,8 @@ import Testing
         #expect(report.falseSuspicions > 100)
     }
 
-    @Test func slowMembersCauseTwentyTimesMoreFalseDeathsWithoutLifeguard() {
+    @Test(.disabled(if: TestScale.isQuick, "runs only with --thorough"))
+    func slowMembersCauseTwentyTimesMoreFalseDeathsWithoutLifeguard() {
         var parameters = Parameters()
         parameters.nodeHours = 1
         parameters.slowness = MembershipExperiment.Slowness()

@@ -1,3 +1,4 @@
+import ApusMutator
 import ApusPrimitives
 import ApusRegistry
 import ApusService
@@ -75,7 +76,8 @@ import Testing
         #expect(Self.metric("apus_redis_connected", cluster, at: 1) == 1)
     }
 
-    @Test func missedFiringIsReportedUntilTheNextFiring() throws {
+    @Test(.disabled(if: TestScale.isQuick, "runs only with --thorough"))
+    func missedFiringIsReportedUntilTheNextFiring() throws {
         var settings = WorldSettings(seed: 62, nodes: 3)
         settings.hasRedis = false
         settings.drift = 0
@@ -109,7 +111,8 @@ import Testing
     }
 
     /// Returning null instead would be mistaken for the task's result.
-    @Test func largeResultWithoutHoldersIsUnavailableThenLostAfterTenMinutes() throws {
+    @Test(.disabled(if: TestScale.isQuick, "runs only with --thorough"))
+    func largeResultWithoutHoldersIsUnavailableThenLostAfterTenMinutes() throws {
         var settings = WorldSettings(seed: 63, nodes: 5)
         settings.inlineResultBytes = 1000
         settings.hasRedis = false

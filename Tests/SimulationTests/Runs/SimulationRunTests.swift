@@ -42,7 +42,7 @@ struct SimulationRunTests {
         #expect(!report.lastEvents.isEmpty)
     }
 
-    @Test
+    @Test(.disabled(if: TestScale.isQuick, "runs only with --thorough"))
     func historyAndArchiveAreCheckedAfterDiskLoss() throws {
         let diskLossOnly = PlanOption.all.filter { option in FaultKind.allCases.contains { $0.rawValue == option.name }
         }
