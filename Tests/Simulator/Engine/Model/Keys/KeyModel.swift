@@ -150,26 +150,49 @@ struct KeyModel: Hashable {
 
     // MARK: Consequences
 
+    /// Tasks that claim one key at the same moment can take their places in any order, so the states grow factorially.
+    struct TooManyStates: Error {}
+
+    private static let maxStates = 200_000
+
     /// Applies the automatic transitions in every possible order, and returns the states in which none is left.
-    static func settledStates(from initial: [KeyModel], firingTimers: Bool) -> [KeyModel] {
+    static func settledStates(from initial: [KeyModel], firingTimers: Bool) throws -> [KeyModel] {
         var (unvisited, settled, seen) = (initial, [KeyModel](), Set<KeyModel>())
         while let state = unvisited.popLast() {
             guard seen.insert(state).inserted else { continue }
-            let successors = state.successors(firingTimers: firingTimers)
-            if successors.isEmpty { settled.append(state) } else { unvisited += successors }
+            guard seen.count <= maxStates else { throw TooManyStates() }
+            // Partial order reduction: the groups cannot affect each other, so they settle one after the other.
+            let successors = state.independentGroups.lazy.map { state.successors(in: $0, firingTimers: firingTimers) }
+            if let next = successors.first(where: { !$0.isEmpty }) { unvisited += next } else { settled.append(state) }
         }
         return settled
     }
 
-    private func successors(firingTimers: Bool) -> [KeyModel] {
+    /// Partitions the tasks, so that those with the same key, and an unfinished task and its dependents, share a group.
+    private var independentGroups: [[Int]] {
+        var groups: [[Int]] = []
+        for (index, task) in tasks.enumerated() {
+            func isRelated(_ group: [Int]) -> Bool {
+                group.contains {
+                    task.key != nil && tasks[$0].key == task.key || task.parent == $0 && !tasks[$0].status.isFinal
+                }
+            }
+            groups = groups.filter { !isRelated($0) } + [Array(groups.filter(isRelated).joined()) + [index]]
+        }
+        return groups
+    }
+
+    private func successors(in group: [Int], firingTimers: Bool) -> [KeyModel] {
         var states: [KeyModel] = []
         func allow(_ transition: (inout KeyModel) -> Void) {
             var next = self
             transition(&next)
             states.append(next)
         }
-        if firingTimers, hasShortPeriod { allow { $0.periodHolders[.shortPeriod] = nil } }
-        for (index, task) in tasks.enumerated() where task.exists && !task.status.isFinal {
+        if firingTimers, let holder = periodHolders[.shortPeriod], group.contains(holder) {
+            allow { $0.periodHolders[.shortPeriod] = nil }
+        }
+        for (index, task) in tasks.enumerated() where task.exists && !task.status.isFinal && group.contains(index) {
             if firingTimers, task.request.isDelayed { allow { $0.tasks[index].request.isDelayed = false } }
             if firingTimers, task.request.expiry == .running { allow { $0.tasks[index].request.expiry = .elapsed } }
             guard task.isWaiting else { continue }

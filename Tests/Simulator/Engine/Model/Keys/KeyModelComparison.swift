@@ -35,7 +35,7 @@ final class KeyModelComparison {
 
     /// Waits until the cluster has settled in a state that the model allows, and discards the model's other states.
     func verifyTaskStates(within limit: Duration, firingTimers: Bool) throws {
-        states = KeyModel.settledStates(from: states, firingTimers: firingTimers)
+        states = try KeyModel.settledStates(from: states, firingTimers: firingTimers)
         let (expected, deadline) = (states.map(Self.predictObservations), cluster.world.now + limit)
         var isFirstCheck = true
         while true {

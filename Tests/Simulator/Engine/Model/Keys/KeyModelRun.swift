@@ -25,8 +25,8 @@ package final class KeyModelRun {
     private var generator: KeyModelGenerator
     private var log: [String] = []
     private let restoredNodeCount: Int
-    /// Whether tasks were restored into several nodes. They then learn outcomes only every `Limits.parentPollInterval`,
-    /// which is too slow for short timers.
+    /// Whether tasks were restored into several nodes. They poll for parents that are restored after them, which is
+    /// too slow for short timers.
     private var pollsForOutcomes = false
     /// When the oldest running timer began.
     private var timersSince: Instant?
@@ -41,6 +41,9 @@ package final class KeyModelRun {
             run = try KeyModelRun(seed: seed)
             for _ in 0..<actionsPerRun { try run?.performRandomAction() }
             try run?.completeAllTasks()
+            return nil
+        } catch is KeyModel.TooManyStates {
+            print("seed \(seed), keys: ended early, because the model has too many possible states")
             return nil
         } catch {
             return (["seed \(seed), keys: \(error), after:"] + (run?.log ?? [])).joined(separator: "\n  ")
