@@ -13,4 +13,8 @@ import Testing
 
     /// The restore cancels a task, whose duplicate must not pass the tasks that are restored after it.
     @Test func claimDuringARestoreKeepsTheOrder() { #expect(KeyModelRun.runAndDescribeFailure(seed: 82) == nil) }
+
+    @Test func outcomeReachesOtherNodesPromptlyAfterAHandover() {
+        #expect(KeyModelRun.runAndDescribeFailure(seed: 1803) == nil)
+    }
 }

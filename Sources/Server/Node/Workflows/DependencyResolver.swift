@@ -66,9 +66,7 @@ struct DependencyResolver: Sendable {
 
     private func searchCluster(forParent id: TaskID) async -> ParentLookup {
         switch await node.taskFinder.findTask(id, wait: .zero, needsCurrentRun: true) {
-        case .found(let task):
-            ParentOutcome(task.status, result: task.inlineOrDetachedResult, failure: task.failure).map { .finished($0) }
-                ?? .unfinished
+        case .found(let task): await outcomeOrWatch(task)
         case .archived(let document):
             ArchivedTask(document: document)?.outcome.map { .finished($0) }
                 ?? .unavailable("the record of task \(id) in Redis is corrupt")
@@ -76,6 +74,19 @@ struct DependencyResolver: Sendable {
         case .unknown: .unknown
         case .unavailable(let reason): .unavailable(reason)
         }
+    }
+
+    /// Returns the outcome of a parent that a search found, or asks its owner to notify this node when it finishes.
+    private func outcomeOrWatch(_ task: TaskSnapshot) async -> ParentLookup {
+        if let outcome = ParentOutcome(task.status, result: task.inlineOrDetachedResult, failure: task.failure) {
+            return .finished(outcome)
+        }
+        guard let owner = task.owner,
+            case .ended(let outcome)? = await fetchParentStates([task.id], from: owner).first?.1
+        else {
+            return .unfinished
+        }
+        return .finished(outcome)
     }
 
     /// Verifies that the dependencies of each spec exist, and creates a task for each signal that a spec waits for.

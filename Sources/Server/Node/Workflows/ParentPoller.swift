@@ -33,6 +33,12 @@ final class ParentPoller {
         Task.detached(executorPreference: node.handlerExecutor) { [node] in
             let found = await resolver.lookUpParents(parents)
             node.scheduler.execute { queue.onLoop { $0.parents.applyParentLookups(found, on: $0) } }
+            // The poll after a view change can precede the parent's new owner, which would then not notify this node.
+            let unavailable = found.filter { if case .unavailable = $0.lookup { true } else { false } }.map(\.parent)
+            guard !unavailable.isEmpty else { return }
+            await node.scheduler.sleep(for: Limits.parentNotFoundRetryInterval)
+            let retried = await resolver.lookUpParents(unavailable)
+            node.scheduler.execute { queue.onLoop { $0.parents.applyParentLookups(retried, on: $0) } }
         }
     }
 
