@@ -23,6 +23,8 @@ struct LeaseAcquirer: Sendable {
         var isShort = false
         /// Whether an owner did not respond to a renewal, or does not serve a lease's ledger yet.
         var isRenewalIncomplete = false
+        /// When the first of the new leases was requested. The worker cannot renew them before it receives them.
+        var undeliveredSince: Instant?
 
         init(_ request: LeaseRequest, heldLeases held: [WorkerLease], isFullReport: Bool, view: View) {
             self.request = request
@@ -56,6 +58,11 @@ struct LeaseAcquirer: Sendable {
                 }
             }
             return ownerRequest
+        }
+
+        /// Returns whether to ask another owner: tasks are missing, and those already leased can wait for its response.
+        func mayLeaseMore(upTo wantedCount: Int, at now: Instant) -> Bool {
+            tasks.count < wantedCount && now - (undeliveredSince ?? now) < request.renewalInterval
         }
 
         func heldLeases(ownedBy owner: NodeName) -> [WorkerLease] {
@@ -116,11 +123,12 @@ struct LeaseAcquirer: Sendable {
             // ready. Tasks that have arrived since are left for the worker's next request.
             needsMore =
                 needsMore && (round.tasks.isEmpty || round.isShort || isTruncated) && round.prefetched.isEmpty
-                && round.tasks.count < wantedCount && requests < Limits.leaseRounds && !Task.isCancelled
+                && round.mayLeaseMore(upTo: wantedCount, at: node.now) && requests < Limits.leaseRounds
+                && !Task.isCancelled
         }
         // Owners that run an older version do not list their ready tasks, so request leases from them one at a time.
         for owner in await node.workerRequests.ownersWithoutOffers(for: interest)
-        where round.tasks.count < wantedCount {
+        where round.mayLeaseMore(upTo: wantedCount, at: node.now) {
             let selection = OfferBook.Selection(
                 owner: owner, wanted: wantedCount - round.tasks.count, offerLimit: Limits.offers.lowerBound)
             await requestLeases([selection], for: interest, renewingAtOwners: [], into: &round)
@@ -130,8 +138,15 @@ struct LeaseAcquirer: Sendable {
 
     /// Leases tasks after fetching each owner's best ready task, instead of using this node's cache. A poll therefore
     /// sees every task that was accepted or released before the poll started.
-    func leaseTasksBypassingCache(_ request: LeaseRequest, wantedCount: Int) async -> [LeasedTask] {
+    ///
+    /// - Parameter undeliveredSince: When the poll requested the leases that it has already, if any.
+    func leaseTasksBypassingCache(_ request: LeaseRequest, wantedCount: Int, undeliveredSince: Instant?) async
+        -> [LeasedTask]
+    {
         guard let view = node.view else { return [] }
+        var round = LeaseRound(request, heldLeases: [], isFullReport: false, view: view)
+        round.undeliveredSince = undeliveredSince
+        guard round.mayLeaseMore(upTo: wantedCount, at: node.now) else { return [] }
         let interest = request.interest
         let offersRequest = WorkerLeaseRequest(
             worker: node.name, leaseMilliseconds: 0, taskTypes: interest.types, queues: interest.queues, offerLimit: 1)
@@ -149,13 +164,25 @@ struct LeaseAcquirer: Sendable {
         }.compactMap(\.self).indexSorted {
             ($1.offer.priority, $0.offer.enqueuedAt) < ($0.offer.priority, $1.offer.enqueuedAt)
         }
-        var round = LeaseRound(request, heldLeases: [], isFullReport: false, view: view)
-        for (owner, _) in best where round.tasks.count < wantedCount {
+        for (owner, _) in best where round.mayLeaseMore(upTo: wantedCount, at: node.now) {
             let selection = OfferBook.Selection(
                 owner: owner, wanted: wantedCount - round.tasks.count, offerLimit: Limits.offers.lowerBound)
             await requestLeases([selection], for: interest, renewingAtOwners: [], into: &round)
         }
         return round.tasks
+    }
+
+    /// Renews the leases that `request` lists, without waiting for their owners. Must be called on the event loop.
+    func sendRenewals(for request: LeaseRequest) {
+        guard let view = node.view else { return }
+        let round = LeaseRound(request, heldLeases: request.heldLeases ?? [], isFullReport: false, view: view)
+        for (name, _) in LedgerRoutes(round.held, in: view, ledger: \.attempt.ledger).byOwner {
+            guard let owner = node.nodeID(named: name) else { continue }
+            let renewal = round.ownerRequest(for: OfferBook.Selection(owner: name, wanted: 0), renewsLeases: true)
+            node.rpc.call(.acquireLeases, renewal, at: owner, within: Limits.ownerLeaseTimeout) { [node] result in
+                _ = node.valueOrLogError(result, at: .request, effect: "the lease renewal will be retried")
+            }
+        }
     }
 
     private func requestLeases(
@@ -166,6 +193,7 @@ struct LeaseAcquirer: Sendable {
         let requests = selections.map {
             ($0, round.ownerRequest(for: $0, renewsLeases: ownersToContact.contains($0.owner)))
         }
+        let startedAt = node.now
         let undelivered = UndeliveredLeases(node: node, duration: round.request.leaseDuration)
         let grants = await concurrentMap(requests) { [self, view = round.view] selection, ownerRequest in
             var ownerRequest = ownerRequest
@@ -190,6 +218,7 @@ struct LeaseAcquirer: Sendable {
             if let grant { round.add(grant, wanted: selection.wanted) }
             round.isShort = round.isShort || grant?.assignments.count ?? 0 < selection.preferredTasks.count
         }
+        if !round.tasks.isEmpty { round.undeliveredSince = round.undeliveredSince ?? startedAt }
     }
 }
 

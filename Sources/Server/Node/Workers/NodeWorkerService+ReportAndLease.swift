@@ -35,7 +35,7 @@ extension NodeWorkerService {
             await node.workerRequests.hasFreshLeaseCache(
                 for: request, matching: held + outcomes.map(\.lease)),
             await node.workerRequests.registerServedTypes(request.taskTypes) == request.taskTypes,
-            let poll = await node.workerRequests.beginPoll(for: request.worker, with: request.interest)
+            let poll = await node.workerRequests.beginPoll(for: request)
         else { return (await reportOutcomes(outcomes), []) }
 
         let requestID = node.workerPresence.recordRequest(request, at: node.now)
@@ -54,7 +54,7 @@ extension NodeWorkerService {
         }
         if !tasks.isEmpty, verdicts != nil {
             await node.workerRequests.cacheLeases(
-                for: poll, heldLeases: held, granting: tasks, renewedExcept: nil)
+                for: poll, heldLeases: held, granting: tasks, renewal: nil)
         }
         await node.workerRequests.endPoll(poll)
         node.workerPresence.recordResponse(requestID, isDisconnected: false, at: node.now)

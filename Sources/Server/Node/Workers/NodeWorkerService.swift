@@ -34,7 +34,7 @@ struct NodeWorkerService: WorkerService {
         request.taskTypes = known
         // This request says nothing about the worker's leases, so it must not count as its return after a disconnect.
         guard !request.endsEarlierPoll else { return .tasks([], stopped: []) }
-        guard let poll = await node.workerRequests.beginPoll(for: request.worker, with: request.interest) else {
+        guard let poll = await node.workerRequests.beginPoll(for: request) else {
             return .unavailable("too many workers are polling this node; use another node")
         }
         let response = await pollForTasks(request, for: poll)
@@ -73,6 +73,7 @@ struct NodeWorkerService: WorkerService {
         var misses = 0
         let interest = request.interest
         while true {
+            let startedAt = node.now
             let wanted = request.wantedCount(whileHolding: held.count)
             var (tasks, stopped, isRenewalIncomplete) = await node.leaseAcquirer.leaseTasksFromOwners(
                 request, for: interest, heldLeases: held, wantedCount: wanted, renewsLeases: mustContactOwners,
@@ -83,7 +84,8 @@ struct NodeWorkerService: WorkerService {
             if misses == 0, tasks.count < wanted, request.wait < Limits.demandRenewalInterval,
                 tasks.isEmpty || request.wait == .zero
             {
-                let more = await node.leaseAcquirer.leaseTasksBypassingCache(request, wantedCount: wanted - tasks.count)
+                let more = await node.leaseAcquirer.leaseTasksBypassingCache(
+                    request, wantedCount: wanted - tasks.count, undeliveredSince: tasks.isEmpty ? nil : startedAt)
                 tasks.insert(contentsOf: more, at: tasks.firstIndex(where: \.isPrefetched) ?? tasks.count)
             }
             guard !Task.isCancelled else {
@@ -92,7 +94,7 @@ struct NodeWorkerService: WorkerService {
             if request.heldLeases != nil {
                 await node.workerRequests.cacheLeases(
                     for: poll, heldLeases: held, granting: tasks,
-                    renewedExcept: mustContactOwners && !isRenewalIncomplete ? request.unstartedLeases : nil)
+                    renewal: mustContactOwners && !isRenewalIncomplete ? (startedAt, request.unstartedLeases) : nil)
             }
             isFullReport = false
             misses += 1
@@ -107,8 +109,8 @@ struct NodeWorkerService: WorkerService {
                 worker: poll.worker, interest: interest, wanted: wanted, isIdle: held.isEmpty)
             // A lease that an owner has missed may have been shortened by a disconnect, so it cannot wait for the next renewal.
             needsRenewal = mustContactOwners ? isRenewalIncomplete : needsRenewal
-            let renewalInterval = request.isFixed ? remaining : request.leaseDuration / 3
-            let timeout = min(remaining, renewalInterval, needsRenewal ? Limits.leaseCacheTTL : remaining)
+            let recheckInterval = request.isFixed ? remaining : request.renewalInterval
+            let timeout = min(remaining, recheckInterval, needsRenewal ? Limits.leaseCacheTTL : remaining)
             await node.workerRequests.waitForWakeup(poll, as: entry, atMost: timeout, misses: misses)
             let update = await node.workerRequests.takePollUpdates(poll)
             if !update.finished.isEmpty { misses = 0 }
@@ -151,6 +153,8 @@ extension LeaseRequest {
     /// Whether the request prefetches although the worker may have no free slot. It then takes only tasks that are ready,
     /// and does not wait, because a later task should go to an idle worker.
     var prefetchesAhead: Bool { prefetch > 0 && limit > 0 && !unstartedLeases.isEmpty }
+    /// A third of the lease, so that one missed renewal is harmless. Only a fixed lease can be shorter than the minimum.
+    var renewalInterval: Duration { max(leaseDuration, .seconds(Limits.leaseSecondsRange.lowerBound)) / 3 }
     var mayWait: Bool { wait > .zero && !prefetchesAhead }
 
     /// Whether this is the request with which a stopping worker ends its waiting request without abandoning it.

@@ -24,6 +24,8 @@ actor WorkerRequests: NodeActor {
         /// The continuation of the suspended poll. Nil unless the poll is waiting.
         var continuation: CheckedContinuation<Void, Never>?
         var timer: (any ScheduledAction)?
+        /// Runs until the poll ends, whether or not it is waiting. Nil if the worker listed no leases.
+        var renewalTimer: (any ScheduledAction)?
         /// Whether a wakeup arrived while the poll was not waiting.
         var hasPendingWakeup = false
         /// The leases whose outcomes the worker reported in separate requests during this poll.
@@ -32,7 +34,7 @@ actor WorkerRequests: NodeActor {
         var needsOwnerContact = false
     }
 
-    /// A worker's leases as this node last saw them, and when they were last renewed at the owners.
+    /// A worker's leases as this node last saw them, and when it last began to renew them at the owners.
     private struct CachedLeases {
         var held: Set<WorkerLease>  // Bound: at most the number of leases that one worker holds.
         var renewedAt: Instant
@@ -88,9 +90,32 @@ actor WorkerRequests: NodeActor {
 
     /// Registers a worker's new poll and wakes its previous poll, which then returns. Returns nil if the node has
     /// stopped or has too many workers.
-    func beginPoll(for worker: NodeName, with interest: OfferInterest) -> Poll? {
+    func beginPoll(for request: LeaseRequest) -> Poll? {
+        guard let poll = beginPoll(for: request.worker, with: request.interest) else { return nil }
+        if request.heldLeases?.isEmpty == false {
+            // Without a recent renewal, the poll begins with one.
+            let age = leaseCache.value(of: poll.worker, at: node.now).map { node.now - $0.renewedAt } ?? .zero
+            let delay = request.renewalInterval - (age < Limits.leaseCacheTTL ? age : .zero)
+            scheduleRenewal(for: request, during: poll, after: max(delay, .zero))
+        }
+        return poll
+    }
+
+    /// Renews the worker's leases for as long as the poll lasts, because the worker cannot do so before it gets a response.
+    private func scheduleRenewal(for request: LeaseRequest, during poll: Poll, after delay: Duration) {
+        polls[poll.worker]?.renewalTimer = node.scheduler.schedule(after: delay) { [self] in
+            guard isCurrent(poll) else { return }
+            // A waiting poll renews the leases when it wakes. Any other is busy with owners, possibly for seconds.
+            if polls[poll.worker]?.continuation == nil { node.leaseAcquirer.sendRenewals(for: request) }
+            wakeWorker(poll.worker, needsOwnerContact: true)
+            scheduleRenewal(for: request, during: poll, after: request.renewalInterval)
+        }
+    }
+
+    private func beginPoll(for worker: NodeName, with interest: OfferInterest) -> Poll? {
         guard !isStopped, polls.count < Limits.workers || polls[worker] != nil else { return nil }
         wakeWorker(worker)
+        polls[worker]?.renewalTimer?.cancel()
         disconnected.remove(worker)
         lastPollNumber += 1
         let poll = Poll(worker: worker, number: lastPollNumber)
@@ -110,7 +135,7 @@ actor WorkerRequests: NodeActor {
     func endPoll(_ poll: Poll) {
         guard polls[poll.worker]?.poll == poll, let interest = polls[poll.worker]?.interest else { return }
         wakeWorker(poll.worker)
-        polls[poll.worker] = nil
+        polls.removeValue(forKey: poll.worker)?.renewalTimer?.cancel()
         // The poll may have used up a subscription that other workers still need.
         subscribeToOwners(for: [interest])
     }
@@ -174,7 +199,9 @@ actor WorkerRequests: NodeActor {
     /// Records that a worker's connection closed during a poll, and notifies the owners of its leases. The worker keeps
     /// the leases if it polls any node within `Limits.workerReconnectGracePeriod`.
     func recordDisconnect(during poll: Poll, heldLeases held: [WorkerLease], leaseDuration: Duration) {
-        if isCurrent(poll) { recordDisconnect(of: poll.worker, heldLeases: held, leaseDuration: leaseDuration) }
+        guard isCurrent(poll) else { return }
+        polls[poll.worker]?.renewalTimer?.cancel()
+        recordDisconnect(of: poll.worker, heldLeases: held, leaseDuration: leaseDuration)
     }
 
     /// Records that the connection of a worker's last poll has closed, unless the worker has sent another poll.
@@ -271,10 +298,11 @@ actor WorkerRequests: NodeActor {
     /// Caches the worker's leases. Does nothing if the poll is no longer current, or if an owner has sent a
     /// notification that the poll has not acted on yet.
     ///
-    /// - Parameter omitted: Nil unless the leases were just renewed, and otherwise those that the renewal left out.
+    /// - Parameter renewal: When the renewal that has just succeeded began, and the leases that it left out. An owner may have
+    ///   renewed its leases long before the slowest owner responded.
     func cacheLeases(
         for poll: Poll, heldLeases: [WorkerLease], granting tasks: [LeasedTask],
-        renewedExcept omitted: Set<WorkerLease>?
+        renewal: (startedAt: Instant, omitted: Set<WorkerLease>)?
     ) {
         let held = heldLeases + tasks.map(\.lease)
         if !held.isEmpty { waiting.recordActivity(of: poll.worker) }
@@ -288,8 +316,9 @@ actor WorkerRequests: NodeActor {
         // Unless the leases were just renewed, keep the cached renewal time. If the cache entry has expired, the leases
         // have not been renewed recently, so use a time that is old enough to count as stale.
         let old = leaseCache.value(of: poll.worker, at: now)
-        let renewedAt = omitted != nil ? now : old?.renewedAt ?? now - Limits.leaseCacheTTL
-        let cached = CachedLeases(held: Set(held), renewedAt: renewedAt, omitted: omitted ?? old?.omitted ?? [])
+        let renewedAt = renewal?.startedAt ?? old?.renewedAt ?? now - Limits.leaseCacheTTL
+        let cached = CachedLeases(
+            held: Set(held), renewedAt: renewedAt, omitted: renewal?.omitted ?? old?.omitted ?? [])
         leaseCache.set(poll.worker, to: cached, at: now)
     }
 

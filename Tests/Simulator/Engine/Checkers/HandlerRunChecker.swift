@@ -100,7 +100,8 @@ final class HandlerRunChecker: @unchecked Sendable {
         let now = world.now
         let known = submissions[run.task]
         let isExempt = inspector.isExemptFromChecks(run.task, sentAt: known?.sentAt)
-        let runDescription = "\(run.task) under \(run.token) at node \(run.node)"
+        let place = (run.worker.map { "on worker \($0) " } ?? "") + "at node \(run.node)"
+        let runDescription = "\(run.task) under \(run.token) \(place)"
         if !isExempt {
             func recordSuspectedViolation(of property: Invariant, detail: String) {
                 suspectedViolations.append(
