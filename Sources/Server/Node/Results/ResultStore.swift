@@ -71,7 +71,8 @@ actor ResultStore: NodeActor {
     /// Each value is the time when this node noticed the absence.
     var absences: [StoreHolder: Instant] = [:]  // Bound: at most one entry per member.
     /// The cluster state (members, replica count and number of result changes) when all large results of this node's
-    /// tasks were last found fully replicated. Nil if that has not happened yet.
+    /// tasks were last found fully replicated. Nil unless that was the latest check, so that a return to an earlier
+    /// state also updates `underReplicatedCount` and `stranded`.
     private var lastHealthyBasis: RepairBasis?
     /// The last result of the previous repair batch, or nil before the first batch. The next batch starts after this
     /// result, so that unrepairable results do not starve the others.
@@ -370,7 +371,8 @@ actor ResultStore: NodeActor {
         let without = underReplicated.filter { !$0.result.holders.contains(where: members.contains) }
         underReplicatedCount = underReplicated.count - without.count
         stranded = (without.count, Set(without.flatMap(\.result.holders)))
-        guard !underReplicated.isEmpty else { return lastHealthyBasis = now }
+        lastHealthyBasis = underReplicated.isEmpty ? now : nil
+        guard !underReplicated.isEmpty else { return }
         let first = underReplicated.firstIndex { item in lastRepaired.map { $0 < item.id } ?? true } ?? 0
         let batch = Array((underReplicated[first...] + underReplicated[..<first]).prefix(Limits.repairedResults))
         lastRepaired = batch.last?.id
