@@ -131,6 +131,8 @@ public struct MemberDocument: ResponseDocument {
     @Field("zone", "The node's failure zone. Null if it has none.") public var zone: String?
     @Field("impaired", "Whether the node is out of service because of its disk or its links.", whenNil: .olderNode)
     public var isImpaired: Bool?
+    @Field("debug_build", "Present and true if the node was compiled without optimization.", whenNil: .omitted)
+    public var isDebugBuild: Bool?
 
     public static var schema: JSONValue { Schemas.reference(toSchema: "Member") }
 
@@ -165,6 +167,7 @@ public struct MemberDocument: ResponseDocument {
         unready = status?.readiness.notReadyReason
         zone = member.zone
         isImpaired = member.isImpaired
+        isDebugBuild = status?.isDebugBuild == true ? true : nil
     }
 }
 

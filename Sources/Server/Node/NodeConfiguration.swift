@@ -96,6 +96,8 @@ public struct NodeConfiguration: Sendable {
     public var firingKeyRetention = Limits.firingKeyMilliseconds
     /// How long departed nodes are remembered.
     public var memberRetention = Duration.seconds(86_400)
+    /// Whether the node reports that it is not optimized. The simulator clears this, so a seed gives the same run in any build.
+    public var isDebugBuild = Release.isDebugBuild
     /// The log level shared by all of the node's loggers. Nil if the host program supplies its own loggers.
     public var logLevel: SharedLogLevel?
     /// Returns the statistics of dropped log lines. Nil if the host program owns the log.
@@ -134,5 +136,14 @@ public struct NodeConfiguration: Sendable {
         self.copies = copies
         self.sync = sync
         self.onPartition = onPartition
+    }
+
+    /// Changes `0.0.0.0` to `::` for the advertised listeners if the advertised address is an IPv6 address, at which they would
+    /// otherwise refuse connections. A container image cannot know which address family its network has.
+    public mutating func listenInAdvertisedAddressFamily() {
+        guard advertise.contains(":") else { return }
+        for listener in [\Self.http, \.peer, \.gossip] where self[keyPath: listener].host == "0.0.0.0" {
+            self[keyPath: listener] = Address(host: "::", port: self[keyPath: listener].port)
+        }
     }
 }

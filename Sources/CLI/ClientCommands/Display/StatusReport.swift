@@ -78,6 +78,12 @@ struct StatusReport {
         }
     }
 
+    private func debugBuildSummary(for cluster: ClusterDocument) -> String? {
+        let names = cluster.members.filter { $0.isDebugBuild == true }.map(\.name)
+        guard !names.isEmpty else { return nil }
+        return "unoptimized debug build on \(names.joined(separator: ", ")); expect much lower throughput"
+    }
+
     private func summaryFields(for cluster: ClusterDocument, terminal: Terminal) -> [Field] {
         let id = cluster.id.map { String($0.prefix(8)) } ?? "not bootstrapped yet"
         let alive = cluster.members.count { $0.state == "alive" }
@@ -89,6 +95,7 @@ struct StatusReport {
         let groups: [(label: String, values: [String?])] = [
             ("Cluster", ["\(terminal.colorize(cluster.name, .bold)) (\(id))"]),
             ("Health", ["\(health), \(alive) of \(pluralize(total, "node")) alive\(change)"]),
+            ("Build", [debugBuildSummary(for: cluster).map { terminal.colorize($0, .yellow) }]),
             (
                 "Storage",
                 [

@@ -33,7 +33,7 @@ struct ApusCommand: AsyncParsableCommand {
         discussion: """
             Commands connect to the cluster given by --node or APUS_URL, or else to the local cluster that `apus up` \
             started. Durations take units such as 30s, 5m, 2h and 7d, and sizes take units such as 512K and 2G.
-            """, version: "apus \(Release.version)",
+            """, version: "apus \(Release.version)" + (Release.isDebugBuild ? " (unoptimized debug build)" : ""),
         groupedSubcommands: ClientSubcommands.commandGroups(
             validator: NodeSettings.self, decoder: OfflineBackupDecoder.self) + [
                 CommandGroup(name: "Server", subcommands: [NodeCommand.self, JournalCommand.self]),
@@ -103,7 +103,10 @@ struct VersionCommand: ParsableCommand {
     @Flag(help: "Print the output and any error as JSON.")
     var json = false
 
-    func run() { printOutput(json ? #"{"version":"\#(Release.version)"}"# : ApusCommand.configuration.version) }
+    func run() {
+        let build = Release.isDebugBuild ? #","debug_build":true"# : ""
+        printOutput(json ? #"{"version":"\#(Release.version)"\#(build)}"# : ApusCommand.configuration.version)
+    }
 }
 
 struct CompletionCommand: ParsableCommand {

@@ -44,6 +44,7 @@ struct SettingReader {
         reportDuplicateListenAddresses()
         reportWildcardAdvertisedHost()
         guard problems.isEmpty else { throw SettingsError(problems: problems) }
+        settings.configuration.listenInAdvertisedAddressFamily()
         return settings
     }
 

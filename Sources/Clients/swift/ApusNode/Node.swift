@@ -161,6 +161,7 @@ extension NodeConfiguration {
             advertise: options.advertise ?? peer.host, dataDirectory: data, workDirectory: data + "/work",
             seeds: try options.seeds.map { Seed(try parseAddress($0, optionName: "seeds")) }, slots: slots,
             maxQueued: 1_000_000)
+        listenInAdvertisedAddressFamily()
         isTrustedNetwork = options.isTrustedNetwork
         alwaysRequiresTokens = options.requiresTokens
         if let text = options.zone, !text.isEmpty {

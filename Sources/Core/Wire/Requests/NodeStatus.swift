@@ -249,6 +249,8 @@ public struct NodeStatus: Hashable, Sendable {
     public var ran: UInt64?
     /// Whether large results of the node's tasks have too few or badly placed replicas.
     public var isRepairingResults = false
+    /// Whether the node's executable was compiled without optimization.
+    public var isDebugBuild = false
 
     public init(
         node: NodeID, viewNumber: UInt64, viewDigest: UInt64, load: LoadDigest, slotCount: UInt32, busy: [Slot],
@@ -376,6 +378,7 @@ extension ByteWriter {
         }
         writeField(17, value.ran) { $0.writeVarint($1) }
         writeField(18, value.isRepairingResults, unlessEqualTo: false) { $0.writeBool($1) }
+        writeField(19, value.isDebugBuild, unlessEqualTo: false) { $0.writeBool($1) }
         let activities = value.queues.compactMap { $0.statistics?.workers }
         writeField(30, activities.allSatisfy { $0 == WorkerActivity() } ? nil : activities) { writer, activities in
             for activity in activities {
@@ -453,6 +456,7 @@ extension ByteReader {
                 for index in status.ledgers.indices { status.ledgers[index].counts = try reader.readTaskCounts() }
             case 17: status.ran = try reader.readVarint()
             case 18: status.isRepairingResults = try reader.readBool()
+            case 19: status.isDebugBuild = try reader.readBool()
             case 13:
                 status.newTypes = try reader.readStrings(
                     upTo: Limits.servedTypes, "new types", eachUpTo: Limits.nameBytes, "task type")

@@ -64,6 +64,7 @@ extension OwnedQueue {
         }
         status.featureLevel = Limits.featureLevel
         status.isRepairingResults = node.results.onLoop { $0.underReplicatedCount } > 0
+        status.isDebugBuild = node.configuration.isDebugBuild
         status.newTypes = node.workerRequests.onLoop { $0.newTypes }
         status.registryProblem = node.registryActor.onLoop { $0.problem }
         let files = node.results.onLoop { $0.capacity }
