@@ -44,7 +44,7 @@ class Image:
             case "RUN":
                 self.run(arguments)
             case "USER":
-                self.user = f"{arguments}:{arguments}"
+                self.user = arguments
             case "WORKDIR":
                 self.workdir = arguments
             case "ENV":

@@ -153,3 +153,20 @@ def test_a_pod_takes_its_zone_from_the_label_that_spreads_the_pods(label: str) -
     environment = {variable["name"]: label for variable in node_container()["env"] if variable.get("valueFrom") == source}
     settings = json.loads(subprocess.check_output([BINARY, "node", "--print-config", "--json"], env=environment))
     assert settings["zone"] == {"value": label or None, "source": "APUS_ZONE"}
+
+
+def test_the_image_has_a_numeric_user_as_the_pod_requires():
+    context = pod_template()["spec"]["securityContext"]
+    assert context["runAsNonRoot"] and re.search(rf"(?m)^USER [1-9]\d*:{context['fsGroup']}$", (DEPLOY / "Dockerfile").read_text())
+
+
+def test_pods_with_ipv6_addresses_form_a_cluster_that_commands_in_a_pod_reach(network):
+    image = dict(word.split("=") for line in re.findall(r"(?m)^ENV (.*)", (DEPLOY / "Dockerfile").read_text()) for word in line.split())
+    machines = [network.machine() for _ in range(3)]
+    seeds = ",".join(f"[fd77::{machine.number}]:9000" for machine in machines)
+    arguments = ["--http", image["APUS_HTTP"], "--peer", image["APUS_PEER"], "--seeds", seeds]
+    nodes = [machine.node(*arguments, environment=image | {"APUS_ADVERTISE": f"fd77::{machine.number}"}) for machine in machines]
+    wait_until(lambda: all(node.request("GET", "/readyz")[0] == 200 for node in nodes), nodes[0].log.read_text)
+    for options in ([], ["--node", f"http://[fd77::{machines[1].number}]:8000"]):
+        command = [BINARY, "submit", "echo", '"hello"', "--wait", *options]
+        assert network.start(command, machines[0].namespace, cwd=network.directory, env=image | {"PATH": os.environ["PATH"]}).wait(60) == 0

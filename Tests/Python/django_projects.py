@@ -11,7 +11,8 @@ import textwrap
 import urllib.parse
 
 import pytest
-from harness import BINARY, LIBRARY, PROJECT, start_session
+from earlier_libraries import extract_library
+from harness import BINARY, LIBRARY, start_session
 
 SQLITE = {"ENGINE": "django.db.backends.sqlite3", "NAME": "db.sqlite3"}
 FILES = {
@@ -173,10 +174,4 @@ def django_6_python_fixture(tmp_path_factory):
 @pytest.fixture(name="library_1_3", scope="module")
 def library_1_3_fixture(tmp_path_factory):
     """A directory with the library of release 1.3."""
-    directory = tmp_path_factory.mktemp("library")
-    archive = subprocess.run(["git", "archive", f"894fbe90:{LIBRARY.relative_to(PROJECT)}"], cwd=PROJECT, capture_output=True, check=False)
-    if archive.returncode != 0 and (PROJECT / ".git/shallow").exists():
-        pytest.skip("needs the history that a shallow clone lacks")
-    assert archive.returncode == 0, archive.stderr
-    subprocess.run(["tar", "-x", "-C", directory], input=archive.stdout, check=True)
-    return directory
+    return extract_library("894fbe90", tmp_path_factory.mktemp("library"))

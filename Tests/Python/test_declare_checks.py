@@ -101,3 +101,17 @@ def test_a_second_django_project_is_not_advised_to_replace_the_first(tmp_path, n
     assert code == 0 and output.endswith("apus: 1 added, 0 unchanged\n"), output
     code, output = declare(tmp_path, "import apus\n@apus.task\ndef moderate(): pass", **second)
     assert code == 78 and "--app forum" in output and "--app apus" not in output, output
+
+
+def test_check_needs_no_descriptor_directory(tmp_path, node):
+    source = """
+import sys, apus
+def hide(event, arguments):
+    if event == "os.listdir" and arguments[0] == "/dev/fd":
+        raise FileNotFoundError(arguments[0])
+sys.addaudithook(hide)
+@apus.task
+def portable(): pass
+"""
+    code, output = declare(tmp_path, source, url=node.url, command="check")
+    assert code == 0, output

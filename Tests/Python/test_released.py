@@ -5,9 +5,9 @@
 
 import pathlib
 import signal
-import subprocess
 
 import pytest
+from earlier_libraries import extract_library
 from harness import LIBRARY, PROJECT, Node
 
 pytestmark = pytest.mark.portable
@@ -31,14 +31,7 @@ def library(request, tmp_path_factory):
         return LIBRARY
     if request.param == "single_file":
         return request.getfixturevalue("single_file")
-    directory = tmp_path_factory.mktemp("library")
-    tree = f"{RELEASES[request.param]}:{LIBRARY.relative_to(PROJECT)}"
-    archive = subprocess.run(["git", "archive", tree], cwd=PROJECT, capture_output=True, check=False)
-    if archive.returncode != 0 and (PROJECT / ".git/shallow").exists():
-        pytest.skip("needs the history that a shallow clone lacks")
-    assert archive.returncode == 0, archive.stderr
-    subprocess.run(["tar", "-x", "-C", directory], input=archive.stdout, check=True)
-    return directory
+    return extract_library(RELEASES[request.param], tmp_path_factory.mktemp("library"))
 
 
 @pytest.fixture

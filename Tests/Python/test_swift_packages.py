@@ -42,14 +42,14 @@ def programs(tmp_path_factory):
     repository, package = directory / "apus", directory / "Shop"
     shutil.copytree(PROJECT / "Sources", repository / "Sources", ignore=shutil.ignore_patterns(".build"))
     shutil.copy(PROJECT / "Package.swift", repository)
-    for command in ("init", "add .", "commit --message release", "tag 1.4.0"):
+    for command in ("init --initial-branch main", "add .", "commit --message release"):
         subprocess.run(
             ["git", "-c", "user.name=test", "-c", "user.email=test@localhost", *command.split()], cwd=repository, capture_output=True, check=True
         )
     shutil.copytree(EXAMPLE, package, ignore=shutil.ignore_patterns(".build", "Package.resolved"))
     manifest, count = re.subn(
-        r'name: "apus", path: "[./]*", traits: \[',
-        f'url: "file://{repository}", from: "1.4.0", traits: ["AsyncHTTPClient", ',
+        r'\.package\(name: "apus".*\)',
+        manual_block("swift", "https://HOST/apus").strip().replace("https://HOST/apus", f"file://{repository}"),
         (package / "Package.swift").read_text(),
     )
     assert count == 1

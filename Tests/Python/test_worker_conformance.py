@@ -9,9 +9,9 @@ import itertools
 
 import pytest
 from conformance.kinds import CELLS
-from conformance.launcher import lacks_history
 from conformance.scenarios import IMPOSSIBLE, SCENARIOS, Event, Point
 from conformance.schedule import run_cells
+from earlier_libraries import SKIP_REASON, lacks_history
 
 pytestmark = pytest.mark.second_tier
 
@@ -26,7 +26,7 @@ def trials(request, tmp_path_factory):
 @pytest.mark.parametrize("cell", CELLS, ids=lambda cell: cell.name)
 def test_the_task_ends_as_specified(trials, cell):
     if cell not in trials:
-        pytest.skip("needs the history that a shallow clone lacks")
+        pytest.skip(SKIP_REASON)
     trial = trials[cell]
     if trial.error:
         raise AssertionError(f"{trial.error!r}; see {trial.directory}") from trial.error

@@ -19,14 +19,18 @@ RUN cd /apus && if [ -e Package.swift ]; then \
 
 FROM $APUS_BASE_IMAGE
 COPY --from=build /apus/apus_*.deb /tmp/
+# Kubernetes can verify `runAsNonRoot` only for a numeric user.
+RUN groupadd --system --gid 999 apus && useradd --system --uid 999 --gid apus --home-dir /var/lib/apus --shell /usr/sbin/nologin apus
 # On Debian 13, libvips42t64 provides libvips42.
 RUN apt-get update && apt-get install --yes --no-install-recommends /tmp/apus_*.deb libvips42 \
     && rm -rf /tmp/apus_*.deb /var/lib/apt/lists/* && install --directory --owner apus --group apus /var/lib/apus
-USER apus
+USER 999:999
 WORKDIR /var/lib/apus
 VOLUME /var/lib/apus
 # Each node picks its own name, which is stored on the volume, and detects the address to advertise to its peers.
 ENV APUS_NAME=auto APUS_ADVERTISE=auto APUS_HTTP=0.0.0.0:8000 APUS_PEER=0.0.0.0:9000 APUS_DATA=/var/lib/apus/data
+# For commands that are run with `docker exec` or `kubectl exec`.
+ENV APUS_URL=http://127.0.0.1:8000
 EXPOSE 8000 9000 9000/udp
 # As PID 1, the node reaps orphaned processes, so no separate init is needed.
 ENTRYPOINT ["apus", "node"]

@@ -113,6 +113,7 @@ spec:
         - name: key
           secret: {secretName: apus, defaultMode: 0440}
       securityContext:
+        runAsNonRoot: true
         # Gives the container's `apus` user access to the volumes.
         fsGroup: 999
   volumeClaimTemplates:

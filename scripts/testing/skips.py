@@ -13,7 +13,7 @@ ALWAYS_EXPECTED = (
 EXPECTED_UNLESS_THOROUGH = (
     r"runs only with --thorough",
     r"needs valkey-server, which --thorough installs",
-    r"needs the history that a shallow clone lacks",
+    r"needs the git history, which a shallow clone or a source archive lacks",
 )
 
 

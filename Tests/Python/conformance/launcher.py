@@ -5,9 +5,9 @@ import compileall
 import functools
 import os
 import re
-import subprocess
 import sys
 
+from earlier_libraries import extract_library
 from harness import LIBRARY, PROJECT, SWIFT_PROGRAMS, program_environment
 
 from .cluster import PROGRAMS
@@ -25,12 +25,6 @@ def javascript_worker(replacements: dict[str, str]) -> str:
         assert source.count(old) == 1, old
         source = source.replace(old, new)
     return "setInterval(gc, 3000).unref();\n" + source
-
-
-@functools.cache
-def lacks_history():
-    found = subprocess.run(["git", "cat-file", "-e", PREVIOUS_RELEASE], cwd=PROJECT, capture_output=True, check=False)
-    return found.returncode != 0 and (PROJECT / ".git/shallow").exists()
 
 
 class Launcher:
@@ -55,9 +49,7 @@ class Launcher:
     def _released_library(self):
         directory = self.directory / "released"
         directory.mkdir()
-        tree = f"{PREVIOUS_RELEASE}:{LIBRARY.relative_to(PROJECT)}"
-        archive = subprocess.run(["git", "archive", tree], cwd=PROJECT, capture_output=True, check=True)
-        subprocess.run(["tar", "-x", "-C", directory], input=archive.stdout, check=True)
+        extract_library(PREVIOUS_RELEASE, directory)
         assert compileall.compile_dir(directory / "apus", quiet=1)
         return directory
 

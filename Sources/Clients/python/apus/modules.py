@@ -115,7 +115,12 @@ def _open_resources() -> dict[object, str]:
     }
     # The library closes the sockets of its own clients after a fork.
     client_sockets = {opened.fileno() for opened in fork_guard.sockets}
-    for entry in os.listdir("/dev/fd"):
+    try:
+        descriptors = os.listdir("/dev/fd")
+    except OSError:
+        # Windows has no such directory, and neither has a container without /proc.
+        return found
+    for entry in descriptors:
         try:
             status = os.fstat(int(entry))
         except OSError:

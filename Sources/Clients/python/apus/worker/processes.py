@@ -93,7 +93,8 @@ class Process:
 
     def signal(self, number: int, *, to_group: bool = False) -> None:
         if self.table.by_pid.get(self.pid) is self:
-            with contextlib.suppress(ProcessLookupError):
+            # macOS raises PermissionError for a group whose processes have all exited.
+            with contextlib.suppress(ProcessLookupError, PermissionError):
                 (os.killpg if to_group else os.kill)(self.pid, number)
 
     def kill(self) -> None:
