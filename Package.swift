@@ -8,10 +8,13 @@ import PackageDescription
 // Only the three libraries are declared as products, because a package that depends on this one loads every target of its products.
 // `swift build --product apus` still builds the executable.
 
-/// Warnings are errors only for `scripts/test`, because a newer compiler's warning must not break a user's build.
-let strict: [SwiftSetting] =
-    [.enableUpcomingFeature("ExistentialAny"), .enableUpcomingFeature("InternalImportsByDefault")]
-    + (Context.environment["APUS_WARNINGS_AS_ERRORS"] == "1" ? [.treatAllWarnings(as: .error)] : [])
+let strict: [SwiftSetting] = [
+    .enableUpcomingFeature("ExistentialAny"), .enableUpcomingFeature("InternalImportsByDefault"),
+]
+
+/// Links the Swift runtime into `apus`; see `scripts/packaging/build`. SwiftPM's `--static-swift-stdlib` would change the flags of
+/// every module, so the simulated tests, which need the shared runtime, would have to compile the server again.
+let staticRuntime: [String] = Context.environment["APUS_STATIC_RUNTIME"] == "1" ? ["-static-stdlib"] : []
 
 /// For targets outside the per-task code path. Optimizing them would only make the build longer; see Benchmarks.md.
 /// Tools version 6.2 allows `unsafeFlags` in a package that others depend on by version.
@@ -41,7 +44,9 @@ func target(
 }
 
 func tests(_ name: String, _ dependencies: [Target.Dependency], exclude: [String] = []) -> Target {
-    .testTarget(name: name, dependencies: dependencies, exclude: exclude, swiftSettings: strict)
+    .testTarget(
+        name: name, dependencies: dependencies + ["ApusCSerialTests"], exclude: exclude,
+        swiftSettings: strict + unoptimized)
 }
 
 let package = Package(
@@ -133,7 +138,7 @@ let package = Package(
                 "ApusJournal", "ApusTaskExecution", "ApusService", "ApusAPIModel", "ApusNodeCore", "ApusHTTPAPI",
                 "ApusSQS", "ApusWebServer", httpTypes,
                 collections, logging,
-            ], path: "Tests/Simulator/Engine", swiftSettings: strict),
+            ], path: "Tests/Simulator/Engine", swiftSettings: strict + [.unsafeFlags(["-enable-testing"])]),
         .executableTarget(
             name: "SimulatorRunner", dependencies: ["ApusPrimitives", "ApusSimulator", arguments],
             path: "Tests/Simulator/Runner", swiftSettings: strict),
@@ -149,6 +154,14 @@ let package = Package(
             "FeatureTests",
             [
                 "ApusPrimitives", "ApusViews", "ApusTaskLedger", "ApusService", "ApusNodeCore", "ApusSimulator",
+                "ApusMutator",
+            ]),
+        // Simulated clusters that need a debug build, because the tests use the node's internal declarations or count its operations.
+        tests(
+            "WhiteBoxTests",
+            [
+                "ApusPrimitives", "ApusViews", "ApusTaskLedger", "ApusWire", "ApusService", "ApusNodeCore",
+                "ApusSimulator",
                 "ApusMutator", "ApusCOperationCounter",
             ]),
 
@@ -216,7 +229,8 @@ let package = Package(
                 httpTypes, arguments, logging,
             ], settings: unoptimized),
         .executableTarget(
-            name: "apus", dependencies: ["ApusNodeCommand"], path: "Sources/CLI/Main", swiftSettings: strict),
+            name: "apus", dependencies: ["ApusNodeCommand"], path: "Sources/CLI/Main",
+            swiftSettings: strict + [.unsafeFlags(staticRuntime)], linkerSettings: [.unsafeFlags(staticRuntime)]),
         tests(
             "CommandTests",
             [
@@ -232,7 +246,7 @@ let package = Package(
                 "ApusWebServer", "ApusService",
                 "ApusAPIModel", "ApusAPIReports", "ApusSecurity", "ApusClientCommands", "ApusNodeCommand", "apus",
                 "Apus",
-                "ApusTesting", "ApusNode",
+                "ApusTesting", "ApusNode", "ApusTaskHandlers", "ApusMutator",
                 httpTypes, tracing, .product(name: "InMemoryTracing", package: "swift-distributed-tracing"),
             ], exclude: ["Released"]),
         tests(
@@ -249,10 +263,11 @@ let package = Package(
         // Test support: generates inputs for parsers, and scales property tests.
         .target(
             name: "ApusMutator", dependencies: ["ApusPrimitives"], path: "Tests/Support/Mutator", swiftSettings: strict),
-        // Test support: waits for values from callbacks.
-        // Optimized, because all tests pass through it for every retain.
+        // Test support: counts retains and allocations. Optimized, because all tests in its bundle call it for every retain.
         .target(
             name: "ApusCOperationCounter", path: "Tests/Support/OperationCounter", cSettings: [.unsafeFlags(["-O2"])]),
+        .target(name: "ApusCSerialTests", path: "Tests/Support/SerialTests", publicHeadersPath: "."),
+        // Test support: waits for values from callbacks.
         .target(name: "ApusValueCollector", path: "Tests/Support/ValueCollector", swiftSettings: strict),
         // Test support: the Swift worker of Tests/Python/test_worker_conformance.py.
         .executableTarget(
@@ -310,16 +325,18 @@ if Context.environment["APUS_THREAD_SANITIZER"] == "1" {
         .target(name: "ApusCSanitizerAnnotations", path: "Tests/Support/SanitizerAnnotations", publicHeadersPath: "."))
 }
 
-// Reduces the package to these test targets and their dependencies, so that an edit is tested within seconds. See `scripts/test --filter`.
+// SwiftPM builds either all tests or none, so `scripts/test` names those that it will run: a list of TARGET or TARGET/DIRECTORY.
 if let only = Context.environment["APUS_ONLY"] {
-    var needed: Set<String> = []
-    var unvisited = only.split(separator: ",").map(String.init)
-    while let name = unvisited.popLast() {
-        guard let target = package.targets.first(where: { $0.name == name }), needed.insert(name).inserted else {
-            continue
-        }
-        for case .byNameItem(let other, _) in target.dependencies { unvisited.append(other) }
+    let paths = only.split(separator: ",").map { $0.split(separator: "/").map(String.init) }
+    package.targets.removeAll { target in target.isTest && !paths.contains { $0[0] == target.name } }
+    for target in package.targets {
+        let directories = paths.filter { $0[0] == target.name }.flatMap { $0.dropFirst() }
+        if !directories.isEmpty { target.sources = directories }
     }
-    package.targets.removeAll { !needed.contains($0.name) }
-    package.products = []
 }
+
+// The node needs Linux. Elsewhere, building `ApusNode` gives one explanation instead of an error for each Linux header.
+#if !os(Linux)
+package.targets.removeAll { !["Apus", "ApusTesting"].contains($0.name) }
+package.targets.append(target("Clients/swift/UnsupportedPlatform", module: "ApusNode"))
+#endif

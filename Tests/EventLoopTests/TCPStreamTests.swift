@@ -56,7 +56,9 @@ struct TCPStreamTests {
                 stream.setReading(true)
             }
             let client = RecordingStreamDelegate()
-            let bytes = (0..<20_000_000).map { UInt8(truncatingIfNeeded: $0 &* 2_654_435_761 >> 13) }
+            // The block's length is prime, so that no buffer size is a multiple of it.
+            let block = (0..<100_003).map { UInt8(truncatingIfNeeded: $0 &* 2_654_435_761 >> 13) }
+            let bytes = (0..<200).reduce(into: [UInt8]()) { bytes, _ in bytes += block }
             let stream = try await loop.run {
                 let stream = TCPStream(on: loop, to: listening, delegate: client)
                 // These writes happen before the connection is established.

@@ -6,13 +6,6 @@ import Testing
 @testable import ApusSimulator
 
 extension APICluster {
-    convenience init(nodes: Int = 1, _ configure: (inout WorldSettings) -> Void = { _ in }) throws {
-        var settings = WorldSettings(seed: 1, nodes: nodes)
-        (settings.drift, settings.tasksPerSlice) = (0, 200)
-        configure(&settings)
-        try self.init(settings)
-    }
-
     /// Sends a POST request that must succeed, and returns the ID in the response, or an empty string if there is none.
     @discardableResult
     func post(

@@ -7,7 +7,7 @@ import Testing
 @testable import ApusSimulator
 
 /// Alerts, and how they relate to the health of the cluster.
-@Suite struct AlertTests {
+@Suite(.secondTier) struct AlertTests {
     /// Returns the names of all alerts, and checks that the cluster is still healthy.
     private func alerts(of cluster: APICluster) throws -> [String] {
         let status = try cluster.request("GET", "/api/cluster")
@@ -106,7 +106,7 @@ import Testing
 }
 
 /// The finish-time filters and retry tracking of dead letters.
-@Suite struct DeadLetterSelectionTests {
+@Suite(.secondTier) struct DeadLetterSelectionTests {
     private let cluster: APICluster
     private var deadLetters: [TaskID] = []
 

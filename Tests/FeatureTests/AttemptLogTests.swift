@@ -1,9 +1,10 @@
+import ApusMutator
 import Testing
 
 @testable import ApusSimulator
 
 /// The log lines that a worker sends with a failure.
-@Suite struct AttemptLogTests {
+@Suite(.secondTier) struct AttemptLogTests {
     private let cluster: APICluster
 
     init() throws { cluster = try APICluster(nodes: 3) }

@@ -1,3 +1,4 @@
+import ApusMutator
 import ApusPrimitives
 import ApusService
 import ApusTaskLedger
@@ -6,7 +7,7 @@ import Testing
 @testable import ApusSimulator
 
 /// A handler, its task and the task's events agree on the number of an attempt.
-@Suite struct AttemptNumberTests {
+@Suite(.secondTier) struct AttemptNumberTests {
     private let cluster: APICluster
     private let id: String
 

@@ -1,9 +1,10 @@
+import ApusMutator
 import Testing
 
 @testable import ApusSimulator
 
 /// A request that a frozen node or a proxy has delayed must not replace a later checkpoint.
-@Suite struct CheckpointOrderTests {
+@Suite(.secondTier) struct CheckpointOrderTests {
     private let cluster: APICluster
 
     init() throws { cluster = try APICluster(nodes: 3) }

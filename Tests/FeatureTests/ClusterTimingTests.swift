@@ -1,10 +1,11 @@
+import ApusMutator
 import ApusPrimitives
 import Testing
 
 @testable import ApusSimulator
 
 /// Bounds the delays that the protocols add. The clock is virtual, so the speed of the test machine has no effect.
-@Suite struct ClusterTimingTests {
+@Suite(.secondTier) struct ClusterTimingTests {
     private let cluster: APICluster
     private var runs: [Observations.HandlerRun] { cluster.world.observations.runs }
 

@@ -1,3 +1,4 @@
+import ApusMutator
 import ApusNodeCore
 import ApusPrimitives
 import ApusTaskLedger
@@ -6,7 +7,7 @@ import Testing
 @testable import ApusSimulator
 
 /// Payloads that were merged into a step, and whose reservation loses that step. See also `RecoveryMergeTests`.
-@Suite struct CollectedPayloadTests {
+@Suite(.secondTier) struct CollectedPayloadTests {
     @Test(arguments: [("append", "[1,2,3]"), ("replace", "3")])
     func payloadsSurviveTheLossOfTheStep(mode: String, payload: String) throws {
         let cluster = try APICluster(nodes: 3) { $0.copies = 1 }

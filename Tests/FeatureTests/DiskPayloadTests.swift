@@ -1,9 +1,10 @@
+import ApusMutator
 import ApusPrimitives
 import ApusSimulator
 import ApusTaskLedger
 import Testing
 
-@Suite struct DiskPayloadTests {
+@Suite(.secondTier) struct DiskPayloadTests {
     private func makeCluster(nodes: Int = 1, cacheBytes: Int = 0, diskBytes: Int = .max) throws -> APICluster {
         try APICluster(nodes: nodes) {
             $0.diskPayloads = (thresholdBytes: 100, cacheBytes: cacheBytes)

@@ -1,3 +1,4 @@
+import ApusMutator
 import ApusNodeCore
 import ApusPrimitives
 import ApusTaskLedger
@@ -8,7 +9,7 @@ import Testing
 
 /// Tests that acknowledged changes survive crashes, damaged files and forced recoveries. Node 0 accepts the tasks, and
 /// no worker runs them.
-@Suite struct DurabilityTests {
+@Suite(.secondTier) struct DurabilityTests {
     private let cluster: APICluster
     private var nodes: [SimulatedNode] { cluster.world.nodes }
     private static let schedule = #"{"cron": "0 3 * * *", "task": {"task_type": "work"}}"#

@@ -8,7 +8,7 @@ import Testing
 @testable import ApusSimulator
 
 /// Stalled disks, slow disks and links that drop large packets.
-@Suite struct ImpairedNodeTests {
+@Suite(.secondTier) struct ImpairedNodeTests {
     private func makeCluster(nodes: Int = 3, _ configure: (inout WorldSettings) -> Void = { _ in }) throws -> APICluster
     {
         let cluster = try APICluster(nodes: nodes, configure)

@@ -1,3 +1,4 @@
+import ApusMutator
 import ApusPrimitives
 import ApusService
 import ApusTaskLedger
@@ -6,7 +7,7 @@ import Testing
 @testable import ApusSimulator
 
 /// Data that must live as long as another task needs it: dependencies' large results, and a task's files.
-@Suite struct KeptDataTests {
+@Suite(.secondTier) struct KeptDataTests {
     private static let large = String(repeating: "r", count: 100_000)
 
     private func submitParent(in cluster: APICluster, ttl: Int = 1) throws -> String {

@@ -1,3 +1,4 @@
+import ApusMutator
 import ApusPrimitives
 import ApusService
 import ApusTaskLedger
@@ -6,7 +7,7 @@ import Testing
 @testable import ApusSimulator
 
 /// Ordering and deduplication keys of tasks that are not stored at their key's home.
-@Suite struct KeyClaimTests {
+@Suite(.secondTier) struct KeyClaimTests {
     private let cluster: APICluster
 
     init() throws { cluster = try APICluster(nodes: 3) }

@@ -1,3 +1,4 @@
+import ApusMutator
 import ApusPrimitives
 import ApusViews
 import Testing
@@ -5,7 +6,7 @@ import Testing
 @testable import ApusSimulator
 
 /// The requests that raise the cluster to the feature level at which keys apply across ledgers.
-@Suite struct KeyFeatureLevelTests {
+@Suite(.secondTier) struct KeyFeatureLevelTests {
     private let cluster: APICluster
 
     init() throws { cluster = try APICluster() }

@@ -1,3 +1,4 @@
+import ApusMutator
 import ApusPrimitives
 import ApusService
 import ApusTaskLedger
@@ -7,7 +8,7 @@ import Testing
 @testable import ApusSimulator
 
 /// Concurrency and rate limits per fairness key, alone and together with other features.
-@Suite struct KeyLimitTests {
+@Suite(.secondTier) struct KeyLimitTests {
     private let cluster: APICluster
 
     init() throws {

@@ -7,7 +7,7 @@ import Testing
 @testable import ApusSimulator
 
 /// Users see one task with one ID and the key that holds it back, wherever the task and its key are stored.
-@Suite struct KeyVisibilityTests {
+@Suite(.secondTier) struct KeyVisibilityTests {
     private let cluster: APICluster
     private let ordered = #""ordering_key": "shop-7""#
 

@@ -1,3 +1,4 @@
+import ApusMutator
 import ApusPrimitives
 import ApusService
 import ApusTaskLedger
@@ -6,7 +7,7 @@ import Testing
 
 @testable import ApusSimulator
 
-@Suite struct LeaseAndReadinessTests {
+@Suite(.secondTier) struct LeaseAndReadinessTests {
     @Test func anExtendedLeaseSurvivesAFailover() throws {
         let cluster = try APICluster(nodes: 3)
         try cluster.submit(at: 0)

@@ -1,13 +1,13 @@
 import ApusMutator
+import ApusNodeCore
 import ApusPrimitives
 import ApusViews
 import Testing
 
-@testable import ApusNodeCore
 @testable import ApusSimulator
 
 /// What a node still sends and runs while its links drop large packets.
-@Suite struct LossyLinkTests {
+@Suite(.secondTier) struct LossyLinkTests {
     /// Starts a task on the first node that outlasts the handover.
     private func startTask(resultBytes: UInt32, delivery: String, in cluster: APICluster) throws -> String {
         let payload = String(
@@ -53,20 +53,6 @@ import Testing
         cluster.world.network.healAll()
         try cluster.wait(for: "the retained outcome") { try status(of: ids[3], in: cluster) == "completed" }
         #expect(ids.compactMap { TaskID($0) }.map { cluster.world.observations.runs(of: $0).count } == [1, 2, 2, 1])
-    }
-
-    @Test func aNewConnectionGetsItsAnnouncementWithoutARelay() throws {
-        let cluster = try APICluster(nodes: 3)
-        let (network, nodes) = (cluster.world.network, cluster.world.nodes)
-        let peer = nodes[1].name
-        network.setDropsLargePackets(true, from: 0, to: 1)
-        nodes[0].inspect { $0.context.queue.onLoop { $0.linkProber.suspectLink(to: peer) } }
-        try cluster.wait(for: "the probes") { nodes[0].inspect { $0.context.links.isLossy(peer) } == true }
-        let before = try #require(nodes[1].inspect { $0.context.capabilities.announcementCount })
-        network.cutPath(from: 0, to: 2)
-        network.resetConnections(between: 0, and: 1)
-        cluster.world.run(for: .milliseconds(300))
-        #expect(nodes[1].inspect { $0.context.capabilities.announcementCount } == before + 1)
     }
 
     @Test func anImpairedNodeStealsNoTasks() throws {

@@ -1,3 +1,4 @@
+import ApusMutator
 import ApusPrimitives
 import ApusService
 import ApusTaskLedger
@@ -5,7 +6,7 @@ import Testing
 
 @testable import ApusSimulator
 
-@Suite struct MemoryLimitTests {
+@Suite(.secondTier) struct MemoryLimitTests {
     private let storageBytes = 120_000
 
     private func makeCluster(nodes: Int) throws -> APICluster {

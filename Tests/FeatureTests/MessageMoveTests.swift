@@ -1,10 +1,11 @@
+import ApusMutator
 import ApusPrimitives
 import Testing
 
 @testable import ApusSimulator
 
 /// Message move tasks, which take messages out of an SQS dead-letter queue.
-@Suite struct MessageMoveTests {
+@Suite(.secondTier) struct MessageMoveTests {
     private let cluster: APICluster
 
     init() throws {

@@ -3,7 +3,7 @@ import Testing
 
 @testable import ApusSimulator
 
-@Suite struct ModelTests {
+@Suite(.secondTier) struct ModelTests {
     /// These seeds detect all bugs that `scripts/simulate --model --mutants` injects. Seed 181 retries a group whose
     /// parent was compensated, and seed 6680 has a failover while Redis holds the outcome of an earlier run.
     @Test(arguments: TestScale.sample(1...14 as ClosedRange<UInt64>, every: 7) + [181, 6680])

@@ -1,3 +1,4 @@
+import ApusMutator
 import ApusPrimitives
 import ApusService
 import ApusTaskLedger
@@ -6,7 +7,7 @@ import Testing
 @testable import ApusSimulator
 
 /// An `apus.workflow` task has stopped only when its workflow has.
-@Suite struct NestedWorkflowStopTests {
+@Suite(.secondTier) struct NestedWorkflowStopTests {
     private static let nested =
         #""task_type": "apus.workflow", "payload": {"chain": [{"task_type": "work"}, {"task_type": "work"}]}"#
     private let cluster: APICluster

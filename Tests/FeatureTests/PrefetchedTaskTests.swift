@@ -1,3 +1,4 @@
+import ApusMutator
 import ApusPrimitives
 import ApusService
 import ApusTaskLedger
@@ -6,7 +7,7 @@ import Testing
 @testable import ApusSimulator
 
 /// Tests other features on a task that a worker has prefetched and not started.
-@Suite struct PrefetchedTaskTests {
+@Suite(.secondTier) struct PrefetchedTaskTests {
     private let cluster: APICluster
     private let lease: WorkerLease
     private let held: [WorkerLease]

@@ -1,14 +1,14 @@
 import ApusMutator
+import ApusNodeCore
 import ApusPrimitives
 import ApusService
 import ApusTaskLedger
 import ApusViews
 import Testing
 
-@testable import ApusNodeCore
 @testable import ApusSimulator
 
-@Suite struct RebalancingTests {
+@Suite(.secondTier) struct RebalancingTests {
     private func isBalanced(_ cluster: APICluster) throws -> Bool {
         let (owned, stored) = try cluster.backlogs()
         return [owned, stored].allSatisfy { 2 * ($0.max() ?? 0) * $0.count <= 3 * $0.reduce(0, +) }
@@ -61,15 +61,6 @@ import Testing
         try cluster.wait(for: "three owners") { try cluster.backlogs().owned.allSatisfy { $0 >= 1000 } }
         #expect((1..<400).contains(calls.count) && calls.allSatisfy { $0.value == 202 })
         #expect(try cluster.backlogs().owned.reduce(0, +) == 3000 + 12 * (calls.count + 1))
-    }
-
-    @Test func aLateAnnouncementOfAReplacedProcessDoesNotHideItsSuccessor() throws {
-        let cluster = try APICluster(nodes: 2) { $0.network.topology = Topology(.zones, domains: [0, 1]) }
-        let replaced = NodeID(name: cluster.world.nodes[1].name, generation: Generation(1))
-        cluster.world.nodes[0].inspect {
-            $0.context.capabilities.recordCapabilities(taskTypes: [], queues: [], zone: .announced("old"), of: replaced)
-        }
-        #expect(try cluster.report(at: 0)["zones.names"] == #"["zone-0","zone-1"]"#)
     }
 
     @Test func nodesOnOneMachineDoNotShareALedger() throws {

@@ -1,3 +1,4 @@
+import ApusMutator
 import ApusNodeCore
 import ApusPrimitives
 import ApusTaskLedger
@@ -9,7 +10,7 @@ import Testing
 /// Tests what a node contributes when it returns after an operator has recovered the cluster without it.
 ///
 /// Node 0 survives the others, makes changes alone, and crashes. The others restart, and are recovered without it.
-@Suite struct RecoveryMergeTests {
+@Suite(.secondTier) struct RecoveryMergeTests {
     private func makeCluster(nodes: Int) throws -> APICluster { try APICluster(nodes: nodes) { $0.hasRedis = false } }
 
     private func makeChangesOnSurvivorAndMerge(in cluster: APICluster, _ changes: () throws -> Void) throws {

@@ -7,7 +7,7 @@ import Testing
 @testable import ApusSimulator
 
 /// Large results are replicated apart from their ledgers, and must survive the same failures.
-@Suite struct ResultPlacementTests {
+@Suite(.secondTier) struct ResultPlacementTests {
     private let result = String(repeating: "7", count: 200)
 
     private func makeCluster(zones: [Int]) throws -> APICluster {
@@ -55,6 +55,21 @@ import Testing
         cluster.world.nodes[2].crash(.kill)
         try cluster.wait(for: "the repair") { try holders(of: id, in: cluster).count == 2 }
         #expect(try zoneCount(of: id, in: cluster) == 2)
+    }
+
+    /// The owner does not count its own replica during the stall, and afterwards finds the same members as before.
+    @Test func theRepairWarningEndsWhenAReplicaIsUsableAgain() throws {
+        let cluster = try makeCluster(zones: [0, 1, 2])
+        _ = try completeTask(ownedBy: 0, reportingTo: 0, in: cluster)
+        cluster.world.run(for: .seconds(3))
+        for node in 0...2 { _ = try cluster.submitScript(milliseconds: 1, #""delay": 1"#, at: node) }
+        for node in cluster.world.nodes { node.disk.stall.begin(.writes) }
+        cluster.world.run(for: .seconds(25))
+        try #require(cluster.report(at: 0)["warnings"]?.contains("re-replicating 1 large result") == true)
+        for node in cluster.world.nodes { node.disk.stall.end(.writes) }
+        try cluster.wait(for: "a healthy cluster", upTo: .seconds(90)) {
+            try cluster.report(at: 0)["status"] == "healthy"
+        }
     }
 
     /// The new owner must both copy and verify every result, and each of those takes a round trip.

@@ -1,3 +1,4 @@
+import ApusMutator
 import ApusPrimitives
 import ApusService
 import ApusTaskLedger
@@ -6,7 +7,7 @@ import Testing
 @testable import ApusSimulator
 
 /// Results, files, signals and failed workflows are retained exactly as long as documented.
-@Suite struct RetentionTests {
+@Suite(.secondTier) struct RetentionTests {
     @Test(arguments: ["emptied Redis", "restore", "no Redis"]) func filesAndSignalsOutliveOtherOutcomes(event: String)
         throws
     {

@@ -1,3 +1,4 @@
+import ApusMutator
 import ApusPrimitives
 import ApusService
 import ApusTaskLedger
@@ -7,7 +8,7 @@ import Testing
 @testable import ApusSimulator
 
 /// What SQS clients observe around failovers, restarts and restores.
-@Suite struct SQSFailureTests {
+@Suite(.secondTier) struct SQSFailureTests {
     private let cluster: APICluster
 
     init() throws { cluster = try APICluster(nodes: 3) }

@@ -1,3 +1,4 @@
+import ApusMutator
 import ApusPrimitives
 import ApusService
 import Testing
@@ -5,7 +6,7 @@ import Testing
 @testable import ApusSimulator
 
 /// FIFO queues, redrive and the lifecycle of SQS queues.
-@Suite struct SQSQueueTests {
+@Suite(.secondTier) struct SQSQueueTests {
     private static let redrive = [
         "RedrivePolicy": #"{"deadLetterTargetArn": "arn:aws:sqs:r:0:dead", "maxReceiveCount": 1}"#
     ]

@@ -1,3 +1,4 @@
+import ApusMutator
 import ApusPrimitives
 import ApusService
 import ApusTaskLedger
@@ -6,7 +7,7 @@ import Testing
 @testable import ApusSimulator
 
 /// The autoscaling signal and the backlog alerts, for tasks that are spread over three nodes.
-@Suite struct ScalingTests {
+@Suite(.secondTier) struct ScalingTests {
     private let cluster: APICluster
 
     init() throws { cluster = try APICluster(nodes: 3) }

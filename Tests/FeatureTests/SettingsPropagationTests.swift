@@ -1,11 +1,12 @@
+import ApusMutator
+import ApusNodeCore
 import ApusPrimitives
 import ApusViews
 import Testing
 
-@testable import ApusNodeCore
 @testable import ApusSimulator
 
-@Suite struct SettingsPropagationTests {
+@Suite(.secondTier) struct SettingsPropagationTests {
     @Test func aReplacementDoesNotConfirmAChangeForTheProcessThatItReplaced() throws {
         let cluster = try APICluster(nodes: 3)
         cluster.world.run(for: .seconds(3))

@@ -7,7 +7,7 @@ import Testing
 @testable import ApusSimulator
 
 /// Signals and unique keys together with retry, cancel and expiry.
-@Suite struct SignalAndKeyTests {
+@Suite(.secondTier) struct SignalAndKeyTests {
     private let cluster: APICluster
 
     init() throws { cluster = try APICluster() }

@@ -1,3 +1,4 @@
+import ApusMutator
 import ApusPrimitives
 import ApusService
 import ApusTaskLedger
@@ -6,7 +7,7 @@ import Testing
 @testable import ApusSimulator
 
 /// A worker learns promptly that an attempt is over, wherever it is in its cycle of lease requests. Node 0 owns the tasks.
-@Suite struct StopNotificationTests {
+@Suite(.secondTier) struct StopNotificationTests {
     private let cluster: APICluster
 
     init() throws { cluster = try APICluster(nodes: 3) }

@@ -1,3 +1,4 @@
+import ApusMutator
 import ApusPrimitives
 import ApusService
 import ApusTaskLedger
@@ -6,7 +7,7 @@ import Testing
 @testable import ApusSimulator
 
 /// Tests how a busy node shares its time between producers of batches and workers.
-@Suite struct SubmissionPacingTests {
+@Suite(.secondTier) struct SubmissionPacingTests {
     private let cluster: APICluster
 
     init() throws {

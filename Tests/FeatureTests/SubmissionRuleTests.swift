@@ -1,3 +1,4 @@
+import ApusMutator
 import ApusPrimitives
 import ApusService
 import ApusTaskLedger
@@ -6,7 +7,7 @@ import Testing
 @testable import ApusSimulator
 
 /// Rules that hold on every path by which a task is created: declared defaults, repeats, cycles and limits per key.
-@Suite struct SubmissionRuleTests {
+@Suite(.secondTier) struct SubmissionRuleTests {
     private let cluster: APICluster
 
     init() throws { cluster = try APICluster() }

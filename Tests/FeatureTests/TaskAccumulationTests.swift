@@ -1,3 +1,4 @@
+import ApusMutator
 import ApusPrimitives
 import ApusService
 import ApusTaskLedger
@@ -7,7 +8,7 @@ import Testing
 
 /// Tests how a stream of quick tasks accumulates at a busy owner, for a worker at its node (0) or another node (1), and which
 /// tasks must not wait for that.
-@Suite struct TaskAccumulationTests {
+@Suite(.secondTier) struct TaskAccumulationTests {
     private let cluster: APICluster
 
     init() throws {

@@ -1,10 +1,11 @@
+import ApusMutator
 import ApusPrimitives
 import Testing
 
 @testable import ApusSimulator
 
 /// What the API reports about sleeping tasks and SQS messages, for the dashboard and the command line.
-@Suite struct TaskStateReportTests {
+@Suite(.secondTier) struct TaskStateReportTests {
     @Test func sleepUsesNoRetryAndIsExplainedAsSleep() throws {
         let cluster = try APICluster()
         let id = try cluster.submit()

@@ -1,10 +1,11 @@
+import ApusMutator
 import ApusPrimitives
 import Testing
 
 @testable import ApusSimulator
 
 /// The fixed leases behind SQS visibility timeouts, alone and together with other features.
-@Suite struct VisibilityTimeoutTests {
+@Suite(.secondTier) struct VisibilityTimeoutTests {
     private let cluster: APICluster
     private let id: String
 

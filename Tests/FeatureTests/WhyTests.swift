@@ -1,3 +1,4 @@
+import ApusMutator
 import ApusPrimitives
 import ApusService
 import ApusTaskLedger
@@ -6,7 +7,7 @@ import Testing
 @testable import ApusSimulator
 
 /// `why` names the task, signal or limit that blocks a task.
-@Suite struct WhyTests {
+@Suite(.secondTier) struct WhyTests {
     private let cluster: APICluster
 
     init() throws { cluster = try APICluster(nodes: 3) }

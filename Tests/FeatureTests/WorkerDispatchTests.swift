@@ -1,3 +1,4 @@
+import ApusMutator
 import ApusPrimitives
 import ApusService
 import ApusTaskLedger
@@ -6,7 +7,7 @@ import Testing
 @testable import ApusSimulator
 
 /// Tests which waiting worker gets a task, how soon, and at what cost in messages and commits.
-@Suite struct WorkerDispatchTests {
+@Suite(.secondTier) struct WorkerDispatchTests {
     private func total(of metric: String, in cluster: APICluster) throws -> Double {
         try cluster.world.nodes.indices.reduce(0) { total, node in
             let line = try cluster.request("GET", "/metrics", at: node).text.split(separator: "\n").first {

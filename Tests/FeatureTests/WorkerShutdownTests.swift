@@ -1,3 +1,4 @@
+import ApusMutator
 import ApusPrimitives
 import ApusService
 import ApusTaskLedger
@@ -6,7 +7,7 @@ import Testing
 @testable import ApusSimulator
 
 /// The parts of the shutdown protocol that nodes enforce, whatever library a worker uses.
-@Suite struct WorkerShutdownTests {
+@Suite(.secondTier) struct WorkerShutdownTests {
     private let cluster: APICluster
 
     init() throws { cluster = try APICluster(nodes: 3) }

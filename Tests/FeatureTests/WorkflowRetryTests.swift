@@ -1,3 +1,4 @@
+import ApusMutator
 import ApusPrimitives
 import ApusService
 import ApusTaskLedger
@@ -6,7 +7,7 @@ import Testing
 @testable import ApusSimulator
 
 /// Retrying and cancelling workflows through each API route.
-@Suite struct WorkflowRetryTests {
+@Suite(.secondTier) struct WorkflowRetryTests {
     private static let undo = #""compensate": {"task_type": "work", "queue": "undo"}"#
     private let cluster: APICluster
 

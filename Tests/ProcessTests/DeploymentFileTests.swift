@@ -1,3 +1,4 @@
+import ApusMutator
 import ApusPrimitives
 import Foundation
 import Testing
@@ -6,7 +7,7 @@ import Testing
 
 extension ProcessTests {
     /// Applies the settings of the systemd and Kubernetes files to real nodes, without running systemd or Kubernetes.
-    @Suite struct DeploymentFiles {
+    @Suite(.secondTier) struct DeploymentFiles {
         private static func readDeploymentFile(_ path: String) throws -> String {
             let scripts = URL(filePath: #filePath).deletingLastPathComponent().appending(path: "../../scripts")
             return try String(contentsOf: scripts.appending(path: path), encoding: .utf8)

@@ -1,12 +1,9 @@
+import ApusMutator
 import Foundation
 import Testing
 
 extension ProcessTests {
-    @Suite struct ReadmeCommands {
-        @Test func commandsProduceDocumentedOutput() async throws { try await runCommands(of: ["README.md"]) }
-    }
-
-    @Suite struct DocumentedCommands {
+    @Suite(.secondTier) struct DocumentedCommands {
         /// `APUS_TEST_PAGES=Tasks,Queues` runs only those pages.
         @Test func commandsProduceDocumentedOutput() async throws {
             let selected = ProcessInfo.processInfo.environment["APUS_TEST_PAGES"]?.split(separator: ",")
@@ -16,47 +13,5 @@ extension ProcessTests {
             try #require(!pages.isEmpty, "APUS_TEST_PAGES names no page of the manual")
             try await runCommands(of: pages)
         }
-    }
-}
-
-/// Runs the commands of each page in order, on a single cluster.
-private func runCommands(of pages: [String]) async throws {
-    let supervisor = try Supervisor()
-    do {
-        var runner = try ManualRunner(project: Manual.project, supervisor: supervisor)
-        for name in pages {
-            do {
-                let page = try ManualPage(Manual.text(of: name))
-                for omission in page.omissions { print("not run: \(name), \(omission)") }
-                try await runner.runPage(page)
-            } catch {
-                // The next page starts by repairing the cluster with `up`.
-                Issue.record("\(name), \(error)")
-            }
-        }
-    } catch {
-        try await supervisor.tearDown()
-        throw error
-    }
-    try await supervisor.tearDown()
-}
-
-/// The README and the manual pages, identified by their paths relative to the project root.
-enum Manual {
-    static let project = URL(filePath: #filePath).deletingLastPathComponent().deletingLastPathComponent()
-        .deletingLastPathComponent()
-    private static let directory = "Sources/Apus/Documentation.docc"
-
-    static let pages: [String] = {
-        // If the directory is missing, list its first page anyway so that the tests fail instead of passing vacuously.
-        let files =
-            (try? FileManager.default.contentsOfDirectory(atPath: project.appending(path: directory).path)) ?? [
-                "Apus.md"
-            ]
-        return ["README.md"] + files.filter { $0.hasSuffix(".md") }.sorted().map { "\(directory)/\($0)" }
-    }()
-
-    static func text(of path: String) throws -> String {
-        try String(contentsOf: project.appending(path: path), encoding: .utf8)
     }
 }

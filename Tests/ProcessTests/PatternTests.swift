@@ -1,4 +1,5 @@
 import Apus
+import ApusMutator
 import ApusTesting
 import Foundation
 import Testing
@@ -8,7 +9,7 @@ import Testing
 extension ProcessTests {
     /// Common usage patterns of the Swift library, in memory and with real nodes. The fan-out example must match the
     /// manual page "Swift".
-    @Suite struct Patterns {
+    @Suite(.secondTier) struct Patterns {
         // Work queue
 
         struct Thumbnail: TaskParameters {

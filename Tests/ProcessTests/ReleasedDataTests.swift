@@ -1,5 +1,6 @@
 import ApusAPIModel
 import ApusAPIReports
+import ApusMutator
 import ApusPrimitives
 import Foundation
 import Testing
@@ -9,7 +10,7 @@ import Testing
 extension ProcessTests {
     /// Data directories written by earlier releases. `Released/VERSION` holds each directory and the API responses that
     /// its nodes returned.
-    @Suite struct ReleasedData {
+    @Suite(.secondTier) struct ReleasedData {
         private static let fixtureDirectory = URL(filePath: #filePath).deletingLastPathComponent().appending(
             path: "Released")
         /// The retention period of failed tasks. Other tasks use their own `result_ttl`.

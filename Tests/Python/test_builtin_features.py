@@ -14,6 +14,8 @@ import urllib.request
 import pytest
 from harness import BINARY, Node, until
 
+pytestmark = pytest.mark.second_tier
+
 ONE_PIXEL_PNG = base64.b64decode("iVBORw0KGgoAAAANSUhEUgAAAAEAAAABCAYAAAAfFcSJAAAADUlEQVR42mP8z8BQDwAEhQGAhKmMIQAAAABJRU5ErkJggg==")
 
 

@@ -2,6 +2,10 @@
 
 import time
 
+import pytest
+
+pytestmark = pytest.mark.second_tier
+
 
 def test_all_async_handlers_share_one_event_loop(run, node):
     program = run("""

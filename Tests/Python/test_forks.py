@@ -4,7 +4,7 @@ import signal
 
 import pytest
 
-pytestmark = pytest.mark.python_versions
+pytestmark = [pytest.mark.second_tier, pytest.mark.python_versions]
 
 #: Each process submits built-in `echo` tasks and checks that it receives its own results.
 SUBMIT = """

@@ -10,6 +10,8 @@ import pytest
 from apus.keys import KeyGenerator, random_key
 from harness import until
 
+pytestmark = pytest.mark.second_tier
+
 
 def owners(client, count=40, **options):
     return {client.task(client.submit("noop", delay=3600, **options))["node"] for _ in range(count)}

@@ -10,7 +10,7 @@ import pytest
 from harness import ATTEMPT_TIMEOUT_SECONDS, until
 from test_process_worker import start_worker  # noqa: F401
 
-pytestmark = pytest.mark.python_versions
+pytestmark = [pytest.mark.second_tier, pytest.mark.python_versions]
 
 
 @pytest.fixture

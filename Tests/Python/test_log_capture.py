@@ -17,7 +17,7 @@ from recording_proxy import recording_proxy
 from test_process_worker import Worker
 from test_worker_matrix import KINDS
 
-pytestmark = pytest.mark.portable
+pytestmark = [pytest.mark.second_tier, pytest.mark.portable]
 
 #: Defines the task type PREFIX-KIND for each kind, and PREFIX-secret-KIND with a codec. A payload is an action and a tag for the lines.
 TASKS = """
@@ -215,7 +215,6 @@ def test_a_crash_has_the_lines_that_need_no_codec(node, tmp_path) -> None:
         assert messages(app.error(bystander)) == ["said *** to bystander"]
 
 
-@pytest.mark.second_tier
 @pytest.mark.parametrize("way", ["processes", "threads"])
 def test_an_interrupted_at_most_once_task_has_its_lines(node, tmp_path, way: str) -> None:
     with deploy(node, tmp_path, way) as app:

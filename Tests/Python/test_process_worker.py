@@ -11,6 +11,8 @@ import time
 import pytest
 from harness import ATTEMPT_TIMEOUT_SECONDS, Program, program_environment, start_session, until
 
+pytestmark = pytest.mark.second_tier
+
 
 class Worker(Program):
     """A `python -m apus worker` process that serves `source` as the module `tasks`. `before` is a command prefix."""

@@ -2,7 +2,10 @@
 
 import random
 
+import pytest
 from harness import until
+
+pytestmark = pytest.mark.second_tier
 
 FILE_BYTES = 12_000_000
 

@@ -7,7 +7,7 @@ import sys
 import pytest
 from harness import LIBRARY, PROJECT
 
-pytestmark = pytest.mark.portable
+pytestmark = [pytest.mark.second_tier, pytest.mark.portable]
 
 TASKS = """
 import asyncio, os, sys

@@ -11,6 +11,8 @@ import pytest
 from clusters import Nodes
 from harness import BINARY, free_port, until
 
+pytestmark = pytest.mark.second_tier
+
 with contextlib.suppress(ModuleNotFoundError):
     import boto3
     import botocore.config

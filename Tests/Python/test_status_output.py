@@ -5,7 +5,10 @@ import os
 import re
 import subprocess
 
+import pytest
 from harness import BINARY, until
+
+pytestmark = pytest.mark.second_tier
 
 
 def cli(url, *arguments):

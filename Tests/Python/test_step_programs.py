@@ -15,6 +15,8 @@ import pytest
 from apus.testing import Cluster
 from test_step_replay import crash, stop_worker, throw
 
+pytestmark = pytest.mark.second_tier
+
 FIRST_SEED = int(os.environ.get("APUS_SEED", "0"))
 PROGRAMS, MAX_NODES = (120, 12) if os.environ.get("APUS_THOROUGH") else (6, 7)
 INTERRUPTIONS = {"crash": crash, "shutdown": stop_worker, "error": lambda: throw(OSError("interrupted"))}

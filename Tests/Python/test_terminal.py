@@ -12,6 +12,8 @@ import termios
 import pytest
 from harness import BINARY, Node, until
 
+pytestmark = pytest.mark.second_tier
+
 LONGEST_NAME = "customers.switzerland.enterprise.monthly.statements.and.invoice"
 
 

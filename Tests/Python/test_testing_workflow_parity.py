@@ -9,6 +9,8 @@ import pytest
 from backends import cluster, module_node, wait_for_task  # noqa: F401
 from harness import until
 
+pytestmark = pytest.mark.second_tier
+
 ECHO = {"task_type": "echo"}
 AFTER_A = {"depends_on": ["a"]}
 CYCLE_ERROR = {
@@ -141,13 +143,11 @@ def test_an_at_most_once_for_each_adds_nested_workflows(cluster):
     assert task["result"]["results"] == {"a": 7}
 
 
-@pytest.mark.second_tier
 def test_a_nested_workflow_returns_the_result_of_then_when_its_items_share_a_group(cluster):
     id = submit(cluster, nested(for_each("a", 950), for_each("b", 100, then="gather") | AFTER_A))
     assert len(wait_for_task(cluster, id)["result"]["results"]["b-then"]["parents"]) == 100
 
 
-@pytest.mark.second_tier
 @pytest.mark.parametrize(
     ("steps", "total", "groups"),
     [

@@ -4,6 +4,8 @@ import apus
 import pytest
 from test_process_worker import Worker
 
+pytestmark = pytest.mark.second_tier
+
 TASKS = """
     import apus
 

@@ -7,7 +7,7 @@ import pytest
 from harness import until
 from test_client_responses import Handler, StubServer
 
-pytestmark = pytest.mark.portable
+pytestmark = [pytest.mark.second_tier, pytest.mark.portable]
 
 SHOP = """
     import dataclasses, datetime, decimal, os, pathlib, sys, time

@@ -10,6 +10,8 @@ import sys
 import pytest
 from harness import LIBRARY, PROJECT
 
+pytestmark = pytest.mark.second_tier
+
 #: mypy must report exactly the lines that end with `# wrong`.
 SAMPLE = """
 import asyncio

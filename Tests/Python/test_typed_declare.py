@@ -5,8 +5,11 @@ import os
 import subprocess
 import sys
 
+import pytest
 from harness import LIBRARY
 from test_client_responses import Handler, StubServer
+
+pytestmark = pytest.mark.second_tier
 
 SHOP = """
 import datetime

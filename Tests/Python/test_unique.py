@@ -4,7 +4,10 @@ import concurrent.futures
 import datetime
 import itertools
 
+import pytest
 from harness import until
+
+pytestmark = pytest.mark.second_tier
 
 
 def run_now(nodes, id):

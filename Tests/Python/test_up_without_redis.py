@@ -9,6 +9,8 @@ import subprocess
 import pytest
 from harness import BINARY, until
 
+pytestmark = pytest.mark.second_tier
+
 
 @pytest.fixture
 def apus(tmp_path):

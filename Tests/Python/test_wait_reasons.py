@@ -1,6 +1,9 @@
 """The explanations that `/api/tasks/{id}/why` gives for a waiting task."""
 
+import pytest
 from harness import until
+
+pytestmark = pytest.mark.second_tier
 
 SLOW = """
     import sys, threading

@@ -18,7 +18,7 @@ from backends import cluster, module_node, wait_for_task  # noqa: F401
 from harness import until
 from test_process_worker import start_worker  # noqa: F401
 
-pytestmark = pytest.mark.portable
+pytestmark = [pytest.mark.second_tier, pytest.mark.portable]
 
 calls = []
 

@@ -7,7 +7,7 @@ import pytest
 from harness import ATTEMPT_TIMEOUT_SECONDS, Program, until
 from test_process_worker import Worker, start_worker  # noqa: F401
 
-pytestmark = pytest.mark.portable
+pytestmark = [pytest.mark.second_tier, pytest.mark.portable]
 
 KINDS = ["plain", "async", "decorated", "thread", "chunk", "async_chunk", "thread_chunk"]
 ASYNC_KINDS = {"async", "decorated", "async_chunk"}

@@ -6,6 +6,8 @@ import time
 import pytest
 from harness import until
 
+pytestmark = pytest.mark.second_tier
+
 UNRESPONSIVE_WORKER = """
     import asyncio, concurrent.futures, logging, sys, threading, time
     import apus

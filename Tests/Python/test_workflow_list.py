@@ -5,6 +5,8 @@ import re
 import pytest
 from harness import Node, until
 
+pytestmark = pytest.mark.second_tier
+
 
 @pytest.fixture(scope="module")
 def node(tmp_path_factory):

@@ -8,7 +8,7 @@ import Testing
 @testable import ApusRegistry
 
 /// Tests how registry calls behave when the connection or Redis fails.
-struct ConnectionTests {
+@Suite(.needsRedis) struct ConnectionTests {
     /// These tests run in parallel and kill their servers. Among this many unreserved ports, two would almost always
     /// collide.
     @Test func testServersNeverShareAPort() throws {

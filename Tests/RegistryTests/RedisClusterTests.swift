@@ -4,7 +4,7 @@ import Testing
 @testable import ApusRegistry
 
 /// Tests the registry against real Redis Cluster and Valkey servers.
-@Suite(.timeLimit(.minutes(1))) struct RedisClusterTests {
+@Suite(.needsRedis, .timeLimit(.minutes(1))) struct RedisClusterTests {
     /// Runs `body` with a cluster whose first server owns all slots.
     private func withCluster(
         of count: Int, program: String = RedisServer.redis, arguments: [String] = [],

@@ -5,7 +5,7 @@ import Testing
 
 @testable import ApusRegistry
 
-struct RedisRegistryTests {
+@Suite(.needsRedis) struct RedisRegistryTests {
     let ours = ClusterID(high: 1, low: 2)
     let theirs = ClusterID(high: 3, low: 4)
 
@@ -270,7 +270,9 @@ struct RedisRegistryTests {
     @Test func binaryDocumentsRoundTripUpToLimit() async throws {
         try await withRedis { server, fixture in
             for size in [0, 1, 16_384, 1 << 20, Limits.registryDocumentBytes] {
-                let document = (0..<size).map { UInt8(truncatingIfNeeded: $0 &* 31) }
+                var document = Array(UInt8.min ... .max)
+                while document.count < size { document += document }
+                document.removeLast(document.count - size)
                 let id = TaskID(high: 1, low: UInt64(size))
                 let result = StoredResult(id: id, token: token(1, 1, 1), document: document, ttl: .seconds(60))
                 let outcome = try await fixture.call { $0.writeResult(result, $1) }

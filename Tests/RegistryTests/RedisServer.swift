@@ -2,6 +2,7 @@ import ApusEventLoop
 import ApusPrimitives
 import Foundation
 import Glibc
+import Testing
 
 /// A redis-server process for one test, on a free loopback port and in its own directory. The process is killed by its
 /// PID when the test ends.
@@ -107,5 +108,13 @@ final class RedisServer {
         address.sin_port = port.bigEndian
         address.sin_addr.s_addr = UInt32(0x7F00_0001).bigEndian
         return address
+    }
+}
+
+extension Trait where Self == ConditionTrait {
+    static var needsRedis: Self {
+        .enabled(
+            if: FileManager.default.isExecutableFile(atPath: RedisServer.redis),
+            "needs redis-server, which scripts/setup installs")
     }
 }

@@ -13,6 +13,8 @@ from benchmarks.compare import jobs, report, scenarios
 from benchmarks.compare.clients import WARM_UP_JOBS, Load
 from benchmarks.compare.deployment import Deployment, Result
 
+pytestmark = pytest.mark.second_tier
+
 FAULTY_JOB = WARM_UP_JOBS + 5
 
 

@@ -6,6 +6,8 @@ import subprocess
 
 import pytest
 
+pytestmark = pytest.mark.second_tier
+
 LINT = pathlib.Path(__file__).parents[2] / "scripts/lint"
 INPUT_PARSERS = re.findall(r"Sources/\S+\.swift", (LINT / "trapping-arithmetic").read_text())
 

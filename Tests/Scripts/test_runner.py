@@ -14,6 +14,8 @@ import skips
 from machine import SAMPLE_SECONDS, CPUHeadroom
 from runner import CORES, NOT_RUN, PORTS_PER_JOB, Load, Runner, Step
 
+pytestmark = pytest.mark.second_tier
+
 PROJECT = pathlib.Path(__file__).resolve().parents[2]
 SPIN = "while :; do :; done"
 
@@ -175,3 +177,10 @@ def test_a_stopped_pytest_step_ends_its_fixtures(tmp_path):
     command = [sys.executable, "-m", "pytest", "-c", configuration, "--rootdir=.", "--confcutdir=.", "test_stopped.py"]
     assert subprocess.run(command, cwd=tmp_path, timeout=120, check=False).returncode == pytest.ExitCode.INTERRUPTED
     assert (tmp_path / "cleaned").exists()
+
+
+@pytest.mark.parametrize(("directory", "is_own"), [("Sources", True), (".build/checkouts/other/Sources", False)])
+def test_a_warning_about_own_code_fails_only_a_strict_run(tmp_path, capsys, directory, is_own):
+    runner = run(tmp_path, shell("build", f"echo '{os.getcwd()}/{directory}/A.swift:1:2: warning: unused'"))
+    assert report.print_summary(runner, lambda reason: True) and ("warning: unused" in capsys.readouterr().out) == is_own
+    assert report.print_summary(runner, lambda reason: True, allows_warnings=False) != is_own

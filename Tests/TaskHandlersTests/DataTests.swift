@@ -217,28 +217,6 @@ import Testing
         _ = try await work.run("data", query("", csv: wide))
         #expect(try await work.failure("data", query("", csv: wide + ",x")).type == "invalid_payload")
 
-        func rows(_ count: Int, _ clauses: String = "") -> String {
-            query(clauses, csv: "a\\n" + String(repeating: "1\\n", count: count))
-        }
-        // The limit applies to the rows that are retained, not to the rows that are scanned.
-        #expect(try await work.failure("data", rows(HandlerLimits.dataRows + 1)).type == "too_large")
-
-        let header = (0..<100).map { "c\($0)" }.joined(separator: ",")
-        let row = "\\n1" + String(repeating: ",", count: 99)
-        func cells(_ rowCount: Int) -> String {
-            query(
-                "\"filter\":[{\"column\":\"c0\",\"op\":\">\",\"value\":0}]",
-                csv: header + String(repeating: row, count: rowCount))
-        }
-        #expect(try await work.failure("data", cells(HandlerLimits.dataCells / 100 + 1)).type == "too_large")
-
-        func groups(_ count: Int) -> String {
-            let text = "a\\n" + (0..<count).map(String.init).joined(separator: "\\n")
-            return query("\"group_by\":[\"a\"],\"aggregate\":[{\"op\":\"count\"}],\"limit\":1", csv: text)
-        }
-        _ = try await work.run("data", groups(HandlerLimits.dataGroups))
-        #expect(try await work.failure("data", groups(HandlerLimits.dataGroups + 1)).type == "too_large")
-
         let clause = "{\"column\":\"kind\"}"
         func sort(_ count: Int) -> String {
             query("\"sort\":[\(Array(repeating: clause, count: count).joined(separator: ","))]")

@@ -183,3 +183,9 @@ enum Oracle {
         return process.terminationStatus
     }
 }
+
+extension Trait where Self == ConditionTrait {
+    static var needsLibvips: Self {
+        .enabled(if: dlopen("libvips.so.42", RTLD_LAZY) != nil, "needs libvips, which scripts/setup --tests installs")
+    }
+}

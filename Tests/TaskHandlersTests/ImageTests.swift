@@ -6,7 +6,7 @@ import Testing
 
 @testable import ApusTaskHandlers
 
-@Suite(.timeLimit(.minutes(2))) struct ImageTests {
+@Suite(.needsLibvips, .timeLimit(.minutes(2))) struct ImageTests {
     let work: Workspace
     /// A one-pixel GIF, encoded as Base64.
     static let onePixelGIF = "R0lGODlhAQABAIAAAP8AAP///yH5BAAAAAAALAAAAAABAAEAAAICRAEAOw=="

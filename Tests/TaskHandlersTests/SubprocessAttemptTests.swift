@@ -102,7 +102,7 @@ import Testing
         #expect(grouped.map { $0.map(\.group) } == [["g", "g"], [nil]] && grouped.last?.last?.afterGroup == "g")
     }
 
-    @Test func filesAreReadAndStoredThroughTheNode() async throws {
+    @Test(.needsLibvips) func filesAreReadAndStoredThroughTheNode() async throws {
         let onePixelPNG =
             "iVBORw0KGgoAAAANSUhEUgAAAAEAAAABCAYAAAAfFcSJAAAADUlEQVR42mP8z8BQDwAEhQGAhKmMIQAAAABJRU5ErkJggg=="
         let cluster = InMemoryClusterAccess()

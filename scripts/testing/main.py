@@ -13,20 +13,22 @@ import typing
 import plan
 import report
 import skips
+import tiers
 from machine import CPUHeadroom, directory_in_memory
-from plan import Tier
 from runner import CORES, MAX_JOBS, Runner, Step
+from tiers import Tier
 
 SEEDS = 50
 THOROUGH_SEEDS = 2000
 JOBS_PER_CORE = 3
+UNIT_GROUPS = {"unit": Tier.FIRST, "models": Tier.SECOND}
 PROCESS_GROUPS = {"first processes": Tier.FIRST, "second processes": Tier.SECOND}
 
 DESCRIPTION = """\
 Installs missing packages, builds in debug mode and runs tests in parallel. Exits with 0 if all of them pass.
 
-Without options it runs the first tier: lint and types, all unit tests, a short run of the simulator, the Python library, and real
-clusters that submit, steal, fail over, restart and follow the README."""
+Without options it runs the first tier: the modules' unit tests, the Python and Swift libraries, and real clusters that submit, steal,
+fail over, report their status and follow the README."""
 
 
 class Parser(argparse.ArgumentParser):
@@ -38,11 +40,11 @@ def parse_options() -> argparse.Namespace:
     parser = Parser(prog="scripts/test", description=DESCRIPTION, formatter_class=argparse.RawDescriptionHelpFormatter, allow_abbrev=False)
     parts = parser.add_mutually_exclusive_group()
     for part, text in {
-        "all": "both tiers. The second adds all other tests with real processes, the manual's commands, the browser, PostgreSQL, proxies, "
-        "the packages and the simulator, all with a release build",
+        "all": "both tiers. The second adds lint, simulations, all other tests with real processes, the manual's commands, the browser, PostgreSQL, "
+        "proxies and the packages, mostly with a release build",
         "rest": "only the second tier",
-        "quick": "only lint and unit tests",
-        "simulation": "only the simulator runs of the second tier",
+        "quick": "only the unit tests of the first tier",
+        "simulation": "only the simulated clusters on optimized code: scripted tests and random runs",
         "processes": "only the tests that start real processes, of both tiers",
         "field": "only Tests/Field, including its long tests: distant networks, containers, proxies, slow disks. Needs root",
     }.items():
@@ -53,7 +55,7 @@ def parse_options() -> argparse.Namespace:
         help=f"the release check: like --all --strict, with --seeds {THOROUGH_SEEDS}, the long tests, all cases of the property tests, upgrades "
         "from the previous release, the planted bugs, sanitizers and Valkey. With --filter or a part such as --processes, only those tests",
     )
-    parser.add_argument("--strict", action="store_true", help="fail if a test or a step is skipped for a reason that skips.py does not list")
+    parser.add_argument("--strict", action="store_true", help="fail on a compiler warning, or a skip for a reason that skips.py does not list")
     parser.add_argument(
         "--seeds", type=int, metavar="N", help=f"like --all, with N short simulator runs, N/4 long, N/30 busy and N/2 model runs ({SEEDS})"
     )
@@ -92,16 +94,16 @@ def parse_options() -> argparse.Namespace:
 
 
 def selected_groups(options: argparse.Namespace) -> set[str]:
-    first, second = {"lint", "unit", "first processes"}, {"second processes", "simulation"}
+    first, second = {"unit", "first processes"}, {"lint", "models", "second processes", "simulation"}
     if options.part is None and options.sanitize:
-        return {"unit"}
+        return set(UNIT_GROUPS)
     if options.part is None and (options.thorough or options.seeds or options.filter):
         return first | second
     return {
         None: first,
         "all": first | second,
         "rest": second,
-        "quick": {"lint", "unit"},
+        "quick": {"unit"},
         "simulation": {"simulation"},
         "processes": {"first processes", "second processes"},
         "field": {"field"},
@@ -132,9 +134,25 @@ def lock_build_directory(scratch: pathlib.Path) -> None:
         fcntl.flock(lock, fcntl.LOCK_EX)
 
 
+def tiers_of(groups: set[str], kind: dict[str, Tier]) -> frozenset[Tier]:
+    return frozenset(tier for group, tier in kind.items() if group in groups)
+
+
+def debug_sources(options: argparse.Namespace, groups: set[str]) -> list[str]:
+    """The tests to compile in debug mode. That includes the simulated clusters only if the run has no release build for them."""
+    if target := only_target(options):
+        return [target]
+    targets = [target for target in tiers.swift_targets() if options.filter or options.sanitize or target not in tiers.OPTIMIZED_TARGETS]
+    return [
+        source
+        for target in targets
+        for source in tiers.sources_to_compile(target, tiers_of(groups, PROCESS_GROUPS if target == "ProcessTests" else UNIT_GROUPS))
+    ]
+
+
 def swift_steps(tests: plan.Plan, groups: set[str], is_quick: bool) -> list[Step]:
     """The steps that run the test bundle, which must have been built."""
-    steps = tests.unit_tests(is_quick) if "unit" in groups else []
+    steps = tests.unit_tests(is_quick)
     for group, tier in PROCESS_GROUPS.items():
         if group in groups:
             steps += tests.process_tests(tier)
@@ -169,7 +187,7 @@ def main() -> int:
         os.environ["APUS_THOROUGH"] = "1"
     is_thorough = os.environ.get("APUS_THOROUGH") == "1"
     target = only_target(options)
-    groups = {"unit"} if target else selected_groups(options)
+    groups = set(UNIT_GROUPS) if target else selected_groups(options)
     needs_all_tools = bool(groups & {"second processes", "field"})
     tools = "--tests" if not needs_all_tools else "--thorough-tests" if is_thorough else "--all-tests"
     if subprocess.run(["scripts/setup", "--quiet", tools], check=False).returncode != 0:
@@ -186,9 +204,11 @@ def main() -> int:
         pattern=None if target else options.filter,
         is_thorough=is_thorough,
         max_jobs=options.jobs,
+        unit_tiers=tiers_of(groups, UNIT_GROUPS),
     )
+    sources = debug_sources(options, groups)
     # Builds run in this order. Each one makes tests ready that mostly wait, and the next build uses the CPU time that they leave.
-    steps = [tests.debug_build()] if groups & {*PROCESS_GROUPS, "field"} else []
+    steps = [tests.debug_build(sources)] if groups & {*PROCESS_GROUPS, "field"} else []
     if tests.release_tiers or (needs_all_tools and not options.filter):
         steps.append(plan.release_build())
     if is_thorough and groups & {"second processes", "field"}:
@@ -197,12 +217,14 @@ def main() -> int:
         steps.append(plan.valkey())
     if options.sanitize == "thread" and not (options.part or options.filter):
         steps.append(plan.sanitized_tests(tests, "thread"))
-    elif groups - {"simulation", "field"}:
-        steps.append(tests.test_build(lambda: swift_steps(tests, groups, is_quick=not (is_thorough or options.filter)), [target] if target else []))
-    if groups != {"simulation"}:
-        steps.append(plan.python_packages("lint", "test", *(["test-all"] if needs_all_tools else [])))
+    elif sources:
+        steps.append(tests.test_build(lambda: swift_steps(tests, groups, is_quick=not (is_thorough or options.filter)), sources))
+    steps.append(plan.python_packages(*(["lint", "test-all"] if needs_all_tools else ["test"])))
     if not options.filter:
+        if "second processes" in groups:
+            steps += tests.program_builds(sources)
         if "simulation" in groups:
+            steps.append(plan.optimized_tests(tests))
             steps += plan.simulation(options.seeds or (THOROUGH_SEEDS if is_thorough else SEEDS))
             steps += plan.planted_bugs() if is_thorough else []
         steps += other_steps(tests, groups)
@@ -211,7 +233,10 @@ def main() -> int:
     with directory_in_memory() as tests.process_test_directory:
         runner.run(steps)
     is_strict = options.strict or is_thorough
-    return 0 if report.print_summary(runner, lambda reason: not is_strict or skips.is_expected(reason, is_thorough)) else 1
+    has_passed = report.print_summary(runner, lambda reason: not is_strict or skips.is_expected(reason, is_thorough), allows_warnings=not is_strict)
+    if groups == {"unit", "first processes"}:
+        print("For the rest of CI (lint, simulations and the other cluster tests), run: scripts/test --rest")
+    return 0 if has_passed else 1
 
 
 if __name__ == "__main__":

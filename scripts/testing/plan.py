@@ -1,22 +1,20 @@
-"""The steps of a test run, and the tier of each.
-
-The first tier is `scripts/test`. A Swift suite that no list here names belongs to the second tier if it is in `Tests/ProcessTests`,
-and to the first otherwise. Python tests select their tier with the markers in `.pytest.ini`.
-"""
+"""The steps of a test run."""
 
 import collections.abc
 import dataclasses
-import enum
 import os
 import pathlib
 import re
 import shutil
 import subprocess
 
+import tiers
 from runner import NOT_RUN, Load, Step
+from tiers import Tier
 
 PYTHON = str(pathlib.Path(".build/venv/bin/python").absolute())
-RELEASE_BINARY = pathlib.Path(".build/release-build/release/apus").absolute()
+RELEASE_SCRATCH = pathlib.Path(".build/release-build")
+RELEASE_BINARY = (RELEASE_SCRATCH / "release/apus").absolute()
 PREVIOUS_BINARY = pathlib.Path(".build/previous-release").absolute()
 VALKEY_PREFIX = pathlib.Path(".build/valkey").absolute()
 WORKER_CONFORMANCE = "Tests/Python/test_worker_conformance.py"
@@ -25,7 +23,7 @@ DATA_RACES = "Tests/Python/test_data_races.py"
 
 #: The names of steps that others depend on.
 DEBUG_BUILD = "debug build of apus"
-TEST_BUILD = "debug build of the tests"
+TEST_BUILD = "build of the tests"
 RELEASE_BUILD = "release build"
 PREVIOUS_BUILD = "build of the previous release"
 SIMULATOR_BUILD = "simulator build"
@@ -34,9 +32,7 @@ PYTHON_PACKAGES = "Python packages"
 PACKAGES = "packages"
 VALKEY = "Valkey installation"
 
-#: Compiles each module in one compiler run, instead of one for every 25 files and another for its interface. That saves a quarter
-#: of a cold build. With `-num-threads`, the compiler writes an object for each file, which SwiftPM expects.
-WHOLE_MODULE_FLAGS = "-whole-module-optimization -no-emit-module-separately-wmo -num-threads 1 -Xfrontend -enable-single-module-llvm-emission"
+TEST_PRODUCT = "ApusPackageTests"
 #: Unit test targets that use real sockets, files or timers. The others only compute.
 WAITING_TARGETS = {
     "EventLoop",
@@ -58,22 +54,13 @@ SANITIZED_TARGETS = {
     "address": ("Primitives", "Wire", "Digests", "EventLoop", "Security", "WebServer", "Journal", "Registry", "Peers", "TaskHandlers"),
     "thread": ("EventLoop", "Security", "WebServer", "Journal", "Registry", "Peers", "Node", "HTTPAPI"),
 }
-#: The suites of `Tests/ProcessTests` in the first tier: submit anywhere, steal, kill, restart, status, and the README.
-FIRST_TIER_SUITES = {"AnyNode", "WorkStealing", "Crash", "Restart", "LocalClusterCommands", "ReadmeCommands", "DocumentedLayout"}
 #: The oldest and the newest version that the library supports.
 PYTHON_VERSIONS = ("3.10", "3.15")
 #: Prefixes of the names of the steps that take longest. They start first, so that the run does not end with one of them alone.
 LONGEST = re.compile(
-    "SimulationTests|FeatureTests|TaskHandlersTests|HTTPAPITests|JournalTests|Python|Browser|Field|packages"
+    "FeatureTests|TaskLedgerTests|TaskHandlersTests|HTTPAPITests|JournalTests|Python|Browser|Field|packages"
     "|ProcessTests/(Restart|Crash|Conformance|Partition|LargeResults)"
 )
-
-
-class Tier(enum.Enum):
-    #: Real processes run the debug build, which is ready minutes before the release build.
-    FIRST = enum.auto()
-    #: Real processes run the release build, which needs a fraction of the CPU time.
-    SECOND = enum.auto()
 
 
 @dataclasses.dataclass
@@ -91,15 +78,19 @@ class Plan:
     max_jobs: int = 1
     #: The `TMPDIR` of `Tests/ProcessTests`. The journal's tests and the Python tests keep using the disk.
     process_test_directory: str | None = None
+    #: The tiers whose unit tests run.
+    unit_tiers: frozenset[Tier] = frozenset(Tier)
 
-    def debug_build(self) -> Step:
+    def debug_build(self, sources: collections.abc.Sequence[str]) -> Step:
         """The executable is built on its own, so that the Python tests can run while the Swift tests compile."""
-        return self._swift_build(DEBUG_BUILD, "--product", "apus")
+        return self._swift_build(self._label(DEBUG_BUILD), "apus", sources)
 
-    def test_build(self, tests: collections.abc.Callable[[], list[Step]], only_targets: collections.abc.Sequence[str]) -> Step:
-        step = self._swift_build(self._label(TEST_BUILD), "--build-tests")
-        environment = {"APUS_ONLY": ",".join(only_targets)} if only_targets else {}
-        return dataclasses.replace(step, environment=step.environment | environment, follow_ups=tests)
+    def test_build(self, tests: collections.abc.Callable[[], list[Step]], sources: collections.abc.Sequence[str]) -> Step:
+        return dataclasses.replace(self._swift_build(self._label(TEST_BUILD), TEST_PRODUCT, sources), follow_ups=tests)
+
+    def program_builds(self, sources: collections.abc.Sequence[str]) -> list[Step]:
+        """The Swift programs that Python tests run."""
+        return [self._swift_build(f"build of {program}", program, sources) for program in ("ConformanceWorker", "InteropProgram")]
 
     def unit_tests(self, is_quick: bool) -> list[Step]:
         targets = sorted({test.split(".")[0] for test in self._swift_tests()} - {"ProcessTests"})
@@ -111,40 +102,37 @@ class Plan:
         strays = [test for test in tests if not test.startswith("ProcessTests.ProcessTests/")]
         assert not strays, f"declare these tests in an extension of ProcessTests: {strays}"
         suites = {test.split("/")[1] for test in tests}
-        assert self.pattern or suites >= FIRST_TIER_SUITES, f"these suites do not exist: {FIRST_TIER_SUITES - suites}"
-        return [self._process_step(suite, tier) for suite in sorted(suites) if (suite in FIRST_TIER_SUITES) == (tier is Tier.FIRST)]
+        first = tiers.process_suites(Tier.FIRST)
+        return [self._process_step(suite, tier) for suite in sorted(suites) if (suite in first) == (tier is Tier.FIRST)]
 
     def python_tests(self, tier: Tier) -> Step:
-        markers = "not second_tier and not thorough"
-        if tier is Tier.SECOND:
-            markers = "second_tier or thorough" if self.is_thorough else "second_tier and not thorough"
-        arguments = [
-            "-m",
-            markers,
-            *(f"--ignore={file}" for file in (WORKER_CONFORMANCE, SWIFT_INTEROP, DATA_RACES)),
-            "Tests/Python",
-            "Tests/Scripts",
-        ]
-        return self._pytest_step(f"Python, {tier.name.lower()} tier", arguments, tier, jobs=4)
+        if tier is Tier.FIRST:
+            arguments = ["-m", "not second_tier and not thorough", *tiers.first_tier_python_modules()]
+            return self._pytest_step("Python, first tier", arguments, tier, jobs=2)
+        markers = "second_tier or thorough" if self.is_thorough else "second_tier and not thorough"
+        ignored = [f"--ignore={file}" for file in (WORKER_CONFORMANCE, SWIFT_INTEROP, DATA_RACES)]
+        return self._pytest_step("Python, second tier", ["-m", markers, *ignored, "Tests/Python", "Tests/Scripts"], jobs=4)
 
     def worker_conformance(self) -> Step:
         """It runs its cells concurrently, in enough processes to stall other tests, so it runs last and takes all jobs."""
-        return dataclasses.replace(self._with_swift_programs("Python, worker conformance", WORKER_CONFORMANCE), jobs=self.max_jobs, rank=1)
+        return dataclasses.replace(
+            self._with_swift_program("Python, worker conformance", WORKER_CONFORMANCE, "ConformanceWorker"), jobs=self.max_jobs, rank=1
+        )
 
     def data_races(self) -> Step:
         """Sanitized nodes need all cores, so it runs last and takes all jobs. `APUS_TEST_BINARY` must not replace their executable."""
         step = self._pytest_step(self._label("cluster under load"), ["-rA", DATA_RACES], Tier.FIRST)
         environment = step.environment | {"APUS_TEST_BINARY": str(self.scratch.absolute() / "debug/apus")}
-        return dataclasses.replace(step, after=(PYTHON_PACKAGES, self._label(TEST_BUILD)), environment=environment, jobs=self.max_jobs, rank=1)
+        return dataclasses.replace(step, after=(PYTHON_PACKAGES, self._label(DEBUG_BUILD)), environment=environment, jobs=self.max_jobs, rank=1)
 
     def swift_interop(self) -> Step:
-        return self._with_swift_programs("Python with Swift", SWIFT_INTEROP)
+        return self._with_swift_program("Python with Swift", SWIFT_INTEROP, "InteropProgram")
 
-    def _with_swift_programs(self, name: str, file: str) -> Step:
-        """A step of its own, because it needs Swift programs that are built with the tests."""
+    def _with_swift_program(self, name: str, file: str, program: str) -> Step:
+        """A step of its own, because it waits for one of the `program_builds`."""
         step = self._pytest_step(name, [file])
         environment = {"APUS_TEST_SWIFT_PROGRAMS": str(self.scratch.absolute() / "debug")}
-        return dataclasses.replace(step, after=(*step.after, self._label(TEST_BUILD)), environment=step.environment | environment)
+        return dataclasses.replace(step, after=(*step.after, f"build of {program}"), environment=step.environment | environment)
 
     def python_versions(self) -> list[Step]:
         """The library's tests under the oldest and the newest Python that it supports."""
@@ -185,7 +173,9 @@ class Plan:
 
     def _with_nodes(self, step: Step, tier: Tier) -> Step:
         """Gives the step the executables of its tier, and makes it wait for their builds."""
-        build, binary = (RELEASE_BUILD, RELEASE_BINARY) if tier in self.release_tiers else (DEBUG_BUILD, self.scratch.absolute() / "debug/apus")
+        build, binary = self._label(DEBUG_BUILD), self.scratch.absolute() / "debug/apus"
+        if tier in self.release_tiers:
+            build, binary = RELEASE_BUILD, RELEASE_BINARY
         after = [*step.after, build]
         environment = {"APUS_TEST_BINARY": os.environ.get("APUS_TEST_BINARY") or str(binary), "TEST_APUS_INVARIANTS": "1"}
         if self.is_thorough and tier is Tier.SECOND:
@@ -193,18 +183,24 @@ class Plan:
             environment["APUS_TEST_EARLIER_BINARY"] = os.environ.get("APUS_TEST_EARLIER_BINARY") or str(PREVIOUS_BINARY)
         return dataclasses.replace(step, after=tuple(after), environment=step.environment | environment)
 
-    def _label(self, name: str) -> str:
-        return f"{name} with the {self.sanitizer} sanitizer" if self.sanitizer else name
+    @property
+    def _is_optimized(self) -> bool:
+        return self.scratch == RELEASE_SCRATCH
 
-    def _swift_build(self, name: str, *selection: str) -> Step:
-        # Debug information slows the build down, and only the reports of sanitizers need it.
-        options = ["--sanitize", self.sanitizer] if self.sanitizer else ["-debug-info-format", "none"]
-        # SwiftPM needs an index of the tests, but not of Foundation and the standard library.
-        for flag in ("-index-ignore-system-modules", *(() if self.is_incremental else WHOLE_MODULE_FLAGS.split())):
-            options += ["-Xswiftc", flag]
-        step = build_step(name, ["scripts/packaging/swift-build", *selection, "--scratch-path", str(self.scratch), *options])
-        annotations = {"APUS_THREAD_SANITIZER": "1"} if self.sanitizer == "thread" else {}
-        return dataclasses.replace(step, environment={"APUS_WARNINGS_AS_ERRORS": "1"} | annotations)
+    def _label(self, name: str) -> str:
+        return f"{name} with the {self.sanitizer} sanitizer" if self.sanitizer else f"{name}, optimized" if self._is_optimized else name
+
+    def _swift_build(self, name: str, product: str, sources: collections.abc.Sequence[str]) -> Step:
+        """`sources` selects the tests in the package, or all if it is empty. SwiftPM plans its build again whenever they change."""
+        mode = "release" if self._is_optimized else "incremental" if self.is_incremental else "debug"
+        command = ["scripts/packaging/swift-build", mode, "--product", product, "--scratch-path", str(self.scratch)]
+        if self.sanitizer:
+            # Its reports need debug information.
+            command += ["--sanitize", self.sanitizer, "-debug-info-format", "dwarf"]
+        environment = {"APUS_ONLY": ",".join(sources)} if sources else {}
+        if self.sanitizer == "thread":
+            environment["APUS_THREAD_SANITIZER"] = "1"
+        return dataclasses.replace(build_step(name, command), environment=environment)
 
     def _unit_step(self, target: str, is_quick: bool) -> Step:
         load = Load.WAITING if target.removesuffix("Tests") in WAITING_TARGETS else Load.COMPUTE
@@ -212,6 +208,9 @@ class Plan:
         step.environment.update(APUS_QUICK=str(int(is_quick)))
         # Targets already run in parallel. In one process, tests that compute would hold the threads that others' timers need.
         step.command.append("--no-parallel")
+        if Tier.FIRST not in self.unit_tiers:
+            # The second tier is compiled with the first. A test's ID ends with its source location.
+            step.command += [word for file in tiers.swift_files(target, {Tier.FIRST}) for word in ("--skip", f"/{re.escape(file.name)}:")]
         if self.sanitizer == "address":
             # The journal's crash tests abandon journals on purpose.
             suppressions = pathlib.Path("scripts/testing/leak-suppressions").absolute()
@@ -233,7 +232,8 @@ class Plan:
 
     def _test_bundle(self) -> list[str]:
         """The bundle is run directly, because `swift test` takes seconds to start and locks the build directory."""
-        return [str(self.scratch.absolute() / "debug/ApusPackageTests.xctest"), "--testing-library", "swift-testing"]
+        products = self.scratch.absolute() / ("release" if self._is_optimized else "debug")
+        return [str(products / f"{TEST_PRODUCT}.xctest"), "--testing-library", "swift-testing"]
 
 
 def build_step(name: str, command: list[str]) -> Step:
@@ -271,8 +271,15 @@ def previous_release() -> Step:
 
 def packages(install: bool) -> Step:
     step = test_step(PACKAGES, ["scripts/package", *(["--test"] if install else [])])
-    step = dataclasses.replace(step, after=(RELEASE_BUILD,))
+    # The default compression of the Debian package takes a minute, so only the release check uses it.
+    step = dataclasses.replace(step, after=(RELEASE_BUILD,), environment={} if install else {"DPKG_DEB_COMPRESSOR_LEVEL": "1"})
     return step if os.geteuid() == 0 and shutil.which("debootstrap") else unavailable(step, "root and debootstrap")
+
+
+def optimized_tests(run: Plan) -> Step:
+    """Links the tests of simulated clusters with the modules of the release build, and then runs them."""
+    tests = dataclasses.replace(run, scratch=RELEASE_SCRATCH, sanitizer=None)
+    return tests.test_build(lambda: tests.unit_tests(is_quick=not run.is_thorough), tiers.OPTIMIZED_TARGETS)
 
 
 def simulation(seeds: int) -> list[Step]:
@@ -303,10 +310,10 @@ def planted_bugs() -> list[Step]:
 def sanitized_tests(run: Plan, sanitizer: str) -> Step:
     """Builds this sanitizer's `SANITIZED_TARGETS`, and then runs their tests at the quick scale. `thread` also tests a real cluster."""
     tests = dataclasses.replace(run, scratch=run.scratch / f"thorough-{sanitizer}", sanitizer=sanitizer, is_incremental=False)
-    has_cluster = sanitizer == "thread"
+    targets = [f"{target}Tests" for target in SANITIZED_TARGETS[sanitizer]]
 
     def steps() -> list[Step]:
         units = [dataclasses.replace(step, environment=step.environment | {"APUS_THOROUGH": "0"}) for step in tests.unit_tests(is_quick=True)]
-        return units + ([tests.data_races()] if has_cluster else [])
+        return units + ([tests.debug_build(targets), tests.data_races()] if sanitizer == "thread" else [])
 
-    return tests.test_build(steps, [f"{target}Tests" for target in SANITIZED_TARGETS[sanitizer]] + (["apus"] if has_cluster else []))
+    return tests.test_build(steps, targets)

@@ -2,26 +2,30 @@
 
 import collections
 import collections.abc
+import os
 import re
 import time
 
 from runner import NOT_RUN, Result, Runner
 
-SLOWEST_COUNT = 10
+SLOWEST_COUNT = 5
 MAX_ERROR_LINES = 40
 MAX_FAILED_TESTS = 10
 #: Finds the cause of a failure that no report describes, such as a compiler error or a crash.
 ERROR_LINE = re.compile(r"error:|✘|↳|Fatal|Sanitizer|^VIOLATIONS|SURVIVES")
+#: A compiler warning about the project's own code. A compiler flag would make the builds of users fail with a newer toolchain, or keep
+#: the tests from sharing them.
+WARNING_LINE = re.compile(rf"^{re.escape(os.getcwd())}/((?:Sources|Tests)/\S+\.swift:\d+:\d+: warning: .*)", re.MULTILINE)
 NOTABLE_LINE = re.compile(r"^(?:measured:|\d+ runs|faults:|recovery after healing|no violation|all \d+ planted).*", re.MULTILINE)
 
 
-def print_summary(runner: Runner, is_skip_allowed: collections.abc.Callable[[str], bool]) -> bool:
+def print_summary(runner: Runner, is_skip_allowed: collections.abc.Callable[[str], bool], allows_warnings: bool = True) -> bool:
     """Returns whether the run passed: no step failed, and `is_skip_allowed` accepts the reason of every skip."""
     results = list(runner.results.values())
-    print()
     for result in results:
         for line in NOTABLE_LINE.findall(result.output):
             print(line)
+    print_slowest_steps(results)
     print_slowest_tests(results)
     skips = skips_by_reason(results)
     for reason, names in skips.items():
@@ -33,13 +37,18 @@ def print_summary(runner: Runner, is_skip_allowed: collections.abc.Callable[[str
     print()
     failures = [result.step.name for result in results if result.failed]
     failures += [f"unexpected skip of {names[0]}: {reason}" for reason, names in skips.items() if not is_skip_allowed(reason)]
+    warnings = sorted({line for result in results for line in WARNING_LINE.findall(result.output)})
+    for warning in warnings[:MAX_ERROR_LINES]:
+        print(warning)
+    if warnings and not allows_warnings:
+        failures.append("the compiler printed warnings")
     for failure in failures:
         print(f"FAILED {failure}")
     print_failed_tests(results)
     tests = [test for result in results for test in result.tests if test.skip_reason is None]
     failed_count = sum(bool(test.failures) for test in tests)
     counts = f"{len(tests) - failed_count} tests passed, {failed_count} failed, {sum(map(len, skips.values()))} skipped"
-    duration = f"{len(results)} steps in {time.monotonic() - runner.started:.0f} s"
+    duration = f"{len(results)} steps in {time.monotonic() - runner.started:.0f} s, CPU {sum(result.cpu_seconds for result in results):.0f} s"
     print(f"{'FAILED' if failures else 'PASSED'}: {counts}; {duration}; logs are in {runner.logs}")
     return not failures
 
@@ -54,6 +63,12 @@ def skips_by_reason(results: list[Result]) -> dict[str, list[str]]:
             if test.skip_reason is not None:
                 skips[test.skip_reason].append(f"{result.step.name}: {test.name}")
     return dict(sorted(skips.items()))
+
+
+def print_slowest_steps(results: list[Result]) -> None:
+    print("\nslowest steps, in CPU time:")
+    for result in sorted(results, key=lambda result: -result.cpu_seconds)[:SLOWEST_COUNT]:
+        print(f"{result.cpu_seconds:7.1f} s  {result.step.name}")
 
 
 def print_slowest_tests(results: list[Result]) -> None:

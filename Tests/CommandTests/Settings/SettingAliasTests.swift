@@ -15,12 +15,15 @@ import Testing
         ("on-partition", "on-split", "stop"),
     ]
 
+    /// Parsing takes most of these tests' time.
+    private static let noOptions = Result { try NodeCommand.parse([]).options }
+
     private func sources(_ arguments: [String] = [], environment: [String: String] = [:], file: String? = nil) throws
         -> SettingSources
     {
-        let command = try NodeCommand.parse(arguments)
-        return SettingSources(
-            options: command.options, environment: environment,
+        SettingSources(
+            options: try arguments.isEmpty ? Self.noOptions.get() : NodeCommand.parse(arguments).options,
+            environment: environment,
             file: file.map { ("apus.conf", $0) })
     }
 
@@ -67,10 +70,9 @@ import Testing
     }
 
     @Test func everySettingHasAFlagUnderEachName() throws {
-        for setting in NodeSetting.all {
-            for flag in [setting.flag, setting.releasedFlag] {
-                #expect(try sources([flag, "x"]).values[setting]?.origin == .flag(flag))
-            }
+        for flag in [\NodeSetting.flag, \.releasedFlag] {
+            let values = try sources(NodeSetting.all.flatMap { [$0[keyPath: flag], "x"] }).values
+            for setting in NodeSetting.all { #expect(values[setting]?.origin == .flag(setting[keyPath: flag])) }
         }
     }
 

@@ -1,3 +1,4 @@
+import ApusMutator
 import ApusPrimitives
 import ApusService
 import Foundation
@@ -7,7 +8,7 @@ import Testing
 
 extension ProcessTests {
     /// The client commands against real nodes, run from a shell as a user or a script would run them.
-    @Suite struct ClientCommands {
+    @Suite(.secondTier) struct ClientCommands {
         private struct Shell {
             let cluster: LocalCluster
 

@@ -1,5 +1,6 @@
 import ApusAPIModel
 import ApusAPIReports
+import ApusMutator
 import Foundation
 import Testing
 
@@ -7,7 +8,7 @@ import Testing
 
 extension ProcessTests {
     /// Administrative requests that one node forwards to another.
-    @Suite struct NodeAdministration {
+    @Suite(.secondTier) struct NodeAdministration {
         @Test func anyNodeChangesLogLevelOfAnotherNode() async throws {
             try await LocalCluster.run(.init(nodes: 2)) { cluster in
                 let (entryNode, other) = (cluster.nodes[0], cluster.nodes[1])

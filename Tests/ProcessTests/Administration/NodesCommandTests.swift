@@ -1,4 +1,5 @@
 import ApusAPIReports
+import ApusMutator
 import Foundation
 import Testing
 
@@ -6,7 +7,7 @@ import Testing
 
 extension ProcessTests {
     /// The commands that manage the nodes of a cluster that `up` did not start.
-    @Suite struct NodesCommands {
+    @Suite(.secondTier) struct NodesCommands {
         private struct NodeList: Decodable {
             var nodes: [MemberDocument]
         }

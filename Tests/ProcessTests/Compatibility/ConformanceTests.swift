@@ -1,5 +1,6 @@
 import ApusAPIModel
 import ApusAPIReports
+import ApusMutator
 import Foundation
 import Testing
 
@@ -7,7 +8,7 @@ import Testing
 
 extension ProcessTests {
     /// Third-party tools check the server against its own OpenAPI document.
-    @Suite struct Conformance {
+    @Suite(.secondTier) struct Conformance {
         static let python = ProcessInfo.processInfo.environment["APUS_PYTHON"]
 
         /// Paths that the fuzzer must skip, because they would drain or stop the node under test.

@@ -1,5 +1,6 @@
 import ApusAPIModel
 import ApusAPIReports
+import ApusMutator
 import ApusPrimitives
 import ApusService
 import Foundation
@@ -9,7 +10,7 @@ import Testing
 
 extension ProcessTests {
     /// The example requests from the project's original specifications work unchanged on any node.
-    @Suite struct DocumentedRequests {
+    @Suite(.secondTier) struct DocumentedRequests {
         private static let submissions: [(path: String, body: String, priority: Int, result: String)] = [
             (
                 "/api/tasks",

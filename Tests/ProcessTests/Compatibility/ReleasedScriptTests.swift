@@ -1,3 +1,4 @@
+import ApusMutator
 import Foundation
 import Testing
 
@@ -5,7 +6,7 @@ import Testing
 
 extension ProcessTests {
     /// Arguments and output that scripts for earlier releases rely on.
-    @Suite struct ReleasedScripts {
+    @Suite(.secondTier) struct ReleasedScripts {
         @Test func releasedArgumentsAreAcceptedAndReleasedRowsArePrinted() async throws {
             try await LocalCluster.run(.init(nodes: 1, hasRedis: false)) { cluster in
                 let home = cluster.workDirectory + "/home"

@@ -1,4 +1,5 @@
 import ApusAPIModel
+import ApusMutator
 import ApusPrimitives
 import Testing
 
@@ -7,7 +8,7 @@ import Testing
 extension ProcessTests {
     /// With `delivery: at_most_once`, a task that may have started never starts again unless a client retries it
     /// explicitly.
-    @Suite struct AtMostOnce {
+    @Suite(.secondTier) struct AtMostOnce {
         @Test func interruptedTaskFailsAndRunsAgainOnlyAfterManualRetry() async throws {
             try await LocalCluster.run(.init(slots: 1, hasRedis: false)) { cluster in
                 let file = #""count_file": "runs.txt""#

@@ -1,4 +1,5 @@
 import ApusAPIModel
+import ApusMutator
 import ApusPrimitives
 import Foundation
 import Testing
@@ -11,7 +12,7 @@ extension ProcessTests {
     ///
     /// `APUS_CHAOS_ROUNDS` sets the number of faults (default 5). `APUS_CHAOS_SEED` sets the seed, which is otherwise
     /// random and is always printed.
-    @Suite struct Chaos {
+    @Suite(.secondTier) struct Chaos {
         private enum Fault: CaseIterable {
             case killOne, killTwo, killAll, loseDisk, pauseOne, pauseTwo, isolate, oneWay, flap, cutLink
 

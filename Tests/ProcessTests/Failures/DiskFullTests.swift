@@ -1,4 +1,5 @@
 import ApusAPIModel
+import ApusMutator
 import ApusPrimitives
 import Foundation
 import HTTPTypes
@@ -8,7 +9,7 @@ import Testing
 
 extension ProcessTests {
     /// With a full disk, a node rejects new tasks with an actionable error, finishes accepted tasks, and loses no data.
-    @Suite(.enabled("requires permission to mount a small disk") { await SmallDisk.isAvailable })
+    @Suite(.secondTier, .enabled("requires permission to mount a small disk") { await SmallDisk.isAvailable })
     struct DiskFull {
         /// The disk size. The journal reserves two segments of 64 MiB at a time.
         private static let megabytes = 200

@@ -1,4 +1,5 @@
 import ApusAPIModel
+import ApusMutator
 import ApusPrimitives
 import Foundation
 import Testing
@@ -8,7 +9,7 @@ import Testing
 extension ProcessTests {
     /// Two clusters with the same name run on one machine, and a node of one cluster takes the address of a dead node
     /// of the other.
-    @Suite struct ForeignNodes {
+    @Suite(.secondTier) struct ForeignNodes {
         private static let task = #"{"task_type": "sleep", "payload": {"milliseconds": 20, "count_file": "runs.txt"}}"#
 
         @Test func foreignNodeAtAddressOfDeadNodeIsIgnored() async throws {

@@ -1,4 +1,5 @@
 import ApusAPIModel
+import ApusMutator
 import ApusPrimitives
 import Foundation
 import Testing
@@ -7,7 +8,7 @@ import Testing
 
 extension ProcessTests {
     /// Tasks whose handler crashes the process. They use the `trap` task type, which exists only in debug builds.
-    @Suite struct HandlerCrashes {
+    @Suite(.secondTier) struct HandlerCrashes {
         private static let task =
             #"{"task_type": "trap", "payload": "one", "max_retries": 1, "retry": {"backoff": "none"}}"#
 

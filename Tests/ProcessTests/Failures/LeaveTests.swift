@@ -1,4 +1,5 @@
 import ApusAPIModel
+import ApusMutator
 import ApusPrimitives
 import Foundation
 import Testing
@@ -7,7 +8,7 @@ import Testing
 
 extension ProcessTests {
     /// On SIGTERM, a node hands over its tasks and leaves without interrupting any of them.
-    @Suite struct Leave {
+    @Suite(.secondTier) struct Leave {
         @Test func gracefulLeaveInterruptsNoTasks() async throws {
             try await LocalCluster.run { cluster in
                 let leavingNode = cluster.nodes[0]

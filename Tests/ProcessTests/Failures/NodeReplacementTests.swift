@@ -1,4 +1,5 @@
 import ApusAPIModel
+import ApusMutator
 import ApusPrimitives
 import Foundation
 import Testing
@@ -7,7 +8,7 @@ import Testing
 
 extension ProcessTests {
     /// A node returns after another node has taken its name, or joins after Redis has lost the member list.
-    @Suite struct NodeReplacement {
+    @Suite(.secondTier) struct NodeReplacement {
         /// How the replaced node was taken out of service.
         enum Absence: CaseIterable { case stopped, killed }
 

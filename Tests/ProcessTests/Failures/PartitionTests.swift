@@ -1,4 +1,5 @@
 import ApusAPIModel
+import ApusMutator
 import ApusPrimitives
 import Foundation
 import Testing
@@ -8,7 +9,7 @@ import Testing
 extension ProcessTests {
     /// Network faults. Each node runs in its own network namespace, connected by a virtual switch that can block, drop
     /// and delay frames.
-    @Suite(.enabled("requires network namespaces") { await NetworkNamespace.isAvailable })
+    @Suite(.secondTier, .enabled("requires network namespaces") { await NetworkNamespace.isAvailable })
     struct Partition {
         private static let task = #"{"task_type": "sleep", "payload": {"milliseconds": 40, "count_file": "runs.txt"}}"#
 

@@ -1,4 +1,5 @@
 import ApusAPIModel
+import ApusMutator
 import ApusPrimitives
 import Foundation
 import Testing
@@ -8,7 +9,7 @@ import Testing
 extension ProcessTests {
     /// A node is suspended for ten seconds. After it resumes, it must discover that other nodes have taken over its
     /// tasks.
-    @Suite struct Pause {
+    @Suite(.secondTier) struct Pause {
         @Test func pausedNodeLosesNoTasksAndRejoins() async throws {
             try await LocalCluster.run { cluster in
                 let pausedNode = cluster.nodes[2]

@@ -1,3 +1,4 @@
+import ApusMutator
 import ApusPrimitives
 import Foundation
 import Testing
@@ -7,7 +8,7 @@ import Testing
 extension ProcessTests {
     /// Programs started by `exec` tasks must terminate with their node, even though a killed node cannot stop them
     /// itself.
-    @Suite struct ProgramTermination {
+    @Suite(.secondTier) struct ProgramTermination {
         private func isRunning(_ pid: pid_t) -> Bool {
             let state = try? String(contentsOfFile: "/proc/\(pid)/stat", encoding: .utf8)
             return state?.contains(") Z ") == false

@@ -1,4 +1,5 @@
 import ApusAPIModel
+import ApusMutator
 import ApusPrimitives
 import Testing
 
@@ -7,7 +8,7 @@ import Testing
 extension ProcessTests {
     /// Redis stops, restarts empty, or is flushed. No node may die, no task may be lost, and all results must
     /// eventually reach Redis.
-    @Suite struct RedisOutage {
+    @Suite(.secondTier) struct RedisOutage {
         @Test func tasksRunDuringRedisOutageAndResultsAreWrittenAfterwards() async throws {
             try await LocalCluster.run { cluster in
                 let payload = #"{"milliseconds": 50}"#

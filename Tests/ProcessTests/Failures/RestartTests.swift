@@ -1,4 +1,5 @@
 import ApusAPIModel
+import ApusMutator
 import ApusPrimitives
 import Foundation
 import Testing
@@ -7,7 +8,7 @@ import Testing
 
 extension ProcessTests {
     /// `kill -9` of all nodes. Every acknowledged task is on disk and is recovered after the restart.
-    @Suite struct Restart {
+    @Suite(.secondTier) struct Restart {
         enum Scenario: String, CaseIterable {
             case allComeBack
             case oneDiskIsLost

@@ -1,11 +1,12 @@
 import ApusAPIModel
+import ApusMutator
 import Testing
 
 @testable import ApusClientCommands
 
 extension ProcessTests {
     /// Two clusters stay separate even if they share a Redis and one cluster has the other's nodes as seeds.
-    @Suite struct TwoClusters {
+    @Suite(.secondTier) struct TwoClusters {
         @Test func clustersSharingRedisAndSeedsStaySeparate() async throws {
             try await LocalCluster.run(.init(nodes: 2, name: "left")) { left in
                 let foreignPorts = left.nodes.map(\.peerPort)

@@ -1,4 +1,5 @@
 import ApusAPIModel
+import ApusMutator
 import ApusPrimitives
 import Foundation
 import Testing
@@ -7,7 +8,7 @@ import Testing
 
 extension ProcessTests {
     /// A cluster keeps working during a rolling upgrade.
-    @Suite struct Upgrade {
+    @Suite(.secondTier) struct Upgrade {
         private static let tasksPerPhase = 50
 
         /// Returns tasks with the `submitted_by` field. Some are delayed across later upgrade steps, so they pass

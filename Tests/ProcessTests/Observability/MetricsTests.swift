@@ -1,3 +1,4 @@
+import ApusMutator
 import ApusPrimitives
 import ApusService
 import Foundation
@@ -7,7 +8,7 @@ import Testing
 
 extension ProcessTests {
     /// The Prometheus metrics, and the bundled rule and dashboard files.
-    @Suite struct Metrics {
+    @Suite(.secondTier) struct Metrics {
         private static let hasPromtool = findExecutable("promtool") != nil
         private static let prometheusDirectory = Manual.project.appending(path: "scripts/deploy/prometheus").path
 

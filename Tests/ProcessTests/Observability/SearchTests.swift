@@ -1,5 +1,6 @@
 import ApusAPIModel
 import ApusAPIReports
+import ApusMutator
 import ApusPrimitives
 import ApusService
 import Foundation
@@ -9,7 +10,7 @@ import Testing
 
 extension ProcessTests {
     /// Searching for tasks, and applying bulk changes to the matches.
-    @Suite struct Searches {
+    @Suite(.secondTier) struct Searches {
         private func deadLetterGroups(at node: TestNode, _ query: String = "") async throws -> DeadLetterGroupsDocument
         {
             let document = try await node.get("/api/dead-letters/groups" + query, as: DeadLetterGroupsDocument.self)

@@ -1,4 +1,5 @@
 import ApusAPIModel
+import ApusMutator
 import ApusPrimitives
 import Testing
 
@@ -6,7 +7,7 @@ import Testing
 
 extension ProcessTests {
     /// Task traces, as an OpenTelemetry collector receives them.
-    @Suite struct Traces {
+    @Suite(.secondTier) struct Traces {
         private static let trace = "4bf92f3577b34da6a3ce929d0e0e4736"
 
         /// The node that runs the first attempt is killed and never exports its span. With `ownerDies`, that node also

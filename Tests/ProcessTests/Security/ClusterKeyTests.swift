@@ -1,5 +1,6 @@
 import ApusAPIModel
 import ApusAPIReports
+import ApusMutator
 import ApusPrimitives
 import ApusSecurity
 import ApusWire
@@ -11,7 +12,7 @@ import Testing
 
 extension ProcessTests {
     /// Enabling, rotating and disabling the cluster key on a running cluster, and rejecting nodes that lack the key.
-    @Suite struct ClusterKeys {
+    @Suite(.secondTier) struct ClusterKeys {
         private func keyFile(of node: TestNode) -> String { node.dataDirectory + ".key" }
 
         private func writeKeyFile(_ text: String, for node: TestNode) throws {

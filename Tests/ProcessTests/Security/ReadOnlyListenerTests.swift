@@ -1,4 +1,5 @@
 import ApusAPIModel
+import ApusMutator
 import ApusPrimitives
 import HTTPTypes
 import Testing
@@ -6,7 +7,7 @@ import Testing
 @testable import ApusClientCommands
 
 extension ProcessTests {
-    @Suite struct ReadOnlyListener {
+    @Suite(.secondTier) struct ReadOnlyListener {
         /// The `--read-only` address serves the API and the dashboard, but rejects changes.
         @Test func readOnlyListenerServesReadsAndRejectsWrites() async throws {
             let port = try LocalCluster.choosePorts(1)[0]

@@ -1,5 +1,6 @@
 import ApusAPIModel
 import ApusEventLoop
+import ApusMutator
 import ApusPrimitives
 import ApusWebServer
 import Foundation
@@ -11,7 +12,7 @@ import Testing
 
 extension ProcessTests {
     /// Named secrets. An HTTP server and a program receive a secret and echo it, but the cluster never stores it.
-    @Suite struct Secrets {
+    @Suite(.secondTier) struct Secrets {
         private static let secret = "tok_4f9a1c77e2b05d38"
 
         /// The requests that the test server has received.

@@ -1,5 +1,6 @@
 import Apus
 import ApusAPIModel
+import ApusMutator
 import ApusPrimitives
 import Foundation
 import Testing
@@ -8,7 +9,7 @@ import Testing
 
 extension ProcessTests {
     /// API tokens on real nodes. A revocation is in effect on all nodes by the time its request returns.
-    @Suite struct Tokens {
+    @Suite(.secondTier) struct Tokens {
         /// A request that curl runs in the background, so that it can be a long poll or a stream.
         private struct CurlRequest {
             let process: ProcessIdentity

@@ -1,3 +1,4 @@
+import ApusMutator
 import ApusPrimitives
 import ApusWire
 import Foundation
@@ -8,7 +9,7 @@ import Testing
 
 extension ProcessTests {
     /// A non-member that knows the cluster name connects to the peer port.
-    @Suite struct UnauthenticatedPeers {
+    @Suite(.secondTier) struct UnauthenticatedPeers {
         @Test func leaveCommandFromNonMemberIsRejected() async throws {
             try await LocalCluster.run(.init(nodes: 1)) { cluster in
                 let node = cluster.nodes[0]

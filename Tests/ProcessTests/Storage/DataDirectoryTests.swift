@@ -1,4 +1,5 @@
 import ApusAPIModel
+import ApusMutator
 import ApusPrimitives
 import Foundation
 import Testing
@@ -8,7 +9,7 @@ import Testing
 extension ProcessTests {
     /// Startup with a modified or damaged data directory. A node repairs what its peers or a second copy can restore.
     /// For any other problem, the node exits with an error that explains the fix.
-    @Suite struct DataDirectory {
+    @Suite(.secondTier) struct DataDirectory {
         /// Returns the paths of the journal segments, oldest first.
         private func segments(of node: TestNode) throws -> [String] {
             try FileManager.default.contentsOfDirectory(atPath: node.dataDirectory).filter { $0.hasPrefix("journal-") }

@@ -1,4 +1,5 @@
 import ApusAPIModel
+import ApusMutator
 import ApusPrimitives
 import Foundation
 import Testing
@@ -7,7 +8,7 @@ import Testing
 
 extension ProcessTests {
     /// Multi-megabyte results are stored on two nodes, and are re-replicated when a holder is lost.
-    @Suite struct LargeResults {
+    @Suite(.secondTier) struct LargeResults {
         private static let partBytes = 900_000
         private static let partCount = 10
 

@@ -1,6 +1,7 @@
 import ApusAPIModel
 import ApusEventLoop
 import ApusJournal
+import ApusMutator
 import ApusPrimitives
 import Foundation
 import Testing
@@ -10,7 +11,7 @@ import Testing
 
 extension ProcessTests {
     /// A journal record that is intact on disk, but that this version cannot decode.
-    @Suite struct UnreadableRecord {
+    @Suite(.secondTier) struct UnreadableRecord {
         /// An entry for ledger 1 with an unknown kind.
         private static let record: [UInt8] = [1, 1, 0, 1, 1, 200, 1, 0xFF]
 

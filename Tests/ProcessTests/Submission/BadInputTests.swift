@@ -1,4 +1,5 @@
 import ApusAPIModel
+import ApusMutator
 import HTTPTypes
 import Testing
 
@@ -6,7 +7,7 @@ import Testing
 
 extension ProcessTests {
     /// Invalid requests get a problem document and leave the node working.
-    @Suite struct BadInput {
+    @Suite(.secondTier) struct BadInput {
         private struct Case {
             var method = HTTPRequest.Method.post
             var path = "/api/tasks"

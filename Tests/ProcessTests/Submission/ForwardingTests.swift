@@ -1,4 +1,5 @@
 import ApusAPIModel
+import ApusMutator
 import ApusPrimitives
 import HTTPTypes
 import Testing
@@ -8,7 +9,7 @@ import Testing
 extension ProcessTests {
     /// A node that cannot accept a task forwards it, at most one hop. If no node can accept the task, the client gets a
     /// `Retry-After` header.
-    @Suite struct Forwarding {
+    @Suite(.secondTier) struct Forwarding {
         private let longSleepPayload = #"{"seconds": 5}"#
 
         @Test func fullNodeForwardsSubmissions() async throws {

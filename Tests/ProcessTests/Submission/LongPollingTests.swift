@@ -1,4 +1,5 @@
 import ApusAPIModel
+import ApusMutator
 import ApusPrimitives
 import HTTPTypes
 import Testing
@@ -7,7 +8,7 @@ import Testing
 
 extension ProcessTests {
     /// A submission or query can wait for a task's outcome on any node, even across a failover.
-    @Suite struct LongPolling {
+    @Suite(.secondTier) struct LongPolling {
         @Test func submitWithWaitReturnsOutcomeOr202AfterTimeout() async throws {
             try await LocalCluster.run { cluster in
                 for node in cluster.nodes.prefix(2) {

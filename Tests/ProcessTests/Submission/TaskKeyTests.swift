@@ -1,4 +1,5 @@
 import ApusAPIModel
+import ApusMutator
 import ApusPrimitives
 import Foundation
 import Testing
@@ -7,7 +8,7 @@ import Testing
 
 extension ProcessTests {
     /// Idempotency keys and ordering keys on real nodes, with concurrent submissions, a crash and a rejoin.
-    @Suite struct TaskKeys {
+    @Suite(.secondTier) struct TaskKeys {
         private struct SubmissionResult: Hashable {
             var id: TaskID
             var status: UInt

@@ -1,4 +1,5 @@
 import Apus
+import ApusMutator
 import ApusNode
 import Foundation
 import Testing
@@ -7,7 +8,7 @@ import Testing
 
 extension ProcessTests {
     /// A node embedded in a user's program, which here is the test process.
-    @Suite struct EmbeddedNodes {
+    @Suite(.secondTier) struct EmbeddedNodes {
         struct Double: TaskParameters {
             static let taskType = "double"
             typealias Output = Int

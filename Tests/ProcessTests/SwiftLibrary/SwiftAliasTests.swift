@@ -1,10 +1,11 @@
 import Apus
+import ApusMutator
 import ApusNode
 import Testing
 
 extension ProcessTests {
     /// Programs that use the released names of the Swift libraries must keep compiling and working.
-    @Suite struct SwiftAliases {
+    @Suite(.secondTier) struct SwiftAliases {
         @Test(arguments: [("APUS_REDIS", "APUS_TRUSTED_NETWORK"), ("APUS_REGISTRY", "APUS_OPEN")])
         func embeddedNodeReadsCurrentAndReleasedEnvironmentVariables(redis: String, trusted: String) {
             let options = NodeOptions.from(environment: [redis: "redis://127.0.0.1:1", trusted: "true"])

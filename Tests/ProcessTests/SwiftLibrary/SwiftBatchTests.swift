@@ -1,4 +1,5 @@
 import Apus
+import ApusMutator
 import ApusTesting
 import ApusWebServer
 import Foundation
@@ -8,7 +9,7 @@ import Testing
 
 extension ProcessTests {
     /// Batch submission over HTTP, including lost responses.
-    @Suite struct SwiftBatches {
+    @Suite(.secondTier) struct SwiftBatches {
         struct Load: TaskParameters {
             static let taskType = "load"
             var text: String

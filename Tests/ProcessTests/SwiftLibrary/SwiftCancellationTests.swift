@@ -1,9 +1,10 @@
 import Apus
+import ApusMutator
 import ApusWebServer
 import Testing
 
 extension ProcessTests {
-    @Suite struct SwiftCancellation {
+    @Suite(.secondTier) struct SwiftCancellation {
         /// With a response cache, `URLSession` on Linux crashes the process if a request is cancelled just as it starts.
         @Test func cancellingRequestsAsTheyStartLeavesTheClientUsable() async throws {
             try await withFakeNode(handler: { _ in Response(status: .noContent) }) { url in

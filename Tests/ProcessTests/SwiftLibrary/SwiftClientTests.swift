@@ -1,6 +1,7 @@
 import Apus
 import ApusAPIModel
 import ApusAPIReports
+import ApusMutator
 import Foundation
 import Synchronization
 import Testing
@@ -9,7 +10,7 @@ import Testing
 
 extension ProcessTests {
     /// The Swift client against real nodes.
-    @Suite struct SwiftClients {
+    @Suite(.secondTier) struct SwiftClients {
         struct Photo: TaskParameters {
             static let taskType = "photo"
             struct Output: Codable, Equatable { var seenAt: Date }

@@ -1,4 +1,5 @@
 import Apus
+import ApusMutator
 import ApusWebServer
 import Foundation
 import Synchronization
@@ -16,7 +17,7 @@ extension TaskHandle {
 
 extension ProcessTests {
     /// The Swift client with nodes that hold requests. No test measures time: a held request is never answered.
-    @Suite(.timeLimit(.minutes(3))) struct SwiftDeadlines {
+    @Suite(.secondTier, .timeLimit(.minutes(3))) struct SwiftDeadlines {
         struct Job: TaskParameters {
             static let taskType = "job"
             typealias Output = Int

@@ -1,4 +1,5 @@
 import Apus
+import ApusMutator
 import ApusPrimitives
 import Foundation
 import Synchronization
@@ -6,7 +7,7 @@ import Testing
 
 extension ProcessTests {
     /// The JSON encoding of the Swift library, which must interoperate with other versions and languages.
-    @Suite struct SwiftEncoding {
+    @Suite(.secondTier) struct SwiftEncoding {
         struct Photo: TaskParameters {
             static let taskType = "photo"
             struct Output: Codable, Equatable { var seenAt: Date }

@@ -1,4 +1,5 @@
 import Apus
+import ApusMutator
 import Foundation
 import Synchronization
 import Testing
@@ -6,7 +7,7 @@ import Testing
 extension ProcessTests {
     /// How a Swift worker reports failures that a node would reject unmodified, and the defaults that the client adds
     /// to requests.
-    @Suite struct SwiftFailures {
+    @Suite(.secondTier) struct SwiftFailures {
         struct Misbehave: TaskParameters {
             static let taskType = "odd-in-swift"
             static let options = TaskOptions(maxRetries: 1)

@@ -1,4 +1,5 @@
 import Apus
+import ApusMutator
 import ApusTesting
 import Foundation
 import Synchronization
@@ -6,7 +7,7 @@ import Testing
 
 extension ProcessTests {
     /// Middleware, chunk handlers, timing and schedules with an in-memory cluster.
-    @Suite struct SwiftHandlers {
+    @Suite(.secondTier) struct SwiftHandlers {
         struct Insert: TaskParameters {
             static let taskType = "insert"
             static let options = TaskOptions(maxRetries: 1, retry: .fixed(10))

@@ -1,4 +1,5 @@
 import Apus
+import ApusMutator
 import Foundation
 import Synchronization
 import Testing
@@ -6,7 +7,7 @@ import Testing
 extension ProcessTests {
     /// Uses every public name that `Apus` had in its first release, with all parameters. Add to this test, but never
     /// remove from it.
-    @Suite struct SwiftLibrary {
+    @Suite(.secondTier) struct SwiftLibrary {
         struct Sum: TaskParameters {
             static let taskType = "sum"
             static var formerTypes: [String] { ["add"] }

@@ -1,4 +1,5 @@
 import Apus
+import ApusMutator
 import ApusNode
 import Foundation
 import Logging
@@ -6,7 +7,7 @@ import Testing
 
 extension ProcessTests {
     /// The log lines of Swift handlers reach the task, from a worker and from an embedded node.
-    @Suite struct SwiftLogCapture {
+    @Suite(.secondTier) struct SwiftLogCapture {
         struct Charge: TaskParameters {
             static let taskType = "charge"
             var hangs: Bool

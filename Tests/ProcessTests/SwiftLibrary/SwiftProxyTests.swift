@@ -1,11 +1,12 @@
 import Apus
+import ApusMutator
 import ApusWebServer
 import Foundation
 import Synchronization
 import Testing
 
 extension ProcessTests {
-    @Suite struct SwiftProxies {
+    @Suite(.secondTier) struct SwiftProxies {
         private final class RequestLog: Sendable { let targets = Mutex<[String]>([]) }
 
         /// A reverse proxy may serve the API under a path prefix.

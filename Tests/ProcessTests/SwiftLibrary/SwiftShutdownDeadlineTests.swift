@@ -1,4 +1,5 @@
 import Apus
+import ApusMutator
 import ApusPrimitives
 import ApusWebServer
 import Foundation
@@ -9,7 +10,7 @@ import Testing
 @testable import ApusClientCommands
 
 extension ProcessTests {
-    @Suite struct SwiftShutdownDeadline {
+    @Suite(.secondTier) struct SwiftShutdownDeadline {
         struct Quick: TaskParameters { static let taskType = "quick" }
 
         private enum Event { case taskGranted, outcomeReported, workerStopped }

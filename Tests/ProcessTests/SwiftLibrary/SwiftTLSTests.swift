@@ -1,4 +1,5 @@
 import Apus
+import ApusMutator
 import Foundation
 import Testing
 
@@ -6,7 +7,7 @@ import Testing
 
 extension ProcessTests {
     /// The Swift library with an HTTPS node. The other TLS tests are in `Tests/Python/test_tls.py`.
-    @Suite struct SwiftTLS {
+    @Suite(.secondTier) struct SwiftTLS {
         private static let variable = "TEST_APUS_HTTPS_NODE"
         private static let trustedNodeURL = ProcessInfo.processInfo.environment[variable]
 

@@ -1,4 +1,5 @@
 import Apus
+import ApusMutator
 import Foundation
 import Synchronization
 import Testing
@@ -7,7 +8,7 @@ import Testing
 
 extension ProcessTests {
     /// The Swift library's prefetching and its choice of idempotency keys, against real nodes.
-    @Suite struct SwiftThroughput {
+    @Suite(.secondTier) struct SwiftThroughput {
         struct Step: TaskParameters {
             static let taskType = "step"
             typealias Output = Int

@@ -1,4 +1,5 @@
 import Apus
+import ApusMutator
 import ApusNode
 import ApusTesting
 import Foundation
@@ -7,7 +8,7 @@ import Testing
 extension ProcessTests {
     /// Unique keys, external completion, files, waiting and workflows in the Swift library. The in-memory cluster must
     /// behave like real nodes.
-    @Suite struct SwiftWaiting {
+    @Suite(.secondTier) struct SwiftWaiting {
         struct Count: TaskParameters {
             static let taskType = "count"
             typealias Output = Int

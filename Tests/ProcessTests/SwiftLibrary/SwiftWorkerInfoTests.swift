@@ -1,4 +1,5 @@
 import Apus
+import ApusMutator
 import ApusWebServer
 import Foundation
 import HTTPTypes
@@ -6,7 +7,7 @@ import Synchronization
 import Testing
 
 extension ProcessTests {
-    @Suite struct SwiftWorkerInfo {
+    @Suite(.secondTier) struct SwiftWorkerInfo {
         struct Idle: TaskParameters { static let taskType = "rest" }
 
         private struct LeaseRequestBody: Decodable, Equatable {

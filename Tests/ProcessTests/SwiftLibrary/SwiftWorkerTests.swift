@@ -1,4 +1,5 @@
 import Apus
+import ApusMutator
 import Foundation
 import InMemoryTracing
 import Synchronization
@@ -9,7 +10,7 @@ import Tracing
 
 extension ProcessTests {
     /// Swift workers and clients in the test process, against a cluster of real nodes.
-    @Suite struct SwiftWorkers {
+    @Suite(.secondTier) struct SwiftWorkers {
         struct Halve: TaskParameters {
             static let taskType = "halve"
             static let formerTypes = ["divide"]
@@ -196,7 +197,7 @@ extension ProcessTests {
                     import PackageDescription
 
                     let package = Package(
-                        name: "user", dependencies: [.package(url: "file://\(directory)/apus", from: "1.0.0")],
+                        name: "user", dependencies: [.package(url: "file://\(directory)/apus", branch: "main")],
                         targets: [
                             .executableTarget(name: "user", dependencies: [.product(name: "Apus", package: "apus")])
                         ])
@@ -212,9 +213,8 @@ extension ProcessTests {
                 let script = """
                     set -e
                     cd "$0" && mkdir apus && cp -r "$1/Package.swift" "$1/Sources" apus
-                    git -C apus init --quiet && git -C apus add . 
+                    git -C apus init --quiet --initial-branch main && git -C apus add .
                     git -C apus -c user.name=test -c user.email=test@localhost commit --quiet --message release
-                    git -C apus tag 1.0.0
                     cd user && swift build && exec .build/debug/user
                     """
                 let process = try launchDetached(

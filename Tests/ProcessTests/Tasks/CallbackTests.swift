@@ -1,4 +1,5 @@
 import ApusAPIModel
+import ApusMutator
 import ApusPrimitives
 import Foundation
 import Testing
@@ -7,7 +8,7 @@ import Testing
 
 extension ProcessTests {
     /// A task with a `callback_url` triggers a webhook when it finishes, even if nodes crash.
-    @Suite struct Callbacks {
+    @Suite(.secondTier) struct Callbacks {
         private static let secret =
             "whsec_" + Data((0..<32).map { _ in UInt8.random(in: 0...255) }).base64EncodedString()
 

@@ -1,5 +1,6 @@
 import ApusAPIModel
 import ApusAPIReports
+import ApusMutator
 import ApusPrimitives
 import ApusService
 import Foundation
@@ -9,7 +10,7 @@ import Testing
 
 extension ProcessTests {
     /// Inspecting and changing failed or scheduled tasks through any node, including after a failover.
-    @Suite struct DeadLetters {
+    @Suite(.secondTier) struct DeadLetters {
         private static let payload = #"{"message": "asked to", "retryable": false}"#
 
         private func deadLetterIDs(at node: TestNode, _ query: String = "") async throws -> Set<TaskID> {

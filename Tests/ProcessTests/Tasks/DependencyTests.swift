@@ -1,5 +1,6 @@
 import ApusAPIModel
 import ApusAPIReports
+import ApusMutator
 import ApusPrimitives
 import Foundation
 import Testing
@@ -8,7 +9,7 @@ import Testing
 
 extension ProcessTests {
     /// Tasks that depend on tasks owned by other nodes.
-    @Suite struct Dependencies {
+    @Suite(.secondTier) struct Dependencies {
         private func taskJSON(_ type: String, _ payload: String, after parents: [TaskID], policy: String? = nil)
             -> String
         {

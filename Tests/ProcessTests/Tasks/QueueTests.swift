@@ -1,5 +1,6 @@
 import ApusAPIModel
 import ApusAPIReports
+import ApusMutator
 import ApusPrimitives
 import Foundation
 import Testing
@@ -8,7 +9,7 @@ import Testing
 
 extension ProcessTests {
     /// Queue settings changed on one node apply to all nodes, and survive the loss of a node.
-    @Suite struct Queues {
+    @Suite(.secondTier) struct Queues {
         @Test func nodeRunsOnlyConfiguredQueuesButAcceptsTasksForAll() async throws {
             try await LocalCluster.run(.init(nodeArguments: ["--queues", "default"])) { cluster in
                 let mail = #"{"task_type": "sleep", "payload": {"milliseconds": 1}, "queue": "mail"}"#

@@ -1,5 +1,6 @@
 import ApusAPIModel
 import ApusAPIReports
+import ApusMutator
 import ApusPrimitives
 import Foundation
 import Testing
@@ -8,7 +9,7 @@ import Testing
 
 extension ProcessTests {
     /// Schedules on real nodes. Each firing creates exactly one task, even if a node crashes.
-    @Suite struct Schedules {
+    @Suite(.secondTier) struct Schedules {
         private func putSchedule(_ node: TestNode, _ name: String, _ body: String) async throws -> ScheduleDocument {
             try await node.send(.put, "/api/schedules/\(name)", body: body).decodeSuccessBody(as: ScheduleDocument.self)
         }

@@ -1,4 +1,5 @@
 import ApusAPIModel
+import ApusMutator
 import ApusPrimitives
 import Foundation
 import Testing
@@ -8,7 +9,7 @@ import Testing
 extension ProcessTests {
     /// Topics on real nodes. A message creates exactly one task per subscription, even if it is published repeatedly,
     /// to different nodes, or across a crash.
-    @Suite struct Topics {
+    @Suite(.secondTier) struct Topics {
         private func subscribe(_ name: String, to topic: String, at node: TestNode) async throws {
             let response = try await node.send(
                 .put, "/api/subscriptions/\(name)",

@@ -1,4 +1,5 @@
 import ApusAPIModel
+import ApusMutator
 import ApusPrimitives
 import Foundation
 import Testing
@@ -7,7 +8,7 @@ import Testing
 
 extension ProcessTests {
     /// Workflows that are submitted to one node and queried through another.
-    @Suite struct Workflows {
+    @Suite(.secondTier) struct Workflows {
         private func submit(_ body: String, at node: TestNode) async throws -> AcceptedWorkflowDocument {
             try await node.send(.post, "/api/workflows", body: body).decodeSuccessBody(
                 as: AcceptedWorkflowDocument.self)

@@ -1,11 +1,12 @@
 import ApusAPIModel
+import ApusMutator
 import Foundation
 import Testing
 
 @testable import ApusClientCommands
 
 extension ProcessTests {
-    @Suite(.enabled("requires mount namespaces") { await SmallDisk.isAvailable }) struct DNSTimeouts {
+    @Suite(.secondTier, .enabled("requires mount namespaces") { await SmallDisk.isAvailable }) struct DNSTimeouts {
         /// All outbound requests of a node share one event loop, so a request that times out must not wait for its
         /// resolver thread.
         @Test func requestTimeoutDuringDNSLookupDoesNotBlockEventLoop() async throws {

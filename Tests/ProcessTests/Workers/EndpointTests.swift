@@ -1,3 +1,4 @@
+import ApusMutator
 import ApusPrimitives
 import Foundation
 import Testing
@@ -6,7 +7,7 @@ import Testing
 
 extension ProcessTests {
     /// Task type settings: an HTTP endpoint to which nodes post tasks, and a circuit breaker.
-    @Suite struct Endpoints {
+    @Suite(.secondTier) struct Endpoints {
         /// A Python web application that logs each request and responds with the status code given in the payload.
         /// For status 0, it waits until the node closes the connection, and then creates the file `closed`.
         private static let application = """

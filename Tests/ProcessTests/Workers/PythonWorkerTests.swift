@@ -1,3 +1,4 @@
+import ApusMutator
 import ApusPrimitives
 import Foundation
 import Testing
@@ -6,7 +7,7 @@ import Testing
 
 extension ProcessTests {
     /// Python workers against a real cluster. They run outside the repository, with only the package.
-    @Suite struct PythonWorkers {
+    @Suite(.secondTier) struct PythonWorkers {
         /// A line of the handlers' log: `begin` or `end`, the task ID, the process ID and the time.
         private struct HandlerEvent {
             let isEnd: Bool

@@ -1,5 +1,6 @@
 import ApusAPIModel
 import ApusAPIReports
+import ApusMutator
 import ApusPrimitives
 import Foundation
 import Testing
@@ -8,7 +9,7 @@ import Testing
 
 extension ProcessTests {
     /// Worker presence, and task types that are declared before their first worker connects.
-    @Suite struct WorkerPresence {
+    @Suite(.secondTier) struct WorkerPresence {
         /// Starts a worker that sends a single long-polling lease request. The worker is a separate process so that the
         /// test can kill it.
         private func launchPollingWorker(

@@ -1,3 +1,4 @@
+import ApusMutator
 import ApusPrimitives
 import ApusService
 import ApusTaskLedger
@@ -7,7 +8,7 @@ import Testing
 @testable import ApusSimulator
 
 /// Tests changes to the cluster settings from any node.
-@Suite struct ClusterSettingsTests {
+@Suite(.secondTier) struct ClusterSettingsTests {
     private final class ResponseBox: @unchecked Sendable { var outcomes: [SettingsOutcome] = [] }
 
     private static func change(

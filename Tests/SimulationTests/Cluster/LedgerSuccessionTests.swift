@@ -1,14 +1,14 @@
 import ApusMutator
+import ApusNodeCore
 import ApusPrimitives
 import ApusTaskLedger
 import ApusViews
 import Testing
 
-@testable import ApusNodeCore
 @testable import ApusSimulator
 
 /// Tests nodes that restart repeatedly with empty disks while their dead letters and delayed tasks remain.
-@Suite struct LedgerSuccessionTests {
+@Suite(.secondTier) struct LedgerSuccessionTests {
     /// Collects the reasons that nodes reported for not being ready.
     private final class ResponseBox: @unchecked Sendable { var reasons: Set<String> = [] }
 

@@ -5,7 +5,7 @@ import Testing
 @testable import ApusSimulator
 
 /// Runs short versions of the measurements in `MembershipExperiment`.
-@Suite struct MembershipExperimentTests {
+@Suite(.secondTier) struct MembershipExperimentTests {
     typealias Parameters = MembershipExperiment.Parameters
     typealias Report = MembershipExperiment.Report
 

@@ -1,3 +1,4 @@
+import ApusMutator
 import ApusNodeCore
 import ApusPrimitives
 import ApusService
@@ -8,7 +9,7 @@ import Testing
 
 /// Tests nodes that return after the cluster has moved on without them, and registries that have lost their member
 /// list.
-@Suite struct NodeReplacementTests {
+@Suite(.secondTier) struct NodeReplacementTests {
     private let cluster = ClusterFixture(WorldSettings(seed: 11, nodes: 3))
     private var nodes: [SimulatedNode] { cluster.world.nodes }
 

@@ -1,10 +1,11 @@
+import ApusMutator
 import ApusPrimitives
 import Synchronization
 import Testing
 
 @testable import ApusSimulator
 
-@Suite struct NonMemberCommandTests {
+@Suite(.secondTier) struct NonMemberCommandTests {
     @Test func nonMemberCannotMakeANodeLeave() {
         let lines = Mutex<[String]>([])
         var settings = WorldSettings(seed: 5, nodes: 3)

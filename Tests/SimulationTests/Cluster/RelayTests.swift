@@ -1,3 +1,4 @@
+import ApusMutator
 import ApusNodeCore
 import ApusPrimitives
 import ApusTaskLedger
@@ -7,7 +8,7 @@ import Testing
 @testable import ApusSimulator
 
 /// Simulates a firewall between two nodes that passes only datagrams, so both nodes stay alive but have no link.
-@Suite struct RelayTests {
+@Suite(.secondTier) struct RelayTests {
     @Test func outcomesAreRelayedWhenALinkIsDown() throws {
         let cluster = ClusterFixture(WorldSettings(seed: 21, nodes: 3))
         let world = cluster.world

@@ -1,15 +1,16 @@
+import ApusMutator
+import ApusNodeCore
 import ApusPrimitives
 import ApusService
 import ApusTaskLedger
 import ApusViews
 import Testing
 
-@testable import ApusNodeCore
 @testable import ApusSimulator
 
 /// Tests the recovery of tasks from unlisted replicas, when all replicas in the view are lost or the view never covered
 /// the tasks.
-@Suite struct ReplicaRecoveryTests {
+@Suite(.secondTier) struct ReplicaRecoveryTests {
     private let cluster = ClusterFixture(WorldSettings(seed: 8, nodes: 3))
     private var nodes: [SimulatedNode] { cluster.world.nodes }
 

@@ -1,3 +1,4 @@
+import ApusMutator
 import ApusPrimitives
 import ApusService
 import ApusTaskLedger
@@ -6,7 +7,7 @@ import Testing
 @testable import ApusSimulator
 
 /// Tests that nodes evict task types and node names that are no longer in use.
-@Suite struct StaleNameEvictionTests {
+@Suite(.secondTier) struct StaleNameEvictionTests {
     private final class Responses: @unchecked Sendable {
         var types: [[String]] = []
         var flows: [NodeName] = []

@@ -1,3 +1,4 @@
+import ApusMutator
 import ApusPrimitives
 import ApusService
 import Testing
@@ -5,7 +6,7 @@ import Testing
 @testable import ApusSimulator
 
 /// Tests the readiness that a newly started node reports while large results are under-replicated.
-@Suite struct StartupReadinessTests {
+@Suite(.secondTier) struct StartupReadinessTests {
     /// Returns a three-node cluster with 600 large results, after its second node was replaced by one with an empty
     /// disk.
     private static func makeClusterWithReplacedNode(isProbed: Bool) throws -> ClusterFixture {

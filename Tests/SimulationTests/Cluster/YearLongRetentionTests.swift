@@ -2,16 +2,16 @@ import ApusMutator
 import ApusNodeCore
 import ApusPrimitives
 import ApusService
+import ApusTaskLedger
 import Testing
 
 @testable import ApusSimulator
-@testable import ApusTaskLedger
 
 /// Simulates a year of normal use with changing names, and checks that a node retains no more state at the end than
 /// after the first day.
 ///
 /// A simulated day lasts two seconds, and the retention limits are about a thousandth of the real ones.
-@Suite struct YearLongRetentionTests {
+@Suite(.secondTier) struct YearLongRetentionTests {
     fileprivate static let day = Duration.seconds(2)
     fileprivate static let month = day * 30
 

@@ -1,9 +1,10 @@
+import ApusMutator
 import Foundation
 import Testing
 
 /// Checks that simulated code takes no time, ordering or randomness from any source other than the seed. Such
 /// nondeterminism is not always detected at run time.
-@Suite struct DeterminismLintTests {
+@Suite(.secondTier) struct DeterminismLintTests {
     private static let directories = [
         "Core", "IO/Journal", "Server/Service", "Server/Node",
     ]

@@ -1,8 +1,8 @@
+import ApusMutator
 import ApusPeers
 import ApusPrimitives
 import Testing
 
-@testable import ApusPeers
 @testable import ApusSimulator
 
 /// Virtual processes with peer transports, and the events that each one has received.
@@ -127,7 +127,7 @@ private final class TransportFixture: @unchecked Sendable {
     }
 }
 
-@Suite struct PeerTransportTests {
+@Suite(.secondTier) struct PeerTransportTests {
     @Test func requestsAndMessagesArriveInOrder() {
         for seed in UInt64(1)...20 {
             var path = PathSettings(latency: .microseconds(100), jitter: .milliseconds(2))

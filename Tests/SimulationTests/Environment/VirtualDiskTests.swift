@@ -1,12 +1,13 @@
 import ApusEventLoop
 import ApusJournal
+import ApusMutator
 import ApusPrimitives
 import Glibc
 import Testing
 
 @testable import ApusSimulator
 
-@Suite struct VirtualDiskTests {
+@Suite(.secondTier) struct VirtualDiskTests {
     private func makeDisk(_ seed: UInt64) -> VirtualDisk { VirtualDisk(settings: DiskSettings(), seed: seed) }
 
     private func apply(_ disk: VirtualDisk, _ operations: FileOperation...) throws {

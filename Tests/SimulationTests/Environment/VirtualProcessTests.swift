@@ -1,4 +1,5 @@
 import ApusEventLoop
+import ApusMutator
 import ApusPrimitives
 import Testing
 
@@ -40,7 +41,7 @@ private actor RecordingActor {
     nonisolated func writeNow(_ event: String) { assumeIsolated { $0.write(event) } }
 }
 
-@Suite struct VirtualProcessTests {
+@Suite(.secondTier) struct VirtualProcessTests {
     @Test func jobsRunInSubmissionOrderDespiteYields() {
         let fixture = ProcessFixture(yieldChance: 0.5)
         let events = EventRecorder()

@@ -1,3 +1,4 @@
+import ApusMutator
 import ApusPrimitives
 import ApusRegistry
 import Testing
@@ -72,7 +73,7 @@ private final class RegistryFixture: @unchecked Sendable {
     }
 }
 
-@Suite struct VirtualRegistryTests {
+@Suite(.secondTier) struct VirtualRegistryTests {
     @Test func onlyTheFirstClientFindsAFreshStore() {
         let fixture = RegistryFixture(3)
         fixture.run(.seconds(1))

@@ -1,4 +1,5 @@
 import ApusMutator
+import ApusNodeCore
 import ApusPrimitives
 import ApusRegistry
 import ApusService
@@ -6,11 +7,10 @@ import ApusTaskLedger
 import ApusViews
 import Testing
 
-@testable import ApusNodeCore
 @testable import ApusSimulator
 
 /// Tests that the problems a node detects are reported to operators.
-@Suite struct ClusterWarningTests {
+@Suite(.secondTier) struct ClusterWarningTests {
     private static func warnings(_ cluster: ClusterFixture, at node: Int) -> [String] {
         cluster.response(from: node) { await $0.monitoring.clusterReport() }?.warnings ?? []
     }

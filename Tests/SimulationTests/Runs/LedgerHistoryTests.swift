@@ -1,3 +1,4 @@
+import ApusMutator
 import ApusPrimitives
 import ApusTaskLedger
 import Testing
@@ -5,7 +6,7 @@ import Testing
 @testable import ApusSimulator
 
 /// Tests that the checker of committed ledger entries detects each violation and reports no false positives.
-struct LedgerHistoryTests {
+@Suite(.secondTier) struct LedgerHistoryTests {
     private let ledger = LedgerID(1)
     private let task = TaskID(high: 7 << 16 | 0x7000, low: 1 << 63)
 

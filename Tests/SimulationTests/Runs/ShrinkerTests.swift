@@ -1,9 +1,10 @@
+import ApusMutator
 import Testing
 
 @testable import ApusSimulator
 
 /// Tests the shrinking of failing runs, using fake runs whose causes are known.
-struct ShrinkerTests {
+@Suite(.secondTier) struct ShrinkerTests {
     private static func report(_ seed: UInt64, _ invariant: Invariant?) -> SimulationReport {
         var report = SimulationReport(seed: seed)
         report.secondsToFaults = 2

@@ -4,7 +4,7 @@ import Testing
 @testable import ApusSimulator
 
 /// Runs each drill on a new cluster, without other faults or clients.
-struct SimulatedDrillTests {
+@Suite(.secondTier) struct SimulatedDrillTests {
     private static let quietCluster =
         "seconds=20 faults=none operations=none early-faults=0 data-loss=0 copies=2 redis=1 sync=always latency=500 loss=0 "
         + "disk=300 step-cost=0 tasks-per-step=5 cluster-key=0 workers=0 sqs=0 max-queued=10000 memory=0 separate-machines=1"

@@ -1,9 +1,10 @@
+import ApusMutator
 import Testing
 
 @testable import ApusSimulator
 
 /// Tests the generation of a simulation plan from a seed.
-struct SimulationPlanTests {
+@Suite(.secondTier) struct SimulationPlanTests {
     @Test(arguments: [1, 2, 77, 4_000_000_000] as [UInt64])
     func sameSeedGeneratesTheSamePlan(seed: UInt64) {
         let first = SimulationPlan(seed: seed)

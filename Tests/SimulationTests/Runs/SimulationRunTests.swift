@@ -5,7 +5,7 @@ import Testing
 @testable import ApusSimulator
 
 /// Tests that short simulation runs pass, are deterministic, and can report a failure.
-struct SimulationRunTests {
+@Suite(.secondTier) struct SimulationRunTests {
     private static func run(seed: UInt64, _ settings: [String]) throws -> SimulationReport {
         try SimulationRequest(seed: seed, settings: settings).run()
     }

@@ -7,7 +7,7 @@ import Testing
 @testable import ApusSimulator
 
 /// Tests that workers on any node lease tasks in one global order across all owners.
-@Suite struct LeaseOrderTests {
+@Suite(.secondTier) struct LeaseOrderTests {
     /// Returns a converged cluster in which the task type "t" is known.
     private static func makeCluster(_ seed: UInt64, nodes: Int = 3) throws -> ClusterFixture {
         let cluster = ClusterFixture(WorldSettings(seed: seed, nodes: nodes))

@@ -1,3 +1,4 @@
+import ApusMutator
 import ApusPrimitives
 import ApusService
 import ApusTaskLedger
@@ -6,7 +7,7 @@ import Testing
 @testable import ApusSimulator
 
 /// Tests nodes whose slots serve only some queues.
-@Suite struct NodeQueueFilterTests {
+@Suite(.secondTier) struct NodeQueueFilterTests {
     private static func makeCluster(_ seed: UInt64, _ queues: [Int: [String]]) -> ClusterFixture {
         var settings = WorldSettings(seed: seed, nodes: 3)
         settings.queues = queues

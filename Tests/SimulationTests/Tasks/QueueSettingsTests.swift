@@ -1,3 +1,4 @@
+import ApusMutator
 import ApusPrimitives
 import ApusService
 import ApusTaskLedger
@@ -7,7 +8,7 @@ import Testing
 @testable import ApusSimulator
 
 /// Tests queue settings that apply across all nodes.
-@Suite struct QueueSettingsTests {
+@Suite(.secondTier) struct QueueSettingsTests {
     private static func makeCluster(_ seed: UInt64, nodes: Int = 3) -> ClusterFixture {
         let cluster = ClusterFixture(WorldSettings(seed: seed, nodes: nodes))
         #expect(cluster.waitUntilConverged())

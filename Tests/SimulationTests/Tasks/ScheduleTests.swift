@@ -1,3 +1,4 @@
+import ApusMutator
 import ApusPrimitives
 import ApusService
 import ApusTaskLedger
@@ -7,7 +8,7 @@ import Testing
 @testable import ApusSimulator
 
 /// Tests schedules on real node code with a virtual clock: catch-up after an outage, and firing when the home moves.
-@Suite struct ScheduleTests {
+@Suite(.secondTier) struct ScheduleTests {
     private static func makeCluster(_ seed: UInt64, nodes: Int = 3) -> ClusterFixture {
         var settings = WorldSettings(seed: seed, nodes: nodes)
         // Without Redis, finished tasks stay in the ledgers. Without drift, all clocks agree.

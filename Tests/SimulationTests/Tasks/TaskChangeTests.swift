@@ -1,3 +1,4 @@
+import ApusMutator
 import ApusPrimitives
 import ApusService
 import ApusTaskLedger
@@ -6,7 +7,7 @@ import Testing
 @testable import ApusSimulator
 
 /// Tests dead letter operations, task changes and diagnoses on nodes that do not own the tasks.
-@Suite struct TaskChangeTests {
+@Suite(.secondTier) struct TaskChangeTests {
     /// Returns a three-node cluster whose first node owns `count` failed tasks.
     private static func makeClusterWithDeadLetters(_ count: Int) -> ClusterFixture {
         let cluster = ClusterFixture(WorldSettings(seed: 11, nodes: 3))

@@ -151,7 +151,7 @@ struct Simulate: ParsableCommand {
     }
 
     func run() throws {
-        InvariantChecks.isEnabled = true
+        World.enableInvariants
         if worker { return try RunnerChild.serveRequests() }
         if options { return print(ReportFormatter.optionsTable) }
         if membership { return MembershipTable().print() }

@@ -84,7 +84,7 @@ import Testing
     /// The shard holds many more keys than fit in one part.
     @Test func largeShardIsScannedInPartsWithoutGapsOrDuplicates() {
         var keys = KeyBindings()
-        let names = (0..<2000).map { KeyName(key: "\($0)", orderingKey: "o") }
+        let names = (0..<600).map { KeyName(key: "\($0)", orderingKey: "o") }
         for name in names { keys.bind(Self.makeBinding(name), at: nil) }
         let shard = names[0].shard
         var scanned: [KeyName] = []

@@ -167,21 +167,6 @@ import Testing
         #expect(queue.count == 0)
     }
 
-    /// Clients choose queue names and fairness keys, so each operation must stay cheap with many thousands of them.
-    @Test func manyQueuesAndKeysAreOrderedQuickly() {
-        var queue = ReadyQueue()
-        let clock = ContinuousClock()
-        let time = clock.measure {
-            for id in 0..<50_000 as Range<UInt64> {
-                queue.insert(Self.makeItem(id, "q\(id % 10_000)", key: "k\(id % 7)", at: Int64(id)))
-            }
-            for number in 0..<5000 { queue.setBlocked(true, queue: "q\(number)") }
-            while queue.popNextItem() != nil {}
-        }
-        #expect(queue.count == 25_000)
-        #expect(time < .seconds(20), "50,000 tasks took \(time)")
-    }
-
     // MARK: TaskOwner
 
     private static func makeSpec(_ queue: String, key: String? = nil) -> TaskSpec {

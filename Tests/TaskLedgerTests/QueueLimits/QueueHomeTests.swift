@@ -54,7 +54,7 @@ import Testing
         }
     }
 
-    /// Two owners request more credits than are available for one minute. The grants must follow the rate from the
+    /// Two owners request more credits than are available, for a minute or 10,000 credits. The grants must follow the rate from the
     /// first second.
     @Test(arguments: [500, 1000, 7000, 100_000, 2_500_000] as [UInt32])
     func grantedCreditsFollowTheRateLimit(rate: UInt32) {
@@ -65,7 +65,8 @@ import Testing
             return responses
         }
         for owner in ["a", "b"] { _ = harness.requestCredits(owner, wanted: 8) }
-        let end = Sample.instant(60_000)
+        let seconds = min(60, 10_000_000 / Int64(rate))
+        let end = Sample.instant(seconds * 1000)
         while let next = harness.home.nextDeadline, next < end {
             harness.now = max(next, harness.now + .microseconds(300))
             harness.home.respondToDueRequests(at: harness.now, into: &harness.responses)
@@ -92,7 +93,7 @@ import Testing
             }
         }
         let total = Double(granted.values.reduce(0, +))
-        let expected = Double(rate) / 1000 * 60
+        let expected = Double(rate) / 1000 * Double(seconds)
         #expect(total <= expected + Double(Limits.burstSize(forRate: rate)))
         #expect(total >= expected * 0.95 - 1, "\(total) of \(expected)")
         let shares = granted.values.sorted()

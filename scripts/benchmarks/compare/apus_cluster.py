@@ -8,7 +8,8 @@ import subprocess
 import urllib.request
 
 from benchmarks.compare.deployment import SLOTS, WORKERS, Deployment
-from benchmarks.support.cluster import LIBRARY, ROOT
+from benchmarks.support.cluster import LIBRARY
+from benchmarks.support.executable import release_executable
 
 
 class Apus(Deployment):
@@ -46,7 +47,7 @@ def connect(index):
         self.environment["BENCH_CLIENT_NODES"] = f"{client_nodes or nodes}"
         self.nodes, self.worker_count, self.first_worker_node = nodes, workers, first_worker_node
         prefix = "APUS_BENCH_EARLIER" if is_earlier else "APUS_BENCH"
-        self.executable = os.path.abspath(os.environ.get(f"{prefix}_BINARY") or ROOT / "cluster")
+        self.executable = os.path.abspath(os.environ.get(f"{prefix}_BINARY") or release_executable())
         self.library = os.path.abspath(os.environ.get(f"{prefix}_LIBRARY") or LIBRARY)
 
     def start_servers(self) -> None:

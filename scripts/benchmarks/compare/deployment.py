@@ -146,7 +146,7 @@ class Deployment(abc.ABC):
     def clients_command(self) -> list[object]:
         return [self.python, "-P", clients.__file__]
 
-    def __enter__(self) -> typing.Self:
+    def __enter__(self) -> "Deployment":
         self.home = pathlib.Path(tempfile.mkdtemp(prefix="apus-bench-"))
         # PostgreSQL runs as another user.
         self.home.chmod(0o755)

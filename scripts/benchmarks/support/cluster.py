@@ -12,6 +12,8 @@ import tempfile
 import time
 import typing
 
+from benchmarks.support.executable import release_executable
+
 ROOT = pathlib.Path(__file__).resolve().parents[3]
 LIBRARY = ROOT / "Sources/Clients/python"
 NODES = 3
@@ -24,9 +26,9 @@ class Cluster:
     def __init__(self, *options: str, program: str | None = None, settings: dict[str, str] | None = None) -> None:
         self.options = options
         self.settings = settings or {}
-        self.program = program or os.environ.get("APUS_BENCH_BINARY") or str(ROOT / "cluster")
+        self.program = program or os.environ.get("APUS_BENCH_BINARY") or release_executable()
 
-    def __enter__(self) -> typing.Self:
+    def __enter__(self) -> "Cluster":
         self.home = tempfile.mkdtemp(prefix="apus-bench-")
         self.environment = {k: v for k, v in os.environ.items() if not k.startswith("APUS_")} | {"APUS_HOME": self.home} | self.settings
         try:

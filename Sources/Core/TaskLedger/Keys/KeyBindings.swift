@@ -100,7 +100,7 @@ public struct KeyBindings: Sendable {
     /// Returns the bindings of a shard that follow `name` in a stable order, as many as fit the budget.
     ///
     /// - Returns: The bindings, and whether they are the last ones of the shard.
-    func nextBindings(
+    package func nextBindings(
         of shard: KeyShard, after name: KeyName?, budget: inout Bound.Budget
     ) -> (bindings: [KeyBinding], isLast: Bool) {
         var bindings: [KeyBinding] = []

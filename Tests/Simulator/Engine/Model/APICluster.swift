@@ -41,6 +41,14 @@ package final class APICluster: @unchecked Sendable {
         if waitsForReplicas { try start() } else { for node in world.nodes { node.start() } }
     }
 
+    /// Starts a cluster with the settings that most scripted tests use.
+    package convenience init(nodes: Int = 1, _ configure: (inout WorldSettings) -> Void = { _ in }) throws {
+        var settings = WorldSettings(seed: 1, nodes: nodes)
+        (settings.drift, settings.tasksPerSlice) = (0, 200)
+        configure(&settings)
+        try self.init(settings)
+    }
+
     deinit { world.shutDown() }
 
     private func start() throws {

@@ -208,6 +208,7 @@ package final class SimulatedNode: @unchecked Sendable {
             name: name, cluster: Self.cluster, http: http, peer: peer, gossip: gossip, advertise: gossip.host,
             dataDirectory: "/data", workDirectory: "/work", seeds: seeds.map { Seed($0) }, slots: settings.slots,
             maxQueued: settings.maxQueued, copies: settings.copies, sync: settings.sync, onPartition: settings.onSplit)
+        configuration.isDebugBuild = false
         configuration.journalSegmentBytes = settings.journalSegmentBytes
         configuration.inlineResultBytes = settings.inlineResultBytes
         configuration.typeRetention = settings.workerTypeRetention

@@ -34,7 +34,11 @@ package final class World: @unchecked Sendable {
     var keys: KeyRing?
     private var random: SeededGenerator
 
+    /// Turns on `invariant` checks, which are off in an optimized build. It runs once, so a planted bug can turn them off again.
+    package static let enableInvariants: Void = { InvariantChecks.isEnabled = true }()
+
     package init(_ settings: WorldSettings) {
+        Self.enableInvariants
         self.settings = settings
         random = SeededGenerator(seed: settings.seed)
         timeline = Timeline(seed: random.next(), trace: settings.trace, yieldChance: settings.yieldChance)

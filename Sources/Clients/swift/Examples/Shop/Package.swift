@@ -3,6 +3,7 @@ import PackageDescription
 
 let package = Package(
     name: "Shop",
+    // The example runs only on Linux. This lets a build on macOS get as far as the error that says so.
     platforms: [.macOS(.v15)],
     dependencies: [
         .package(name: "apus", path: "../../../../..", traits: ["ServiceLifecycle", "Metrics"]),

@@ -90,7 +90,7 @@ extension TaskSpec {
 extension KeyBinding {
     /// The time at which a schedule last fired or was skipped, which the ledger stores under one reserved key per
     /// schedule version. Nil if this binding is for any other key.
-    var lastFiringTime: Timestamp? {
+    package var lastFiringTime: Timestamp? {
         guard name.orderingKey != nil, name.key.hasPrefix(TaskSpec.reservedKeyPrefix),
             !name.key.utf8.contains(UInt8(ascii: "/"))
         else { return nil }

@@ -1,3 +1,4 @@
+import ApusMutator
 import ApusPrimitives
 import ApusService
 import ApusTaskLedger
@@ -8,7 +9,7 @@ import Testing
 @testable import ApusSimulator
 
 /// Tests nodes that start or restart without their peers, their disk or a correct clock.
-@Suite struct ClusterBootstrapTests {
+@Suite(.secondTier) struct ClusterBootstrapTests {
     private final class LookupResults: @unchecked Sendable { var all: [TaskLookup] = [] }
     private final class ReplicaReplies: @unchecked Sendable { var all: [ReplicaReply] = [] }
 

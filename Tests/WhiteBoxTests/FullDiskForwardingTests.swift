@@ -1,3 +1,4 @@
+import ApusMutator
 import ApusPrimitives
 import ApusService
 import ApusTaskLedger
@@ -7,7 +8,7 @@ import Testing
 @testable import ApusSimulator
 
 /// Tests how a node forwards submissions when disks are full.
-@Suite struct FullDiskForwardingTests {
+@Suite(.secondTier) struct FullDiskForwardingTests {
     @Test func nodeRemembersAPeerWithAFullDiskUntilTheEntryExpires() throws {
         var settings = WorldSettings(seed: 81, nodes: 2)
         // With one replica, each disk fills independently and no replica is replaced.

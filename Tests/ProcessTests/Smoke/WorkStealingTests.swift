@@ -6,7 +6,7 @@ import Testing
 
 extension ProcessTests {
     /// Idle nodes steal tasks, so work submitted to one node runs on all nodes.
-    @Suite struct WorkStealing {
+    @Suite(.needsClusterTools) struct WorkStealing {
         @Test func tasksSubmittedToOneNodeAreRunByAllNodes() async throws {
             try await LocalCluster.run { cluster in
                 let count = 400

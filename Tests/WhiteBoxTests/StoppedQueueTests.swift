@@ -1,3 +1,4 @@
+import ApusMutator
 import ApusPrimitives
 import ApusService
 import ApusTaskLedger
@@ -7,7 +8,7 @@ import Testing
 @testable import ApusSimulator
 
 /// Tests that a request which reaches the queue of a stopping node gets a response.
-@Suite struct StoppedQueueTests {
+@Suite(.secondTier) struct StoppedQueueTests {
     private let cluster = ClusterFixture(WorldSettings(seed: 1, nodes: 1))
 
     init() throws {

@@ -1,4 +1,5 @@
 import ApusCOperationCounter
+import ApusMutator
 import ApusPrimitives
 import ApusService
 import ApusTaskLedger
@@ -10,7 +11,7 @@ import Testing
 ///
 /// The cost is the number of retains and allocations in the simulated nodes. That number is reproducible, and in a debug
 /// build nearly every loop adds to it, so a new linear scan needs no instrumentation to be noticed.
-@Suite struct TaskCostTests {
+@Suite(.secondTier) struct TaskCostTests {
     private static let measuredTasks = 40
 
     /// Expects at most logarithmic growth, in which the step from 10 to 100 times `usualSize` adds as much as the step before.

@@ -1,3 +1,4 @@
+import ApusMutator
 import ApusPeers
 import ApusPrimitives
 import ApusTaskLedger
@@ -9,7 +10,7 @@ import Testing
 @testable import ApusSimulator
 
 /// Tests inter-node RPCs made through `RPCClient.call`.
-@Suite struct RPCTests {
+@Suite(.secondTier) struct RPCTests {
     /// Runs `request` on the first node and returns its result.
     private static func call<Value: Sendable>(
         _ cluster: ClusterFixture, _ request: @escaping @Sendable (NodeContext) async -> Value

@@ -1,3 +1,4 @@
+import ApusMutator
 import ApusPrimitives
 import ApusService
 import ApusTaskLedger
@@ -9,7 +10,7 @@ import Testing
 @testable import ApusSimulator
 
 /// Tests that each kind of health warning appears in `status`, the log, the metrics and the alerts.
-@Suite struct HealthWarningTests {
+@Suite(.secondTier) struct HealthWarningTests {
     /// The warning kinds that have a dedicated Prometheus alert, and the metric that each alert uses.
     private static let dedicatedAlertMetrics: [HealthWarning.Kind: String] = [
         .missedSchedule: "apus_schedules_missed", .missingLink: "apus_links_missing", .fullDisk: "apus_disk_full",
@@ -125,7 +126,7 @@ import Testing
         throws
     {
         let file = URL(filePath: #filePath).deletingLastPathComponent()
-            .appending(path: "../../../scripts/deploy/prometheus/apus.rules.yml")
+            .appending(path: "../../scripts/deploy/prometheus/apus.rules.yml")
         let rules = try String(contentsOf: file, encoding: .utf8).split(separator: "\n").filter {
             $0.contains("expr: ")
         }

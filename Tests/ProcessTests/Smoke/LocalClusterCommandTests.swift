@@ -6,7 +6,7 @@ import Testing
 
 extension ProcessTests {
     /// The commands that manage a local cluster, run as a user would type them.
-    @Suite struct LocalClusterCommands {
+    @Suite(.needsClusterTools) struct LocalClusterCommands {
         private let supervisor: Supervisor
         private let home: String
 
@@ -46,6 +46,9 @@ extension ProcessTests {
             let up = try await apus("up", "3", "--ports", "auto", "--slots", "2")
             #expect(up.contains("Started Redis on port"))
             #expect(up.contains("3 nodes ready after"))
+            let isOptimized = try !Binary.path().lowercased().contains("/debug")
+            #expect(up.contains("unoptimized debug build on node-1, node-2, node-3") != isOptimized, "\(up)")
+            #expect(try await apus("version").contains("unoptimized") != isOptimized)
             try await awaitStatus(0)
             #expect(try await apus("up", "3").contains("Already running: node-1, node-2, node-3"))
 

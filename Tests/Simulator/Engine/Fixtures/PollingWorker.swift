@@ -1,9 +1,6 @@
 import ApusPrimitives
 import ApusService
 import ApusTaskLedger
-import Testing
-
-@testable import ApusSimulator
 
 /// A worker that polls in a loop. It completes each task at once, unless it is slow.
 ///
@@ -21,10 +18,11 @@ final class PollingWorker: @unchecked Sendable {
         _ name: String, at node: SimulatedNode, types: NameSet = ["work"], queues: NameSet = [], prefetch: Int = 0,
         isSlow: Bool = false
     ) throws {
+        guard let worker = NodeName(name) else { throw APICluster.Failure("invalid worker name \(name)") }
         self.node = node
         self.isSlow = isSlow
         request = LeaseRequest(
-            worker: try #require(NodeName(name)), taskTypes: types, queues: queues, limit: 4, wait: .seconds(20),
+            worker: worker, taskTypes: types, queues: queues, limit: 4, wait: .seconds(20),
             heldLeases: [])
         request.prefetch = prefetch
         poll(reporting: [])

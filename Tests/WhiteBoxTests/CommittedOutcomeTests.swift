@@ -1,3 +1,4 @@
+import ApusMutator
 import ApusPrimitives
 import ApusService
 import ApusTaskLedger
@@ -10,7 +11,7 @@ import Testing
 /// Tests that no response reveals an outcome before it is committed (rule R5).
 ///
 /// The latency between nodes is high, so a task that runs on its owner finishes long before its outcome is committed.
-@Suite struct CommittedOutcomeTests {
+@Suite(.secondTier) struct CommittedOutcomeTests {
     private static func makeHighLatencyCluster() -> ClusterFixture {
         let cluster = ClusterFixture(WorldSettings(seed: 5, nodes: 3))
         #expect(cluster.waitUntilConverged())

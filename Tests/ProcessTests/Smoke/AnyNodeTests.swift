@@ -7,7 +7,7 @@ import Testing
 
 extension ProcessTests {
     /// Any node accepts a task and returns its status, and results are stored in Redis.
-    @Suite struct AnyNode {
+    @Suite(.needsClusterTools) struct AnyNode {
         @Test func tasksSubmittedToAnyNodeCompleteAndAreVisibleOnEveryNode() async throws {
             try await LocalCluster.run { cluster in
                 let count = 300
