@@ -210,3 +210,5 @@ struct Workload {
         }
     }
 }
+
+let syncPolicies: [SyncPolicy] = [.always, .interval(.milliseconds(400)), .never]

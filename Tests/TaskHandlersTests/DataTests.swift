@@ -224,8 +224,6 @@ import Testing
         _ = try await work.run("data", sort(HandlerLimits.dataClauses))
         #expect(try await work.failure("data", sort(HandlerLimits.dataClauses + 1)).type == "invalid_payload")
 
-        let long = "a\\n" + String(repeating: "x", count: Limits.resultBytes)
-        #expect(try await work.failure("data", query("", csv: long)).type == "too_large")
         try work.write([UInt8](repeating: 0x61, count: HandlerLimits.inputFileBytes + 1), to: "large")
         let file = "{\"input\":{\"format\":\"json\",\"file\":\"large\"}}"
         #expect(try await work.failure("data", file).type == "too_large")

@@ -106,7 +106,7 @@ enum Oracle {
     private static let executable = ProcessInfo.processInfo.environment["APUS_PYTHON"] ?? "python3"
 
     private static func succeeds(_ script: String) -> Bool {
-        guard let (status, _) = try? launch(script, "") else { return false }
+        guard let (status, _) = try? launch("import sys; sys.stderr = sys.stdout; " + script, "") else { return false }
         return status == 0
     }
 

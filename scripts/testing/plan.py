@@ -205,7 +205,8 @@ class Plan:
     def _unit_step(self, target: str, is_quick: bool) -> Step:
         load = Load.WAITING if target.removesuffix("Tests") in WAITING_TARGETS else Load.COMPUTE
         step = self._swift_step(self._label(target), rf"^{target}\.", load)
-        step.environment.update(APUS_QUICK=str(int(is_quick)))
+        # Swift Testing would record a backtrace for each of the errors that fuzz tests provoke.
+        step.environment.update(APUS_QUICK=str(int(is_quick)), SWT_SWIFT_ERROR_BACKTRACING_ENABLED="0")
         # Targets already run in parallel. In one process, tests that compute would hold the threads that others' timers need.
         step.command.append("--no-parallel")
         if Tier.FIRST not in self.unit_tiers:

@@ -10,9 +10,15 @@ struct ProcessIdentityTests {
             executable: "/bin/sh", arguments: ["-c", script], environment: ["PATH": "/usr/bin:/bin"], logPath: log)
     }
 
+    /// A zombie would make every later exit test hang, because Swift Testing waits for any child of this process.
+    private func killAndReap(_ process: ProcessIdentity) {
+        process.sendSignal(SIGKILL)
+        waitpid(process.pid, nil, 0)
+    }
+
     @Test func aProcessIsRunningThenStoppedThenGone() async throws {
         let process = try launch("exec sleep 60")
-        defer { process.sendSignal(SIGKILL) }
+        defer { killAndReap(process) }
         #expect(process.state == .running)
         process.sendSignal(SIGSTOP)
         #expect(try await pollUntil(within: .seconds(5), every: .milliseconds(2)) { process.state == .stopped })
@@ -27,7 +33,7 @@ struct ProcessIdentityTests {
 
     @Test func processWithReusedPIDIsNeverSignalled() throws {
         let process = try launch("exec sleep 60")
-        defer { process.sendSignal(SIGKILL) }
+        defer { killAndReap(process) }
         for (ticks, boot) in [(process.startTicks + 1, process.boot), (process.startTicks, "another boot")] {
             let text = #"{"pid": \#(process.pid), "startTicks": \#(ticks), "boot": "\#(boot)"}"#
             let other = try JSONDecoder().decode(ProcessIdentity.self, from: Data(text.utf8))
@@ -81,7 +87,7 @@ struct ProcessIdentityTests {
         let process = try launch(
             "exec python3 -c 'import ctypes, threading; threading.Timer(60, int).start(); ctypes.CDLL(None).pthread_exit(0)'"
         )
-        defer { process.sendSignal(SIGKILL) }
+        defer { killAndReap(process) }
         let isZombie = try await pollUntil(within: .seconds(30), every: .milliseconds(10)) {
             try String(contentsOfFile: "/proc/\(process.pid)/stat", encoding: .utf8).contains(") Z ")
         }
@@ -93,7 +99,7 @@ struct ProcessIdentityTests {
         let log = directory.path + "/log"
         let process = try launch(
             "trap 'echo handled; exit' \(name); echo ready; while sleep 0.05; do :; done", log: log)
-        defer { process.sendSignal(SIGKILL) }
+        defer { killAndReap(process) }
         _ = try await pollUntil(within: .seconds(30), every: .milliseconds(10)) {
             try String(contentsOfFile: log, encoding: .utf8) == "ready\n"
         }

@@ -18,9 +18,8 @@ import Testing
     }
 
     @Test func everyOptionSetsOnlyItsOwnSetting() throws {
-        for key in NodeSetting.allKeys {
-            #expect(try NodeCommand.parse(["--" + key, "x"]).options == [key: "x"])
-        }
+        let options = try NodeCommand.parse(NodeSetting.allKeys.flatMap { ["--" + $0, $0] }).options
+        #expect(options == Dictionary(uniqueKeysWithValues: NodeSetting.allKeys.map { ($0, $0) }))
     }
 
     @Test func helpStatesTheDefaultsOfTheTable() throws {

@@ -5,8 +5,6 @@ import Testing
 
 @testable import ApusJournal
 
-let syncPolicies: [SyncPolicy] = [.always, .interval(.milliseconds(400)), .never]
-
 /// Crashes the machine at every file operation. Recovery must find all durable records, in order and without gaps, and
 /// the journal must remain usable.
 ///

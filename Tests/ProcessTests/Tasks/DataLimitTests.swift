@@ -1,5 +1,6 @@
 import ApusAPIModel
 import ApusMutator
+import ApusPrimitives
 import Foundation
 import Testing
 
@@ -8,7 +9,7 @@ import Testing
 extension ProcessTests {
     /// The limits of `data` tasks that only large inputs reach. Unoptimized code needs half a minute to read them.
     @Suite(.secondTier) struct DataLimits {
-        @Test func rowsCellsAndGroupsAreLimited() async throws {
+        @Test func rowsCellsGroupsAndResultsAreLimited() async throws {
             try await LocalCluster.run(.init(nodes: 1, hasRedis: false)) { cluster async throws in
                 func errorType(_ lines: [String], _ clauses: String = "") async throws -> String? {
                     try Data(lines.joined(separator: "\n").utf8).write(to: URL(filePath: cluster.workDirectory + "/in"))
@@ -30,6 +31,8 @@ extension ProcessTests {
                 let grouping = #", "group_by": ["a"], "aggregate": [{"op": "count"}], "limit": 1"#
                 #expect(try await errorType(groups, grouping) == nil)
                 #expect(try await errorType(groups + ["-1"], grouping) == "too_large")
+
+                #expect(try await errorType(["a", String(repeating: "x", count: Limits.resultBytes)]) == "too_large")
             }
         }
     }
