@@ -51,7 +51,7 @@ class SQSClient:
         try:
             boto3 = importlib.import_module("boto3")
         except ImportError:
-            raise SystemExit("bench: the sqs benchmark needs boto3; after scripts/test, run .build/venv/bin/python scripts/bench sqs") from None
+            raise SystemExit("bench: the sqs benchmark needs boto3; run `scripts/packaging/pip test-all`, and use .build/venv/bin/python") from None
         self.sqs = boto3.client(
             "sqs",
             endpoint_url=f"http://127.0.0.1:{port}",

@@ -211,7 +211,8 @@ class Plan:
         step.command.append("--no-parallel")
         if Tier.FIRST not in self.unit_tiers:
             # The second tier is compiled with the first. A test's ID ends with its source location.
-            step.command += [word for file in tiers.swift_files(target, {Tier.FIRST}) for word in ("--skip", f"/{re.escape(file.name)}:")]
+            for file in tiers.swift_files(target, {Tier.FIRST}):
+                step.command.extend(["--skip", f"/{re.escape(file.name)}:"])
         if self.sanitizer == "address":
             # The journal's crash tests abandon journals on purpose.
             suppressions = pathlib.Path("scripts/testing/leak-suppressions").absolute()

@@ -93,6 +93,7 @@ def connect(index):
         return float(self.redis_info("total_commands_processed")) if self.result_store_pids else 0
 
     def redis_info(self, field: str) -> str:
+        assert self.redis_port is not None, "the cluster has no Redis"
         with socket.create_connection(("127.0.0.1", self.redis_port), timeout=30) as connection, connection.makefile("rb") as reply:
             connection.sendall(b"INFO\r\n")
             text = reply.read(int(reply.readline()[1:])).decode()
