@@ -14,7 +14,8 @@ import Testing
 
     @Test func eachLimitIsDeclaredOnce() throws {
         var declarations: [String: [String]] = [:]
-        for file in try Self.sourceFiles() {
+        // `strstr` skips most files much faster than the Unicode-aware searches below.
+        for file in try Self.sourceFiles() where strstr(file.text, " Limits {") != nil {
             for part in file.text.split(separator: "\n}\n")
             where part.contains(/(?m)^(public |package )?(extension|enum) Limits \{/) {
                 for match in part.matches(of: /static let (\w+)/) {

@@ -10,7 +10,7 @@ import pytest
 from earlier_libraries import extract_library
 from harness import LIBRARY, PROJECT, Node
 
-pytestmark = pytest.mark.portable
+pytestmark = [pytest.mark.second_tier, pytest.mark.portable]
 
 PROGRAM = pathlib.Path(__file__).with_name("released.py").read_text()
 #: The commits of the releases whose libraries must work with current nodes. The releases have no tags.

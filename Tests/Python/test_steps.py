@@ -171,6 +171,7 @@ def test_a_retried_workflow_keeps_the_steps_of_the_failed_task_but_not_of_an_und
     assert (handle.wait(), effects) == ("completed", {"charge": 2, "refund": 1, "pack": 1})
 
 
+@pytest.mark.second_tier
 def test_1000_steps_upload_each_result_once(cluster):
     def body():
         total = sum(apus.step(f"row {n}", effect, n, n) for n in range(1000))

@@ -7,6 +7,8 @@ import apus
 import pytest
 from apus.testing import Cluster
 
+pytestmark = pytest.mark.second_tier
+
 UNKNOWN_ID = "01a29967-ed9a-755c-8000-0cc7218ee5ae"
 LONG = "x" * 300
 PAST, FUTURE = "2020-01-01T00:00:00Z", "2999-01-01T00:00:00Z"

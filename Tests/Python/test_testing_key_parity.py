@@ -10,6 +10,8 @@ from apus.scheduling import named_schedules
 from backends import cluster, module_node, wait_for_task  # noqa: F401
 from harness import until
 
+pytestmark = pytest.mark.second_tier
+
 ECHO = {"task_type": "echo"}
 
 

@@ -14,6 +14,8 @@ import pytest
 from backends import cluster, module_node, wait_for_task  # noqa: F401
 from harness import until
 
+pytestmark = pytest.mark.second_tier
+
 FINAL_STATUSES = ("completed", "failed", "cancelled", "expired")
 seen = []
 

@@ -1,3 +1,4 @@
+import ApusMutator
 import ApusPrimitives
 import Testing
 
@@ -201,7 +202,8 @@ import Testing
     func mutatedDatagramIsRejectedOrRoundTrips(_ seed: UInt64) throws {
         var random = SeededGenerator(seed: seed)
         var rejected = 0
-        for _ in 0..<20_000 {
+        let rounds = Mutator.rounds(5000)
+        for _ in 0..<rounds {
             var bytes = Self.full
             for _ in 0..<Int.random(in: 1...3, using: &random) {
                 let index = Int.random(in: 0..<bytes.count, using: &random)
@@ -218,7 +220,7 @@ import Testing
                 rejected += 1
             }
         }
-        #expect(rejected > 5000)
+        #expect(rejected > rounds / 4)
     }
 
     // MARK: Push-pull

@@ -1,3 +1,4 @@
+import ApusMutator
 import ApusPrimitives
 import ApusTaskLedger
 import ApusViews
@@ -274,7 +275,7 @@ import Testing
             }
         }
         var generator = SeededGenerator(seed: 11)
-        for _ in 0..<20_000 {
+        for _ in 0..<Mutator.rounds(5000) {
             var changed = whole
             changed[Int.random(in: changed.indices, using: &generator)] = .random(in: 0...255, using: &generator)
             let decoded: NodeStatus

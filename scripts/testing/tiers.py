@@ -26,7 +26,7 @@ def swift_tier(path: pathlib.Path) -> Tier:
     target, entry, *_ = path.relative_to(TESTS).parts
     if target == "ProcessTests":
         return Tier.FIRST if entry in ("Harness", "Smoke") else Tier.SECOND
-    # A unit test target keeps the randomized simulations of its module in `Model`.
+    # A unit test target keeps the simulations and long randomized tests of its module in `Model`.
     return Tier.SECOND if target in (*OPTIMIZED_TARGETS, "WhiteBoxTests") or entry == "Model" else Tier.FIRST
 
 

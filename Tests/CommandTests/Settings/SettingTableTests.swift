@@ -7,14 +7,13 @@ import Testing
 /// Checks that the table of settings agrees with the options of `apus node` and with the local cluster commands.
 @Suite struct SettingTableTests {
     /// The options of `apus node` that take a value, with their help texts. `--config` is not a setting.
-    private var options: [(key: String, help: String)] {
+    private static let options: [(key: String, help: String)] =
         NodeCommand.helpMessage(includeHidden: true, columns: 10_000).split(separator: "\n  --").dropFirst()
-            .compactMap { entry in entry.prefixMatch(of: /(\S+) </).map { (key: String($0.1), help: String(entry)) } }
-            .filter { $0.key != "config" }
-    }
+        .compactMap { entry in entry.prefixMatch(of: /(\S+) </).map { (key: String($0.1), help: String(entry)) } }
+        .filter { $0.key != "config" }
 
     @Test func optionsAndTableHaveTheSameNames() {
-        #expect(options.map(\.key).sorted() == NodeSetting.allKeys.sorted())
+        #expect(Self.options.map(\.key).sorted() == NodeSetting.allKeys.sorted())
     }
 
     @Test func everyOptionSetsOnlyItsOwnSetting() throws {
@@ -29,7 +28,7 @@ import Testing
         ]
         for setting in NodeSetting.all where !computed.contains(setting) {
             let expected = setting.display(defaults) ?? (setting == .queues ? "all" : "none")
-            let help = options.first { $0.key == setting.key }?.help
+            let help = Self.options.first { $0.key == setting.key }?.help
             #expect(help?.contains("(default: \(expected))") == true, "\(setting.flag) defaults to \(expected)")
         }
     }

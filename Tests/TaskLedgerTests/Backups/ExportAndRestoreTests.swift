@@ -7,8 +7,8 @@ import Testing
 @Suite struct ExportAndRestoreTests {
     private static let maximumTaskID = TaskID(high: .max, low: .max)
 
-    private func makeHarness() -> OwnerHarness {
-        let harness = OwnerHarness(maxQueued: 10_000)
+    private func makeHarness(tasksPerSlice: Int = Limits.tasksPerSlice) -> OwnerHarness {
+        let harness = OwnerHarness(maxQueued: 10_000, tasksPerSlice: tasksPerSlice)
         harness.install(view: 2, shards: KeyedSubmissionTests.allShards)
         return harness
     }
@@ -59,9 +59,9 @@ import Testing
         harness.owner.advanceWorkflows(at: harness.now, timestamp: Sample.timestamp, microsecondsSince1970: 1)
     }
 
-    @Test(arguments: [1997, 1998, 1999, 4500] as [UInt64])
+    @Test(arguments: [197, 198, 199, 450] as [UInt64])
     func workflowOfAnySizeIsExportedCompletelyAndOnce(steps: UInt64) throws {
-        let harness = makeHarness()
+        let harness = makeHarness(tasksPerSlice: 200)
         let entries: [BackupEntry] =
             [.key(makeKeyBinding("k", for: 9000, harness)), .workflowHeader(root)]
             + (2..<2 + steps).map { .step(makeStep($0)) }
@@ -69,7 +69,7 @@ import Testing
         restore(entries, into: harness)
         let parts = try exportedParts(of: harness)
         #expect(parts.flatMap(\.self) == entries)
-        #expect(parts.allSatisfy { $0.count <= Limits.tasksPerSlice })
+        #expect(parts.allSatisfy { $0.count <= 200 })
     }
 
     @Test func exportOmitsTasksAndKeysCreatedAfterTheBackupStarted() throws {

@@ -163,7 +163,8 @@ import Testing
 
     @Test func countOfTasksAheadIsCapped() throws {
         let harness = OwnerHarness(maxQueued: 100_000)
-        for _ in 0...Limits.countedAhead { _ = try harness.submit(TaskOwnerTests.makeSpec(8)) }
+        let ahead = Array(repeating: TaskOwnerTests.makeSpec(8), count: Limits.countedAhead + 1)
+        _ = try harness.owner.submit(ahead, requestID: 2, at: harness.now, microsecondsSinceEpoch: 1)
         let id = try #require(try harness.submit(TaskOwnerTests.makeSpec(1)).first)
         #expect(try Self.waitCause(harness, id) == .behind(Limits.countedAhead, isMore: true))
     }

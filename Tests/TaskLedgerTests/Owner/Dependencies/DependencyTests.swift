@@ -163,10 +163,10 @@ struct DependencyTests {
     /// Each child's ledger entry contains a copy of the parent's result, so writing all entries at once would overload
     /// the journal.
     @Test(arguments: [false, true]) func manyChildrenOfOneParentAreUnblockedIncrementally(isElsewhere: Bool) throws {
-        let harness = OwnerHarness(slots: 1, maxQueued: 10_000)
+        let harness = OwnerHarness(slots: 1, tasksPerSlice: 250)
         let parent = isElsewhere ? Sample.task(9) : try harness.submit(TaskSpec(type: "t"))[0]
         let children = try harness.owner.submit(
-            Array(repeating: Self.childSpec(of: parent), count: 2100), requestID: 2, at: harness.now,
+            Array(repeating: Self.childSpec(of: parent), count: 300), requestID: 2, at: harness.now,
             microsecondsSinceEpoch: 1)
         let outcome = ParentOutcome(end: .completed, result: Array(repeating: 0x30, count: Limits.parentResultBytes))
         let starts = harness.runTurn().starts
@@ -188,7 +188,7 @@ struct DependencyTests {
             slices += 1
             _ = harness.runTurn()
         }
-        #expect(last == children.count && slices >= 33)
+        #expect(last == children.count && slices >= 5)
         #expect(harness.owner.firstInvariantViolation() == nil)
     }
 

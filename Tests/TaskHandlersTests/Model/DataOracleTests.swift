@@ -51,7 +51,9 @@ import Testing
         return records
     }
 
-    @Test(.enabled(if: Oracle.hasNumPy, "numpy is missing"), arguments: 1...4 as ClosedRange<UInt64>)
+    @Test(
+        .enabled(if: Oracle.hasNumPy, "needs NumPy, which scripts/test --rest installs"),
+        arguments: 1...4 as ClosedRange<UInt64>)
     func aggregatesAgreeWithNumPy(seed: UInt64) async throws {
         var generator = SeededGenerator(seed: seed)
         var csv = "group,whole,real,wild\n"
