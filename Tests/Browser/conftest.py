@@ -2,8 +2,8 @@
 
     APUS_TEST_BINARY=.build/release-build/release/apus python3 -m pytest Tests/Browser
 
-Needs pytest, boto3, selenium, chromium and chromium-driver. Tests poll for conditions instead of sleeping, with timeouts that are
-long enough for a busy machine.
+Needs pytest, boto3, selenium, chromium-driver and chromium-headless-shell, which is Chromium without its user interface. Tests poll for
+conditions instead of sleeping, with timeouts that are long enough for a busy machine.
 """
 
 import shutil
@@ -12,6 +12,13 @@ import pytest
 from dashboard import Cluster, Page
 from selenium import webdriver
 from selenium.webdriver.chrome.service import Service
+
+#: Otherwise most navigations start a renderer process, which costs more CPU time than a typical test.
+SINGLE_RENDERER = (
+    "--disable-site-isolation-trials",
+    "--renderer-process-limit=1",
+    "--disable-features=BackForwardCache,ProactivelySwapBrowsingInstance,RenderDocument,SpareRendererForSitePerProcess",
+)
 
 
 @pytest.fixture(scope="session")
@@ -41,8 +48,8 @@ def quorum_cluster(tmp_path):
 @pytest.fixture(scope="session")
 def driver():
     options = webdriver.ChromeOptions()
-    options.binary_location = shutil.which("chromium")
-    for argument in ("--headless=new", "--no-sandbox", "--disable-gpu", "--disable-dev-shm-usage", "--window-size=1440,1000"):
+    options.binary_location = shutil.which("chromium-headless-shell")
+    for argument in ("--no-sandbox", "--disable-gpu", "--disable-dev-shm-usage", "--window-size=1440,1000", *SINGLE_RENDERER):
         options.add_argument(argument)
     options.set_capability("goog:loggingPrefs", {"browser": "ALL", "performance": "ALL"})
     browser = webdriver.Chrome(options=options, service=Service(shutil.which("chromedriver")))

@@ -327,7 +327,7 @@ def test_alert_is_listed_until_it_is_resolved(shop, page):
 LOADED_TEXT = "return document.querySelector('main:not(:has([aria-busy]))')?.textContent ?? ''"
 
 
-@pytest.mark.parametrize(("width", "theme"), [(1440, "light"), (1150, "dark"), (390, "dark")])
+@pytest.mark.parametrize(("width", "theme"), [(1440, "light"), pytest.param(1150, "dark", marks=pytest.mark.thorough), (390, "dark")])
 def test_each_view_fits_its_window(shop, page, width, theme):
     views = {
         "#overview": LONG_QUEUE_NAME[-12:],

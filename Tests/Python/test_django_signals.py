@@ -11,7 +11,7 @@ with contextlib.suppress(ModuleNotFoundError):
     import django
     import sentry_sdk
 
-pytestmark = [pytest.mark.second_tier, pytest.mark.python_versions]
+pytestmark = [pytest.mark.second_tier, pytest.mark.portable]
 
 FILES = {
     "shop/records.py": """

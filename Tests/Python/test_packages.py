@@ -101,6 +101,7 @@ def test_the_wheel_provides_a_worker_and_the_pytest_fixtures(packages, environme
     assert "2 passed" in run(python, "-m", "pytest", "-q", "-p", "no:cacheprovider", directory=tmp_path, APUS_PROGRAM=BINARY)
 
 
+@pytest.mark.thorough
 def test_the_source_distribution_provides_a_worker(packages, environment, tmp_path, node):
     assert worker_completes_task(environment(packages[1]), tmp_path, node.url)
 

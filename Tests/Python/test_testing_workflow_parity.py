@@ -153,17 +153,26 @@ def test_a_nested_workflow_returns_the_result_of_then_when_its_items_share_a_gro
     [
         pytest.param([step("other"), for_each("each", 998)], 1000, {}, id="998"),
         pytest.param([step("other"), for_each("each", 999)], 1001, {"(for_each)": 999}, id="999"),
-        pytest.param([step("other"), for_each("each", 1000)], 1002, {"each": 1000}, id="1000"),
+        pytest.param([step("other"), for_each("each", 1000)], 1002, {"each": 1000}, id="1000", marks=pytest.mark.thorough),
         pytest.param([for_each("a", 500), for_each("b", 500)], 1002, {"(for_each)": 500}, id="two of 500"),
         pytest.param([step("other"), for_each("each", 999, then="gather")], 1002, {"each": 999}, id="999 and then"),
-        pytest.param([for_each("a", 950), for_each("b", 100, then="gather") | AFTER_A], 1053, {"(for_each)": 100}, id="shared then"),
+        pytest.param(
+            [for_each("a", 950), for_each("b", 100, then="gather") | AFTER_A], 1053, {"(for_each)": 100}, id="shared then", marks=pytest.mark.thorough
+        ),
         pytest.param([for_each("a", 998), for_each("b", 101, then="gather") | AFTER_A], 1102, {"b": 101}, id="room for then"),
-        pytest.param([for_each("a", 999), for_each("b", 101, then="gather") | AFTER_A | {"group": "h"}], 1103, {"b": 101, "h": 1}, id="grouped"),
+        pytest.param(
+            [for_each("a", 999), for_each("b", 101, then="gather") | AFTER_A | {"group": "h"}],
+            1103,
+            {"b": 101, "h": 1},
+            id="grouped",
+            marks=pytest.mark.thorough,
+        ),
         pytest.param(
             [for_each("a", 998), for_each("b", 2, then="gather", group="g") | AFTER_A],
             1003,
             {"g": 2},
             id="room for then of a group",
+            marks=pytest.mark.thorough,
         ),
     ],
 )

@@ -148,7 +148,8 @@ class Plan:
 
     def browser_tests(self) -> Step:
         step = self._pytest_step("Browser", ["-m", "" if self.is_thorough else "not thorough", "Tests/Browser"])
-        return step if shutil.which("chromedriver") else unavailable(step, "chromium-driver")
+        has_browser = shutil.which("chromedriver") and shutil.which("chromium-headless-shell")
+        return step if has_browser else unavailable(step, "chromium-driver and chromium-headless-shell")
 
     def field_tests(self, with_long: bool) -> Step:
         # `-rA` prints the output of passed tests, which has their measurements.
