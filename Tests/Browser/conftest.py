@@ -6,6 +6,7 @@ Needs pytest, boto3, selenium, chromium-driver and chromium-headless-shell, whic
 conditions instead of sleeping, with timeouts that are long enough for a busy machine.
 """
 
+import os
 import shutil
 
 import pytest
@@ -48,7 +49,8 @@ def quorum_cluster(tmp_path):
 @pytest.fixture(scope="session")
 def driver():
     options = webdriver.ChromeOptions()
-    options.binary_location = shutil.which("chromium-headless-shell")
+    # Debian's wrapper in /usr/bin does not `exec`, so stopping it would leave the browser running.
+    options.binary_location = shutil.which("chromium-headless-shell", path=f"/usr/lib/chromium:{os.environ['PATH']}")
     for argument in ("--no-sandbox", "--disable-gpu", "--disable-dev-shm-usage", "--window-size=1440,1000", *SINGLE_RENDERER):
         options.add_argument(argument)
     options.set_capability("goog:loggingPrefs", {"browser": "ALL", "performance": "ALL"})
