@@ -13,7 +13,7 @@ extension APICluster {
         }
     }
 
-    /// The numbers of unfinished tasks that each node owns and stores.
+    /// The numbers of unfinished tasks that each running node owns and stores.
     func backlogs() throws -> (owned: [Int], stored: [Int]) {
         let ledgers = try newestView.ledgers
         let served = world.runningNodes.flatMap { $0.inspect(\.servedLedgers) ?? [] }
@@ -25,14 +25,14 @@ extension APICluster {
             }
         }
         return (
-            world.nodes.map { node in backlog { $0.primary.name == node.name } },
-            world.nodes.map { node in backlog { $0.hasReplica(on: node.name) } }
+            world.runningNodes.map { node in backlog { $0.primary.name == node.name } },
+            world.runningNodes.map { node in backlog { $0.hasReplica(on: node.name) } }
         )
     }
 
-    func submitToEachNode(_ count: Int) throws {
+    func submitToEachNode(_ count: Int, from first: Int = 0) throws {
         let tasks = Array(repeating: #"{"task_type": "work"}"#, count: count).joined(separator: ",")
-        for node in world.runningNodes { try post("/api/tasks/batch", "[\(tasks)]", at: node.index) }
+        for node in world.runningNodes.dropFirst(first) { try post("/api/tasks/batch", "[\(tasks)]", at: node.index) }
     }
 
     /// Submits a task that runs in a node's slot.
@@ -53,7 +53,7 @@ extension APICluster {
     func restartEachNode(isKilled: Bool = false, afterEach: () throws -> Void = {})
         throws
     {
-        for node in world.nodes {
+        for node in world.runningNodes {
             if isKilled { node.crash(.kill) } else { node.leave() }
             try wait(for: "the exit") { !node.isUp }
             world.run(for: .milliseconds(300))
@@ -62,6 +62,17 @@ extension APICluster {
             try waitUntilReplicated()
             try afterEach()
         }
+    }
+
+    /// Leaves three nodes, among which the ledgers of the others are spread unevenly. A restarted node takes back only its own.
+    func shrinkToThreeNodesAndRestartThem() throws {
+        for node in world.nodes.dropFirst(3) {
+            node.leave()
+            try wait(for: "the exit") { !node.isUp }
+            try waitUntilReplicated()
+        }
+        world.run(for: .seconds(31))
+        try restartEachNode()
     }
 
     func isReady(_ node: Int) throws -> Bool { try request("GET", "/readyz", at: node).status == 200 }

@@ -144,3 +144,12 @@ extension APICluster {
         try waitUntilReplicated()
     }
 }
+
+extension WorldSettings {
+    /// Makes each ledger keep about `count` small results.
+    mutating func keepOutcomes(_ count: Int, hasRedis: Bool) {
+        self.hasRedis = hasRedis
+        retention.cachedOutcomes = count
+        if !hasRedis { retention.outcomeMemoryBytes = count * 1000 * min(nodes, Int(copies)) }
+    }
+}

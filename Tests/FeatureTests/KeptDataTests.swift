@@ -24,7 +24,7 @@ import Testing
         event: Event, hasRedis: Bool
     ) throws {
         let cluster = try APICluster(nodes: 3) {
-            ($0.hasRedis, $0.retention.cachedOutcomes, $0.retention.outcomesWithoutRegistry) = (hasRedis, 5, 5)
+            $0.keepOutcomes(5, hasRedis: hasRedis)
         }
         let parent = try submitParent(in: cluster)
         let child = try cluster.submit(#""depends_on": ["\#(parent)"]"#, at: 1)

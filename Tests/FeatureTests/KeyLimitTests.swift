@@ -355,6 +355,7 @@ import Testing
         try cluster.createQueue("crawl")
         for _ in 0..<4 { try cluster.send("m", to: "crawl", group: "a") }
         try submit(1, key: "a")
+        cluster.world.run(for: .milliseconds(200))
         #expect(try leaseIDs().count == 1 && cluster.receive(from: "crawl", visibility: 5).count == 1)
         #expect(try cluster.receive(from: "crawl").isEmpty && cluster.receive(from: "crawl", wait: 10).count == 1)
     }

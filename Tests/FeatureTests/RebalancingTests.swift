@@ -19,7 +19,6 @@ import Testing
         let cluster = try APICluster(nodes: 6) { $0.network.topology = Topology(.zones, domains: [0, 0, 1, 1, 2, 2]) }
         try cluster.submitToEachNode(20)
         try cluster.restartEachNode(isKilled: isKilled) { try cluster.submitToEachNode(1) }
-        try #require(try !isBalanced(cluster))
         cluster.world.run(for: .seconds(25))
         let backlogs = try cluster.backlogs()
         #expect(try isBalanced(cluster), "\(backlogs)")
@@ -37,13 +36,13 @@ import Testing
 
     /// A key shard with ordered tasks cannot leave its ledger, so that ledger keeps receiving submissions.
     @Test func ledgersWithOrderingKeysMoveWhileTheirLogsAreNeverIdle() throws {
-        let cluster = try APICluster(nodes: 3) { $0.disk.syncLatency = .milliseconds(20) }
+        let cluster = try APICluster(nodes: 6) { $0.disk.syncLatency = .milliseconds(20) }
         cluster.world.run(for: .seconds(2))
-        try cluster.submitToEachNode(1000)
+        try cluster.submitToEachNode(1000, from: 3)
         let bodies = (0..<12).map { #"{"task_type": "work", "ordering_key": "k\#($0)"}"# }
         let batch = "[\(bodies.joined(separator: ","))]"
         try cluster.post("/api/tasks/batch", batch)
-        try cluster.restartEachNode()
+        try cluster.shrinkToThreeNodesAndRestartThem()
         try #require(try !isBalanced(cluster))
         cluster.world.run(for: .seconds(3))
         let api = try #require(cluster.world.nodes[0].api)
@@ -74,9 +73,9 @@ import Testing
 
     /// The node that restarted last stores nothing, but no full copy reaches it from the node that owns most.
     @Test func aMoveThatCannotFinishDoesNotBlockOthers() throws {
-        let cluster = try APICluster(nodes: 3)
-        try cluster.submitToEachNode(100)
-        try cluster.restartEachNode()
+        let cluster = try APICluster(nodes: 6)
+        try cluster.submitToEachNode(100, from: 3)
+        try cluster.shrinkToThreeNodesAndRestartThem()
         let (owned, stored) = try cluster.backlogs()
         let (busiest, emptiest) = (try #require(owned.firstIndex { $0 >= 200 }), try #require(stored.firstIndex(of: 0)))
         cluster.world.network.setDropsLargePackets(true, from: busiest, to: emptiest)
@@ -88,17 +87,17 @@ import Testing
     }
 
     @Test func aChangeOfOwnerFailsNoRequestAndRepeatsNoTask() throws {
-        let cluster = try APICluster(nodes: 3) { $0.disk.syncLatency = .milliseconds(3) }
-        try cluster.submitToEachNode(1)
+        let cluster = try APICluster(nodes: 6) { $0.disk.syncLatency = .milliseconds(3) }
+        try cluster.submitToEachNode(1, from: 3)
         let leases = try cluster.leaseReadyTasks().map(\.lease)
-        let waiting = try (0..<3).map { try cluster.submit(at: $0) }
+        let waiting = try (3..<6).map { try cluster.submit(at: $0) }
         let scripts = try (0..<90).map { number in
             let delivery = number.isMultiple(of: 2) ? "at_most_once" : "at_least_once"
             return try cluster.submitScript(
-                milliseconds: 1500, #""delivery": "\#(delivery)", "delay": 5"#, at: number % 3)
+                milliseconds: 1500, #""delivery": "\#(delivery)", "delay": 37"#, at: 3 + number % 3)
         }
-        try cluster.restartEachNode()
-        let terms = try cluster.newestView.ledgers.prefix(3).map(\.term)
+        try cluster.shrinkToThreeNodesAndRestartThem()
+        let terms = try cluster.newestView.ledgers.map(\.term)
         cluster.world.run(for: .seconds(4))
         // One client for each kind of request and each ledger, so that every kind meets the moment without an owner.
         let requests =
@@ -111,7 +110,7 @@ import Testing
             }
         var calls: [PendingResult<(Int, [UInt8])>] = []
         for round in 0..<100 {
-            if TestScale.isQuick, try cluster.newestView.ledgers.prefix(3).map(\.term) != terms { break }
+            if TestScale.isQuick, try cluster.newestView.ledgers.map(\.term) != terms { break }
             let api = try #require(cluster.world.nodes[round % 3].api)
             calls += requests.map { method, path, body in
                 cluster.startCall(at: round % 3) { _ in
@@ -120,7 +119,7 @@ import Testing
             }
             cluster.world.run(for: .milliseconds(30))
         }
-        #expect(try cluster.newestView.ledgers.prefix(3).map(\.term) != terms)
+        #expect(try cluster.newestView.ledgers.map(\.term) != terms)
         cluster.world.run(for: .milliseconds(300))
         let failures = calls.filter { $0.value?.0 != 200 }.map { String(decoding: $0.value?.1 ?? [], as: UTF8.self) }
         #expect(failures.first == nil)

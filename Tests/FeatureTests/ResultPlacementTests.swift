@@ -137,11 +137,11 @@ import Testing
     }
 
     @Test func resultsThatArriveDuringAChangeOfOwnerAreKept() throws {
-        let cluster = try makeCluster(zones: [0, 1, 2])
-        for number in 0..<99 { try cluster.submit(at: number % 3) }
+        let cluster = try makeCluster(zones: [0, 1, 2, 0, 1, 2])
+        for number in 0..<99 { try cluster.submit(at: 3 + number % 3) }
         let leases = try cluster.leaseReadyTasks().map(\.lease).sorted { $0.attempt.id < $1.attempt.id }
-        try cluster.submitToEachNode(100)
-        try cluster.restartEachNode()
+        try cluster.submitToEachNode(100, from: 3)
+        try cluster.shrinkToThreeNodesAndRestartThem()
         let terms = try cluster.newestView.ledgers.map(\.term)
         cluster.world.run(for: .seconds(4))
         try #require(try cluster.newestView.ledgers.map(\.term) == terms)

@@ -12,9 +12,7 @@ import Testing
         throws
     {
         let cluster = try APICluster {
-            ($0.retention.cachedOutcomes, $0.retention.outcomesWithoutRegistry, $0.hasRedis) = (
-                2, 2, event != "no Redis"
-            )
+            $0.keepOutcomes(2, hasRedis: event != "no Redis")
             $0.inlineResultBytes = 200
         }
         let contents = ["\"small\"", "\"\(String(repeating: "x", count: 500))\""]
@@ -89,8 +87,8 @@ import Testing
     @Test(arguments: [false, true], ["completed", "failed"])
     func evictionNeverLeavesAWorkflowWithMissingSteps(hasRedis: Bool, status: String) throws {
         let cluster = try APICluster {
-            ($0.retention.cachedOutcomes, $0.retention.outcomesWithoutRegistry, $0.hasRedis) = (5, 5, hasRedis)
-            $0.retention.retryableWorkflowTasks = 0
+            $0.keepOutcomes(hasRedis || status == "failed" ? 5 : 8, hasRedis: hasRedis)
+            $0.retention.deadLetterPolicy = .evict
         }
         let id = try cluster.submitWorkflow(["a": "", "b": "", "c": #""depends_on": ["a", "b"]"#])
         try cluster.runReadyTasks(failing: status == "failed" ? ["c"] : [])
@@ -105,7 +103,8 @@ import Testing
 
     @Test(arguments: [false, true]) func deadLetterEvictionNeverLeavesAWorkflowWithMissingSteps(hasRedis: Bool) throws {
         let cluster = try APICluster {
-            ($0.retention.deadLetters, $0.retention.retryableWorkflowTasks, $0.hasRedis) = (0, 0, hasRedis)
+            ($0.retention.deadLetterMilliseconds, $0.retention.outcomeBytes, $0.hasRedis) = (0, 1, hasRedis)
+            $0.retention.deadLetterPolicy = .evict
         }
         let id = try cluster.submitWorkflow(["a": "", "b": "", "c": #""depends_on": ["a", "b"]"#])
         try cluster.runReadyTasks(failing: ["c"])
@@ -132,14 +131,12 @@ import Testing
         let cluster = try APICluster(nodes: 2)
         let id = try cluster.submitWorkflow(["a": "", "b": #""depends_on": ["a"]"#])
         try cluster.runReadyTasks(failing: ["b"])
-        for round in 0..<(Limits.rememberedLedgers + 3) {
-            let node = cluster.world.nodes[round % 2]
+        for round in 0..<4 {
             try cluster.completeUnrelatedTasks(1)
-            node.leave()
-            try cluster.wait(for: "the node to leave") { !node.isUp }
-            node.start()
-            try cluster.waitUntilReplicated()
+            try cluster.restartGracefully(round % 2)
         }
+        // The restarts were so close together that the fencing delay applies.
+        cluster.world.run(for: .seconds(2))
         try cluster.post("/api/workflows/\(id)/retry")
         #expect(try cluster.runReadyTasks() == ["b"])
     }

@@ -22,7 +22,7 @@ import Testing
         for node in cluster.world.nodes { node.disk.settings.syncLatency = .microseconds(200) }
         cluster.world.run(for: .seconds(2))
         try cluster.submit(at: 0)
-        let before = try total(of: metric, in: cluster)
+        let (before, start) = (try total(of: metric, in: cluster), cluster.world.now)
         for _ in 0..<100 {
             try cluster.submit(at: 0)
             cluster.world.run(for: .milliseconds(1))
@@ -30,13 +30,19 @@ import Testing
         #expect(
             cluster.world.run(
                 until: { workers.reduce(0) { $0 + $1.completedCount } == 101 }, atMost: .milliseconds(150)))
-        return (try total(of: metric, in: cluster) - before) / 100
+        let (increase, duration) = (try total(of: metric, in: cluster) - before, cluster.world.now - start)
+        // Idle nodes exchange bursts of messages at the same points of every second.
+        cluster.world.run(for: .seconds(1) - duration)
+        let idle = try total(of: metric, in: cluster)
+        cluster.world.run(for: duration)
+        return (increase - (try total(of: metric, in: cluster) - idle)) / 100
     }
 
     @Test(arguments: [3, 12]) func aRemoteWorkerCostsAtMostTwelveMessagesPerTask(nodes: Int) throws {
         let cluster = try APICluster(nodes: nodes)
         let workers = try (1...2).map { try PollingWorker("w\($0)", at: cluster.world.nodes[$0]) }
-        #expect(try costPerTask("apus_peer_messages_total", in: cluster, workers: workers) <= 12)
+        let cost = try costPerTask("apus_peer_messages_total", in: cluster, workers: workers)
+        #expect(cost <= 12)
     }
 
     @Test func aLocalWorkerSharesTheCommitsOfSubmissions() throws {

@@ -79,6 +79,12 @@ def both_sum(rows: list[int]) -> list[int]:
     return [row + 1 for row in rows]
 
 
+@apus.task(queue="narrow")
+def both_branch(depth: int) -> None:
+    if depth:
+        both_branch.with_options(submit_timeout=1).submit(depth - 1)
+
+
 @pytest.fixture(autouse=True)
 def no_earlier_payloads():
     seen.clear()
@@ -191,6 +197,11 @@ def test_a_paused_queue_holds_tasks_and_then_runs_them_by_priority(cluster):
     for id in ids:
         wait_for_task(cluster, id)
     assert seen == [9, 5, 1]
+
+
+def test_a_running_task_submits_to_its_full_queue(cluster):
+    cluster.client.call("PATCH", "/api/queues/narrow", {"max_length": 1})
+    assert wait_for_task(cluster, both_branch.submit(1).id)["status"] == "completed"
 
 
 def test_fairness_keys_are_served_round_robin(cluster):

@@ -96,8 +96,8 @@ import Testing
         #expect(
             cluster.waitUntil(timeout: .seconds(30)) {
                 let view = nodes[1].inspect { $0.view } ?? nil
-                return view?.members.count == 2 && view?.ledger(ledger.id) == nil
-            }, "the node's ledger is retired")
+                return view?.members.count == 2 && view?.ledger(ledger.id)?.term == ledger.term.next
+            }, "the node's ledger has a new primary")
         nodes[1].crash(.kill)
         for other in [0, 2] {
             cluster.world.network.cutPath(from: 1, to: other)

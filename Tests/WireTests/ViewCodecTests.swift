@@ -53,8 +53,9 @@ import Testing
                     id: LedgerID(2), term: Term(1), primary: y.replica, secondaries: [], founder: y.replica),
                 LedgerAssignment(id: LedgerID(5), term: Term(9), primary: lost, secondaries: [], founder: lost),
             ],
-            nextLedger: LedgerID(6), shards: (0..<256).map { LedgerID($0.isMultiple(of: 2) ? 1 : 5) },
-            moves: [ShardMove(shard: KeyShard(rawValue: 3), to: LedgerID(2))],
+            nextLedger: LedgerID(6),
+            shards: (0..<Limits.keyShards).map { LedgerID(($0 / 2).isMultiple(of: 2) ? 1 : 5) },
+            moves: [false, true].map { ShardMove(shard: KeyShard(number: 3, isOrdering: $0), to: LedgerID(2)) },
             settings: ClusterSettings(
                 copies: 3, queues: [mail], subscriptions: [orders], schedules: [nightly], applied: applied),
             losses: [LedgerLoss(ledger: LedgerID(3), primary: c, view: 6)],
@@ -91,6 +92,16 @@ import Testing
         let message = try reader.readViewMessage()
         try reader.skipFieldsAndRequireEnd()
         return message
+    }
+
+    @Test func twinShardsInDifferentLedgersSurviveARoundTrip() throws {
+        var view = Self.sample
+        view.shards[0] = LedgerID(2)
+        view.moves.removeLast()
+        var writer = ByteWriter()
+        writer.writeView(view)
+        var reader = ByteReader(writer.bytes)
+        #expect(try reader.readView() == view)
     }
 
     @Test func viewSurvivesRoundTrip() throws {

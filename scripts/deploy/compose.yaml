@@ -32,8 +32,8 @@ services:
     # Each node claims its own directory on this volume, so its data survives when the container is recreated.
     volumes: ["nodes:/var/lib/apus"]
     restart: unless-stopped
-    # Gives a stopping node time to hand its tasks over to the other nodes.
-    stop_grace_period: 60s
+    # A node normally exits within 30 s, but one that holds the last replica of some tasks first copies them.
+    stop_grace_period: 1h
 
 volumes:
   redis:

@@ -42,14 +42,16 @@ spec:
   replicas: 3
   # Bootstrapping the cluster needs a majority of the seed nodes to be running at the same time.
   podManagementPolicy: Parallel
+  # A node that could not hand over its tasks needs its volume to start again.
+  persistentVolumeClaimRetentionPolicy: {whenScaled: Retain, whenDeleted: Retain}
   selector:
     matchLabels: {app: apus}
   template:
     metadata:
       labels: {app: apus}
     spec:
-      # Gives a stopping node time to hand its tasks over to the other nodes.
-      terminationGracePeriodSeconds: 60
+      # A node normally exits within 30 s, but one that holds the last replica of some tasks first copies them.
+      terminationGracePeriodSeconds: 3600
       # On a cluster with several zones, use DoNotSchedule: a pod that starts in the wrong zone stays there with its volume.
       # That setting schedules no pod on machines without a zone label.
       topologySpreadConstraints:
@@ -94,6 +96,7 @@ spec:
           livenessProbe:
             httpGet: {path: /livez, port: http}
             periodSeconds: 5
+          # A new pod is ready once all tasks are fully replicated again, so a rollout waits for that.
           readinessProbe:
             httpGet: {path: /readyz, port: http}
             periodSeconds: 2

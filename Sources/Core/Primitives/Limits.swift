@@ -104,6 +104,6 @@ public enum Limits {
     /// The maximum number of recently lost ledgers that a cluster view lists. A ledger is lost when none of its
     /// replicas survives.
     public static let lostLedgers = 16
-    /// The number of key shards in a cluster.
-    public static let keyShards = 256
+    /// The number of key shards in a cluster: 256 of each kind (see `KeyShard`).
+    public static let keyShards = 2 * 256
 }

@@ -29,10 +29,13 @@ extension View {
             hash.mix(ledger.founder)
         }
         hash.mix(UInt64(nextLedger.rawValue))
-        hash.mix(shards) { $0.mix(UInt64($1.rawValue)) }
-        hash.mix(moves) { hash, move in
-            hash.mix(UInt64(move.shard.rawValue))
-            hash.mix(UInt64(move.to.rawValue))
+        let (ordering, idempotency) = (shardsOfOneKind(isOrdering: true), shardsOfOneKind(isOrdering: false))
+        for kind in ordering == idempotency ? [ordering] : [ordering, idempotency] {
+            hash.mix(kind.ledgers) { $0.mix(UInt64($1.rawValue)) }
+            hash.mix(kind.moves) { hash, move in
+                hash.mix(UInt64(move.shard.number))
+                hash.mix(UInt64(move.to.rawValue))
+            }
         }
         hash.mix(settings)
         hash.mix(losses) { hash, loss in

@@ -75,7 +75,7 @@ extension View {
             let listed = Set(ledgers.map(\.id))
             try require(shards.allSatisfy(listed.contains), errorMessage: "a key shard belongs to an unlisted ledger")
             for move in moves {
-                let isMove = listed.contains(move.to) && shards[Int(move.shard.rawValue)] != move.to
+                let isMove = listed.contains(move.to) && shards[move.shard.rawValue] != move.to
                 try require(
                     isMove,
                     errorMessage: "a key shard is moving to its current ledger (task partition) or to an unknown one")
@@ -112,7 +112,7 @@ extension View {
         let isForced = isForced(after: previousView)
         for (shard, ledger) in previousView.shards.enumerated()
         where shards[shard] != ledger && self.ledger(ledger) != nil {
-            let isPlanned = previousView.moves.contains { Int($0.shard.rawValue) == shard && $0.to == shards[shard] }
+            let isPlanned = previousView.moves.contains { $0.shard.rawValue == shard && $0.to == shards[shard] }
             try require(isPlanned, errorMessage: "key shard \(shard) moved to another task partition unexpectedly")
         }
         try require(

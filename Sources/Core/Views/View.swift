@@ -33,8 +33,7 @@ public struct LedgerAssignment: Hashable, Sendable {
     public var primary: StoreHolder
     /// The replicas other than the primary, sorted by name.
     public var secondaries: [StoreHolder]
-    /// The member for which the ledger was created. Once that member leaves the view or loses its data, the ledger only
-    /// finishes its remaining tasks.
+    /// The member that last had the ledger as its home. See `View+Succession.swift`.
     public var founder: StoreHolder
 
     public init(id: LedgerID, term: Term, primary: StoreHolder, secondaries: [StoreHolder], founder: StoreHolder) {
@@ -143,16 +142,16 @@ public struct View: Hashable, Sendable {
     public func member(_ name: NodeName) -> Member? { members.first { $0.id.name == name } }
     public func member(_ id: NodeID) -> Member? { members.first { $0.id == id } }
     /// Returns the ledger that holds the shard's keys, or nil if the view has no ledgers.
-    public func homeLedger(of shard: KeyShard) -> LedgerAssignment? { ledger(shards[Int(shard.rawValue)]) }
+    public func homeLedger(of shard: KeyShard) -> LedgerAssignment? { ledger(shards[shard.rawValue]) }
     /// The ledger in which each node accepts new tasks: the newest one of which it is both founder and primary.
     public var homeLedgers: [StoreHolder: LedgerID] {
         Dictionary(ledgers.lazy.filter { $0.founder == $0.primary }.map { ($0.primary, $0.id) }, uniquingKeysWith: max)
     }
     public func shards(of ledger: LedgerID) -> Set<KeyShard> {
-        Set(shards.indices.lazy.filter { shards[$0] == ledger }.map { KeyShard(rawValue: UInt8($0)) })
+        Set(shards.indices.lazy.filter { shards[$0] == ledger }.map { KeyShard(rawValue: $0) })
     }
     public func shardMoves(from ledger: LedgerID) -> [ShardMove] {
-        moves.filter { shards[Int($0.shard.rawValue)] == ledger }
+        moves.filter { shards[$0.shard.rawValue] == ledger }
     }
     public func shards(movingTo ledger: LedgerID) -> Set<KeyShard> {
         Set(moves.filter { $0.to == ledger }.map(\.shard))

@@ -9,7 +9,7 @@ public import ApusPrimitives
 /// during an upgrade from 1.1.
 extension Limits {
     /// The highest feature level that this release supports.
-    public static let featureLevel = keyClaimsFeatureLevel
+    public static let featureLevel = separateShardsFeatureLevel
     public static let appsFeatureLevel: UInt64 = 1
     public static let tokensFeatureLevel: UInt64 = 2
     /// The feature level that adds the requests for the metrics history, error groups and workflow steps.
@@ -29,4 +29,6 @@ extension Limits {
     /// The feature level from which keys apply to the tasks of all ledgers. It adds `KeyClaim`, and the reports with which
     /// limits per key are enforced across nodes.
     public static let keyClaimsFeatureLevel: UInt64 = 9
+    /// The feature level from which the two key shards of a number may belong to different ledgers (see `KeyShard`).
+    public static let separateShardsFeatureLevel: UInt64 = 10
 }

@@ -28,6 +28,10 @@ public struct RetainedOutcomesDocument: ResponseDocument {
     @Field("bytes") public var bytes: UInt64
     @Field("cut", "Results evicted before their `result_ttl` because of capacity limits, since the nodes started.")
     public var evicted: UInt64
+    @Field(
+        "retention",
+        "The age in seconds up to which all results are available. Null if none is missing before its `result_ttl`.")
+    public var retention: Double?
 
     public init() {}
 
@@ -35,6 +39,7 @@ public struct RetainedOutcomesDocument: ResponseDocument {
         count = retention.outcomes
         bytes = retention.outcomeBytes
         evicted = retention.evicted
+        self.retention = retention.achieved?.secondsValue
     }
 }
 

@@ -123,10 +123,12 @@ public final class Node: Sendable {
     }
 
     /// Stops accepting work, hands over the node's ledgers, finishes running tasks and leaves the cluster. After
-    /// `timeout`, any remaining work fails over as if the node had died.
+    /// `timeout`, running tasks fail over as if the node had died. The node keeps copying data of which it has the last
+    /// replica, and gives up only after `timeout` without progress.
     ///
     /// - Parameter beforeLeaving: Runs while the node is still a member and can still forward requests.
-    public func leave(within timeout: Duration, beforeLeaving: () async -> Void = {}) async {
+    /// - Returns: An error message if the node gave up on a last replica, and otherwise nil.
+    public func leave(within timeout: Duration, beforeLeaving: () async -> Void = {}) async -> String? {
         await core.leave(within: timeout) {
             await NodeHealthService(node: core.context).waitForLoadBalancers()
             await beforeLeaving()

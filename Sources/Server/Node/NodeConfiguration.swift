@@ -83,9 +83,8 @@ public struct NodeConfiguration: Sendable {
     public var verifiesEncoding = InvariantChecks.isEnabled
     /// The approximate size limit for one ledger's idempotency keys. Nil derives the limit from `maxQueuedBytes`.
     public var maxKeyBytes: Int?
-    /// The number of ledgers from departed nodes that the cluster keeps before it reuses them. If there are more, a
-    /// joining node takes over the oldest such ledger instead of creating a new one.
-    public var spareLedgers = Limits.spareLedgers
+    /// How long a ledger keeps its key shards after its node has left, in case the node returns or is replaced.
+    public var shardMoveDelay = Limits.shardMoveDelay
     /// The limits on the finished tasks that a ledger retains.
     public var retention = Retention()
     /// The age at which images and emails are deleted from the work directory. Nil keeps them forever.

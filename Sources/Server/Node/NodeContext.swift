@@ -25,7 +25,7 @@ final class NodeContext: Sendable {
     /// view is current. Unlike `PermitManager.gate`, this window stays open while the node drains.
     let permitWindow = PermitWindow()
     let unauthenticatedPeers = UnauthenticatedPeerLog()
-    let startupReadiness = StartupReadiness()
+    let startupReadiness: StartupReadiness
     /// Whether a request has found the node ready, after which no request waits for its startup.
     let hasStarted = Atomic(false)
     let readinessProbes = Mutex(ReadinessProbes())
@@ -61,6 +61,7 @@ final class NodeContext: Sendable {
         scheduler = platform.scheduler
         executor = scheduler.serialExecutor
         startedAt = platform.scheduler.now
+        startupReadiness = StartupReadiness(startedAt: startedAt)
         self.platform = platform
         self.logger = logger
         links = LinkTable(clock: platform.scheduler)

@@ -98,12 +98,14 @@ package final class NodeCore: Sendable {
     }
 
     /// Stops accepting work, hands over the node's ledgers, finishes running tasks and leaves the cluster. After
-    /// `timeout`, any remaining work fails over as if the node had died. Does not announce the departure if the node
-    /// has a `fatalFailure`.
+    /// `timeout`, running tasks fail over as if the node had died, but the last replica of any data keeps the node running
+    /// (`LastReplicaGuard`). Does not announce the departure if the node has a `fatalFailure`.
     ///
     /// - Parameter beforeLeaving: Runs while the node is still a member and can still forward requests.
-    package func leave(within timeout: Duration, beforeLeaving: () async -> Void = {}) async {
-        let deadline = context.now + timeout
+    /// - Returns: An error message if the node gave up on a last replica, and otherwise nil.
+    package func leave(within timeout: Duration, beforeLeaving: () async -> Void = {}) async -> String? {
+        var deadline = context.now + timeout
+        var lastReplicas = LastReplicaGuard(context, stallTimeout: timeout)
         await runOnEventLoop { [context] in
             context.queue.onLoop {
                 $0.isLeaving = true
@@ -114,7 +116,11 @@ package final class NodeCore: Sendable {
         // Leave only after two consecutive checks find no remaining work. A single check is not enough, because a voter
         // that does not know of the drain yet may be about to assign this node a new ledger.
         var idleChecks = 0
-        while idleChecks < 2, context.now < deadline {
+        while idleChecks < 2, fatalFailure == nil {
+            let isCopying = await lastReplicas.isCopying()
+            // The new replica still has to take over the ledger.
+            if isCopying { deadline = max(deadline, context.now + Limits.handoverAfterCopy) }
+            guard context.now < deadline else { break }
             let isDone = await runOnEventLoop { [context] in
                 // If no peer is alive, task outcomes cannot be committed. In that case, wait only until the running
                 // handlers have returned.
@@ -124,16 +130,19 @@ package final class NodeCore: Sendable {
                 return isSettled && !context.views.onLoop { $0.isNeeded } && context.registryActor.onLoop { $0.isIdle }
                     && (context.results.onLoop { $0.count } == 0 || !context.queue.onLoop { $0.isHandingOver })
             }
-            idleChecks = isDone ? idleChecks + 1 : 0
+            idleChecks = isDone && !isCopying ? idleChecks + 1 : 0
             // Polling every 50 ms is fast enough for a shutdown.
             await context.scheduler.sleep(for: .milliseconds(50))
         }
         // After a fatal failure, do not announce that this node is leaving. Its peers then detect the failure as if the
         // process had been killed.
-        guard fatalFailure == nil else { return }
+        guard fatalFailure == nil else { return nil }
+        let failure = await lastReplicas.failureOnExit()
+        if let failure { context.logger.error("\(failure)") }
         await beforeLeaving()
         await context.membership.leave()
         context.logger.info("left the cluster")
+        return failure
     }
 
     /// Stops the components, flushes the journal and closes the links. The event loop must keep running until this
@@ -222,6 +231,8 @@ package final class NodeCore: Sendable {
 extension NodeCore {
     package var identity: NodeID { context.identity }
     package var profile: MemberProfile { context.profile }
+    /// The time on the clock of this process, to which the instants in its ledgers refer.
+    package var now: Instant { context.now }
 
     /// The installed view, or nil if this node has not joined a cluster.
     package var view: View? { context.view }

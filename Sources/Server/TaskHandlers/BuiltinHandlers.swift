@@ -12,16 +12,18 @@ public enum BuiltinHandlers {
     ///   - programDirectory: The directory of the programs that tasks may run. If nil, tasks cannot run programs.
     ///   - secretDirectory: The secrets that tasks may reference. If nil, there are none.
     ///   - subprocess: The command that runs an attempt in a subprocess. If nil, attempts cannot be isolated.
+    ///   - memoryBytes: The memory that concurrent `data` and `image` tasks may use together. If nil, there is no limit.
     public static func makeHandlers(
         http: OutboundHTTP, webhookSecrets: WebhookSecrets? = nil, mail: MailServer? = nil,
         programDirectory: String? = nil,
-        secretDirectory: SecretDirectory? = nil, subprocess: SubprocessCommand? = nil
+        secretDirectory: SecretDirectory? = nil, subprocess: SubprocessCommand? = nil, memoryBytes: Int? = nil
     ) -> [any TaskHandler] {
+        let memory = HandlerMemory(budget: memoryBytes)
         var isolable: [any TaskHandler] = [
             GatherHandler(), ForEachHandler(),
             EmailHandler(server: mail, secrets: secretDirectory),
-            EmailHandler(taskType: "send_email", server: mail, secrets: secretDirectory), DataHandler(),
-            ProcessHandler(), ImageHandler(),
+            EmailHandler(taskType: "send_email", server: mail, secrets: secretDirectory), DataHandler(memory: memory),
+            ProcessHandler(memory: memory), ImageHandler(memory: memory),
             HTTPHandler(client: http, secrets: secretDirectory), CallbackHandler(client: http, secrets: webhookSecrets),
         ]
         #if DEBUG

@@ -19,6 +19,14 @@ enum HandlerLimits {
 
     /// The maximum number of queued and running jobs in `OffloadPool`, which runs the blocking work of handlers.
     static let offloadedJobs = 256
+    /// How often a job that waits for memory checks whether it fits or was cancelled.
+    static let memoryPollSeconds = 0.005
+    /// The estimated size from which a job returns its memory to the operating system when it ends.
+    static let trimmedJobBytes = 16 << 20
+    /// The estimated memory of a `data` task, per byte of input. Input beyond `inputFileBytes` is streamed.
+    static let dataBytesPerInputByte = 8
+    /// The estimated memory of an `image` task, per pixel of its input and its output.
+    static let imageBytesPerPixel = 4
 
     /// The delays between retries when a `for_each` task fails to add a batch of tasks to a workflow group.
     static let batchRetryDelays: [Duration] = [50, 100, 200, 400, 800, 1600, 3200, 6400].map { .milliseconds($0) }

@@ -44,7 +44,9 @@ import Testing
 
     @Test func nodeDoesNotWaitIfNoOtherNodeIsReady() throws {
         let cluster = try Self.makeClusterWithReplacedNode(isProbed: false)
-        #expect(try cluster.call(at: 3) { [await $0.health.rollingRestartBlocker()] } == [nil])
-        #expect(try cluster.call(at: 2) { [await $0.health.rollingRestartBlocker()] } != [nil], "now there is one")
+        let isWaiting = try [0, 2, 3].map {
+            try cluster.call(at: $0) { [await $0.health.rollingRestartBlocker()] } != [nil]
+        }
+        #expect(isWaiting == [true, true, false])
     }
 }

@@ -22,10 +22,7 @@ import Testing
         settings.workerTypeRetention = month
         settings.memberRetention = month
         settings.firingRetention = UInt64(day.milliseconds)
-        settings.spareLedgers = 2
         settings.retention.cachedOutcomes = 10
-        settings.retention.outcomesWithoutRegistry = 10
-        settings.retention.deadLetters = 10
         settings.retention.deadLetterMilliseconds = month.milliseconds
         return settings
     }
@@ -133,16 +130,13 @@ import Testing
         }
 
         private static func scheduleMarks(in keys: KeyBindings) -> [KeyBinding] {
-            (0..<Limits.keyShards).flatMap { shard in
-                var budget = Bound.copy.budget
-                return keys.nextBindings(of: KeyShard(rawValue: UInt8(shard)), after: nil, budget: &budget).bindings
-            }.filter { $0.lastFiringTime != nil }
+            keys.allBindings.filter { $0.lastFiringTime != nil }
         }
     }
 
     /// Upper bounds for the tables that a single day does not fill.
     private static let bounds = [
-        // There are ledgers for three nodes, the spares, and one that is being retired. Each has its outcomes and two
+        // There are ledgers for three nodes, two that departed nodes left, and one that is being retired. Each has its outcomes and two
         // replicas. One node may be the primary of all ledgers except the other two nodes' own.
         "ledgers": 6, "outcomes": 4 * 10, "tasks": 4 * 10, "copied tasks": 50,
         "journal bytes": 2 * settings.journalSegmentBytes,

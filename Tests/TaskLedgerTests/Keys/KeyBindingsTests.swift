@@ -66,7 +66,7 @@ import Testing
         for (name, binding) in oracle { #expect(keys[name] == binding) }
         #expect(keys.cost == oracle.keys.reduce(0) { $0 + KeyBindings.estimatedBytes(of: PackedKeyName($1)) })
         var scanned: [KeyBinding] = []
-        for shard in 0...UInt8.max {
+        for shard in 0..<Limits.keyShards {
             var name: KeyName?
             repeat {
                 var budget = Bound(bytes: 300).budget

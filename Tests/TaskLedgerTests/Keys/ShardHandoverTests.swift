@@ -32,17 +32,18 @@ import Testing
         let harness = KeyedSubmissionTests.makeHarness()
         _ = try harness.submitKeyed(KeyedSubmissionTests.makeSpec(key: "k"), id: Sample.task(1))
         harness.install(view: 3, shards: KeyedSubmissionTests.allShards, moves: Self.moves)
+        let shipment = try #require(takeShipments(harness).first)
         #expect(throws: KeyedRejection.moving) {
             try harness.submitKeyed(KeyedSubmissionTests.makeSpec(key: "k"), id: Sample.task(2))
         }
-        let shipment = try #require(takeShipments(harness).first)
         #expect(shipment.bindings.map(\.task) == [Sample.task(1)] && shipment.to == LedgerID(2) && shipment.view == 3)
         #expect(!reportsShardsShipped(harness), "not before the keys are bound")
         harness.owner.finishKeyShipment(shipment, wasStored: false, into: &harness.effects)
+        performMaintenance(harness)
         let again = try #require(takeShipments(harness).first)
         #expect(again == shipment)
         harness.owner.finishKeyShipment(again, wasStored: true, into: &harness.effects)
-        #expect(reportsShardsShipped(harness))
+        #expect(takeShipments(harness).isEmpty && reportsShardsShipped(harness))
         #expect(reportsShardsShipped(harness), "a voter may have missed it")
 
         // The new home receives the keys, but serves the shard only from the next view.
@@ -90,6 +91,56 @@ import Testing
             if case .shardsShipped(_, _, _, let view) = $0 { view } else { nil }
         }
         #expect(reportedViews == (isSentAgain ? [] : [view]))
+    }
+
+    /// Only the last batch is sent while the shard is frozen, and it includes the keys that were bound in the meantime.
+    @Test func largeShardAcceptsKeysUntilItsLastShipment() throws {
+        let harness = KeyedSubmissionTests.makeHarness()
+        let names = (0..<12_000).map { KeyName(key: "key \($0)") }.filter { $0.shard.number < 128 }
+        harness.owner.ledgers[0].bindKeys(
+            names.map {
+                KeyBinding(
+                    name: $0, body: BodyDigest(high: 0, low: 0), task: Sample.task(1),
+                    expiresAt: harness.now + .seconds(60))
+            })
+        let moves = KeyShard.all(isOrdering: false).prefix(128).map { ShardMove(shard: $0, to: LedgerID(2)) }
+        harness.install(view: 3, shards: KeyedSubmissionTests.allShards, moves: moves)
+        var lateKeys = (0...).lazy.map { "late \($0)" }.filter { KeyName(key: $0).shard.number == 0 }.makeIterator()
+        var (bound, shipped, frozenShipments) = (Set(names), Set<KeyName>(), 0)
+        for number in 2..<40 as Range<UInt64> {
+            guard let shipment = takeShipments(harness).first, let key = lateKeys.next() else { continue }
+            shipped.formUnion(shipment.bindings.map(\.name))
+            if (try? harness.submitKeyed(KeyedSubmissionTests.makeSpec(key: key), id: Sample.task(number))) == nil {
+                frozenShipments += 1
+            } else {
+                bound.insert(KeyName(key: key))
+            }
+            harness.owner.finishKeyShipment(shipment, wasStored: true, into: &harness.effects)
+        }
+        #expect(shipped == bound && bound.count > names.count + 1 && frozenShipments <= 2)
+    }
+
+    @Test(arguments: [false, true]) func orderedTaskPinsTheTwinOfItsShardOnlyInAClusterWithOlderMembers(inPairs: Bool)
+        throws
+    {
+        let harness = KeyedSubmissionTests.makeHarness()
+        _ = try harness.submitKeyed(KeyedSubmissionTests.makeSpec(order: "o"), id: Sample.task(1))
+        let shard = KeyShard(of: "o", in: .ordering)
+        harness.install(
+            view: 3, shards: KeyedSubmissionTests.allShards,
+            moves: [shard.twin, shard].map { ShardMove(shard: $0, to: LedgerID(2)) }, movesShardsInPairs: inPairs)
+        let shards = harness.owner.ledgers[0].shards
+        #expect(!shards.isFrozen(shard) && shards.isFrozen(shard.twin) != inPairs && shards.isPinnedByTwins == inPairs)
+    }
+
+    @Test func shardsWaitForTheirDelay() {
+        let harness = KeyedSubmissionTests.makeHarness()
+        harness.install(
+            view: 3, shards: KeyedSubmissionTests.allShards, moves: Self.moves, shardMoveDelay: .seconds(600))
+        #expect(takeShipments(harness).isEmpty && !reportsShardsShipped(harness))
+        harness.now += .seconds(600)
+        performMaintenance(harness)
+        #expect(takeShipments(harness).isEmpty && reportsShardsShipped(harness))
     }
 
     @Test func emptyShardIsHandedOverWithoutAShipment() {

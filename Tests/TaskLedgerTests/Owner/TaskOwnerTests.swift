@@ -12,11 +12,15 @@ final class OwnerHarness {
 
     init(
         slots: Int = 2, maxQueued: Int = 1000, maxQueuedBytes: Int = 1 << 30, secondaries: [StoreHolder] = [],
-        hasRegistry: Bool = true, tasksPerSlice: Int = Limits.tasksPerSlice
+        hasRegistry: Bool = true, tasksPerSlice: Int = Limits.tasksPerSlice,
+        deadLetterPolicy: Retention.DeadLetterPolicy = .keep,
+        cachesOutcomes: Bool = true
     ) {
         var settings = TaskOwner.Settings(
             slots: slots, maxQueued: maxQueued, maxQueuedBytes: maxQueuedBytes, hasRegistry: hasRegistry)
         settings.tasksPerSlice = tasksPerSlice
+        settings.retention.deadLetterPolicy = deadLetterPolicy
+        if !cachesOutcomes { settings.retention.cachedOutcomes = 0 }
         owner = TaskOwner(me: Sample.me, settings: settings, seed: 1)
         install(secondaries: secondaries)
     }
@@ -25,19 +29,19 @@ final class OwnerHarness {
     func install(
         view: UInt64 = 1, term: UInt64 = 1, secondaries: [StoreHolder] = [],
         members: [NodeID] = [Sample.me, Sample.thief],
-        isHome: Bool = true, retainsOutcomes: Bool = false, fencedUntil: Instant? = nil,
+        isHome: Bool = true, fencedUntil: Instant? = nil,
         leasesFencedUntil: Instant? = nil,
         formerHolderDeadline: @escaping @Sendable (NodeName) -> Instant? = { _ in nil }, copy: LedgerCopy? = nil,
         shards: Set<KeyShard> = [], moves: [ShardMove] = [], incomingShards: Set<KeyShard> = [],
-        runsFirstScanSlice: Bool = true
+        shardMoveDelay: Duration = .zero, movesShardsInPairs: Bool = false, runsFirstScanSlice: Bool = true
     ) {
         _ = owner.install(
             viewNumber: view,
             roles: [
                 LedgerRole(
                     ledger: Sample.ledger, term: Term(term), secondaries: secondaries, isHome: isHome,
-                    retainsOutcomes: retainsOutcomes, fencedUntil: fencedUntil, shards: shards, moves: moves,
-                    incomingShards: incomingShards)
+                    fencedUntil: fencedUntil, shards: shards, moves: moves, shardMoveDelay: shardMoveDelay,
+                    movesShardsInPairs: movesShardsInPairs, incomingShards: incomingShards)
             ],
             members: Set(members), removedHolderDeadline: { _ in leasesFencedUntil },
             formerHolderDeadline: formerHolderDeadline, at: now,

@@ -51,7 +51,7 @@ import Testing
         Case(
             title: "with equal logs, the node with the fewest ledgers wins",
             before: [ledger(1, "a", "bc"), ledger(2, "b", term: 4)],
-            observed: observations(alive: "bcd", observedNode(a, .gone)), expected: "L1.2 c+b L2.4 b L3.1 c L4.1 d"),
+            observed: observations(alive: "bcd", observedNode(a, .gone)), expected: "L1.2 c+b L2.4 b L3.1 d"),
         Case(
             title: "the longest log wins", before: [ledger(1, "a", "bc"), ledger(2, "b", term: 4)],
             observed: modifying(observations(alive: "bcd", observedNode(a, .gone))) {
@@ -59,7 +59,7 @@ import Testing
                     ReplicaPosition(ledger: LedgerID(1), replica: c.replica, term: Term(1), sequence: 9),
                     ReplicaPosition(ledger: LedgerID(1), replica: b.replica, term: Term(2), sequence: 1),
                 ]
-            }, expected: "L1.2 b+c L2.4 b L3.1 c L4.1 d"),
+            }, expected: "L1.2 b+c L2.4 b L3.1 d"),
         Case(
             title: "a draining node hands over and keeps its replica until it is replaced", before: defaultLedgers,
             observed: observations(alive: "bcd", observedNode(a, draining: true)),
@@ -84,7 +84,7 @@ import Testing
                 $0.unreachableSecondaries = [
                     UnreachableSecondary(ledger: LedgerID(1), view: 5, term: Term(1), secondary: a.replica)
                 ]
-            }, expected: "L1.2 b L2.1 b+c L3.1 c+d L4.1 d+a L5.1 a"),
+            }, expected: "L1.2 b L2.1 b+c L3.1 c+d L4.1 d+a"),
         Case(
             title: "a primary with an unreadable replica stays if there is no other replica", before: defaultLedgers,
             observed: modifying(observations(alive: "acd", observedNode(b, .suspect))) {
@@ -192,7 +192,7 @@ import Testing
         #expect(next.ledgerSummary == "L2.1 b L3.1 c L4.1 a")
         #expect(next.losses.count == Limits.lostLedgers)
         #expect(next.losses.last == LedgerLoss(ledger: LedgerID(1), primary: name("a"), view: 6))
-        #expect([2, 3, 4].map { id in next.shards.count { $0 == LedgerID(id) } } == [86, 85, 85])
+        #expect([2, 3, 4].map { id in next.shards.count { $0 == LedgerID(id) } } == [172, 170, 170])
         try next.validate(after: view)
     }
 
@@ -207,23 +207,16 @@ import Testing
             observed.drainedLedgers = [DrainedLedger(ledger: LedgerID(id), view: number, term: Term(term))]
             let next = ViewPlanner.surveyedView(after: view, given: observed)
             #expect((next != nil) == isDeleted, "L\(id).\(term) in view \(number)")
-            #expect(next?.shards.count { $0 == LedgerID(2) } == (isDeleted ? 128 : nil))
+            #expect(next?.shards.count { $0 == LedgerID(2) } == (isDeleted ? 256 : nil))
             try next?.validate(after: view)
         }
     }
 
     /// Node a was falsely suspected and lost its ledger in a failover. It has now returned with the same store.
-    @Test func returningMemberGetsANewLedgerWhileItsOldLedgerDrains() throws {
+    @Test func returningMemberAwaitsItsOldLedger() {
         let view = makeView("ab", voters: "ab", ledgers: [ledger(1, "b", term: 2, founder: "a"), ledger(2, "b")])
-        let next = try #require(ViewPlanner.surveyedView(after: view, given: observations(alive: "ab")))
-        #expect(next.ledgerSummary == "L1.2 b L2.1 b L3.1 a")
-        try next.validate(after: view)
-        #expect(ViewPlanner.surveyedView(after: next, given: observations(alive: "ab")) == nil, "one is enough")
-
-        var observed = observations(alive: "ab")
-        observed.drainedLedgers = [DrainedLedger(ledger: LedgerID(1), view: next.number, term: Term(2))]
-        let last = try #require(ViewPlanner.surveyedView(after: next, given: observed))
-        #expect(last.ledgerSummary == "L2.1 b L3.1 a")
+        #expect(view.successions == [LedgerID(1): Self.a.replica])
+        #expect(ViewPlanner.surveyedView(after: view, given: observations(alive: "ab")) == nil, "it gets no new ledger")
     }
 
     @Test func lastLedgerIsNeverDeleted() {

@@ -28,9 +28,9 @@ import Testing
                 after: Self.threeNodeView, given: observations(alive: "bc", observedNode(member("a"), .gone)))
         )
         #expect(next.shards == Self.threeNodeView.shards)
-        #expect(next.moves.allSatisfy { next.shards[Int($0.shard.rawValue)] == LedgerID(1) })
+        #expect(next.moves.allSatisfy { next.shards[$0.shard.rawValue] == LedgerID(1) })
         #expect(next.moves.count == Self.threeNodeView.shards.count { $0 == LedgerID(1) })
-        #expect(abs((movesByTarget(next)[LedgerID(2)] ?? 0) - (movesByTarget(next)[LedgerID(3)] ?? 0)) <= 2)
+        #expect(abs((movesByTarget(next)[LedgerID(2)] ?? 0) - (movesByTarget(next)[LedgerID(3)] ?? 0)) <= 4)
         try next.validate(after: Self.threeNodeView)
         #expect(ViewPlanner.surveyedView(after: next, given: observations(alive: "bc")) == nil, "the plan is unchanged")
     }
@@ -55,20 +55,20 @@ import Testing
         let second = try #require(ViewPlanner.surveyedView(after: first, given: observed))
         try second.validate(after: first)
         #expect(second.moves.isEmpty && !second.shards.contains(LedgerID(1)))
-        #expect(shardCounts(second).max() == 128)
+        #expect(shardCounts(second).max() == 256)
     }
 
     @Test func joiningNodeGetsAnEqualShareOfShards() throws {
         let joined = try #require(
             ViewPlanner.surveyedView(after: Self.threeNodeView, given: observations(alive: "abcd")))
         #expect(joined.shards == Self.threeNodeView.shards)
-        #expect(movesByTarget(joined) == [LedgerID(4): 256 - 3 * 64])
+        #expect(movesByTarget(joined) == [LedgerID(4): 128])
         var observed = observations(alive: "abcd")
         observed.shippedShards = [
             shippedReport(joined, from: 1), shippedReport(joined, from: 2), shippedReport(joined, from: 3),
         ]
         let balanced = try #require(ViewPlanner.surveyedView(after: joined, given: observed))
-        #expect(shardCounts(balanced) == [64, 64, 64, 64] && balanced.moves.isEmpty)
+        #expect(shardCounts(balanced) == [128, 128, 128, 128] && balanced.moves.isEmpty)
     }
 
     @Test func onlyTheNewestLedgerOfAMemberGetsShards() {
@@ -77,14 +77,14 @@ import Testing
         var next = view
         next.moves = ShardPlan(after: view, view, []).moves
         #expect(next.shardMoves(from: LedgerID(1)).count == view.shards(of: LedgerID(1)).count)
-        #expect(movesByTarget(next) == [LedgerID(2): 42, LedgerID(3): 44])
+        #expect(movesByTarget(next) == [LedgerID(2): 84, LedgerID(3): 88])
     }
 
     @Test func ledgerThatOwnsShardsIsNotDeleted() throws {
         let view = makeView(
             "bc", voters: "bc", ledgers: [ledger(1, "b", "c", term: 2, founder: "a"), ledger(2, "b", "c")])
         var owning = view
-        owning.shards = Array(repeating: LedgerID(1), count: 256)
+        owning.shards = Array(repeating: LedgerID(1), count: Limits.keyShards)
         for (view, isDeleted) in [(view, true), (owning, false)] {
             var observed = observations(alive: "bc")
             observed.drainedLedgers = [DrainedLedger(ledger: LedgerID(1), view: view.number, term: Term(2))]

@@ -102,8 +102,8 @@ import Testing
         let next = try #require(
             ViewPlanner.surveyedView(after: view, given: observations(alive: "ab", observedNode(wiped))))
         #expect(next.voters == [member("a").voter, member("b").voter, wiped.voter])
-        #expect(next.ledgerSummary == "L1.1 a L2.1 b L3.2 a L4.1 c")
-        #expect(next.ledgers[3].founder == wiped.replica)
+        #expect(next.ledgerSummary == "L1.1 a L2.1 b L3.2 a")
+        #expect(next.successions == [LedgerID(3): wiped.replica])
         try next.validate(after: view)
     }
 

@@ -35,12 +35,12 @@ func makeView(
 ) -> View {
     let homes = ledgers.filter { $0.primary == $0.founder }.map(\.id)
     let owners = homes.isEmpty ? ledgers.map(\.id) : homes
-    let share = owners.isEmpty ? 0 : (Limits.keyShards + owners.count - 1) / owners.count
+    let share = owners.isEmpty ? 0 : (Limits.keyShards / 2 + owners.count - 1) / owners.count
     return View(
         number: number, cluster: ClusterID(high: 7, low: 7), members: members.map { member(String($0)) },
         voters: voters.map { member(String($0)).voter }, ledgers: ledgers,
         nextLedger: LedgerID((ledgers.last?.id.rawValue ?? 0) + 1),
-        shards: (0..<Limits.keyShards).map { owners.isEmpty ? LedgerID(0) : owners[$0 / share] },
+        shards: (0..<Limits.keyShards).map { owners.isEmpty ? LedgerID(0) : owners[$0 / 2 / share] },
         settings: ClusterSettings(copies: copies))
 }
 

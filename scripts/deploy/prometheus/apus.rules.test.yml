@@ -364,6 +364,21 @@ tests:
               summary: 'No task in queue other is starting (ready tasks: 3)'
               description: 'Run `apus why ID` to see why a task is not running.'
 
+  - name: a node evicts results early for a while
+    interval: 1m
+    input_series:
+      - {series: 'apus_records_dropped_total{instance="a",kind="result"}', values: '0x9 5+5x5 30x40'}
+    alert_rule_test:
+      - {alertname: ApusRecordsDropped, eval_time: 8m, exp_alerts: []}
+      - alertname: ApusRecordsDropped
+        eval_time: 12m
+        exp_alerts:
+          - exp_labels: {severity: ticket, instance: a, kind: result}
+            exp_annotations:
+              summary: 'Node a deletes records early to free capacity: result'
+              description: '`apus status` shows how long results are kept. Add memory or Redis, or shorten `result_ttl`.'
+      - {alertname: ApusRecordsDropped, eval_time: 40m, exp_alerts: []}
+
   - name: memory fills up on a node with a limit, after one burst of rejections
     interval: 1m
     input_series:

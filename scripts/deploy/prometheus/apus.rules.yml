@@ -149,6 +149,13 @@ groups:
           summary: 'Queue {{ $labels.queue }} has new dead letters'
           description: 'Inspect them with `apus dlq`, and retry them with `apus dlq retry`.'
 
+      - alert: ApusRecordsDropped
+        expr: increase(apus_records_dropped_total[15m]) > 0
+        labels: {severity: ticket}
+        annotations:
+          summary: 'Node {{ $labels.instance }} deletes records early to free capacity: {{ $labels.kind }}'
+          description: '`apus status` shows how long results are kept. Add memory or Redis, or shorten `result_ttl`.'
+
       - alert: ApusSQSDeadLetters
         expr: sum by (queue) (apus_sqs_dead_letters) > 0
         for: 5m

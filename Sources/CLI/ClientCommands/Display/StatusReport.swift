@@ -200,7 +200,10 @@ struct StatusReport {
 
     private func resultEvictionSummary(for cluster: ClusterDocument) -> String? {
         guard cluster.outcomes.evicted > 0 else { return nil }
-        return "\(pluralize(cluster.outcomes.evicted, "result")) deleted early because result storage was full"
+        let deleted = "\(pluralize(cluster.outcomes.evicted, "result")) deleted early because result storage was full"
+        guard let seconds = cluster.outcomes.retention else { return deleted }
+        return
+            "kept for \(formatDuration(.seconds(seconds), decimalPlaces: 0)), which is below their result_ttl; \(deleted)"
     }
 
     private func failoverLines(for cluster: ClusterDocument, terminal: Terminal) -> [String] {

@@ -20,8 +20,8 @@ struct NodeLifecycle {
     let logger: Logger
     let format: LogFormat
 
-    /// How long a leaving node waits for running tasks to finish and for other nodes to take over its tasks. It is
-    /// below the 30 seconds after which `down` and most supervisors kill the process.
+    /// How long a leaving node waits for running tasks to finish, or for a stalled copy of its last replicas. It is below
+    /// the 30 seconds after which `down` and most supervisors kill the process.
     private static let shutdownTimeout = Duration.seconds(25)
     /// The maximum time for which a leaving node keeps its HTTP port open after handing over its tasks, so that a load
     /// balancer can stop sending it requests.
@@ -43,9 +43,10 @@ struct NodeLifecycle {
         // Cancelling the endpoint worker does not close the HTTP port. The port stays open while the node hands over
         // its tasks, and reports that the node is draining.
         endpointTask.cancel()
+        var handoverFailure: String?
         if node.fatalFailure == nil {
             let servedRequestCount = servedRequests
-            await node.leave(within: Self.shutdownTimeout) {
+            handoverFailure = await node.leave(within: Self.shutdownTimeout) {
                 await endpointTask.value
                 await waitForTrafficToStop(servedRequestCount: servedRequestCount)
                 // Close the HTTP port while this node is still a cluster member. The node forwards the submissions that
@@ -64,6 +65,7 @@ struct NodeLifecycle {
             _exit(1)
         }
         await node.stop()
+        if let handoverFailure { throw CommandFailure(handoverFailure, code: 1) }
     }
 
     /// Replaces this process with a new one that has the same arguments. Returns only if that fails.

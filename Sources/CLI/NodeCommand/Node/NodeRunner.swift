@@ -158,7 +158,8 @@ struct NodeRunner {
         BuiltinHandlers.makeHandlers(
             http: outbound, webhookSecrets: settings.webhookSecrets.value, mail: settings.mailServer.value,
             programDirectory: settings.programs,
-            secretDirectory: settings.secrets, subprocess: subprocess)
+            secretDirectory: settings.secrets, subprocess: subprocess,
+            memoryBytes: settings.configuration.memoryBudget?.handlerBytes)
     }
 
     /// Runs the single attempt that the parent node sent to this subprocess, instead of running a node.

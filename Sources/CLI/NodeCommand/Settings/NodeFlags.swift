@@ -274,6 +274,14 @@ struct TaskFlags: SettingFlags {
     @Option(
         help: ArgumentHelp(
             """
+            What to do when dead letters take too much space: `keep` rejects submissions once the node is full, and \
+            `evict` deletes the oldest beyond a quarter of its capacity. (default: keep)
+            """, valueName: "policy"))
+    var deadLetters: String?
+
+    @Option(
+        help: ArgumentHelp(
+            """
             Mail server for `email` tasks: smtp://HOST:PORT, or a file that contains the URL, which may then include \
             USER:PASSWORD@. Without a server, emails are written to WORK/outbox. (default: none)
             """, valueName: "url"))

@@ -3,6 +3,7 @@ import ApusJournal
 import ApusNodeCore
 import ApusPrimitives
 import ApusTaskHandlers
+import ApusTaskLedger
 import Logging
 
 // The table of node settings. To add a setting:
@@ -17,7 +18,8 @@ extension NodeSetting {
         name, http, peer, gossip, advertise, readOnly, sqs, httpCertificate, httpCertificateKey, publicURL,
         data, work, backups,
         redis, seeds, cluster, zone, clusterKey, trustedNetwork,
-        slots, queues, sync, ioUring, replicas, minReplicas, maxQueued, maxQueuedBytes, maxMemory, onPartition,
+        slots, queues, sync, ioUring, replicas, minReplicas, maxQueued, maxQueuedBytes, maxMemory, deadLetters,
+        onPartition,
         tokens, outbound, webhookSecrets, smtp, programs, secrets,
         fileRetention, archiveSize, grafana, metricsQueues, logLevel, logFormat,
     ]
@@ -110,6 +112,8 @@ extension NodeSetting {
         "max-queued-bytes", \.configuration.maxQueuedBytes, .byteSizeFormat(in: 65_536...(1 << 40)), default: 1 << 30)
     static let maxMemory = NodeSetting(
         "max-memory", \.configuration.maxMemoryBytes, .memoryLimit, defaultFrom: { $0.memoryLimit })
+    static let deadLetters = NodeSetting(
+        "dead-letters", \.configuration.retention.deadLetterPolicy, .choice, default: .keep)
     static let smtp = NodeSetting("smtp", \.mailServer, .mailServer, default: ValueOrFile())
     static let programs = NodeSetting("programs", \.programs, .existingDirectory, default: nil)
 

@@ -27,7 +27,7 @@ from apus.gathering import resubmit_items
 from apus.limits import MAX_AWAITED, MAX_CHECKPOINT_BYTES, MAX_SIGNAL_NAME_BYTES, MAX_WAIT_SECONDS
 from apus.logs import log
 from apus.options import TaskId, TaskReference, as_list, option_to_json
-from apus.process_state import active_task_id
+from apus.process_state import active_lease, active_task_id
 from apus.progress import LeaseHandle
 from apus.serialization import AttemptScoped
 from apus.step_failures import FollowedBy
@@ -101,6 +101,8 @@ class AttemptState:
     delivery: str | None = None
     #: If this attempt fails, the task is not retried automatically.
     is_last_attempt: bool = False
+    #: The lease that identifies the attempt's submissions. A chunk uses that of its first task.
+    lease: str | None = None
     steps: AttemptSteps | None = None
     #: Guards `steps`, because steps may start in several threads.
     lock: threading.Lock = dataclasses.field(default_factory=threading.Lock)
@@ -445,6 +447,7 @@ def attempt_scope(context: Context, final: tuple[type[BaseException], ...] = ())
     state = context._state
     # Under `apus.testing`, a task can run inside a step of another task that waits for its result.
     context_token, id_token, step_token = active_context.set(context), active_task_id.set(context.id), active_step.set(None)
+    lease_token = active_lease.set(context._state.lease)
     attributes = {"messaging.message.id": context.id, "apus.queue": context.queue, "apus.attempt": context.attempt}
     try:
         with trace_span("process", context.task_type, attributes, context.metadata):
@@ -460,6 +463,7 @@ def attempt_scope(context: Context, final: tuple[type[BaseException], ...] = ())
                 context._attach_checkpoint(leaf)
         raise
     finally:
+        active_lease.reset(lease_token)
         active_step.reset(step_token)
         active_task_id.reset(id_token)
         active_context.reset(context_token)

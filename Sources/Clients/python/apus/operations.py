@@ -20,7 +20,7 @@ from apus.errors import Refused, TaskFailed, Unavailable
 from apus.keys import task_kind
 from apus.limits import FILE_TRANSFER_SECONDS, FINAL_STATUSES, GENERATED_KEY_SECONDS, MAX_FILE_BYTES, MAX_KEY_SECONDS
 from apus.options import TaskId, option_to_json, options_to_json, path_segment
-from apus.process_state import process_state
+from apus.process_state import active_lease, process_state
 from apus.tracing import submission_headers
 from apus.transport.blocking import Transport
 from apus.transport.http import RAW_RESPONSE, RawBody
@@ -56,8 +56,14 @@ class Operations:
         self._timeout = default_timeout() if timeout is None else check_timeout(timeout, "timeout", allow_zero=True)
 
     async def _request(self, method: str, path: str, body: typing.Any = None, **options: typing.Any) -> typing.Any:
+        return current_codec().read(await self._request_raw(method, path, body, **options))
+
+    async def _request_raw(self, method: str, path: str, body: typing.Any, **options: typing.Any) -> typing.Any:
         options.setdefault("timeout", self._timeout)
-        return current_codec().read(await resolved(self._nodes.request(method, path, body, **options)))
+        if method == "POST" and (lease := active_lease.get()):
+            # A full queue then accepts the submissions of a running task, without which it could never drain.
+            options["headers"] = {**(options.get("headers") or {}), "Apus-Caller-Lease": lease}
+        return await resolved(self._nodes.request(method, path, body, **options))
 
     async def _sleep(self, seconds: float) -> None:
         await resolved(self._nodes.sleep(seconds))
@@ -73,7 +79,7 @@ class Operations:
 
     async def _post_tasks(self, path: str, body: typing.Any, **options: typing.Any) -> typing.Any:
         """Submits a task or a list of tasks, and follows the node's advice on their next idempotency keys."""
-        response = await resolved(self._nodes.request("POST", path, body, **options))
+        response = await self._request_raw("POST", path, body, **options)
         if isinstance(response, AdvisedDocument):
             self._nodes.keys.follow(response.key_shards, map(task_kind, body if isinstance(body, list) else [body]))
         return response

@@ -16,3 +16,5 @@ class ProcessState:
 process_state = ProcessState()
 #: The id of the task that runs in this thread or coroutine. It is empty outside a task, and in a function with `chunk`.
 active_task_id: contextvars.ContextVar[str] = contextvars.ContextVar("apus.task_id", default="")
+#: The lease of that task, or None.
+active_lease: contextvars.ContextVar[str | None] = contextvars.ContextVar("apus.lease", default=None)

@@ -12,7 +12,7 @@ final class InProcessTransport: ClusterTransport {
 
     func send(_ request: ClusterRequest, within timeout: Duration) async throws -> Data {
         guard let api = api.withLock({ $0 }) else { throw Unavailable(reason: "the node has not started") }
-        let headers = request.headers.merging(TracePropagation.headers) { own, _ in own }
+        let headers = request.identifyingCaller.headers.merging(TracePropagation.headers) { own, _ in own }
         // The node does not give up on a request to another node just because its caller has.
         let pending = Promise<(status: Int, body: [UInt8])>()
         let call = Task {

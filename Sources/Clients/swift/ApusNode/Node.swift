@@ -89,7 +89,8 @@ public final class Node: Sendable {
     /// Runs the node until the calling Swift task is cancelled or its `ServiceGroup` shuts down. The node then stops
     /// accepting tasks, lets running handlers finish, hands its tasks over to other nodes, and leaves the cluster.
     ///
-    /// - Throws: An error if the node cannot listen on its addresses or fails while running.
+    /// - Throws: An error if the node cannot listen on its addresses, fails while running, or cannot hand over the last
+    ///   replica of its tasks.
     public func run() async throws { try await Shutdown.run(serve, stop: requestStop) }
 
     /// Like `run()`, but SIGTERM or SIGINT also starts the shutdown. A second signal exits the process within half a
@@ -125,9 +126,10 @@ public final class Node: Sendable {
             throw InvalidOption(description: "node \(core.name) stopped after a fatal error: \(reason)")
         }
         // Close the port while the node is still a member, because only a member can forward submissions.
-        await core.leave(within: Self.shutdownTimeout) { await server.shutdown() }
+        let handoverFailure = await core.leave(within: Self.shutdownTimeout) { await server.shutdown() }
         await server.shutdown()
         await core.stop()
+        if let handoverFailure { throw InvalidOption(description: handoverFailure) }
     }
 }
 

@@ -92,7 +92,7 @@ extension TaskOwner {
         }
         var batches: [ClaimBatch] = []
         for shard in ledgers[index].claims.outboxes.filter({ $0.value.blockedUntil <= now }).keys.indexSorted() {
-            let home = homesByShard[Int(shard.rawValue)]
+            let home = homesByShard[shard.rawValue]
             let position = batches.firstIndex { $0.request.home == home } ?? batches.count
             if position == batches.count {
                 batches.append(

@@ -23,7 +23,7 @@ extension TaskOwner {
 
     /// Returns the node that enforces a key's limits.
     public func home(of key: LimitedKey) -> NodeName {
-        keyCredits.homesByShard.isEmpty ? me.name : keyCredits.homesByShard[Int(key.shard.rawValue)]
+        keyCredits.homesByShard.isEmpty ? me.name : keyCredits.homesByShard[key.shard.rawValue]
     }
 
     // MARK: Task events

@@ -73,11 +73,14 @@ public struct KeyBinding: Hashable, Sendable {
 /// key's shard. A binding expires by the clock of the node that decides about the key. Later insertions reclaim the
 /// memory of expired bindings, so replicas need not agree on when that happens.
 public struct KeyBindings: Sendable {
-    /// An index entry with a binding's expiry time and its cell in the key table. The entry is stale if the key has
-    /// since been removed, or bound with another expiry time.
-    private struct Expiry: Ordered {
-        var key: Instant
+    /// An index entry with a binding's expiry time and its cell in the key table.
+    private struct Expiry: Ordered, Comparable {
+        var time: Instant
         var cellIndex: UInt32
+
+        var key: Expiry { self }
+
+        static func < (a: Expiry, b: Expiry) -> Bool { (a.time, a.cellIndex) < (b.time, b.cellIndex) }
     }
 
     private var table = KeyTable()
@@ -85,17 +88,32 @@ public struct KeyBindings: Sendable {
     /// The approximate memory use of the bindings in bytes. Excludes the bindings that the cluster stores for its own
     /// bookkeeping (see `OrphanedCopy`), because clients cannot influence them.
     public private(set) var cost = 0
+    /// The shards whose new bindings are recorded in `changedNames`, because this replica is handing them over.
+    private var watchedShards: Set<KeyShard> = []  // Bound: one entry per key shard.
+    private var changedNames: [KeyName] = []  // Bound: about `Limits.changedKeys`, where a handover starts again.
 
     public var count: Int { table.count }
 
     /// When the next expired binding can be pruned, or nil if there are no bindings.
-    var nextPruneTime: Instant? { expiries.first.map { $0.key + Limits.expiredKeyRetention } }
+    var nextPruneTime: Instant? { expiries.first.map { $0.time + Limits.expiredKeyRetention } }
 
     public subscript(name: KeyName) -> KeyBinding? {
         table.cellIndex(of: PackedKeyName(name), in: name.shard).map { table[$0].binding }
     }
 
-    func isShardEmpty(_ shard: KeyShard) -> Bool { cellIndices(in: shard, after: nil, upTo: 1).isEmpty }
+    /// Returns whether `removeBindings` would remove anything.
+    func hasRemovableBindings(in shard: KeyShard) -> Bool {
+        var isFound = false
+        table.forEachCell(in: shard) { _, cell in isFound = isFound || !Self.isMarker(cell.name) }
+        return isFound
+    }
+
+    func count(in shard: KeyShard) -> Int { table.count(in: shard) }
+
+    /// Starts recording the keys that are bound in these shards, and forgets the keys recorded so far.
+    mutating func watch(_ shards: Set<KeyShard>) { (watchedShards, changedNames) = (shards, []) }
+
+    mutating func takeChangedNames() -> [KeyName] { exchange(&changedNames, with: []) }
 
     /// Returns the bindings of a shard that follow `name` in a stable order, as many as fit the budget.
     ///
@@ -141,12 +159,14 @@ public struct KeyBindings: Sendable {
         if let known = table.cellIndex(of: cell.name, in: cell.shard) {
             guard binding.replaces(table[known].binding) else { return }
             cellIndex = known
+            expiries.remove(Expiry(time: table[known].expiresAt, cellIndex: known))
             table[cellIndex].copyBinding(from: cell)
         } else {
             cellIndex = table.insert(cell)
             adjustMemoryEstimate(for: cell.name, bindingCountChange: 1)
         }
-        expiries.insert(Expiry(key: binding.expiresAt, cellIndex: cellIndex))
+        expiries.insert(Expiry(time: binding.expiresAt, cellIndex: cellIndex))
+        if watchedShards.contains(cell.shard) { changedNames.append(binding.name) }
         if let now { removeExpired(at: now, upTo: 4) }
     }
 
@@ -165,31 +185,31 @@ public struct KeyBindings: Sendable {
     /// entry and the heap storage of its name.
     static func estimatedBytes(of name: PackedKeyName) -> Int { 88 + name.cost }
 
-    /// Removes up to `limit` bindings of a shard, and returns their number. Keeps the cluster's markers, some of which
-    /// belong to the ledger and not to a shard.
-    mutating func removeBindings(of shard: KeyShard, upTo limit: Int) -> Int {
+    /// Removes the bindings of a shard. Keeps the cluster's markers, some of which belong to the ledger and not to a shard.
+    mutating func removeBindings(of shard: KeyShard) {
         var cellIndices: [UInt32] = []
         table.forEachCell(in: shard) { cellIndex, cell in
             if !Self.isMarker(cell.name) { cellIndices.append(cellIndex) }
         }
         // The order of the hash chains differs between processes, which the simulator could not reproduce.
-        cellIndices = Array(cellIndices.indexSorted().prefix(limit))
-        for cellIndex in cellIndices {
-            adjustMemoryEstimate(for: table[cellIndex].name, bindingCountChange: -1)
-            table.removeCell(at: cellIndex)
+        for cellIndex in cellIndices.indexSorted() {
+            expiries.remove(Expiry(time: table[cellIndex].expiresAt, cellIndex: cellIndex))
+            removeCell(at: cellIndex)
         }
-        return cellIndices.count
+    }
+
+    private mutating func removeCell(at cellIndex: UInt32) {
+        adjustMemoryEstimate(for: table[cellIndex].name, bindingCountChange: -1)
+        table.removeCell(at: cellIndex)
     }
 
     /// Removes up to `limit` bindings that expired more than `Limits.expiredKeyRetention` ago.
     mutating func removeExpired(at now: Instant, upTo limit: Int) {
         var remaining = limit
-        while remaining > 0, let first = expiries.first, first.key + Limits.expiredKeyRetention < now {
+        while remaining > 0, let first = expiries.first, first.time + Limits.expiredKeyRetention < now {
             _ = expiries.popFirst()
             remaining -= 1
-            guard table.hasBinding(inCell: first.cellIndex, expiringAt: first.key) else { continue }
-            adjustMemoryEstimate(for: table[first.cellIndex].name, bindingCountChange: -1)
-            table.removeCell(at: first.cellIndex)
+            removeCell(at: first.cellIndex)
         }
     }
 }

@@ -36,6 +36,8 @@ enum PackedKeyName: Hashable, Comparable, Sendable {
         }
     }
 
+    var hasOrderingKey: Bool { if case .ordered = self { true } else { false } }
+
     /// The approximate heap memory of the name in bytes.
     var cost: Int {
         switch self {
@@ -104,7 +106,7 @@ struct KeyTable: Sendable {
     /// The storage for one binding: 64 bytes.
     struct Cell: Sendable {
         let name: PackedKeyName
-        let shard: KeyShard
+        private let shardNumber: UInt8
         /// The next cell in the hash chain, or in the block's free list.
         fileprivate var next = KeyTable.endOfChain
         private(set) var body: BodyDigest
@@ -113,7 +115,7 @@ struct KeyTable: Sendable {
 
         init(_ binding: KeyBinding) {
             name = PackedKeyName(binding.name)
-            shard = binding.name.shard
+            shardNumber = binding.name.shard.number
             body = binding.body
             task = binding.task
             expiresAt = binding.expiresAt
@@ -122,12 +124,14 @@ struct KeyTable: Sendable {
         /// Creates a free cell.
         fileprivate init(next: UInt32) {
             name = .uuid(high: 0, low: 0)
-            shard = KeyShard(rawValue: 0)
+            shardNumber = 0
             self.next = next
             body = BodyDigest(high: 0, low: 0)
             task = TaskID(high: 0, low: 0)
             expiresAt = .distantFuture
         }
+
+        var shard: KeyShard { KeyShard(number: shardNumber, isOrdering: name.hasOrderingKey) }
 
         var binding: KeyBinding { KeyBinding(name: name.name, body: body, task: task, expiresAt: expiresAt) }
 
@@ -167,20 +171,13 @@ struct KeyTable: Sendable {
     private var shards = Array(repeating: Shard(), count: Limits.keyShards)
     private(set) var count = 0
 
-    /// Returns whether the cell holds a binding that expires at `time`. Safe to call for a cell that has since been
-    /// freed or reused.
-    func hasBinding(inCell cellIndex: UInt32, expiringAt time: Instant) -> Bool {
-        let (block, offset) = (Int(cellIndex) / Self.blockCells, Int(cellIndex) % Self.blockCells)
-        return offset < blocks[block].cells.count && blocks[block].cells[offset].expiresAt == time
-    }
-
     subscript(cellIndex: UInt32) -> Cell {
         _read { yield blocks[Int(cellIndex) / Self.blockCells].cells[Int(cellIndex) % Self.blockCells] }
         _modify { yield &blocks[Int(cellIndex) / Self.blockCells].cells[Int(cellIndex) % Self.blockCells] }
     }
 
     func cellIndex(of name: PackedKeyName, in shard: KeyShard) -> UInt32? {
-        let shard = Int(shard.rawValue)
+        let shard = shard.rawValue
         guard shards[shard].count > 0 else { return nil }
         var cellIndex = shards[shard].chains[shards[shard].chainIndex(forHash: name.hashValue)]
         while cellIndex != Self.endOfChain {
@@ -190,9 +187,11 @@ struct KeyTable: Sendable {
         return nil
     }
 
+    func count(in shard: KeyShard) -> Int { shards[shard.rawValue].count }
+
     /// Calls `body` for each binding of a shard, in no particular order.
     func forEachCell(in shard: KeyShard, _ body: (UInt32, borrowing Cell) -> Void) {
-        for first in shards[Int(shard.rawValue)].chains {
+        for first in shards[shard.rawValue].chains {
             var cellIndex = first
             while cellIndex != Self.endOfChain {
                 body(cellIndex, self[cellIndex])
@@ -205,7 +204,7 @@ struct KeyTable: Sendable {
     ///
     /// - Returns: The cell's index, which stays valid until the binding is removed.
     mutating func insert(_ cell: Cell) -> UInt32 {
-        let shard = Int(cell.shard.rawValue)
+        let shard = cell.shard.rawValue
         let cellIndex = allocateCell(storing: cell)
         count += 1
         shards[shard].count += 1
@@ -237,7 +236,7 @@ struct KeyTable: Sendable {
     }
 
     mutating func removeCell(at cellIndex: UInt32) {
-        let shard = Int(self[cellIndex].shard.rawValue)
+        let shard = self[cellIndex].shard.rawValue
         let chain = shards[shard].chainIndex(forHash: self[cellIndex].name.hashValue)
         let next = self[cellIndex].next
         if shards[shard].chains[chain] == cellIndex {

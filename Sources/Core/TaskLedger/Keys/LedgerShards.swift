@@ -1,87 +1,122 @@
-import ApusPrimitives
+public import ApusPrimitives
 
 /// The key shards that the current view assigns to one ledger, and the progress of handing some of them over to other
 /// ledgers.
 struct LedgerShards: Sendable {
-    private let shards: Set<KeyShard>
-    /// The shards that the view moves to other ledgers.
-    private let moves: [ShardMove]
-    /// The handover of shards to other ledgers, or nil if none has started.
-    private var handover: ShardHandover?
-    private let incomingShards: Set<KeyShard>
-    /// The shards below this number have been checked for keys that the ledger no longer needs.
-    private var checkedShardCount = 0
+    typealias Primary = LedgerPrimary<CommitAction>
 
-    init(_ role: LedgerRole) {
-        shards = role.shards
-        incomingShards = role.incomingShards
-        moves = role.moves
+    private var role: LedgerRole
+    private let termStart: Instant
+    /// The handover of shards to other ledgers, or nil if none is in progress.
+    private var handover: ShardHandover?
+    /// The shards below this position have been checked for keys that the ledger no longer needs.
+    private var checkedShardCount = 0
+    /// Whether no shard can move now, although some could without their twins.
+    private(set) var isPinnedByTwins = false
+
+    init(_ role: LedgerRole, termStart: Instant) {
+        self.role = role
+        self.termStart = termStart
     }
 
     /// Applies a later view. The handover continues only if no view has interrupted its moves, because a destination removes
     /// the keys that it does not expect.
-    mutating func install(_ role: LedgerRole, isNextView: Bool) {
-        let continued = isNextView && role.moves == moves ? handover : nil
-        self = LedgerShards(role)
-        handover = continued
+    mutating func install(_ next: LedgerRole, isNextView: Bool) {
+        if !isNextView || next.moves != role.moves { handover = nil }
+        (role, checkedShardCount, isPinnedByTwins) = (next, 0, false)
     }
 
-    var isEmpty: Bool { shards.isEmpty }
-    var hasMoves: Bool { !moves.isEmpty }
+    var isEmpty: Bool { role.shards.isEmpty }
 
-    func sorted() -> [KeyShard] { shards.indexSorted() }
-    func contains(_ shard: KeyShard) -> Bool { shards.contains(shard) }
+    /// Whether no keys are being sent or removed.
+    var isIdle: Bool { handover == nil && checkedShardCount == Limits.keyShards }
+
+    func sorted() -> [KeyShard] { role.shards.indexSorted() }
+
+    func contains(_ shard: KeyShard) -> Bool { role.shards.contains(shard) }
+
+    func isReceiving(_ shard: KeyShard) -> Bool { role.incomingShards.contains(shard) }
+
     func isFrozen(_ shard: KeyShard) -> Bool { handover?.isFrozen(shard) ?? false }
 
     /// Returns whether the shard belongs to this ledger and is not frozen for a handover to another ledger.
     func acceptsKeys(of shard: KeyShard) -> Bool { contains(shard) && !isFrozen(shard) }
 
-    /// Removes up to `limit` keys of the shards that the ledger neither has nor is receiving.
-    ///
-    /// One long-lived task keeps a ledger alive, and each restart of a node adds a ledger. If they all kept the keys that
-    /// they have handed over, every new replica would copy each key many times. No entry is logged: a secondary does
-    /// the same once it is the primary.
-    mutating func removeKeysOfOtherShards(from primary: inout LedgerPrimary<CommitAction>, upTo limit: Int) {
+    /// Removes the keys of shards that the ledger neither has nor is receiving, on every replica. Stops after the shard
+    /// with which it has removed `limit` keys.
+    mutating func removeKeysOfOtherShards(from primary: inout Primary, upTo limit: Int) {
         var remaining = limit
-        while checkedShardCount < Limits.keyShards {
-            let shard = KeyShard(rawValue: UInt8(checkedShardCount))
-            if !contains(shard), !incomingShards.contains(shard) {
-                remaining -= primary.copy.removeKeys(of: shard, upTo: remaining)
-                guard remaining > 0 else { return }
-            }
+        while checkedShardCount < Limits.keyShards, remaining > 0 {
+            let shard = KeyShard(rawValue: checkedShardCount)
             checkedShardCount += 1
+            guard primary.state.keys.count(in: shard) > 0, !contains(shard), !isReceiving(shard),
+                primary.state.keys.hasRemovableBindings(in: shard)
+            else { continue }
+            remaining -= primary.state.keys.count(in: shard)
+            primary.append(.keysRemoved(shard))
         }
     }
+
+    // MARK: Handover
 
     /// Starts handing shards over to other ledgers if the view requires that, or continues the handover in progress.
-    mutating func advanceHandover(primary: inout LedgerPrimary<CommitAction>, into effects: inout [OwnerEffect]) {
-        guard hasMoves else { return }
-        switch handover?.stage {
-        case nil:
-            let movable = moves.filter { primary.state.hasNoOrderedTasks(in: $0.shard) }
-            guard !movable.isEmpty else { return }
-            handover = ShardHandover(view: primary.viewNumber, moves: movable)
-            primary.whenCommitted(.shardsFrozen(view: primary.viewNumber))
-        case .freezing, .shipping(isInFlight: true): break
-        case .shipping(isInFlight: false):
-            if let shipment = handover?.takeNextShipment(of: primary.state.keys, from: primary.id) {
-                effects.append(.ship(shipment))
-            }
-        case .shipped:
-            guard let handover else { return }
-            effects.append(.shardsShipped(primary.id, primary.term, handover.moves, view: primary.viewNumber))
+    mutating func advanceHandover(primary: inout Primary, at now: Instant, into effects: inout [OwnerEffect]) {
+        if handover == nil {
+            let moves = now - termStart >= role.shardMoveDelay ? unpinned(role.moves, in: primary) : []
+            isPinnedByTwins =
+                moves.isEmpty && now - termStart >= role.shardMoveDelay && role.moves.contains { !$0.shard.isOrdering }
+            primary.copy.watchKeys(of: Set(moves.map(\.shard)))
+            if !moves.isEmpty { handover = ShardHandover(view: primary.viewNumber, moves: moves) }
+        }
+        continueHandover(primary: &primary, into: &effects)
+    }
+
+    private mutating func continueHandover(primary: inout Primary, into effects: inout [OwnerEffect]) {
+        guard var current = handover.take() else { return }
+        switch current.stage {
+        case .reading:
+            current.readNextShipment(from: &primary.copy)
+            if current.mayFreeze { current.freeze(unpinned(current.moves, in: primary)) }
+            guard !current.isAbandoned else { return primary.copy.watchKeys(of: []) }
+            primary.whenCommitted(.shipKeys(view: current.view))
+        case .committing, .sending: break
+        case .shipped: effects.append(.shardsShipped(primary.id, primary.term, current.moves, view: primary.viewNumber))
+        }
+        handover = current
+    }
+
+    /// Sends the keys that the handover has read, now that they are committed. `viewNumber` is the view in which that
+    /// handover started. Does nothing if a later view has cancelled it.
+    mutating func sendCommittedKeys(viewNumber: UInt64, primary: inout Primary, into effects: inout [OwnerEffect]) {
+        guard handover?.view == viewNumber else { return }
+        if let shipment = handover?.takeCommittedShipment() {
+            effects.append(.ship(shipment))
+        } else {
+            continueHandover(primary: &primary, into: &effects)
         }
     }
 
-    /// Starts sending idempotency keys to the ledgers that take over their shards. `viewNumber` is the view in which
-    /// this handover started. Does nothing if a later view has cancelled the handover.
-    mutating func startSendingKeys(_ keys: KeyBindings, viewNumber: UInt64) {
-        if handover?.view == viewNumber { handover?.startSendingKeys(keys) }
+    /// Records the result of sending a batch of keys. A batch that was not stored waits for the next maintenance run.
+    mutating func finishShipment(
+        wasStored: Bool, viewNumber: UInt64, primary: inout Primary, into effects: inout [OwnerEffect]
+    ) {
+        guard handover?.view == viewNumber else { return }
+        handover?.finishShipment(wasStored: wasStored)
+        if wasStored { continueHandover(primary: &primary, into: &effects) }
     }
 
-    /// Records the result of sending a batch of keys, and returns whether the batch was stored so that the handover can
-    /// continue. Ignores a batch of a cancelled handover.
-    mutating func finishShipmentIfDelivered(wasStored: Bool, keys: KeyBindings, viewNumber: UInt64) -> Bool {
-        handover?.view == viewNumber && handover?.finishShipmentIfDelivered(wasStored: wasStored, keys: keys) == true
+    private func unpinned(_ moves: [ShardMove], in primary: borrowing Primary) -> [ShardMove] {
+        var unpinned: [ShardMove] = []
+        for move in moves where primary.state.hasNoOrderedTasks(in: move.shard) {
+            if !role.movesShardsInPairs || primary.state.hasNoOrderedTasks(in: move.shard.twin) {
+                unpinned.append(move)
+            }
+        }
+        return unpinned
     }
+}
+
+extension Limits {
+    /// How long a ledger keeps its key shards after its node has left. Most nodes that leave are restarted or replaced.
+    public static let shardMoveDelay = Duration.seconds(600)
 }

@@ -35,7 +35,7 @@ struct OrderingLanes: Sendable {
     }
 
     private func lane(forOrderingKey key: String) -> Deque<Entry>? {
-        shards[Int(KeyShard(of: key, in: .ordering).rawValue)][ExactText(key)]
+        shards[KeyShard(of: key, in: .ordering).rawValue][ExactText(key)]
     }
 
     func isFirstTask(_ id: TaskID, forOrderingKey key: String) -> Bool { lane(forOrderingKey: key)?.first?.id == id }
@@ -76,7 +76,7 @@ struct OrderingLanes: Sendable {
     /// Inserts a task among the tasks with the same ordering key, sorted by ordinal.
     mutating func insert(_ id: TaskID, orderingKey key: String, ordinal: UInt64) {
         nextOrdinal = max(nextOrdinal, ordinal + 1)
-        let shard = Int(KeyShard(of: key, in: .ordering).rawValue)
+        let shard = KeyShard(of: key, in: .ordering).rawValue
         let entry = Entry(ordinal: ordinal, id: id)
         Self.insert(entry, into: &shards[shard][ExactText(key), default: []])
     }
@@ -89,7 +89,7 @@ struct OrderingLanes: Sendable {
     /// Removes a task from the tasks of an ordering key. If the removed task was first, returns the new first task.
     /// Otherwise, or if no task remains, returns nil.
     mutating func removeReturningNewFirstTask(_ id: TaskID, orderingKey key: String) -> TaskID? {
-        let shard = Int(KeyShard(of: key, in: .ordering).rawValue)
+        let shard = KeyShard(of: key, in: .ordering).rawValue
         guard var lane = shards[shard].removeValue(forKey: ExactText(key)) else { return nil }
         let position = lane.firstIndex { $0.id == id }
         if let position { lane.remove(at: position) }

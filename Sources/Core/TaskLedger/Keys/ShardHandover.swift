@@ -18,17 +18,20 @@ public struct KeyShipment: Hashable, Sendable {
 
 /// The state of moving key shards from one live primary to another.
 ///
-/// Shards move when a node has joined, or when a ledger has failed over and has to drain. A crash alone moves no
-/// shards: they stay with their ledger under its new primary.
+/// Shards move when a node has joined, or has left for good. A restart or a crash moves no shards: they stay with their
+/// ledger under its new primary.
 ///
 /// 1. A view lists a shard as moving (`LedgerRole.moves`). The shard still belongs to its old ledger.
-/// 2. The old primary **freezes** the shard, and accepts no more tasks with its keys. A shard is not frozen while it
-///    has a task with an ordering key that is unfinished or could be retried, because the task's order would be lost.
-///    The same holds for a task with a limit per key, which two ledgers could not count together.
-/// 3. When all earlier entries are committed, the old primary **ships** the keys. The new primary binds them, and
-///    responds once they are committed.
+/// 2. The old primary **ships** the shard's keys in batches, each once it is committed, and keeps accepting new keys.
+///    The new primary binds them, and responds once they are committed.
+/// 3. When at most one batch of new keys is left, the old primary **freezes** the shard, and accepts no more tasks with
+///    its keys. It then ships the rest, so the pause does not depend on the number of keys.
 /// 4. The old primary repeatedly notifies the voters, naming the current view. The next view moves the shards, and the
 ///    new home **starts accepting** their keys.
+///
+/// A shard is *pinned*, and does not move, while it has a task with an ordering key that is unfinished or could be
+/// retried, because the task's order would be lost. The same holds for a task with a limit per key, which two ledgers
+/// could not count together.
 ///
 /// The handover continues through views that plan the same moves, since one restart causes a view for each ledger. Any
 /// other view, or a skipped one, cancels the handover: the shards are unfrozen, and the handover starts again. Keys that were already
@@ -40,83 +43,115 @@ public struct KeyShipment: Hashable, Sendable {
 /// view. If the old ledger fails over meanwhile, its term changes, which invalidates the notification.
 struct ShardHandover: Sendable {
     enum Stage: Sendable {
-        /// The shards accept no new keys, and the handover waits until all earlier ledger entries are committed.
-        case freezing
-        /// Keys remain to be sent to the new ledgers. `isInFlight` is true while a batch awaits its response.
-        case shipping(isInFlight: Bool)
-        /// All keys are bound in their new ledgers.
+        case reading
+        /// The ledger entries up to the moment of the last reading must commit first.
+        case committing
+        case sending
+        /// The shards are frozen, and all their keys are bound in their new ledgers.
         case shipped
     }
 
     let view: UInt64
-    let moves: [ShardMove]
-    private(set) var stage = Stage.freezing
-    /// The shards whose keys have not all been sent yet, grouped by destination ledger. In the first shard, sending
-    /// resumes after `lastShippedKey`.
-    private var remainingMoves: ArraySlice<ShardMove> = []
-    private var lastShippedKey: KeyName?
-    /// The values that `remainingMoves` and `lastShippedKey` get once the destination confirms the batch of keys that
-    /// is in flight.
-    private var nextCursor: (moves: ArraySlice<ShardMove>, key: KeyName?) = ([], nil)
+    private(set) var moves: [ShardMove]
+    private(set) var stage = Stage.reading
+    private var isFrozen = false
+    /// The shards whose keys have not all been read, grouped by destination. The first continues after `lastReadKey`.
+    private var unreadMoves: ArraySlice<ShardMove>
+    private var lastReadKey: KeyName?
+    /// The keys that were bound since the handover began, and that have not been read since.
+    private var changedKeys: [KeyName] = []  // Bound: about `Limits.changedKeys`; see `isAbandoned`.
+    /// The batch that was read, but that its destination has not confirmed.
+    private var shipment: KeyShipment?
 
     init(view: UInt64, moves: [ShardMove]) {
         self.view = view
         self.moves = moves
+        unreadMoves = moves.indexSorted { ($0.to, $0.shard) < ($1.to, $1.shard) }[...]
     }
 
-    func isFrozen(_ shard: KeyShard) -> Bool { moves.contains { $0.shard == shard } }
+    func isFrozen(_ shard: KeyShard) -> Bool { isFrozen && moves.contains { $0.shard == shard } }
 
-    /// Starts sending keys to the new ledgers. Call this once all entries written before the shards were frozen are
-    /// committed.
-    mutating func startSendingKeys(_ keys: KeyBindings) {
-        guard case .freezing = stage else { return }
-        remainingMoves = moves.indexSorted { ($0.to, $0.shard) < ($1.to, $1.shard) }[...]
-        skipEmptyShards(in: keys)
-        stage = remainingMoves.isEmpty ? .shipped : .shipping(isInFlight: false)
+    var mayFreeze: Bool { !isFrozen && unreadMoves.isEmpty && changedKeys.count <= Limits.keysShippedWhileFrozen }
+
+    /// Whether the handover must start again, because all its shards were pinned meanwhile or a destination cannot keep up.
+    var isAbandoned: Bool { moves.isEmpty || changedKeys.count > Limits.changedKeys }
+
+    /// Freezes the shards of these moves, and leaves the others to a later handover.
+    mutating func freeze(_ unpinned: [ShardMove]) { (moves, isFrozen) = (unpinned, true) }
+
+    /// Reads the next batch of keys, unless the previous one must be sent again.
+    mutating func readNextShipment(from copy: inout LedgerCopy) {
+        changedKeys += copy.takeChangedKeys()
+        stage = .committing
+        while shipment == nil, !unreadMoves.isEmpty || !changedKeys.isEmpty {
+            let (to, bindings) =
+                unreadMoves.isEmpty ? readChangedKeys(in: copy.state.keys) : readShards(in: copy.state.keys)
+            if let to, !bindings.isEmpty {
+                shipment = KeyShipment(from: copy.id, view: view, to: to, bindings: bindings)
+            }
+        }
     }
 
-    /// Returns as many keys as fit in one message to the next destination ledger, and marks them as in flight. Returns
-    /// nil if no shards remain.
-    mutating func takeNextShipment(of keys: KeyBindings, from ledger: LedgerID) -> KeyShipment? {
-        guard let to = remainingMoves.first?.to else { return nil }
+    private mutating func readShards(in keys: KeyBindings) -> (to: LedgerID?, bindings: [KeyBinding]) {
+        let to = unreadMoves.first?.to
         var bindings: [KeyBinding] = []
         var budget = Bound.shipment.budget
-        nextCursor = (remainingMoves, lastShippedKey)
-        while let move = nextCursor.moves.first, move.to == to, !budget.isFull {
-            let part = keys.nextBindings(of: move.shard, after: nextCursor.key, budget: &budget)
+        while let move = unreadMoves.first, move.to == to, !budget.isFull {
+            let part = keys.nextBindings(of: move.shard, after: lastReadKey, budget: &budget)
             bindings += part.bindings
             guard part.isLast else {
-                nextCursor.key = part.bindings.last?.name ?? nextCursor.key
+                lastReadKey = part.bindings.last?.name ?? lastReadKey
                 break
             }
-            nextCursor.key = nil
-            nextCursor.moves.removeFirst()
+            lastReadKey = nil
+            unreadMoves.removeFirst()
         }
-        stage = .shipping(isInFlight: true)
-        return KeyShipment(from: ledger, view: view, to: to, bindings: bindings)
+        return (to, bindings)
     }
 
-    /// Records the result of sending a batch of keys. Returns true if the destination stored the batch, so that the
-    /// handover can continue.
-    mutating func finishShipmentIfDelivered(wasStored: Bool, keys: KeyBindings) -> Bool {
-        guard case .shipping(isInFlight: true) = stage else { return false }
-        if wasStored {
-            (remainingMoves, lastShippedKey) = nextCursor
-            skipEmptyShards(in: keys)
+    /// Reads those of the newest changed keys that have the same destination as the last one.
+    private mutating func readChangedKeys(in keys: KeyBindings) -> (to: LedgerID?, bindings: [KeyBinding]) {
+        let destinations = Dictionary(uniqueKeysWithValues: moves.map { ($0.shard, $0.to) })
+        let names = Array(changedKeys.suffix(Limits.keysShippedWhileFrozen))
+        changedKeys.removeLast(names.count)
+        let to = names.last.flatMap { destinations[$0.shard] }
+        var bindings: [KeyBinding] = []
+        var budget = Bound.shipment.budget
+        for name in names {
+            guard let destination = destinations[name.shard], let binding = keys[name] else { continue }
+            if destination == to, budget.tryReserve(bytes: binding.cost) {
+                bindings.append(binding)
+            } else {
+                changedKeys.append(name)
+            }
         }
-        stage = remainingMoves.isEmpty ? .shipped : .shipping(isInFlight: false)
-        return wasStored
+        return (to, bindings)
     }
 
-    /// Removes shards from the front of `remainingMoves` while they have no keys to send.
-    private mutating func skipEmptyShards(in keys: KeyBindings) {
-        while let move = remainingMoves.first, lastShippedKey == nil, keys.isShardEmpty(move.shard) {
-            remainingMoves.removeFirst()
-        }
+    /// Returns the batch to send, now that its keys are committed. Returns nil if the last reading found no keys.
+    mutating func takeCommittedShipment() -> KeyShipment? {
+        guard stage == .committing else { return nil }
+        stage = shipment != nil ? .sending : isFrozen ? .shipped : .reading
+        return shipment
+    }
+
+    mutating func finishShipment(wasStored: Bool) {
+        guard stage == .sending else { return }
+        if wasStored { shipment = nil }
+        stage = .reading
     }
 }
 
 extension Bound {
     /// The size limit of one batch of keys in a shard handover. The destination stores each batch as one ledger entry.
     static let shipment = Bound(bytes: 128 << 10)
+}
+
+extension Limits {
+    /// The number of unsent keys at which moving shards are frozen.
+    static let keysShippedWhileFrozen = 1000
+    /// The number of unsent new keys at which a handover starts again.
+    static let changedKeys = 200_000
+    /// The longest time by which the transfer of a key can delay its expiry.
+    static let keyTransitTime = Duration.seconds(5)
 }

@@ -73,7 +73,10 @@ public struct LedgerCopy: Sendable {
     /// effect on a replica that still stores it.
     mutating func removeExpiredKeys(at now: Instant, upTo limit: Int) { state.removeExpiredKeys(at: now, upTo: limit) }
 
-    mutating func removeKeys(of shard: KeyShard, upTo limit: Int) -> Int { state.removeKeys(of: shard, upTo: limit) }
+    /// See `KeyBindings.watch`.
+    mutating func watchKeys(of shards: Set<KeyShard>) { state.watchKeys(of: shards) }
+
+    mutating func takeChangedKeys() -> [KeyName] { state.takeChangedKeys() }
 
     /// Unblocks the task if it is the first unfinished task with its ordering key, and blocks it otherwise.
     mutating func repairOrderingKeyBlocking(of id: TaskID) { state.repairOrderingKeyBlocking(of: id) }
@@ -109,7 +112,10 @@ public struct LedgerCopy: Sendable {
     }
 
     /// Records that this process has stepped down as the primary of `term`.
-    mutating func recordStepDown(fromTerm term: Term) { (lastPrimaryTerm, retainedAfter) = (term, .max) }
+    mutating func recordStepDown(fromTerm term: Term) {
+        (lastPrimaryTerm, retainedAfter) = (term, .max)
+        watchKeys(of: [])
+    }
 
     /// Raises the highest observed term, so that lower terms are rejected from now on.
     mutating func raiseHighestTerm(to term: Term) { highestTerm = max(highestTerm, term) }

@@ -75,6 +75,8 @@ public enum LedgerEvent: Hashable, Sendable {
     /// Idempotency keys were added to the ledger without a new task, for example because their shard is moving to this
     /// ledger.
     case keysBound([KeyBinding])
+    /// The keys of a shard were removed, because the shard belongs to another ledger.
+    case keysRemoved(KeyShard)
     /// A client retried a finished task. `enqueuedAt` determines the new run's position in the queue.
     indirect case retried(TaskID, run: UInt32, enqueuedAt: Instant, at: Timestamp, timing: RunTiming = RunTiming())
     /// A dependency (the second ID) of a task (the first ID) has finished, which may unblock or finish the task. See
@@ -122,7 +124,7 @@ public enum LedgerEvent: Hashable, Sendable {
             .suspended(let id, _, _, _, _),
             .released(let id, _), .leaseDeadlineChanged(let id, _, _), .logsAttached(let id, _, _):
             id
-        case .keysBound: nil
+        case .keysBound, .keysRemoved: nil
         }
     }
 
@@ -151,7 +153,7 @@ public enum LedgerEvent: Hashable, Sendable {
         case .amended(_, let change): change.cost
         case .suspended(_, _, let suspension, _, _): suspension.cost
         case .leased, .started, .interrupted, .cancelRequested, .cancelled, .expired, .duplicateDiscarded, .evicted,
-            .changed, .retried, .workflowFailing, .released, .leaseDeadlineChanged:
+            .changed, .retried, .workflowFailing, .released, .leaseDeadlineChanged, .keysRemoved:
             64
         case .keysBound(let bindings): bindings.reduce(64) { $0 + $1.cost }
         }

@@ -10,10 +10,14 @@ struct LedgerScan: Sendable {
     /// The key shard that is being scanned, or nil while tasks remain.
     private var shard: Int?
     private var key: KeyName?
+    /// The approximate size of what has not been returned yet, in bytes.
+    private(set) var remainingCost: Int
+
     var isDone: Bool { shard == Limits.keyShards }
 
     init(_ state: LedgerState) {
         end = state.tasks.newest
+        remainingCost = state.liveCost
         if end == nil { startScanningKeys(of: state) }
     }
 
@@ -30,14 +34,16 @@ struct LedgerScan: Sendable {
             if let record = state.tasks.firstRecord(after: task), let end, record.id <= end {
                 guard budget.tryReserve(bytes: record.cost) else { return (records, keys) }
                 records.append(record)
+                remainingCost -= record.cost
                 task = record.id
             } else {
                 startScanningKeys(of: state)
             }
         }
         while let currentShard = shard, currentShard < Limits.keyShards, !budget.isFull {
-            let part = state.keys.nextBindings(of: KeyShard(rawValue: UInt8(currentShard)), after: key, budget: &budget)
+            let part = state.keys.nextBindings(of: KeyShard(rawValue: currentShard), after: key, budget: &budget)
             keys += part.bindings
+            remainingCost -= part.bindings.reduce(0) { $0 + $1.cost }
             guard part.isLast else {
                 key = part.bindings.last?.name ?? key
                 break

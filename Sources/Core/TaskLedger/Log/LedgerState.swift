@@ -87,6 +87,7 @@ public struct LedgerState: Sendable {
             for acceptance in acceptances where !contains(acceptance.id) { addAcceptedTask(acceptance) }
         case .keysBound(let bindings):
             for binding in bindings { keys.bind(binding, at: nil) }
+        case .keysRemoved(let shard): keys.removeBindings(of: shard)
         case .callbackCreated(let id, let acceptance):
             applyToTask(id, event: event)
             // Add the webhook delivery task even if this replica lacks the finished task that the webhook reports. That
@@ -218,7 +219,9 @@ public struct LedgerState: Sendable {
 
     mutating func removeExpiredKeys(at now: Instant, upTo limit: Int) { keys.removeExpired(at: now, upTo: limit) }
 
-    mutating func removeKeys(of shard: KeyShard, upTo limit: Int) -> Int { keys.removeBindings(of: shard, upTo: limit) }
+    mutating func watchKeys(of shards: Set<KeyShard>) { keys.watch(shards) }
+
+    mutating func takeChangedKeys() -> [KeyName] { keys.takeChangedNames() }
 
     mutating func bindKey(_ binding: KeyBinding) { keys.bind(binding, at: nil) }
 

@@ -43,9 +43,8 @@ enum CommitAction: Sendable {
     case settle(AttemptID, NodeID)
     case ended(TaskID)
     case cancelWorkflow(TaskID)
-    /// Start sending the keys of the shards that move to other ledgers. The ledger has stopped accepting keys for those
-    /// shards, and all entries from before that point are committed.
-    case shardsFrozen(view: UInt64)
+    /// Continue the shard handover that began in this view, because the keys that it has read are committed.
+    case shipKeys(view: UInt64)
     /// An entry that changes which nodes must store the task's result is committed.
     case resultSettled(TaskID)
     /// All entries that this node inherited as the new primary are committed.

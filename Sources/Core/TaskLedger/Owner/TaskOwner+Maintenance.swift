@@ -24,7 +24,7 @@ extension TaskOwner {
         for index in ledgers.indices {
             ledgers[index].primary.enforceFollowerTimeouts(
                 at: now, isConnected: isLinked, roundTripAllowance: roundTripAllowance, into: &replication)
-            ledgers[index].advanceShardHandover(into: &effects)
+            ledgers[index].advanceShardHandover(at: now, into: &effects)
             adoptPostponedDivergedEntries(inLedgerAt: index, at: now, into: &effects)
             ledgers[index].primary.copy.removeExpiredKeys(at: now, upTo: settings.tasksPerSlice)
             ledgers[index].removeKeysOfOtherShards(upTo: settings.tasksPerSlice)
@@ -49,6 +49,9 @@ extension TaskOwner {
     }
 
     // MARK: Replicas
+
+    /// The approximate bytes that new replicas have yet to receive.
+    public var bytesLeftToCopy: Int { ledgers.indices.reduce(0) { $0 + ledgers[$1].primary.bytesLeftToCopy } }
 
     /// Returns whether this node, as the ledger's primary, replicates it to `node` as a secondary or a learner.
     public func isReplicating(_ ledger: LedgerID, to node: NodeName) -> Bool {
@@ -75,6 +78,9 @@ extension TaskOwner {
 
     // MARK: Shard handover
 
+    /// Whether shards with idempotency keys cannot move, because tasks with ordering keys pin their twins.
+    public var hasShardsPinnedByTwins: Bool { ledgers.indices.contains { ledgers[$0].shards.isPinnedByTwins } }
+
     /// Handles the result of sending a batch of idempotency keys to the ledger that takes over their shards. If
     /// `wasStored` is false, the batch may not have been stored, and is sent again.
     public mutating func finishKeyShipment(_ shipment: KeyShipment, wasStored: Bool, into effects: inout [OwnerEffect])
@@ -92,7 +98,7 @@ extension TaskOwner {
         guard let index = ledgerIndex(of: shipment.to), !ledgers[index].primary.isCongested,
             ledgers[index].primary.viewNumber >= shipment.view
         else { return false }
-        ledgers[index].bindKeys(shipment.bindings)
+        ledgers[index].bindShippedKeys(shipment.bindings)
         ledgers[index].primary.whenCommitted(.accepted(request: requestID))
         return true
     }

@@ -77,6 +77,8 @@ public struct TaskOwner: ~Copyable, Sendable {
     /// Whether the node has stopped starting and granting tasks, because it is draining or has lost its permit to start
     /// tasks.
     public var isPaused = false
+    /// Whether the Redis registry is unreachable or rejects writes, so that unwritten outcomes may have to be evicted.
+    public var isRegistryFailing = false
     var leases = LeaseTracker()
     /// Seeded. The existential also makes the compiler pass the owner by address, which shortens the build (Benchmarks.md).
     var generator: any RandomNumberGenerator & Sendable
@@ -564,7 +566,7 @@ public struct TaskOwner: ~Copyable, Sendable {
                     slots.endReservation()
                     effects.append(.start(assignment))
                 case .grant(let assignments, let thief): effects.append(.grant(assignments, to: thief))
-                case .shardsFrozen(let view): ledgers[index].startSendingKeysOfFrozenShards(viewNumber: view)
+                case .shipKeys(let view): ledgers[index].sendCommittedKeys(viewNumber: view, into: &effects)
                 case .resultSettled(let id): resultFiles.removeUncommittedChange(for: id)
                 case .inherited: ledgers[index].recovery.markInheritedEntriesCommitted()
                 case .cancelWorkflow(let id): effects.append(.cancelWorkflow(id))

@@ -77,13 +77,13 @@ extension TaskOwner {
     }
 
     /// Returns the queue's remaining capacity, or nil if the queue has no limit.
-    private func remainingCapacity(ofQueue queue: String, forContinuation isContinuation: Bool) -> QueueCapacity? {
+    private func remainingCapacity(ofQueue queue: String) -> QueueCapacity? {
         guard let rules = scheduler.limits.rules[queue], rules.maxLength != nil || rules.maxBytes != nil else {
             return nil
         }
         let length = unfinishedTaskCount(inQueue: queue)
         func remaining(of limit: Int?, used: Int) -> Int {
-            limit.map { max(0, Limits.backlogLimit($0, forContinuation: isContinuation) - used) } ?? .max
+            limit.map { max(0, $0 - used) } ?? .max
         }
         return QueueCapacity(
             tasks: remaining(of: rules.maxLength, used: length),
@@ -102,12 +102,12 @@ extension TaskOwner {
 
     /// Returns the length of the longest prefix of `specs` that fits the limits of their queues.
     public func prefixLengthWithinQueueLimits(of specs: [TaskSpec]) -> Int {
-        guard !scheduler.limits.rules.isEmpty else { return specs.count }
+        guard !scheduler.limits.rules.isEmpty, specs.first?.isContinuation == false else { return specs.count }
         var capacities: [String: QueueCapacity?] = [:]
         for (position, spec) in specs.enumerated() {
             if capacities[spec.queue] == nil {
                 capacities[spec.queue] = .some(
-                    remainingCapacity(ofQueue: spec.queue, forContinuation: specs[0].isContinuation))
+                    remainingCapacity(ofQueue: spec.queue))
             }
             if capacities[spec.queue]??.tryReserveTask(bytes: spec.cost) == false { return position }
         }

@@ -474,6 +474,18 @@ public struct LedgerPrimary<Action: Sendable>: Sendable {
         reportUnreachableFollower(at: index, into: &effects)
     }
 
+    /// The approximate bytes that new replicas have yet to receive, as a full copy or from the recent entries.
+    var bytesLeftToCopy: Int {
+        followers.reduce(0) { total, follower in
+            switch follower.progress {
+            case .copying(let scan, _): total + max(0, scan?.remainingCost ?? state.liveCost)
+            case .streaming(let sent) where !follower.isSecondary:
+                total + copy.recentCost * Int(copy.last.sequence - sent.sequence) / max(1, copy.recentEntries.count)
+            case .streaming, .probing: total
+            }
+        }
+    }
+
     func hasFollower(on node: NodeName) -> Bool { followers.contains { $0.holder.name == node } }
 
     public var learner: StoreHolder? { followers.first { !$0.isSecondary }?.holder }

@@ -82,7 +82,16 @@ public struct OrphanedCopy: Sendable {
     /// The key prevents a second adoption if another replica of the lost ledger appears after the task was evicted. The
     /// key belongs to `shard`, the shard that selected the adopting ledger, and moves with that shard.
     public static func adoptionMarkerKey(of id: TaskID, in shard: KeyShard) -> KeyName {
-        KeyName(key: "\(markerPrefix)\(id)", orderingKey: lanes[Int(shard.rawValue)])
+        guard !shard.isOrdering else {
+            return KeyName(key: "\(markerPrefix)\(id)", orderingKey: lanes[Int(shard.number)])
+        }
+        // A plain key has no part that selects its shard, so try suffixes until one hashes to it.
+        var (name, suffix) = (KeyName(key: "\(markerPrefix)\(id)"), 0)
+        while name.shard != shard {
+            suffix += 1
+            name.key = "\(markerPrefix)\(id)/\(suffix)"
+        }
+        return name
     }
 
     /// Returns the reserved keys that store a ledger's gaps (`LedgerGap`). Apus 1.3 uses only the first.
@@ -100,12 +109,12 @@ public struct OrphanedCopy: Sendable {
 
     private static let markerPrefix = TaskSpec.reservedKeyPrefix + "bequest/"
 
-    /// For each key shard, a reserved ordering key that hashes to that shard, so that an internal key can be placed in
-    /// a chosen shard. Indexed by shard.
+    /// For each ordering shard, a reserved ordering key that hashes to that shard, so that an internal key can be placed in
+    /// a chosen shard. Indexed by shard number.
     private static let lanes: [String] = {
         var lanes: [KeyShard: String] = [:]
         var number = 0
-        while lanes.count < Limits.keyShards {
+        while lanes.count < Limits.keyShards / 2 {
             let lane = "\(markerPrefix)\(number)"
             let shard = KeyShard(of: lane, in: .ordering)
             if lanes[shard] == nil { lanes[shard] = lane }
@@ -145,7 +154,7 @@ public struct OrphanedCopy: Sendable {
         var budget = Bound.shipment.budget
         while !areKeysDone, !budget.isFull {
             let part = copy.state.keys.nextBindings(
-                of: KeyShard(rawValue: UInt8(keyCursor.shard)), after: keyCursor.after, budget: &budget)
+                of: KeyShard(rawValue: keyCursor.shard), after: keyCursor.after, budget: &budget)
             bindings += part.bindings
             guard part.isLast else {
                 keyCursor.after = part.bindings.last?.name ?? keyCursor.after

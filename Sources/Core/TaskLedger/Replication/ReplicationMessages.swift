@@ -53,6 +53,9 @@ public struct CopyRequest: Hashable, Sendable {
     /// The number of evicted tasks with each final status.
     public var evictedCounts: TaskCounts
 
+    /// The approximate size of the records and keys, in bytes.
+    public var cost: Int { records.reduce(0) { $0 + $1.cost } + keys.reduce(0) { $0 + $1.cost } }
+
     public init(
         ledger: LedgerID, term: Term, number: UInt64, isFirst: Bool, isLast: Bool, position: LogPosition,
         records: [TaskRecord],

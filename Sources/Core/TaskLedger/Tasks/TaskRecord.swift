@@ -230,7 +230,8 @@ public struct TaskRecord: Hashable, Sendable {
             return
         }
         switch event {
-        case .accepted, .acceptedTogether, .keysBound, .duplicateDiscarded, .evicted, .resultMoved, .callbackCreated:
+        case .accepted, .acceptedTogether, .keysBound, .keysRemoved, .duplicateDiscarded, .evicted, .resultMoved,
+            .callbackCreated:
             break
         case .restored, .logsAttached: break
         case .retried(_, let run, _, let at, _):

@@ -86,6 +86,8 @@ extension TaskSpec {
     public static let waitType = "apus.wait"
     /// The type of tasks whose payload is a workflow.
     public static let nestedType = "apus.workflow"
+    /// The type of the tasks that move the messages of an SQS dead-letter queue. Only the SQS endpoint submits them.
+    public static let messageMoveType = reservedTypePrefix + "move_messages"
     /// The type of the built-in step that adds one step per item to its workflow.
     public static let forEachType = "for_each"
     /// The reserved task types that clients may submit.

@@ -54,7 +54,8 @@ extension TaskSpec {
         var cost: Int { signalParents.reduce(64) { $0 + 32 + $1.name.utf8.count } }
     }
 
-    /// The step that added this step to the running workflow, or the accepted task whose wait created this signal.
+    /// The accepted task on whose behalf this one exists. For a step, that is the step that added it to the running workflow.
+    /// For other tasks, it is set only if needed to pass a limit (see `isContinuation`).
     public var addedBy: TaskID? {
         get { relations.addedBy }
         set { relations.addedBy = newValue }

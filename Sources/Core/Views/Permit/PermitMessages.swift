@@ -36,8 +36,7 @@ public struct PermitReply: Hashable, Sendable {
     /// the disk was wiped.
     public var disk: StoreID
     public var verdict: PermitVerdict
-    /// Whether the voter runs a release that supports ledger reuse, in which a new member takes over an existing ledger
-    /// (`View.successions`). False for Apus 1.1.
+    /// Whether the voter accepts views in which a member takes over an existing ledger. Only Apus 1.4 reads this.
     public var supportsSuccession: Bool
     /// The voter's wall-clock time. Nil if the voter does not report it.
     public var time: Timestamp?

@@ -43,6 +43,19 @@ public struct Placement: Sendable {
         return candidates.indexSorted { rank(of: $0.name) < rank(of: $1.name) }
     }
 
+    /// Returns the move that makes a node the ledger's owner, in place of the replica that the ledger misses least.
+    public func move(of id: LedgerID, toOwner owner: NodeName) -> LedgerMove {
+        let replicas = ledgers.first { $0.id == id }?.replicas ?? []
+        func redundancy(of name: NodeName) -> (Overlap, Int) {
+            (
+                overlap(of: name, with: replicas.filter { $0 != owner } + [owner]),
+                ledgers.count { $0.replicas.contains(name) }
+            )
+        }
+        let removed = replicas.filter { $0 != owner }.max { redundancy(of: $0) < redundancy(of: $1) }
+        return LedgerMove(ledger: id, owner: owner, added: replicas.contains(owner) ? nil : owner, removed: removed)
+    }
+
     /// Returns the next move towards a better arrangement, or nil if none is worthwhile.
     public func nextMove() -> LedgerMove? { MoveSearch(self).bestMove() }
 

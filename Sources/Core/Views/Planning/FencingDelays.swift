@@ -33,8 +33,8 @@ public import ApusPrimitives
 ///   has exited, or it gave up all of its ledgers before it announced its new generation.
 /// - For one ledger only: the process is still a member, and confirms that it has installed the view that deposed it.
 ///
-/// Only the delay for that process is lifted. Delays for earlier primaries remain, because an earlier primary may still
-/// hold a permit.
+/// Only the delay for that process is lifted, because an earlier primary may still hold a permit. The exception is a
+/// confirmation which states that all earlier delays have ended.
 public struct FencingDelays: Sendable {
     private struct Wait: Sendable {
         /// The replaced process that may still start tasks during this wait. Nil if the process is unknown.
@@ -144,8 +144,19 @@ public struct FencingDelays: Sendable {
     }
 
     /// Lifts a ledger's delay for a former primary that has installed a view in which the ledger has the given term.
-    public mutating func clearDelay(of ledger: LedgerID, inTerm term: Term, for process: NodeID) {
-        if view?.ledger(ledger)?.term == term { waits[ledger]?.removeAll { $0.process == process } }
+    ///
+    /// - Parameter isOnlyCause: Whether that process reports that no other process delays the ledger. It knows all
+    ///   primaries before itself, which a node that has just started does not.
+    public mutating func clearDelay(
+        of ledger: LedgerID, inTerm term: Term, for process: NodeID, isOnlyCause: Bool = false
+    ) {
+        guard view?.ledger(ledger)?.term == term else { return }
+        waits[ledger]?.removeAll { $0.process == process || isOnlyCause }
+    }
+
+    /// Returns the ledgers whose tasks a process other than `process` may still start.
+    public func ledgersDelayed(byOthersThan process: NodeID, at now: Instant) -> [LedgerID] {
+        waits.filter { $0.value.contains { $0.process != process && $0.until > now } }.keys.indexSorted()
     }
 
     /// Returns the time before which this node must not start the ledger's tasks, which may be in the past. Returns nil

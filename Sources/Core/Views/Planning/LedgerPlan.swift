@@ -9,10 +9,8 @@ import ApusPrimitives
 /// - A new primary must be complete (`ReplicaComparison`), and an absent replica stays listed until the primary is
 ///   known to be complete. Only an operator's recovery skips this rule.
 ///
-/// Every member gets its own ledger (see `View+Succession.swift` for the reuse of old ledgers). A ledger that has
-/// failed over to another member accepts only submissions with keys, and is deleted when it has no tasks or key shards
-/// left. Until then, the newest eight such ledgers keep their outcomes, and all of them keep signals, files and failed
-/// workflows until those expire.
+/// Every member has a home ledger, which it takes over (`View+Succession.swift`) or gets new. A ledger that is no
+/// member's home accepts only submissions with keys, and is deleted when it has no tasks or key shards left.
 struct LedgerPlan {
     private let view: View
     private let situation: PlannedMembers
@@ -51,9 +49,7 @@ struct LedgerPlan {
             owned[ledger.primary.name, default: 0] += 1
         }
         for ledger in view.ledgers {
-            if let successor = newMemberEligibleToTakeOver(ledger) {
-                planHandover(of: ledger, toNewMember: successor)
-            } else if let candidates = failoverCandidates(of: ledger) {
+            if let candidates = failoverCandidates(of: ledger) {
                 planFailover(of: ledger, candidates: candidates)
             } else if let next = requestedMoves(of: ledger).compactMap({ assignment(of: ledger, after: $0) }).first {
                 ledgers.append(next)
@@ -61,8 +57,8 @@ struct LedgerPlan {
                 ledgers.append(assignmentWithRevisedSecondaries(ledger))
             }
         }
-        createMissingLedgers()
         deleteDrainedLedgers()
+        createMissingLedgers()
     }
 
     /// Returns whether the plan for the ledger depends on which of its replicas are complete.
@@ -71,7 +67,7 @@ struct LedgerPlan {
             && (!hasSamePrimaryProcess(ledger) || forcing != nil || situation.isOutOfService(ledger.primary.name)
                 || isReportedUnreachable(ledger.primary, in: ledger)
                 || ledger.secondaries.contains(where: situation.isAbsentFromNextView)
-                || !possibleSuccessors(of: ledger).isEmpty || !requestedMoves(of: ledger).isEmpty)
+                || !requestedMoves(of: ledger).isEmpty)
     }
 
     private func comparison(of ledger: LedgerAssignment) -> ReplicaComparison {
@@ -165,59 +161,12 @@ struct LedgerPlan {
         var next = ledger
         next.term = ledger.term.next
         next.primary = owner
+        if view.successions[ledger.id] == owner { next.founder = owner }
         next.secondaries = ledger.replicas.filter { $0 != owner && !situation.isAbsentFromNextView($0) }.indexSorted()
         if complete.count(where: { $0.name != move.removed }) >= Int(view.settings.copies) {
             next.secondaries.removeAll { $0.name == move.removed }
         }
         return next
-    }
-
-    // MARK: Succession
-
-    /// Returns the new member that can take over this ledger instead of getting a new one, or nil if there is none. The
-    /// member must hold a replica of the ledger, and have no ledger of its own. The member may already be the ledger's
-    /// primary.
-    private func newMemberEligibleToTakeOver(_ ledger: LedgerAssignment) -> StoreHolder? {
-        possibleSuccessors(of: ledger).first { comparison(of: ledger).completeReplicas.contains($0) }
-    }
-
-    private func possibleSuccessors(of ledger: LedgerAssignment) -> [StoreHolder] {
-        guard observed.successions == .supported, forcing == nil, view.canBeHandedToNewMember(ledger),
-            hasSamePrimaryProcess(ledger), !isDrained(ledger)
-        else { return [] }
-        return ledger.replicas.filter { secondary in
-            guard let member = situation.member(named: secondary.name), member.replica == secondary, member.isInService,
-                situation.isAlive(secondary), !isReportedUnreachable(secondary, in: ledger)
-            else { return false }
-            return !view.hasLedgerFoundedAndServed(by: secondary)
-                && !ledgers.contains { $0.founder == secondary && $0.primary == secondary }
-        }
-    }
-
-    private mutating func planHandover(of ledger: LedgerAssignment, toNewMember successor: StoreHolder) {
-        owned[successor.name, default: 0] += 1
-        var next = ledger
-        next.term = ledger.term.next
-        next.primary = successor
-        next.founder = successor
-        // The new primary is one replica more than the ledger needs, so drop one of the others. The old primary is
-        // first in the list and is kept, because it has the longest log.
-        let others = ledger.replicas.filter {
-            $0 != successor && !situation.isAbsentFromNextView($0) && !isReportedUnreachable($0, in: ledger)
-        }
-        next.secondaries = others.prefix(max(0, Int(view.settings.copies) - 1)).indexSorted()
-        removeOutOfServiceSecondaries(from: &next)
-        ledgers.append(next)
-    }
-
-    /// Returns the number of ledgers that new members should take over instead of getting new ledgers. These are the
-    /// ledgers whose original owner has left, beyond the tolerated number of such ledgers.
-    private func countOfLedgersAwaitingSuccessor(in draft: View) -> Int {
-        guard observed.successions != .unsupported, forcing == nil else { return 0 }
-        let abandoned = draft.ledgers.count {
-            draft.canBeHandedToNewMember($0) && situation.isAlive($0.primary) && !isDrained($0)
-        }
-        return max(0, abandoned - observed.spareLedgers)
     }
 
     private func isDrained(_ ledger: LedgerAssignment) -> Bool {
@@ -312,23 +261,12 @@ struct LedgerPlan {
     // MARK: Creation and deletion
 
     private mutating func createMissingLedgers() {
-        // Find the members that are still the primary of the ledger that was created for them. Other members need a
-        // ledger, including one that returns after a failover, because its old ledger only finishes the remaining
-        // tasks.
-        let founders = Set(ledgers.filter { $0.primary == $0.founder }.map(\.founder))
         var draft = view
         draft.members = situation.members
         draft.ledgers = ledgers
-        var successions = countOfLedgersAwaitingSuccessor(in: draft)
-        for member in situation.members where situation.isAlive(member.replica) && !founders.contains(member.replica) {
-            guard !situation.isOutOfService(member.id.name), ledgers.count < Limits.ledgers, nextLedger.rawValue < .max
-            else {
-                continue
-            }
-            if successions > 0 {
-                successions -= 1
-                continue
-            }
+        let provided = Set(draft.homeLedgers.keys).union(draft.successions.values)
+        for member in situation.members where situation.isAlive(member.replica) && !provided.contains(member.replica) {
+            guard member.isInService, ledgers.count < Limits.ledgers, nextLedger.rawValue < .max else { continue }
             ledgers.append(
                 LedgerAssignment(
                     id: nextLedger, term: foundingTerm, primary: member.replica, secondaries: [],

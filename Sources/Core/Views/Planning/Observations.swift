@@ -166,8 +166,6 @@ public struct Observations: Hashable, Sendable {
     /// The members that have asked to be marked as impaired, and those that have asked to return to service.
     public var impaired: [NodeID] = []
     public var recovered: [NodeID] = []
-    public var successions = SuccessionSupport.unsupported
-    public var spareLedgers = Limits.spareLedgers
     /// The processes that have long failed to report their log positions.
     public var silent: [NodeID] = []
     /// The entries of `View.missing` that an operator has dismissed.

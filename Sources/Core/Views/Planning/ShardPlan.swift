@@ -11,6 +11,8 @@ import ApusPrimitives
 ///   no shard moves.
 /// - Older ledgers that have returned to their founder get no shards, or a restart would move shards between dozens of them.
 ///
+/// The two kinds of shards are spread separately but alike, so twins that are in one ledger get the same moves.
+///
 /// The planned moves depend only on the view, so they stay the same until the view changes.
 struct ShardPlan {
     private(set) var shards: [LedgerID]
@@ -28,7 +30,7 @@ struct ShardPlan {
         let listed = Set(next.ledgers.map(\.id))
         for report in shipped where report.view == view.number && view.ledger(report.ledger)?.term == report.term {
             for move in report.moves where view.moves.contains(move) && listed.contains(move.to) {
-                let shard = Int(move.shard.rawValue)
+                let shard = move.shard.rawValue
                 if shards[shard] == report.ledger { shards[shard] = move.to }
             }
         }
@@ -37,14 +39,21 @@ struct ShardPlan {
         let available = next.ledgers.filter(next.isAvailable).map(\.id)
         let targets = !homes.isEmpty ? homes : !available.isEmpty ? available : next.ledgers.map(\.id)
 
+        for isOrdering in [false, true] {
+            spread(KeyShard.all(isOrdering: isOrdering), over: targets, listed: listed, mayMove: !homes.isEmpty)
+        }
+        moves.sort { $0.shard < $1.shard }
+    }
+
+    private mutating func spread(_ kind: [KeyShard], over targets: [LedgerID], listed: Set<LedgerID>, mayMove: Bool) {
         // Each target ledger keeps its current shards up to an equal share, and the remaining shards are reassigned or
         // moved. The loop searches `targets` linearly: the planner runs often, and with few targets this is faster than
         // hashing.
-        let share = (Limits.keyShards + targets.count - 1) / targets.count
+        let share = (kind.count + targets.count - 1) / targets.count
         var counts = Array(repeating: 0, count: targets.count)
         var unassigned: [Int] = []
-        for (shard, ledger) in shards.enumerated() {
-            if let index = targets.firstIndex(of: ledger), counts[index] < share {
+        for shard in kind.map(\.rawValue) {
+            if let index = targets.firstIndex(of: shards[shard]), counts[index] < share {
                 counts[index] += 1
             } else {
                 unassigned.append(shard)
@@ -57,8 +66,8 @@ struct ShardPlan {
             let target = targets[index]
             if !listed.contains(shards[shard]) {
                 shards[shard] = target
-            } else if !homes.isEmpty {
-                moves.append(ShardMove(shard: KeyShard(rawValue: UInt8(shard)), to: target))
+            } else if mayMove {
+                moves.append(ShardMove(shard: KeyShard(rawValue: shard), to: target))
             } else {
                 continue
             }

@@ -64,8 +64,9 @@ extension ByteWriter {
         writeArray(value.bindings) { $0.writeKeyBinding($1) }
     }
 
-    public mutating func writeShardMove(_ value: ShardMove) {
-        writeUInt8(value.shard.rawValue)
+    /// Writes a move without the kind of its shard. See `ShardsOfOneKind`.
+    mutating func writeShardMove(_ value: ShardMove) {
+        writeUInt8(value.shard.number)
         writeLedgerID(value.to)
     }
 
@@ -150,12 +151,12 @@ extension ByteReader {
             from: try readLedgerID(), view: try readVarint(), to: try readLedgerID(), bindings: try readKeyBindings())
     }
 
-    public mutating func readShardMove() throws(WireError) -> ShardMove {
-        ShardMove(shard: KeyShard(rawValue: try readUInt8()), to: try readLedgerID())
+    mutating func readShardMove() throws(WireError) -> ShardMove {
+        ShardMove(shard: KeyShard(number: try readUInt8(), isOrdering: false), to: try readLedgerID())
     }
 
     mutating func readShardMoves() throws(WireError) -> [ShardMove] {
-        try readArray(upTo: Limits.keyShards, "key shard moves") { reader throws(WireError) in
+        try readArray(upTo: Limits.keyShards / 2, "key shard moves") { reader throws(WireError) in
             try reader.readShardMove()
         }
     }

@@ -28,6 +28,7 @@ extension ByteWriter {
             writeField(4, isReturned, unlessEqualTo: false) { $0.writeBool($1) }
         case .checkpointSaved(_, _, _, let sequence): writeField(5, sequence, unlessEqualTo: 0) { $0.writeVarint($1) }
         case .logsAttached(_, _, let logs): writeField(6, logs) { $0.writeByteString($1) }
+        case .keysRemoved(let shard): writeField(7, shard) { $0.writeVarint(UInt64($1.rawValue)) }
         default: break
         }
         writeEndOfFields()
@@ -39,10 +40,11 @@ extension ByteWriter {
         if case .restored(let record) = value { return writeTaskRecord(record) }
         if case .acceptedTogether(let all) = value { return writeArray(all) { $0.writeAcceptance($1) } }
         if case .keysBound(let bindings) = value { return writeArray(bindings) { $0.writeKeyBinding($1) } }
+        if case .keysRemoved = value { return writeArray([KeyBinding]()) { $0.writeKeyBinding($1) } }
         guard let task = value.task else { preconditionFailure("an event of no task") }
         writeTaskID(task)
         switch value {
-        case .accepted, .restored, .acceptedTogether, .keysBound, .duplicateDiscarded, .evicted:
+        case .accepted, .restored, .acceptedTogether, .keysBound, .keysRemoved, .duplicateDiscarded, .evicted:
             break
         case .callbackCreated(_, let acceptance):
             self.writeAcceptance(acceptance)
@@ -145,6 +147,9 @@ extension ByteReader {
                 entry.event = .checkpointSaved(id, token, checkpoint, sequence: try reader.readVarint())
             case (6, .checkpointSaved(let id, let token, _, _)):
                 entry.event = .logsAttached(id, token, try reader.readAttemptLogs())
+            case (7, .keysBound):
+                let shard = try reader.readBoundedVarint(upTo: UInt64(Limits.keyShards - 1), "key shard")
+                entry.event = .keysRemoved(KeyShard(rawValue: Int(shard)))
             default: return false
             }
             return true
@@ -234,7 +239,8 @@ extension LedgerEvent {
         case .workflowEnded: 24
         case .resultMoved: 25
         case .restored: 40
-        case .keysBound: 15
+        // Earlier releases read `keysRemoved` as an empty list of keys.
+        case .keysBound, .keysRemoved: 15
         case .callbackCreated: 26
         // Earlier releases read `logsAttached` as a checkpoint of an attempt that has ended, which they ignore.
         case .checkpointSaved, .logsAttached: 27

@@ -137,6 +137,8 @@ public struct NodeStatus: Hashable, Sendable {
         public var evicted: UInt64
         /// The total bytes of unfinished tasks, and of outcomes that are not yet written to the Redis registry.
         public var queuedBytes: UInt64
+        /// The age up to which results are available. Nil if none is missing before its `result_ttl`.
+        public var achieved: Duration?
 
         public init(outcomes: UInt64 = 0, outcomeBytes: UInt64 = 0, evicted: UInt64 = 0, queuedBytes: UInt64 = 0) {
             self.outcomes = outcomes
@@ -379,6 +381,7 @@ extension ByteWriter {
         writeField(17, value.ran) { $0.writeVarint($1) }
         writeField(18, value.isRepairingResults, unlessEqualTo: false) { $0.writeBool($1) }
         writeField(19, value.isDebugBuild, unlessEqualTo: false) { $0.writeBool($1) }
+        writeField(20, value.retention.achieved) { $0.writeDuration($1) }
         let activities = value.queues.compactMap { $0.statistics?.workers }
         writeField(30, activities.allSatisfy { $0 == WorkerActivity() } ? nil : activities) { writer, activities in
             for activity in activities {
@@ -457,6 +460,7 @@ extension ByteReader {
             case 17: status.ran = try reader.readVarint()
             case 18: status.isRepairingResults = try reader.readBool()
             case 19: status.isDebugBuild = try reader.readBool()
+            case 20: status.retention.achieved = try reader.readDuration()
             case 13:
                 status.newTypes = try reader.readStrings(
                     upTo: Limits.servedTypes, "new types", eachUpTo: Limits.nameBytes, "task type")

@@ -196,7 +196,12 @@ extension ByteWriter {
             writeLedgerID(shipped.ledger)
             writeUInt64(shipped.view)
             writeUInt64(shipped.term.rawValue)
-            writeArray(shipped.moves) { $0.writeShardMove($1) }
+            let ordering = ShardsOfOneKind(isOrdering: true, moves: shipped.moves).moves
+            let idempotency = ShardsOfOneKind(isOrdering: false, moves: shipped.moves).moves
+            writeArray(ordering) { $0.writeShardMove($1) }
+            if idempotency != ordering {
+                writeField(1, isEssential: true) { $0.writeArray(idempotency) { $0.writeShardMove($1) } }
+            }
         case .drained(let ledger):
             writeUInt8(4)
             writeLedgerID(ledger.ledger)
@@ -290,7 +295,7 @@ extension ByteReader {
             .shardsShipped(
                 ShippedShards(
                     ledger: try readLedgerID(), view: try readUInt64(), term: Term(try readUInt64()),
-                    moves: try readShardMoves()))
+                    moves: try readTrailingShardMoves()))
         case 4:
             .drained(
                 DrainedLedger(
@@ -313,4 +318,18 @@ extension ByteReader {
 extension Limits {
     /// The maximum length of a data directory path in a message. Longer paths are truncated.
     static let directoryPathBytes = 1024
+}
+
+extension ByteReader {
+    /// Reads the moves of both kinds of shards, which must be the last value in their message.
+    fileprivate mutating func readTrailingShardMoves() throws(WireError) -> [ShardMove] {
+        let ordering = ShardsOfOneKind(moves: try readShardMoves())
+        var idempotency = ordering
+        try readFields(untilEndOfInput: true) { reader, number throws(WireError) in
+            guard number == 1 else { return false }
+            idempotency.moves = try reader.readShardMoves()
+            return true
+        }
+        return idempotency.merged(withOrdering: ordering).moves
+    }
 }

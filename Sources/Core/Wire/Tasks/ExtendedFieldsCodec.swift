@@ -16,8 +16,8 @@ extension ByteWriter {
             if spec.round > 0 { writeField(20, isEssential: true) { $0.writeVarint(UInt64(spec.round)) } }
         }
         if spec.plan?.pausesOnFailure == true { writeField(21, isEssential: true) { $0.writeBool(true) } }
+        writeField(22, spec.addedBy) { $0.writeTaskID($1) }
         if spec.workflow != nil || !spec.dependencies.isEmpty || spec.isExternalWait {
-            writeField(22, spec.addedBy) { $0.writeTaskID($1) }
             writeField(23, spec.saga) { $0.writeUInt8($1.rawValue) }
             writeField(24, spec.signalParents, unlessEqualTo: []) { $0.writeSignalParents($1) }
         }
@@ -26,12 +26,16 @@ extension ByteWriter {
             writeField(26, spec.owningTask) { writer, owner in
                 writer.writeTaskID(owner.id)
                 writer.writeOptional(owner.workflow) { $0.writeTaskID($1) }
-                writer.writeUInt8(owner.shard.rawValue)
+                writer.writeUInt8(owner.shard.number)
             }
         }
-        guard spec.hasExtendedFields else { return }
-        if let claim = spec.keyClaim { writeField(27, isEssential: true) { $0.writeKeyClaim(claim) } }
-        if let reservation = spec.reservation { writeField(28, isEssential: true) { $0.writeReservation(reservation) } }
+        if spec.hasExtendedFields {
+            if let claim = spec.keyClaim { writeField(27, isEssential: true) { $0.writeKeyClaim(claim) } }
+            if let reservation = spec.reservation {
+                writeField(28, isEssential: true) { $0.writeReservation(reservation) }
+            }
+        }
+        if spec.isExternalWait, spec.owningTask?.shard.isOrdering == true { writeField(29) { $0.writeBool(true) } }
     }
 
     private mutating func writeSignalParents(_ values: [SignalParent]) {
@@ -158,9 +162,15 @@ extension ByteReader {
         case 25: spec.isRoutedByFairnessKey = try readBool()
         case 26:
             spec.owningTask = OwningTask(
-                id: try readTaskID(), workflow: try readOptionalTaskID(), shard: KeyShard(rawValue: try readUInt8()))
+                id: try readTaskID(), workflow: try readOptionalTaskID(),
+                shard: KeyShard(number: try readUInt8(), isOrdering: false))
         case 27: spec.keyClaim = try readKeyClaim()
         case 28: spec.reservation = try readReservation()
+        case 29:
+            let isOrdering = try readBool()
+            if let number = spec.owningTask?.shard.number {
+                spec.owningTask?.shard = KeyShard(number: number, isOrdering: isOrdering)
+            }
         default: return false
         }
         return true

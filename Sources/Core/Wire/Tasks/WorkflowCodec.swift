@@ -11,6 +11,8 @@ public struct WorkflowExtensionRequest: Hashable, Sendable {
     public var specs: [TaskSpec]
     /// Whether this request is the last of several that add steps to the workflow. See `TaskOwner.extendWorkflow`.
     public var isLastPart = false
+    /// Whether the sender has verified that a running task needs the steps (see `TaskSpec.isContinuation`).
+    public var isContinuation = false
 
     public init(workflow: TaskID, ids: [TaskID], specs: [TaskSpec]) {
         self.workflow = workflow
@@ -61,6 +63,7 @@ extension ByteWriter {
         writeArray(value.ids) { $0.writeTaskID($1) }
         writeArray(value.specs) { $0.writeTaskSpec($1) }
         writeField(1, value.isLastPart, unlessEqualTo: false) { $0.writeBool($1) }
+        writeField(2, value.isContinuation, unlessEqualTo: false) { $0.writeBool($1) }
     }
 
     /// Writes the task records of a workflow and of its tasks as an optional array. Nil means that the records are
@@ -137,8 +140,12 @@ extension ByteReader {
             ids: try readTaskIDs(upTo: Limits.workflowTasks, "ids"),
             specs: try readTaskSpecs(upTo: Limits.workflowTasks, "tasks of a workflow"))
         try readFields(untilEndOfInput: true) { reader, number throws(WireError) in
-            if number == 1 { request.isLastPart = try reader.readBool() }
-            return number == 1
+            switch number {
+            case 1: request.isLastPart = try reader.readBool()
+            case 2: request.isContinuation = try reader.readBool()
+            default: return false
+            }
+            return true
         }
         let isWhole = request.specs.allSatisfy {
             $0.workflow?.workflow == request.workflow && $0.workflow?.isStep == true

@@ -33,8 +33,10 @@ extension ByteWriter {
             writer.writeEndOfFields()
         }
         writeLedgerID(value.nextLedger)
-        writeArray(value.shards) { $0.writeLedgerID($1) }
-        writeArray(value.moves) { $0.writeShardMove($1) }
+        let (ordering, idempotency) = (
+            value.shardsOfOneKind(isOrdering: true), value.shardsOfOneKind(isOrdering: false)
+        )
+        writeShardsOfOneKind(ordering)
         writeClusterSettings(value.settings)
         writeArray(value.losses) { writer, loss in
             writer.writeLedgerID(loss.ledger)
@@ -51,7 +53,13 @@ extension ByteWriter {
                 writer.writeTimestamp(member.since)
             }
         }
+        if idempotency != ordering { writeField(3, isEssential: true) { $0.writeShardsOfOneKind(idempotency) } }
         writeEndOfFields()
+    }
+
+    private mutating func writeShardsOfOneKind(_ value: ShardsOfOneKind) {
+        writeArray(value.ledgers) { $0.writeLedgerID($1) }
+        writeArray(value.moves) { $0.writeShardMove($1) }
     }
 
     public mutating func writeBallot(_ value: Ballot) {
@@ -106,7 +114,7 @@ extension ByteReader {
 
     public mutating func readLedgerID() throws(WireError) -> LedgerID { LedgerID(try readVarint32("ledger")) }
 
-    mutating func readLedgerIDs(upTo limit: Int, _ fieldName: String) throws(WireError) -> [LedgerID] {
+    public mutating func readLedgerIDs(upTo limit: Int, _ fieldName: String) throws(WireError) -> [LedgerID] {
         try readArray(upTo: limit, fieldName) { reader throws(WireError) in try reader.readLedgerID() }
     }
 
@@ -122,7 +130,7 @@ extension ByteReader {
                 try reader.readLedgerAssignment()
             },
             nextLedger: try readLedgerID(),
-            shards: try readLedgerIDs(upTo: Limits.keyShards, "key shards"),
+            shards: try readLedgerIDs(upTo: Limits.keyShards / 2, "key shards"),
             moves: try readShardMoves(), settings: try readClusterSettings(),
             losses: try readArray(upTo: Limits.lostLedgers, "losses") { (reader) throws(WireError) in
                 LedgerLoss(
@@ -133,14 +141,21 @@ extension ByteReader {
                 try reader.readMemberID()
             },
             tieMarker: try readOptional { (reader) throws(WireError) in try reader.readUInt64() })
+        let ordering = ShardsOfOneKind(ledgers: view.shards, moves: view.moves)
+        var idempotency = ordering
         try readFields { reader, number throws(WireError) in
             switch number {
             case 1: view.retired.counts = try reader.readTaskCounts()
             case 2: view.missing.members = try reader.readMissingMembers()
+            case 3:
+                idempotency = ShardsOfOneKind(
+                    ledgers: try reader.readLedgerIDs(upTo: Limits.keyShards / 2, "key shards"),
+                    moves: try reader.readShardMoves())
             default: return false
             }
             return true
         }
+        (view.shards, view.moves) = idempotency.merged(withOrdering: ordering)
         do throws(ViewError) {
             try view.validate()
         } catch {

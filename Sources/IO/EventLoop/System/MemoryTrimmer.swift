@@ -17,6 +17,9 @@ public final class MemoryTrimmer: Sendable {
         scheduleIdleCheck(IdleDetector())
     }
 
+    /// Trims at once, on the calling thread.
+    public static func trimNow() { malloc_trim(0) }
+
     private func scheduleIdleCheck(_ detector: IdleDetector) {
         queue.asyncAfter(deadline: .now() + IdleDetector.interval) { [weak self] in
             guard let self else { return }

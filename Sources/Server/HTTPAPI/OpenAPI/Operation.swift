@@ -51,6 +51,11 @@ extension Operation.Parameter {
         description:
             "Task types to accept even if no worker has registered them yet, as a comma-separated list (RFC 9651)."
     )
+    static let callerLease = Self(
+        name: "Apus-Caller-Lease", location: "header", schema: ["type": "string"],
+        description:
+            "The lease of the running task that makes this request. Limits on the length of a backlog then do not apply."
+    )
     static let id = Self(
         name: "id", location: "path", schema: ["type": "string", "format": "uuid"], description: "The task ID.")
     static let wait = Self(

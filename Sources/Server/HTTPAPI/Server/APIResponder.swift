@@ -1,3 +1,5 @@
+import ApusService
+import ApusTaskLedger
 import ApusWebServer
 import HTTPTypes
 import Logging
@@ -81,8 +83,14 @@ struct APIResponder: Sendable {
             if route.scope != .none, route.scope != .any, route.scope != .watch {
                 await api.service.health.waitForStartup(untilUptime: Self.startupWait)
             }
-            return try await api.authorizeAndDispatch(
-                APIRequest(request: request, pathParameter: parameter, requestOrigin: requestOrigin), to: route)
+            let apiRequest = APIRequest(request: request, pathParameter: parameter, requestOrigin: requestOrigin)
+            // A value that is no lease has no effect, like the lease of another cluster or of an attempt that has ended.
+            guard let lease = request.headers[.apusCallerLease].flatMap({ WorkerLease($0) }) else {
+                return try await api.authorizeAndDispatch(apiRequest, to: route)
+            }
+            return try await CallerLease.$current.withValue(lease) {
+                try await api.authorizeAndDispatch(apiRequest, to: route)
+            }
         }
         if method == .options { return Response(status: .noContent, headers: [.allow: endpoint.allow]) }
         throw Problem(

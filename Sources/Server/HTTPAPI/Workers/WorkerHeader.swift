@@ -6,6 +6,7 @@ import HTTPTypes
 extension HTTPField.Name {
     static let apusWorker = fromLiteral("Apus-Worker")
     static let apusLease = fromLiteral("Apus-Lease")
+    static let apusCallerLease = fromLiteral(CallerLease.headerName)
     static let apusPrefetch = fromLiteral("Apus-Prefetch")
     static let apusUnstarted = fromLiteral("Apus-Unstarted")
     static let apusSequence = fromLiteral("Apus-Sequence")

@@ -1,5 +1,6 @@
 import ApusAPIModel
 import ApusPrimitives
+import ApusService
 public import ApusTaskExecution
 import ApusTaskLedger
 import Foundation
@@ -96,6 +97,7 @@ public final class NestedWorkflowHandler: TaskHandler {
         try await attempt.saveCheckpoint(try link.bytes)
         var headers = ["Idempotency-Key": TaskSpec.nestedWorkflowIdempotencyKey(of: attempt.id, run: link.keyRun)]
         headers["traceparent"] = attempt.spec.labels["traceparent"]
+        headers[CallerLease.headerName] = attempt.lease?.description
         let response = try await fetchResponseBody(
             method: "POST", path: "/api/workflows", body: attempt.payload, headers: headers,
             isInSaga: attempt.spec.saga != nil)

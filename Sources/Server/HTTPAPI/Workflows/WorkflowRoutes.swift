@@ -13,7 +13,7 @@ enum WorkflowRoutes {
             method: .post, path: "/api/workflows", scope: .submit,
             operation: Operation(
                 id: "submitWorkflow", summary: "Submit a workflow. Either all of its tasks are accepted or none.",
-                parameters: [.idempotencyKey, .traceParent, .declared], body: "Workflow",
+                parameters: [.idempotencyKey, .traceParent, .declared, .callerLease], body: "Workflow",
                 responses: [
                     .init(
                         status: 202, description: "The workflow was accepted. The Location header has its URL.",
@@ -63,7 +63,7 @@ enum WorkflowRoutes {
                 id: "extendWorkflow",
                 summary:
                     "Add tasks to an unfinished workflow, all or none. Tasks whose refs already exist are skipped.",
-                parameters: [.workflow, .traceParent, .declared], body: "MoreTasks",
+                parameters: [.workflow, .traceParent, .declared, .callerLease], body: "MoreTasks",
                 responses: [
                     .init(
                         status: 202,

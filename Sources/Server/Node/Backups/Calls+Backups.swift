@@ -159,8 +159,8 @@ extension ByteWriter {
         switch position {
         case .key(let shard, let name):
             writeUInt8(1)
-            writeUInt8(shard.rawValue)
-            writeOptional(name) { writer, name in
+            writeUInt8(shard.number)
+            writeOptional(name ?? (shard.isOrdering ? .beforeOrderingKeys : nil)) { writer, name in
                 writer.writeString(name.key)
                 writer.writeOptional(name.orderingKey) { $0.writeString($1) }
             }
@@ -192,11 +192,12 @@ extension ByteReader {
     mutating func readBackupPosition() throws(WireError) -> BackupPosition {
         switch try readUInt8() {
         case 1:
-            let shard = KeyShard(rawValue: try readUInt8())
-            guard try readBool() else { return .key(shard, nil) }
+            let number = try readUInt8()
+            guard try readBool() else { return .key(KeyShard(number: number, isOrdering: false), nil) }
             var name = KeyName(key: try readString(upTo: Limits.keyBytes, "key"))
             if try readBool() { name.orderingKey = try readString(upTo: Limits.keyBytes, "ordering key") }
-            return .key(shard, name)
+            return .key(
+                KeyShard(number: number, isOrdering: name.orderingKey != nil), name == .beforeOrderingKeys ? nil : name)
         case 2: return .task(try readTaskID(), step: try readTaskID())
         default: throw .invalid("backup position")
         }
@@ -217,4 +218,10 @@ extension BackupEntry {
         case .workflowTrailer(let id, let record): record.map { $0.id == id && $0.spec.isWorkflow } ?? true
         }
     }
+}
+
+extension KeyName {
+    /// Stands for the start of an ordering shard in an encoded position, which has only the shard's number. It sorts after
+    /// all plain keys and before all others, so Apus 1.4 continues at the same place.
+    fileprivate static let beforeOrderingKeys = KeyName(key: "\u{0}", orderingKey: "\u{0}")
 }

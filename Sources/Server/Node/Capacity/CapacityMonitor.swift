@@ -21,13 +21,20 @@ final class CapacityMonitor {
     private var reported: StorageAllowance?
     /// The latest report of each peer, with the size of this node's own ledgers when it arrived.
     private var peers: [NodeID: (allowance: StorageAllowance, ownedBytes: Int)] = [:]  // Bound: one entry per member.
-    /// The ledgers whose full copies did not fit, and the node's size below which another attempt is worthwhile.
-    private var refused: [LedgerID: (until: Instant, retryBelowBytes: Int)] = [:]  // Bound: one entry per ledger.
+    /// The ledgers whose full copies did not fit.
+    private var refused: [LedgerID: Refusal] = [:]  // Bound: one entry per ledger.
     private(set) var hasFullSecondary = false
     private var usedBytes = 0
     private var residentBytes = 0
     /// The bytes written to the journal since the last measurement.
     private var unmeasuredBytes = 0
+
+    private struct Refusal {
+        var until: Instant
+        /// The node's size below which another attempt is worthwhile.
+        var retryBelowBytes: Int
+        var isForDisk: Bool
+    }
 
     init(_ node: NodeContext) {
         self.node = node
@@ -44,17 +51,21 @@ final class CapacityMonitor {
 
     /// Divides the memory for finished tasks and recent entries among the ledgers. Must be called once per second.
     func runMaintenance(on queue: isolated OwnedQueue) {
-        if let budget {
-            let sizes = queue.storedCopies.map { (memory: $0.state.usage.memory, recent: $0.recentCost) }
-            allowance.outcomeBytes = MemoryBudget.fairShare(
-                of: budget.finishedTaskBytes, among: sizes.map(\.memory.outcomes))
+        let sizes = queue.storedCopies.map { (memory: $0.state.usage.memory, recent: $0.recentCost) }
+        let outcomes = sizes.map(\.memory.outcomes)
+        let retention = node.configuration.retention
+        let otherBytes = StorageUsage(on: queue).memoryBytes - outcomes.reduce(0, +)
+        allowance.outcomeBytes = MemoryBudget.fairShare(
+            of: budget?.outcomeBytes(besideOtherBytes: otherBytes) ?? retention.outcomeMemoryBytes, among: outcomes)
+        if let budget, retention.deadLetterPolicy == .evict {
             allowance.deadLetterBytes = MemoryBudget.fairShare(
                 of: budget.finishedTaskBytes, among: sizes.map(\.memory.deadLetters))
-            let recentBytes = min(
-                Limits.recentBytes, MemoryBudget.fairShare(of: budget.recentEntryBytes, among: sizes.map(\.recent)))
-            queue.owner.limitRecentEntries(toBytes: recentBytes)
-            node.replicas.onLoop { $0.freeMemory(keepingRecentBytes: recentBytes) }
         }
+        let recentBytes = min(
+            Limits.recentBytes, MemoryBudget.fairShare(of: budget?.recentEntryBytes ?? .max, among: sizes.map(\.recent))
+        )
+        queue.owner.limitRecentEntries(toBytes: recentBytes)
+        node.replicas.onLoop { $0.freeMemory(keepingRecentBytes: recentBytes) }
         peers = peers.filter { node.links.peers[$0.key.name] == $0.key }
         measure(on: queue)
         refused = refused.filter { node.now < $0.value.until && usedBytes >= $0.value.retryBelowBytes }
@@ -141,13 +152,22 @@ final class CapacityMonitor {
         let isFull = budget.map { usedBytes > $0.storageBytes || residentBytes > $0.residentBytesForReplicas } ?? false
         guard isFull || node.ledgerWriter.onLoop({ $0.isShortOfSpace }) else { return true }
         let receivedBytes = node.replicas.onLoop { $0.replicas[ledger]?.incoming?.state.memoryCost } ?? 0
-        refused[ledger] = (node.now + Limits.refusedCopyDelay, (usedBytes - receivedBytes) / 4 * 3)
+        refused[ledger] = Refusal(
+            until: node.now + Limits.refusedCopyDelay, retryBelowBytes: (usedBytes - receivedBytes) / 4 * 3,
+            isForDisk: !isFull)
         return false
     }
 
     func refusesLedger(_ ledger: LedgerID) -> Bool { !refused.isEmpty && refused[ledger] != nil }
 
     // MARK: Monitoring
+
+    var diskWarning: String? {
+        guard refused.values.contains(where: \.isForDisk) else { return nil }
+        return
+            "the disk of \(node.name) has no room for another replica; enlarge it, or free space in \(node.configuration.dataDirectory), "
+            + "where a repair leaves the damaged journal in a directory named damaged-TIME"
+    }
 
     func warning(on queue: isolated OwnedQueue) -> String? {
         guard let budget else { return nil }
@@ -158,10 +178,10 @@ final class CapacityMonitor {
         let keptOutcomes = max(0, states.reduce(0) { $0 + $1.tasks.outcomes } - budget.finishedTaskBytes)
         let remedies = [
             (states.reduce(0) { $0 + $1.keys }, "shorten the idempotency_window of tasks"),
-            (deadLetters > 0 ? deadLetters + keptOutcomes : 0, "retry or purge dead letters"),
+            (deadLetters > 0 ? deadLetters + keptOutcomes : 0, "retry or purge dead letters (`apus dlq purge`)"),
         ]
         let advice = (remedies.first { $0.0 > usedBytes / 3 }?.1 ?? "add workers") + ", add nodes or raise the limit"
-        if !refused.isEmpty, !node.ledgerWriter.onLoop({ $0.isShortOfSpace }) {
+        if refused.values.contains(where: { !$0.isForDisk }) {
             return "\(limit) and has no room for another replica; \(advice)"
         }
         guard

@@ -24,8 +24,17 @@ public struct MemoryBudget: Sendable {
     var continuationBytes: Int { storageBytes / 40 * 31 }
     /// The size of the ledgers above which accepted tasks must stop growing. See `StorageAllowance.isCritical`.
     var criticalBytes: Int { storageBytes / 5 * 4 }
-    /// The memory for outcomes. Dead letters are reduced to the same size when memory is critical.
+    /// The most memory that results take. The policy `evict` allows dead letters as much again.
     public var finishedTaskBytes: Int { storageBytes / 8 }
+
+    /// Returns the memory for results, given the size of everything else. Results make way before the node would warn or
+    /// reject tasks, but keep a quarter of their memory, so that clients can still fetch the newest.
+    func outcomeBytes(besideOtherBytes other: Int) -> Int {
+        min(finishedTaskBytes, max(finishedTaskBytes / 4, admissionBytes / 8 * 7 - other))
+    }
+    /// The memory for the running jobs of built-in handlers. They borrow it from the buffers and the room for a failover.
+    public var handlerBytes: Int { (bufferBytes + storageBytes) / 3 }
+
     public var payloadCacheBytes: Int { storageBytes / 16 }
     var recentEntryBytes: Int { max(bufferBytes / 8, 1 << 20) }
     var leaseResponseBytes: Int { max(bufferBytes / 128, 64 << 10) }

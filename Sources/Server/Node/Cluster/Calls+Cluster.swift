@@ -41,10 +41,25 @@ extension Call {
         }
     }
 
-    /// Replies once the receiving node has installed the view with this number, or a later view.
-    static var awaitView: Call<UInt64, Void> {
-        .init(.installed, from: .members, .number, .none, deferredBy: \.views) { views, number, _, reply in
-            views.propagation.whenViewInstalled(number: number) { reply(()) }
+    /// Replies once the receiving node has installed the view with this number, or a later view. The reply lists the
+    /// ledgers that other processes still delay (`FencingDelays`). Apus 1.4 omits the list.
+    static var awaitView: Call<UInt64, [LedgerID]?> {
+        let delayed = Codec<[LedgerID]?>(
+            { writer, ledgers in writer.writeField(1, ledgers) { $0.writeArray($1) { $0.writeLedgerID($1) } } },
+            { reader in
+                var ledgers: [LedgerID]?
+                try reader.readFields(untilEndOfInput: true) { reader, number throws(WireError) in
+                    guard number == 1 else { return false }
+                    ledgers = try reader.readLedgerIDs(upTo: Limits.ledgers, "ledgers")
+                    return true
+                }
+                return ledgers
+            })
+        return .init(.installed, from: .members, .number, delayed, deferredBy: \.views) { views, number, _, reply in
+            let node = views.node
+            views.propagation.whenViewInstalled(number: number) {
+                reply(.some(node.permitManager.onLoop { $0.ledgersDelayedByOthers }))
+            }
         }
     }
 

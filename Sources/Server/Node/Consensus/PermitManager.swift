@@ -31,10 +31,6 @@ actor PermitManager: NodeActor {
     private let expiryAlarm: Alarm<Instant>
     private var isStopped = false
     private var isDraining = false
-    /// For each voter, whether its current process supports ledger succession: a new node taking over the ledger of a
-    /// departed node. See `SuccessionSupport`.
-    /// Bound: at most one entry per member.
-    private var knowsSuccessions: [NodeName: (process: NodeID, isSo: Bool)] = [:]
 
     private(set) var clockSkew = ClockSkew()
 
@@ -74,7 +70,6 @@ actor PermitManager: NodeActor {
                 else {
                     return
                 }
-                recordSuccessionSupport(isSupported: reply.supportsSuccession, of: process)
                 if let time = reply.time, process != node.identity {
                     clockSkew.recordSample(
                         peerTime: time, from: process.name, localTime: node.timestamp, roundTrip: node.now - sentAt,
@@ -109,24 +104,6 @@ actor PermitManager: NodeActor {
         reply.time = node.timestamp
         if node.isNameListedInView(peer) { reply.directory = node.platform.directories.ownPath }
         return reply
-    }
-
-    private func recordSuccessionSupport(isSupported isSo: Bool, of process: NodeID) {
-        if let known = knowsSuccessions[process.name], known.process == process, known.isSo == isSo { return }
-        // Remove the entries of nodes that are no longer peers. Nodes may use a new name on each start, so the
-        // dictionary could otherwise grow forever.
-        knowsSuccessions = knowsSuccessions.filter { node.links.peers[$0.key] != nil }
-        knowsSuccessions[process.name] = (process, isSo)
-        node.views.onLoop { $0.planNextViewIfNeeded() }
-    }
-
-    func successionSupport(in view: View) -> SuccessionSupport {
-        let responses = view.voters.compactMap { voter in
-            voter.name == node.name
-                ? true
-                : knowsSuccessions[voter.name].flatMap { $0.process == node.links.peers[voter.name] ? $0.isSo : nil }
-        }
-        return responses.contains(false) ? .unsupported : responses.count == view.voters.count ? .supported : .unknown
     }
 
     /// Updates the gate, sets the expiry alarm, and notifies the queue and the slot pool if the permit was gained or
@@ -206,12 +183,17 @@ actor PermitManager: NodeActor {
         for process in fencingDelays.deposedMembers(of: ledger.id) {
             node.rpc.call(.awaitView, view.number, at: process, within: Limits.fencingDelay) { [self] result in
                 // Dropped: the error, because the delay then ends by itself.
-                guard case .success = result, !isStopped else { return }
-                fencingDelays.clearDelay(of: ledger.id, inTerm: ledger.term, for: process)
+                guard case .success(let delayed) = result, !isStopped else { return }
+                fencingDelays.clearDelay(
+                    of: ledger.id, inTerm: ledger.term, for: process, isOnlyCause: delayed?.contains(ledger.id) == false
+                )
                 node.queue.onLoop { $0.applyShortenedFencingDelays() }
             }
         }
     }
+
+    /// The ledgers whose tasks a former primary other than this process may still start.
+    var ledgersDelayedByOthers: [LedgerID] { fencingDelays.ledgersDelayed(byOthersThan: node.identity, at: node.now) }
 
     /// Returns the time until which the ledger must stay unused because its previous primary may still be starting
     /// tasks. Nil if the ledger is usable now.

@@ -82,7 +82,6 @@ struct PlanInputs: Equatable {
         var tieMark: UInt64?
         var isTieMarkLost: Bool
         var treatsAbsentAsGone: Bool
-        var successions: SuccessionSupport
 
         func hasSameViewAndNodeState(as other: Basis) -> Bool {
             (epoch, view, isConfirmed, isDraining, overriding)

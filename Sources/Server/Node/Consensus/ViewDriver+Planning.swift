@@ -92,8 +92,6 @@ extension ViewDriver {
         observed.dismissed = dismissedMembers(of: view)
         observed.tieMarker = tieBreaker.marker.available
         observed.isTieMarkerLost = tieBreaker.marker.isLost
-        observed.successions = node.permitManager.onLoop { $0.successionSupport(in: view) }
-        observed.spareLedgers = node.configuration.spareLedgers
         return observed
     }
 
@@ -149,8 +147,7 @@ extension ViewDriver {
             evidence: planning.evidenceCount, positions: positionSurvey.updateCount,
             overriding: agreement.numberToOutbid, dismissed: dismissedMembers(of: view).count,
             tieMark: tieBreaker.marker.available,
-            isTieMarkLost: tieBreaker.marker.isLost, treatsAbsentAsGone: mayTreatAbsentAsGone,
-            successions: node.permitManager.onLoop { $0.successionSupport(in: view) })
+            isTieMarkLost: tieBreaker.marker.isLost, treatsAbsentAsGone: mayTreatAbsentAsGone)
     }
 }
 

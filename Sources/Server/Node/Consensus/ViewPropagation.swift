@@ -28,7 +28,7 @@ final class ViewPropagation {
     /// Calls `completion` once a view with at least this number is installed. If the view does not arrive soon,
     /// `completion` may never be called, so the caller must retry.
     func whenViewInstalled(number: UInt64, _ completion: @escaping () -> Void) {
-        if let view = node.views.onLoop({ $0.view }), view.number >= number { return completion() }
+        if let view = node.views.onLoop({ $0.lastInstalled }), view.number >= number { return completion() }
         guard waiters.count < Limits.awaitedViews else { return }
         waiters.append(
             Waiter(number: number, deadline: node.now + Limits.changeInterval, completion: completion))

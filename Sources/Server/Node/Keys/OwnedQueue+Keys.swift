@@ -62,12 +62,12 @@ extension OwnedQueue {
         let ledgers = owner.ownedLedgers
         let shards = specs.compactMap { $0.orderingKey == nil ? $0.homeShard : nil }
         guard !shards.isEmpty else { return nil }
-        let areAllLocal = shards.allSatisfy { ledgers.contains(view.shards[Int($0.rawValue)]) }
+        let areAllLocal = shards.allSatisfy { ledgers.contains(view.shards[$0.rawValue]) }
         guard !node.isDiskFull, owner.canOwnAllTasks(like: specs) else {
             return areAllLocal ? .random : nil
         }
         guard !areAllLocal else { return nil }
-        let local = Set(ledgers.flatMap(view.shards(of:)))
+        let local = Set(ledgers.flatMap(view.shards(of:)).filter { !$0.isOrdering })
         return local.isEmpty ? .random : .shards(local)
     }
 

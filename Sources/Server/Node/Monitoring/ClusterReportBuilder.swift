@@ -103,6 +103,7 @@ struct ClusterReportBuilder: Sendable {
             total.outcomes &+= retention.outcomes
             total.outcomeBytes &+= retention.outcomeBytes
             total.evicted &+= retention.evicted
+            total.achieved = [total.achieved, retention.achieved].compactMap(\.self).min()
             total.queuedBytes &+= retention.queuedBytes
         }
     }

@@ -51,7 +51,8 @@ final class HealthMonitor {
                         ? "the disk is full, so new tasks are rejected; free up disk space" : nil
                 ]
             ),
-            (.fullMemory, [queue.capacity.warning(on: queue)]),
+            (.shortDisk, [queue.capacity.diskWarning]), (.fullMemory, [queue.capacity.warning(on: queue)]),
+            (.deadLetters, [queue.deadLetterMonitor.warning(on: queue)]),
             (.slowDisk, [queue.disk.slowWarning]), (.stalledDisk, [queue.disk.stallWarning]),
             (.packetLoss, [queue.linkProber.warning]),
             (.wrongClock, [node.permitManager.onLoop { $0.clockSkew }.skewWarning(forLocalNode: node.name)]),

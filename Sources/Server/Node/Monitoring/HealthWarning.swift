@@ -18,7 +18,9 @@ struct HealthWarning: Equatable, Sendable {
         case workFiles = "work_files"
         case certificate
         case fullDisk = "full_disk"
+        case shortDisk = "short_disk"
         case fullMemory = "full_memory"
+        case deadLetters = "dead_letters"
         case slowDisk = "slow_disk"
         case stalledDisk = "stalled_disk"
         case packetLoss = "packet_loss"

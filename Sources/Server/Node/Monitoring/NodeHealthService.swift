@@ -50,23 +50,5 @@ struct NodeHealthService: HealthService {
         }
     }
 
-    func rollingRestartBlocker() async -> String? {
-        guard !node.isStartupWaitOver else { return nil }
-        let names = node.links.peers.keys.filter { node.links.isLinked($0) }.indexSorted() + [node.name]
-        let responses = await concurrentMap(names) { [self] name -> RepairStatus? in
-            switch await node.rpc.call(.repairStatus, (), at: name, within: Limits.statusTimeout) {
-            case .success(let repairStatus): return repairStatus
-            // Dropped: the RPC error. An older or unresponsive node must not block this node's readiness.
-            case .failure: return nil
-            }
-        }.compactMap(\.self)
-        let underReplicated = responses.reduce(UInt64(0)) { $0 &+ $1.underReplicated }
-        guard underReplicated > 0, responses.contains(where: \.isReady) else {
-            node.startupReadiness.endRepairWait()
-            return nil
-        }
-        return
-            "the cluster is re-replicating \(MessageText.formatCount(underReplicated, "large result")); \(node.name) accepts tasks, and reports ready "
-            + "when replication finishes or \(Limits.startupRepairWait.components.seconds / 60) minutes after its start, whichever comes first"
-    }
+    func rollingRestartBlocker() async -> String? { await node.startupReadiness.blocker(on: node) }
 }

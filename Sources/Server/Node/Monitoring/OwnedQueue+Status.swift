@@ -50,6 +50,7 @@ extension OwnedQueue {
             return NodeStatus.Breaker(
                 taskType: type, cooldown: remaining, queues: Array(queues.prefix(Limits.heldQueues)))
         }
+        status.retention.achieved = owner.inspector.achievedRetention(at: node.timestamp)
         status.ran = slots.onLoop { $0.completedCount }
         status.types = taskTypeStats()
         status.warnings = health.warnings(on: self).filter {

@@ -162,7 +162,8 @@ struct TaskMeter: Sendable {
                         endedByParents.insert(id).inserted
                     else { continue }
                     countFinishedTask(record, status: record.status)
-                case .checkpointSaved, .cancelRequested, .duplicateDiscarded, .evicted, .changed, .keysBound, .retried,
+                case .checkpointSaved, .cancelRequested, .duplicateDiscarded, .evicted, .keysRemoved, .changed,
+                    .keysBound, .retried,
                     .workflowFailing, .workflowEnded, .resultMoved, .amended, .released, .leaseDeadlineChanged,
                     .logsAttached:
                     break

@@ -3,7 +3,8 @@ import ApusTaskLedger
 import ApusViews
 import ApusWire
 
-/// Performs a `LedgerMove` of a ledger that this node owns.
+/// Performs a `LedgerMove` of a ledger that this node owns, for `Rebalancer` or for a member that takes the ledger over as
+/// its home (`View.successions`).
 ///
 /// 1. A new replica starts as a learner, and a view lists it. If the owner stays, another view removes the old replica.
 /// 2. Otherwise the owner stops starting the ledger's tasks, and waits until it finds the whole log
@@ -83,6 +84,18 @@ final class LedgerMover {
         queue.maintenance.shortenIntervalIfBusy(on: queue)
     }
 
+    /// Starts handing a ledger to the member that waits for it, unless another move is in progress.
+    func startSuccessionIfDue(on queue: isolated OwnedQueue) {
+        guard current == nil, !queue.owner.isPaused, let view = queue.view,
+            let (ledger, successor) = queue.placement.successors.indexSorted(by: { $0.key < $1.key }).first(where: {
+                queue.owner.term(of: $0.key) != nil
+                    && ($0.value.name == node.name || canMove($0.key, to: $0.value.name, on: queue))
+            })
+        else { return }
+        let move = Placement(view) { node.zone(of: $0.name) }.move(of: ledger, toOwner: successor.name)
+        start(MoveRequest(view: view.number, move: move), on: queue)
+    }
+
     /// Ends the move if `view` ends the ledger's term.
     func install(_ view: View) {
         failures = failures.filter { view.ledger($0.key) != nil }
@@ -104,7 +117,12 @@ final class LedgerMover {
                 return finish(move, hasSucceeded: false)
             }
             guard move.added.map(ledger.hasReplica) ?? true else { return }
-            guard move.owner != node.name else { return removeOldReplica(of: ledger, for: move, in: view, on: queue) }
+            // Becoming the founder needs a new term, even for the current owner.
+            guard
+                move.owner != node.name || queue.placement.successors[ledger.id]?.name == node.name && move.added == nil
+            else {
+                return removeOldReplica(of: ledger, for: move, in: view, on: queue)
+            }
             if queue.owner.tryQuiesce(ledger.id, until: node.now + Limits.quiesceTimeout) {
                 current?.phase = .quiescing(since: node.now)
             }

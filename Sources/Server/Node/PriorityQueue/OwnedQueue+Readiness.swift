@@ -27,24 +27,32 @@ extension OwnedQueue {
             return "\(node.name) is draining and accepts no new tasks; use another node"
                 + (isLeaving ? MessageText.shutdownSuffix : "")
         }
-        return faultReason ?? notAuthoritativeReason
-            ?? (owner.ownedLedgers.isEmpty
-                ? "\(node.name) cannot accept tasks until it has a ledger (task partition); \(ledgerAssignmentHint)"
-                : nil)
+        return faultReason ?? notAuthoritativeReason ?? missingLedgerReason
     }
 
     /// The fault of its disk or its links that keeps this node from committing tasks, or nil if there is none.
     var faultReason: String? { disk.stallWarning ?? (linkProber.isIsolated ? linkProber.warning : nil) }
 
+    /// The ledger that this node is about to take over as its home, or nil if there is none.
+    var awaitedLedger: LedgerAssignment? {
+        placement.successors.first { $0.value.name == node.name }.flatMap { view?.ledger($0.key) }
+    }
+
+    /// Why this node has no ledger for new tasks. A node that awaits a ledger forwards submissions, so it is ready unless it
+    /// has just started.
+    private var missingLedgerReason: String? {
+        if let awaited = awaitedLedger {
+            return placement.isStarting
+                ? "\(node.name) is taking over ledger (task partition) \(awaited.id) from \(awaited.primary.name)" : nil
+        }
+        return owner.ownedLedgers.isEmpty
+            ? "\(node.name) cannot accept tasks until it has a ledger (task partition); \(ledgerAssignmentHint)" : nil
+    }
+
     /// An explanation of how this node will get a ledger.
     private var ledgerAssignmentHint: String {
         if view?.member(node.identity)?.isImpaired == true {
             return "it returns to service once its disk and links have kept working for a while"
-        }
-        let me = StoreHolder(name: node.name, store: node.profile.store)
-        if let id = placement.successors.first(where: { $0.value == me })?.key, let ledger = view?.ledger(id) {
-            return
-                "it will take over the ledger of former member \(ledger.founder.name) once \(ledger.primary.name) has replicated it"
         }
         guard let view, view.ledgers.count >= Limits.ledgers, view.member(node.identity) != nil else {
             return "the cluster will assign one shortly"
@@ -140,6 +148,9 @@ extension OwnedQueue {
         isDraining
             && view.map { !placement.replicaCandidates(in: $0).alive.allSatisfy { $0.name == node.name } } == true
     }
+
+    /// Whether ledgers are moving from or to this node, so that the other nodes may be unavailable only briefly.
+    var isChangingLedgers: Bool { isHandingOver || awaitedLedger != nil }
 
     /// Returns whether the task belongs to a recently lost ledger and may still be recovered. This wrapper lets async
     /// code call `FailoverHistory` on the event loop.

@@ -48,8 +48,10 @@ actor OwnedQueue: NodeActor {
     let failovers: FailoverHistory
     let payloads = PayloadLoader()
     let capacity: CapacityMonitor
+    let deadLetterMonitor: DeadLetterMonitor
     let rebalancer: Rebalancer
     let mover: LedgerMover
+    let pinnedShards: PinnedShardMonitor
     let fullReplicas: FullReplicaReplacer
     let disk: DiskMonitor
     let linkProber: LinkProber
@@ -79,8 +81,10 @@ actor OwnedQueue: NodeActor {
         placement = ReplicaPlacement(node)
         failovers = FailoverHistory(node)
         capacity = CapacityMonitor(node)
+        deadLetterMonitor = DeadLetterMonitor(node)
         rebalancer = Rebalancer(node)
         mover = LedgerMover(node)
+        pinnedShards = PinnedShardMonitor(node)
         fullReplicas = FullReplicaReplacer(node)
         disk = DiskMonitor(node)
         linkProber = LinkProber(node)
@@ -140,8 +144,6 @@ actor OwnedQueue: NodeActor {
         let me = StoreHolder(name: node.name, store: node.profile.store)
         let isListed = view.member(node.identity) != nil
         let homes = view.homeLedgers
-        let remembered = view.ledgers.filter { homes[$0.primary] != $0.id }.map(\.id).indexSorted()
-            .suffix(Limits.rememberedLedgers)
         let roles =
             !isListed
             ? []
@@ -152,9 +154,12 @@ actor OwnedQueue: NodeActor {
                 LedgerRole(
                     ledger: ledger.id, term: ledger.term, secondaries: ledger.secondaries,
                     isHome: homes[me] == ledger.id,
-                    retainsOutcomes: remembered.contains(ledger.id),
                     fencedUntil: node.permitManager.onLoop { $0.fencingDeadline(ofLedger: ledger.id) },
-                    shards: view.shards(of: ledger.id), moves: view.shardMoves(from: ledger.id),
+                    shards: view.shards(of: ledger.id),
+                    // A ledger that is about to be a home again keeps its shards.
+                    moves: placement.successors[ledger.id] == nil ? view.shardMoves(from: ledger.id) : [],
+                    shardMoveDelay: view.awaitsFounder(of: ledger) ? node.configuration.shardMoveDelay : .zero,
+                    movesShardsInPairs: view.settings.featureLevel < Limits.separateShardsFeatureLevel,
                     incomingShards: view.shards(movingTo: ledger.id),
                     // Other nodes keep unlisted replicas only while a ledger has too few. A cluster that has only ever
                     // had one ledger has only ever had one node.
@@ -181,8 +186,10 @@ actor OwnedQueue: NodeActor {
             guard let from = previousView?.ledger(failover.ledger)?.primary.name, from != node.name,
                 previousView.map({ view.isPlannedMove(of: failover.ledger, after: $0) }) == false
             else { continue }
-            node.logger.warning(
-                "failover: took over tasks from another node",
+            let isGraceful = view.member(from)?.isDraining == true
+            node.logger.log(
+                level: isGraceful ? .info : .warning,
+                isGraceful ? "took over tasks from a draining node" : "failover: took over tasks from another node",
                 metadata: [
                     "ledger": "\(failover.ledger)", "term": "\(failover.term)", "from": "\(from)",
                     "open": "\(failover.recovered)",

@@ -26,14 +26,17 @@ final class QueueMaintenance {
     /// and data, and publishes the load to gossip.
     func run(on queue: isolated OwnedQueue) {
         guard !queue.isStopped else { return }
+        queue.owner.isRegistryFailing = node.registryActor.onLoop { $0.isConnected == false }
         queue.impairment.check(on: queue)
+        queue.mover.startSuccessionIfDue(on: queue)
         queue.mover.advance(on: queue)
+        queue.pinnedShards.check(on: queue)
         queue.fullReplicas.check(on: queue)
         queue.rebalancer.startRoundIfDue(on: queue)
         if let view = queue.view {
             let isLinked: (NodeName) -> Bool = { self.node.links.isUsable($0) }
             let replicas = queue.placement.replicaCandidates(in: view)
-            var incoming = queue.placement.successors
+            var incoming: [LedgerID: StoreHolder] = [:]
             if let move = queue.mover.move, let added = move.added {
                 incoming[move.ledger] = view.member(added)?.replica
             }
@@ -93,6 +96,7 @@ final class QueueMaintenance {
     /// not delayed by that: it schedules a pass of `OwnedQueue`, which restores the short interval.
     private func isIdle(_ queue: isolated OwnedQueue) -> Bool {
         queue.commits.isEmpty && queue.effects.isEmpty && !queue.isDraining && queue.mover.move == nil
+            && queue.placement.successors.isEmpty
             && queue.owner.isIdle { node.links.isLinked($0) }
             && !node.slots.onLoop { $0.isBusy }
             && !queue.owner.hasExpiredOutcomes(by: node.timestamp + Limits.idleMaintenanceInterval)

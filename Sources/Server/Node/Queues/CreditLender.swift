@@ -105,6 +105,6 @@ final class CreditLender {
 
 extension View {
     func homeLedger(ofQueue queue: String) -> LedgerAssignment? {
-        ledger(shards[Int(KeyShard(of: queue, in: .queue).rawValue)])
+        ledger(shards[KeyShard(of: queue, in: .queue).rawValue])
     }
 }

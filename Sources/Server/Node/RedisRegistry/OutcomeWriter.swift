@@ -30,7 +30,7 @@ final class OutcomeWriter {
 
     init(_ node: NodeContext) {
         self.node = node
-        waiting = OutcomeQueue(limit: node.configuration.retention.unwrittenOutcomes)
+        waiting = OutcomeQueue(limit: Limits.queuedOutcomeIDs)
     }
 
     func stop() { isStopped = true }
@@ -232,6 +232,8 @@ extension Limits {
     /// The number of queued outcomes that triggers a write to the registry without waiting for `outcomeBatchDelay`.
     static let outcomeBatchSize = 64
     static let outcomeBatchDelay = Duration.milliseconds(20)
+    /// The length from which `OutcomeQueue` removes the IDs of evicted outcomes.
+    static let queuedOutcomeIDs = 100_000
     /// The maximum number of outcome writes in flight.
     static let registryWrites = 256
     /// The total size of the payloads in flight at which further writes wait.

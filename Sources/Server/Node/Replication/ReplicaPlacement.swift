@@ -23,7 +23,7 @@ final class ReplicaPlacement {
 
     private let node: NodeContext
     private var cached: Candidates?
-    /// For each ledger of a departed node, the new node that the view has chosen to take it over.
+    /// The installed view's `successions`.
     private(set) var successors: [LedgerID: StoreHolder] = [:]  // Bound: at most one entry per ledger of the view.
     /// The deadline until which a newly started node delays submission responses while its ledger is still getting its
     /// first secondaries. Nil once this wait is over.
@@ -33,9 +33,10 @@ final class ReplicaPlacement {
 
     func start() { startupDeadline = node.now + Limits.startupReplicationWindow }
 
-    func install(_ view: View) {
-        successors = Dictionary(uniqueKeysWithValues: view.successions.map { ($0.ledger, $0.successor) })
-    }
+    /// Whether this node has just started, and has yet to get a fully replicated home ledger.
+    var isStarting: Bool { startupDeadline.map { node.now < $0 } ?? false }
+
+    func install(_ view: View) { successors = view.successions }
 
     // MARK: Candidates
 

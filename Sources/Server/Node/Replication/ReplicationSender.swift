@@ -22,6 +22,9 @@ final class ReplicationSender {
     /// Bound: `Limits.replicationWindow` requests per stream, for at most `Limits.payloadLoadTimeout` each.
     private var delayed: [Stream: Deque<ReplicationEffect>] = [:]
 
+    /// The approximate bytes that new replicas have received from this process.
+    private(set) var copiedBytes = 0
+
     /// The requests to one follower, up to the next broken link or restarted copy.
     private struct Stream: Hashable {
         let ledger: LedgerID
@@ -39,9 +42,11 @@ final class ReplicationSender {
                 let stream = Stream(ledger: request.ledger, term: request.term, holder: holder, epoch: epoch)
                 if delayed[stream]?.append(effect) != nil { return }
             }
+            let isLearner = queue.view?.ledger(request.ledger)?.secondaries.contains(holder) == false
             sendToReplica(
                 holder, call: .appendEntries, request: request, ledger: request.ledger, epoch: epoch,
-                within: .seconds(2), on: queue)
+                within: .seconds(2), copyBytes: isLearner ? request.entries.reduce(0) { $0 + $1.event.cost } : 0,
+                on: queue)
         case .copy(let request, let holder, let epoch):
             let stream = Stream(ledger: request.ledger, term: request.term, holder: holder, epoch: epoch)
             if delayed[stream]?.append(effect) == nil { loadPayloadsAndSend(request, in: stream, on: queue) }
@@ -71,7 +76,7 @@ final class ReplicationSender {
             guard let chunk else { return reportFailureLater(of: stream, on: queue) }
             sendToReplica(
                 stream.holder, call: .copyLedger, request: chunk, ledger: stream.ledger, epoch: stream.epoch,
-                within: .seconds(10), on: queue)
+                within: .seconds(10), copyBytes: chunk.cost, on: queue)
             for effect in delayed.removeValue(forKey: stream) ?? [] { perform(effect, on: queue) }
         }
     }
@@ -92,7 +97,7 @@ final class ReplicationSender {
     /// that restarted with an empty disk must not acknowledge entries on behalf of the lost replica.
     private func sendToReplica<Request>(
         _ holder: StoreHolder, call: Call<Request, ReplicaReply>, request: Request, ledger: LedgerID,
-        epoch: UInt32, within timeout: Duration, on queue: isolated OwnedQueue
+        epoch: UInt32, within timeout: Duration, copyBytes: Int = 0, on queue: isolated OwnedQueue
     ) {
         let name = holder.name
         guard let id = node.links.peers[name], node.links.storeID(of: name) == holder.store else {
@@ -107,6 +112,7 @@ final class ReplicationSender {
         let begin = node.now
         node.rpc.call(call, request, at: id, within: timeout) { [self] result in
             if case .success(.held) = result { node.meters.onLoop.replication.add(node.now - begin) }
+            if case .success = result { copiedBytes += copyBytes }
             queue.placement.recordResponse(result, of: ledger, from: name, sentAt: begin, on: queue)
             if errors.count >= Limits.members { errors = [:] }
             errors[name] = if case .failure(let error) = result { error } else { nil }

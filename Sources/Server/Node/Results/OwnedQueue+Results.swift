@@ -35,9 +35,4 @@ extension OwnedQueue {
         }
     }
 
-    var repairStatus: RepairStatus {
-        RepairStatus(
-            underReplicated: UInt64(node.results.onLoop { $0.countUnderReplicatedResults() }),
-            isReady: notReadyReason == nil && node.isStartupWaitOver)
-    }
 }

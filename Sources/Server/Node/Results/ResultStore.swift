@@ -353,13 +353,15 @@ actor ResultStore: NodeActor {
     }
 
     /// Counts the large results of this node's tasks that currently have some, but too few, replicas.
-    func countUnderReplicatedResults() -> Int {
-        basisToRepair.map { now in
-            resultsToRepair(given: now).count {
-                $0.result.holders.contains(where: now.members.contains)
-                    && now.members.lacksReplica($0.result.holders, copies: now.copies)
-            }
-        } ?? 0
+    func countResultsToRepair(storedOnlyOn name: NodeName) -> (underReplicated: Int, onlyOnNode: Int) {
+        guard let now = basisToRepair else { return (0, 0) }
+        let holders = resultsToRepair(given: now).map(\.result.holders)
+        return (
+            holders.count {
+                $0.contains(where: now.members.contains) && now.members.lacksReplica($0, copies: now.copies)
+            },
+            holders.count { !$0.contains(where: now.members.contains) && $0.contains { $0.name == name } }
+        )
     }
 
     /// Starts repairing a batch of under-replicated results. Does nothing while another batch is in progress, or if

@@ -174,7 +174,7 @@ extension View {
     /// Returns the ledger whose primary fires the schedule, or nil if this view does not list that ledger.
     func homeLedger(ofSchedule name: String) -> LedgerAssignment? {
         let shard = KeyShard(of: TaskSpec.scheduleOrderingKey(forSchedule: name), in: .ordering)
-        return ledger(shards[Int(shard.rawValue)])
+        return ledger(shards[shard.rawValue])
     }
 }
 

@@ -196,7 +196,7 @@ struct KeyedSubmissionRouter: Sendable {
     private func batchesByLedger(of items: [Item], in view: View) -> [(LedgerID, [Item])] {
         var groups: [(ledger: LedgerID, items: [Item], cost: Int)] = []
         for pendingSubmission in items {
-            let ledger = view.shards[Int(pendingSubmission.shard.rawValue)]
+            let ledger = view.shards[pendingSubmission.shard.rawValue]
             let cost = pendingSubmission.cost
             if pendingSubmission.workflow == nil,
                 let index = groups.lastIndex(where: { $0.ledger == ledger && $0.items[0].workflow == nil }),

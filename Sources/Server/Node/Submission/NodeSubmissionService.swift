@@ -30,6 +30,7 @@ struct NodeSubmissionService: SubmissionService {
         } else {
             outcomes = await validateAndSubmit(specs)
         }
+        outcomes = await node.admittingContinuations(among: specs, outcomes: outcomes) { await validateAndSubmit($0) }
         let invalid = outcomes.indices.filter { outcomes[$0].isValidationFailure && specs[$0].idempotency != nil }
         if !invalid.isEmpty {
             for (index, earlier) in zip(invalid, await earlierOutcomes(of: invalid.map { specs[$0] })) {
@@ -42,7 +43,14 @@ struct NodeSubmissionService: SubmissionService {
 
     func submit(_ workflow: WorkflowDraft) async -> WorkflowSubmissionOutcome {
         await awaitAdmission(ofTaskCount: workflow.steps.count)
-        let submission = await validateAndSubmit(workflow)
+        var submission = await validateAndSubmit(workflow)
+        if case .rejected(let rejection, _) = submission, rejection.isForBacklog,
+            let caller = await node.verifiedCaller()
+        {
+            var continuation = workflow
+            continuation.addedBy = caller
+            submission = await validateAndSubmit(continuation)
+        }
         let isInvalid =
             switch submission {
             case .rejected(let rejection, _): SubmissionOutcome.rejected(rejection).isValidationFailure

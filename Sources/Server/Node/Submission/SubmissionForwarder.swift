@@ -40,10 +40,10 @@ struct SubmissionForwarder: Sendable {
         while true {
             let outcomes = await forwardToLeastLoadedPeers(
                 taskCount: count, isAtomic: isAtomic, after: rejection, makeSpecs: makeSpecs)
-            // If no peer was available and this node is handing its ledgers over to other nodes, retry until the
+            // If no peer was available and ledgers are moving from or to this node, retry until the
             // deadline. The handover changes the cluster view, so the peers may be unavailable only briefly.
             guard case .rejected(.unavailable)? = outcomes.first, node.now < deadline, !Task.isCancelled,
-                await node.queue.isHandingOver
+                await node.queue.isChangingLedgers
             else { return outcomes }
             await node.scheduler.sleep(for: Limits.ownerRetryDelay)
         }

@@ -43,7 +43,7 @@ struct BlockerFinder: Sendable {
 
     /// Explains why a task does not hold the key that it claims, from its reservation at the key's home.
     func explainClaim(_ claim: KeyClaim, ofTask id: TaskID) async -> Explanation {
-        let home = node.view.flatMap { $0.ledger($0.shards[Int(claim.shard.rawValue)])?.primary.name } ?? node.name
+        let home = node.view.flatMap { $0.ledger($0.shards[claim.shard.rawValue])?.primary.name } ?? node.name
         let result = await node.rpc.call(.inspect, claim.reservationID(of: id), at: home, within: .seconds(2))
         guard let reply = node.valueOrLogError(result, at: .request, effect: TaskExplainer.incompleteExplanation) else {
             return Explanation(

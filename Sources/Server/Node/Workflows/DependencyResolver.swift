@@ -135,7 +135,10 @@ struct DependencyResolver: Sendable {
     /// Submits the tasks that represent signals. An unconfirmed submission is reported as unavailable, so that the
     /// caller retries; submitting the same signal twice is harmless.
     func submitSignalTasks(_ signals: [TaskSpec]) async -> [SubmissionOutcome] {
-        await node.keyRouter.submitKeyed(signals).map { outcome in
+        let outcomes = await node.keyRouter.submitKeyed(signals)
+        return await node.admittingContinuations(among: signals, outcomes: outcomes) {
+            await node.keyRouter.submitKeyed($0)
+        }.map { outcome in
             guard case .rejected(.unconfirmed) = outcome else { return outcome }
             return .rejected(.unavailable("the node that owns the signal is not responding; try again"))
         }

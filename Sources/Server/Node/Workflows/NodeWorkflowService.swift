@@ -61,7 +61,12 @@ struct NodeWorkflowService: WorkflowService {
         var request = WorkflowExtensionRequest(
             workflow: id, ids: ids, specs: additionalSteps.stepSpecs(inWorkflow: id, stepIDs: ids))
         request.isLastPart = additionalSteps.isLastPart
-        switch await node.rpc.call(.extendWorkflow, request, at: owner, within: .seconds(5)) {
+        var reply = await node.rpc.call(.extendWorkflow, request, at: owner, within: .seconds(5))
+        if case .success(.full) = reply, await node.verifiedCaller() != nil {
+            request.isContinuation = true
+            reply = await node.rpc.call(.extendWorkflow, request, at: owner, within: .seconds(5))
+        }
+        switch reply {
         case .success(.done): return .accepted(ids)
         case .success(.unknown): throw .movingWorkflow
         case .success(.closed): return .closed

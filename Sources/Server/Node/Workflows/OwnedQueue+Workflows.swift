@@ -133,7 +133,7 @@ extension OwnedQueue {
         let number = commits.nextRequestNumber()
         let decision = owner.extendWorkflow(
             extensionRequest.workflow, withSteps: extensionRequest.specs, ids: extensionRequest.ids,
-            isLastPart: extensionRequest.isLastPart, requestID: number,
+            isLastPart: extensionRequest.isLastPart, isContinuation: extensionRequest.isContinuation, requestID: number,
             at: node.now, timestamp: node.timestamp)
         guard decision == .done else { return reply(decision) }
         whenCommitted(requestNumber: number) { reply($0 ? .done : nil) }

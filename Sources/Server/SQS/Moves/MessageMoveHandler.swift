@@ -117,10 +117,13 @@ private struct MoveRound {
             throw Self.failure("the destination queue \(name) does not exist; create it, or set another DestinationArn")
         }
         content.origin = nil
-        return Redrive.copy(of: task, with: content, in: destination, purpose: "move")
+        var copy = Redrive.copy(of: task, with: content, in: destination, purpose: "move")
+        // The copy replaces its original, so a full backlog must not hold it back.
+        copy.addedBy = task.lease.attempt.id
+        return copy
     }
 
-    /// Submits the copies and deletes their originals. Returns the originals whose copy was not stored, as in a full queue.
+    /// Submits the copies and deletes their originals. Returns the originals whose copy was not stored, as in a full cluster.
     private mutating func store(_ copies: [(original: LeasedTask, copy: TaskSpec)]) async -> [LeasedTask] {
         var (stored, unmoved): ([WorkerLease], [LeasedTask]) = ([], [])
         for (entry, outcome) in zip(copies, await service.submission.submit(copies.map(\.copy))) {

@@ -92,8 +92,6 @@ extension TaskSpec {
     /// The task type that makes a backup. Only schedules may submit this type, because a backup contains all payloads
     /// and creating a schedule requires the `admin` scope.
     public static let backupType = reservedTypePrefix + "backup"
-    /// The type of the tasks that move the messages of an SQS dead-letter queue. Only the SQS endpoint submits them.
-    public static let messageMoveType = reservedTypePrefix + "move_messages"
 }
 
 extension Limits {

@@ -29,6 +29,8 @@ public struct WorkflowDraft: Sendable, Hashable {
     public var callbackURL: String?
     /// Whether this is the last batch of steps. Used only when steps are added to an existing workflow.
     public var isLastPart = false
+    /// The running task that needs the workflow, if the workflow has to pass a limit. See `CallerLease`.
+    public var addedBy: TaskID?
 
     public init(
         name: String? = nil, plan: WorkflowPlan = WorkflowPlan(), steps: [Step],
@@ -74,6 +76,7 @@ public struct WorkflowDraft: Sendable, Hashable {
         root.resultTTL = steps.map(\.spec.resultTTL).max() ?? root.resultTTL
         root.workflow = WorkflowPart(workflow: id, ref: "", role: .root(plan))
         root.idempotency = idempotency
+        root.addedBy = addedBy
         root.callbackURL = callbackURL
         return root
     }

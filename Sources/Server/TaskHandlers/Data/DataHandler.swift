@@ -20,15 +20,16 @@ import ApusTaskExecution
 /// "input_rows": n}`, plus `"warnings"` if there are any (see `DataWarnings`).
 struct DataHandler: TaskHandler {
     let taskType = "data"
+    var memory = HandlerMemory()
 
     func run(_ attempt: TaskAttempt) async throws -> [UInt8] {
         let query = try await OffloadPool.shared.run { _ in try DataQuery(try JSONParser.parse(attempt.payload)) }
         var stored: [UInt8] = []
         if let id = query.storedFile { stored = try await attempt.requireCluster().fetchFile(id).bytes }
         return try await OffloadPool.shared.run { [stored] flag in
-            try DataPipeline(
-                query: query, workDirectory: WorkDirectory(attempt.workDirectory), flag: flag, stored: stored
-            ).run()
+            let pipeline = DataPipeline(
+                query: query, workDirectory: WorkDirectory(attempt.workDirectory), flag: flag, stored: stored)
+            return try memory.withReservation(ofBytes: try pipeline.estimatedBytes(), flag, pipeline.run)
         }
     }
 }

@@ -9,6 +9,7 @@ import ApusTaskExecution
 /// the text. Words are separated by whitespace, and characters are extended grapheme clusters.
 struct ProcessHandler: TaskHandler {
     let taskType = "process"
+    var memory = HandlerMemory()
 
     func run(_ attempt: TaskAttempt) async throws -> [UInt8] {
         guard
@@ -16,7 +17,7 @@ struct ProcessHandler: TaskHandler {
                 try Self.textStatisticsJSON(forPayload: attempt.payload, cancellation: cancellation)
             })
         else {
-            return try await DataHandler().run(attempt)
+            return try await DataHandler(memory: memory).run(attempt)
         }
         return text
     }

@@ -12,7 +12,7 @@ enum ImageCodec {
     static func resizeAndEncode(
         _ bytes: [UInt8], _ request: ImageRequest, _ cancellation: CancellationFlag
     ) throws -> Encoded {
-        let plan = try planResize(ofImage: bytes, for: request)
+        let plan = try planResize(ofImage: bytes, for: request).plan
         try cancellation.throwIfCancelled()
         var output = images_output()
         var order = images_order()
@@ -45,9 +45,17 @@ enum ImageCodec {
             size: ImageGeometry.Size(width: Int(output.width), height: Int(output.height)))
     }
 
+    /// Returns the approximate memory that `resizeAndEncode` needs if the image cannot be decoded in strips.
+    static func estimatedBytes(toResize bytes: [UInt8], _ request: ImageRequest) throws -> Int {
+        let (plan, inputPixels) = try planResize(ofImage: bytes, for: request)
+        return (inputPixels + plan.scaled.pixels) * HandlerLimits.imageBytesPerPixel
+    }
+
     /// Reads the input image's size from its header, and computes the output size. Throws if the input or the output
     /// would have too many pixels.
-    private static func planResize(ofImage bytes: [UInt8], for request: ImageRequest) throws -> ImageGeometry.Plan {
+    private static func planResize(ofImage bytes: [UInt8], for request: ImageRequest) throws -> (
+        plan: ImageGeometry.Plan, inputPixels: Int
+    ) {
         var header = images_header()
         try callLibvips { message in
             bytes.withUnsafeBytes { images_probe($0.baseAddress, $0.count, &header, message) }
@@ -67,7 +75,7 @@ enum ImageCodec {
                 sizeDescription: "the output would be \(size.width)x\(size.height)",
                 pixelLimit: HandlerLimits.outputPixels)
         }
-        return plan
+        return (plan, stored.pixels)
     }
 
     private static func tooLargeError(sizeDescription: String, pixelLimit limit: Int) -> HandlerError {

@@ -21,6 +21,7 @@ import Foundation
 /// requested.
 struct ImageHandler: TaskHandler {
     let taskType = "image"
+    var memory = HandlerMemory()
 
     func run(_ attempt: TaskAttempt) async throws -> [UInt8] {
         let request = try await OffloadPool.shared.run { _ in try ImageRequest(try JSONParser.parse(attempt.payload)) }
@@ -48,7 +49,12 @@ struct ImageHandler: TaskHandler {
             let file = try await attempt.requireCluster().fetchFile(id)
             input = { file.bytes }
         }
-        return try await OffloadPool.shared.run { flag in try ImageCodec.resizeAndEncode(try input(), request, flag) }
+        return try await OffloadPool.shared.run { flag in
+            let bytes = try input()
+            return try memory.withReservation(ofBytes: try ImageCodec.estimatedBytes(toResize: bytes, request), flag) {
+                try ImageCodec.resizeAndEncode(bytes, request, flag)
+            }
+        }
     }
 
     /// Stores the image at the requested destination, and returns the result field that refers to it.

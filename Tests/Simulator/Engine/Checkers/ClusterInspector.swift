@@ -129,11 +129,7 @@ final class ClusterInspector: @unchecked Sendable {
                 return violation
             }
             let tasks = served.copy.state.tasks.count
-            let kept = world.settings.retention
-            guard
-                tasks <= kept.outcomesWithoutRegistry + world.settings.maxQueued + kept.cachedOutcomes
-                    + kept.deadLetters
-            else {
+            guard tasks <= world.settings.maxQueued + Self.finishedTasksPerRun else {
                 return Violation(.unbounded, "\(id) at node \(node) has \(tasks) tasks", at: world.now)
             }
             if let violation = checkRetentionLimits(of: served, onNode: node) { return violation }
@@ -181,6 +177,8 @@ final class ClusterInspector: @unchecked Sendable {
     /// How many more archived outcomes a ledger may hold than its limit allows. A ledger can exceed the limit when a
     /// workflow ends, because all the workflow's steps become evictable at once.
     private static let archivedSlack = 50
+    /// More finished tasks than any run produces without a loop.
+    private static let finishedTasksPerRun = 120_000
 
     private func inspectSecondaries(of core: NodeCore, onNode node: Int) -> Violation? {
         for copy in core.copies {

@@ -158,6 +158,7 @@ struct FinalChecker {
         if let violation = WorkflowChecker(self).firstViolation(in: records) { return violation }
         if let violation = TopicChecker(self).firstViolation(in: records) { return violation }
         if let violation = CallbackChecker(self).firstViolation(in: records) { return violation }
+        if let violation = ReplicaChecker(groundTruth: groundTruth).firstViolation() { return violation }
         return checkRegistryWritesWereCommitted() ?? memory.checkPayloadsLeftMemory() ?? placement.finalViolation()
     }
 

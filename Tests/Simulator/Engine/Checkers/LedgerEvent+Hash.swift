@@ -50,6 +50,9 @@ extension LedgerEvent {
         case .keysBound(let bindings):
             mix(17)
             for binding in bindings { mix(binding.task.low) }
+        case .keysRemoved(let shard):
+            mix(41)
+            mix(UInt64(shard.rawValue))
         case .restored: mix(40)
         case .cancelRequested: mix(9)
         case .amended(_, let change):

@@ -296,7 +296,7 @@ struct LedgerHistory {
             history.leases.append(lease.token)
         case .restored: return (.resurrected, "\(id) was restored into the cluster that it came from")
         case .cancelRequested: history.isCancelRequested = true
-        case .started, .duplicateDiscarded, .resultMoved, .callbackCreated, .keysBound:
+        case .started, .duplicateDiscarded, .resultMoved, .callbackCreated, .keysBound, .keysRemoved:
             break
         case .logsAttached(_, let token, _):
             // Earlier releases would apply it to the current attempt as an empty checkpoint.

@@ -62,6 +62,14 @@ final class PlacementChecker {
         }
     }
 
+    /// Names a ledger that lacks a replica, or a member that has no home ledger.
+    var serviceProblem: String? {
+        guard let view = groundTruth.view else { return "there is no view" }
+        let wanted = min(Int(view.settings.copies), view.members.count)
+        return ledgersInUse.first { $0.replicas.count < wanted }.map { "\($0.id) lacks a replica" }
+            ?? view.members.first { view.homeLedgers[$0.replica] == nil }.map { "\($0.id) has no home ledger" }
+    }
+
     /// Names what the loss of one failure domain would make unavailable, although another placement would survive it.
     var spreadProblem: String? {
         guard let view = groundTruth.view else { return nil }

@@ -516,11 +516,11 @@ final class ResponseChecker: @unchecked Sendable {
         // After a disk fault, a ledger may have evicted the task early, because a node with a full disk evicts the
         // outcomes that have result files.
         let hadDiskSpace = groundTruth.machines.allSatisfy { $0.activeDiskFaults == 0 && $0.lastDiskFaultEnd == nil }
-        let isKept =
-            hadDiskSpace && !world.settings.hasShortRetention
-            && groundTruth.view.map { Int($0.nextLedger.rawValue) <= Limits.rememberedLedgers } ?? false
-        // With critically little memory, a ledger also evicts outcomes that never reached Redis.
-        return (hasRedisLostData() || groundTruth.wasMemoryCritical) && !isKept && isOnlyInRegistry(id)
+        let isKept = hadDiskSpace && !world.settings.hasShortRetention
+        // Under a memory limit, a ledger also evicts outcomes that a failing Redis has not stored.
+        let mayBeUnwritten =
+            groundTruth.wasMemoryCritical || world.settings.memoryBytes != nil && groundTruth.hadRedisFault
+        return (hasRedisLostData() || mayBeUnwritten) && !isKept && isOnlyInRegistry(id)
     }
 
     /// Returns whether the task's ledger no longer holds the task, because the ledger has evicted the task or was

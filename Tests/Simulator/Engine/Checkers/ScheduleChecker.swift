@@ -55,7 +55,7 @@ final class ScheduleChecker: @unchecked Sendable {
         let clocks = wallClockTimes()
         for schedule in view.settings.schedules where !schedule.isPaused {
             let shard = KeyShard(of: TaskSpec.scheduleOrderingKey(forSchedule: schedule.name), in: .ordering)
-            guard let ledger = view.ledger(view.shards[Int(shard.rawValue)]),
+            guard let ledger = view.ledger(view.shards[shard.rawValue]),
                 groundTruth.exemptLedgers[ledger.id] == nil,
                 let home = groundTruth.nodeIndex(named: ledger.primary.name), home < baseline.clocks.count,
                 let timing = timing(of: schedule),

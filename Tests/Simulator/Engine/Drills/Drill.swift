@@ -14,6 +14,7 @@ package enum Drill: String, CaseIterable, Sendable {
     case zoneOutage = "zone-outage"
     case rollingRestart = "rolling-restart"
     case fullMemory = "full-memory"
+    case gracefulReplacement = "graceful-replacement"
 
     /// Returns whether Apus guarantees to handle the failure in this cluster.
     func applies(to cluster: DrillCluster) -> Bool {
@@ -22,7 +23,7 @@ package enum Drill: String, CaseIterable, Sendable {
         let settings = cluster.world.settings
         return switch self {
         case .none: false
-        case .stalledDisk, .allDisksStalled, .largePacketLoss, .rollingRestart: true
+        case .stalledDisk, .allDisksStalled, .largePacketLoss, .rollingRestart, .gracefulReplacement: true
         case .fullMemory: settings.memoryBytes != nil
         case .slowDisk: settings.sync == .always && cluster.nodes.count > cluster.copies
         case .zoneOutage: Set(cluster.nodes.map(\.failureDomain)).count >= 3
@@ -38,6 +39,7 @@ package enum Drill: String, CaseIterable, Sendable {
         case .largePacketLoss: try ImpairmentDrills(cluster: cluster).dropLargePackets()
         case .zoneOutage: try PlacementDrills(cluster: cluster).loseOneZone()
         case .rollingRestart: try PlacementDrills(cluster: cluster).restartEachNode()
+        case .gracefulReplacement: try AgingDrills(cluster: cluster).replaceNodesWithBacklog()
         case .fullMemory: try MemoryDrill(cluster: cluster).fillAndLoseOneNode()
         }
     }

@@ -22,14 +22,17 @@ final class DrillCluster {
     var random: SeededGenerator
     private let clients: Clients
     private let advance: Advance
+    private let label: String
     private var taskCount = 0
 
-    init(_ clients: Clients, placement: PlacementChecker, advance: @escaping Advance) {
+    /// - Parameter label: Distinguishes the tasks and random choices of different drills in one run.
+    init(_ clients: Clients, label: String, placement: PlacementChecker, advance: @escaping Advance) {
+        self.label = label
         self.clients = clients
         self.placement = placement
         self.advance = advance
         (world, groundTruth, nodes) = (clients.world, clients.groundTruth, clients.world.runningNodes)
-        random = world.makeRandomGenerator(label: "drill")
+        random = world.makeRandomGenerator(label: label)
     }
 
     var copies: Int { Int(world.settings.copies) }
@@ -84,13 +87,13 @@ final class DrillCluster {
 
     /// Submits quick tasks in one request. Returns no outcomes if the node does not respond within `limit`.
     func submit(
-        _ count: Int, to node: SimulatedNode, delay: Duration = .zero, paddingBytes: Int = 0,
+        _ count: Int, to node: SimulatedNode, delay: Duration = .zero, paddingBytes: Int = 0, hasKeys: Bool = false,
         within limit: Duration = .seconds(2)
     ) throws(Violation) -> [SubmissionOutcome] {
-        let serials = (taskCount..<taskCount + count).map { "drill.\($0)" }
+        let serials = (taskCount..<taskCount + count).map { "\(label).\($0)" }
         taskCount += count
         let specs = serials.map { serial in
-            let task = PlannedTask(drillSerial: serial, delay: delay, paddingBytes: paddingBytes)
+            let task = PlannedTask(drillSerial: serial, delay: delay, paddingBytes: paddingBytes, hasKeys: hasKeys)
             clients.submissions.recordSentTask(serialNumber: serial, task: task, at: world.now)
             return task.spec
         }
@@ -108,10 +111,12 @@ final class DrillCluster {
     }
 
     /// Submits tasks that the healthy cluster must accept.
-    func submitBacklog(_ count: Int, toEachOf nodes: [SimulatedNode], delay: Duration) throws(Violation) -> [TaskID] {
+    func submitBacklog(_ count: Int, toEachOf nodes: [SimulatedNode], delay: Duration, paddingBytes: Int = 0)
+        throws(Violation) -> [TaskID]
+    {
         var ids: [TaskID] = []
         for node in nodes {
-            let outcomes = try submit(count, to: node, delay: delay)
+            let outcomes = try submit(count, to: node, delay: delay, paddingBytes: paddingBytes)
             guard outcomes.accepted.count == count else {
                 throw Violation(
                     .rejectedDespiteCapacity, "idle node \(node.index) responded with \(outcomes.suffix(1))",
@@ -182,12 +187,22 @@ extension [SubmissionOutcome] {
 }
 
 extension PlannedTask {
-    fileprivate init(drillSerial serial: String, delay: Duration, paddingBytes: Int) {
+    fileprivate init(drillSerial serial: String, delay: Duration, paddingBytes: Int, hasKeys: Bool) {
         let script = HandlerScript(milliseconds: 5)
         var spec = TaskSpec(
             type: SimulatedHandler.taskType, payload: script.payload(markedWith: serial, paddingBytes: paddingBytes),
-            queue: "drill", metadata: [TaskSpec.Label(key: Self.serialKey, value: serial)])
+            queue: "drill",
+            metadata: [
+                TaskSpec.Label(key: Self.serialKey, value: serial),
+                TaskSpec.Label(key: Self.customerKey, value: Self.customerName(forSerial: serial)),
+            ])
         spec.delay = UInt64(delay.milliseconds)
+        if hasKeys {
+            spec.idempotency = TaskSpec.Idempotency(
+                key: serial, body: BodyDigest(high: 0, low: 0), window: Limits.keyWindow)
+            // Half of the tasks pin a shard.
+            if serial.utf8.last.map({ $0 % 2 == 0 }) == true { spec.orderingKey = serial }
+        }
         self.init(style: .delayed, script: script, spec: spec)
     }
 }

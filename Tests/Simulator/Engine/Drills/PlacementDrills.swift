@@ -63,8 +63,7 @@ struct PlacementDrills {
             guard node.inspect(\.mayStart) == true, node.inspect(\.view) == groundTruth.view else {
                 return "node \(node.index) has not rejoined"
             }
-            return cluster.placement.ledgersInUse.first { $0.replicas.count < min(cluster.copies, cluster.nodes.count) }
-                .map { "\($0.id) lacks a replica" }
+            return cluster.placement.serviceProblem
         }
     }
 

@@ -162,6 +162,7 @@ final class FaultInjector: @unchecked Sendable {
             node.clock.setDrift(partsPerMillion: Int64(fault.amount - 10_000))
             scheduleUnlessHealed(after: length) { node.clock.setDrift(partsPerMillion: before) }
         case .redisDown, .redisEmpty, .redisSlow, .redisFlush, .redisCut, .redisReplica, .redisFull, .redisEvicting:
+            groundTruth.hadRedisFault = true
             injectRedisFault(fault, targetNode: victim, for: length)
         }
     }

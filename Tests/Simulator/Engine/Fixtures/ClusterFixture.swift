@@ -26,7 +26,7 @@ final class ClusterFixture: @unchecked Sendable {
         let views = running.map { $0.inspect { $0.isConfirmed ? $0.view : nil } ?? nil }
         guard let view = views.first ?? nil, views.allSatisfy({ $0?.digest == view.digest }) else { return false }
         return Set(view.members.map(\.id)) == Set(running.compactMap(\.identity))
-            && (running.count < 2 || view.ledgers.allSatisfy { !$0.secondaries.isEmpty })
+            && view.successions.isEmpty && (running.count < 2 || view.ledgers.allSatisfy { !$0.secondaries.isEmpty })
     }
 
     func waitUntilConverged(timeout: Duration = .seconds(30)) -> Bool {

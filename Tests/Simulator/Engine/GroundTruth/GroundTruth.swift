@@ -442,6 +442,8 @@ final class GroundTruth: @unchecked Sendable {
 
     /// Whether a node's ledgers have come close to its whole budget, at which point it drops logs and finished tasks.
     var wasMemoryCritical = false
+    /// Whether a fault has kept Redis from storing results.
+    var hadRedisFault = false
 
     // MARK: Active faults
 

@@ -54,6 +54,8 @@ package final class APICluster: @unchecked Sendable {
     private func start() throws {
         for node in world.nodes { node.start() }
         try waitUntilReplicated()
+        // Each node learns about the other voters from its next request for a permit.
+        world.run(for: .milliseconds(600))
         _ = try leaseReadyTasks()
     }
 

@@ -62,6 +62,7 @@ package final class ModelRun {
         settings.tasksPerSlice = seed % 2 == 0 ? 20 : 8
         settings.drawDiskPayloads()
         cluster = try APICluster(settings)
+        if seed % 8 == 0 { try cluster.age(rounds: 4) }
         comparison = ModelComparison(cluster, model)
         generator = ModelGenerator(random: SeededGenerator(seed: seed, for: "model"), model: model)
         promises = StandingPromises(cluster)

@@ -70,6 +70,8 @@ final class QueueModelRun {
     }
 
     private func setRedrivePolicy(_ isOn: Bool) throws {
+        // The nodes report their limited keys again after any change of settings.
+        defer { cluster.world.run(for: .milliseconds(30)) }
         let policy = #"{\"deadLetterTargetArn\": \"dead\", \"maxReceiveCount\": \#(QueueModel.maxReceiveCount)}"#
         try call("SetQueueAttributes", .plain, #""Attributes": {"RedrivePolicy": "\#(isOn ? policy : "")"}"#)
         model.hasRedrivePolicy = isOn

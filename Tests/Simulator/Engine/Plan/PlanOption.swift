@@ -51,8 +51,6 @@ package struct PlanOption: Sendable {
         "max-queued": "room",
         "key-bytes": "keyroom",
         "cached-outcomes": "kept",
-        "retryable-tasks": "mendable",
-        "spare-ledgers": "spare",
         "tasks-per-step": "step",
         "cluster-key": "sealed",
         "separate-machines": "apart",
@@ -88,6 +86,9 @@ package struct PlanOption: Sendable {
         PlanOption(
             "early-faults", "1: faults start immediately, 0: after the cluster has formed", [(0, 9), (1, 1)], in: 0...1),
         PlanOption(
+            "age", "graceful restarts and replacements before the faults begin", [(0, 65), (3, 30), (10, 5)],
+            in: 0...1000),
+        PlanOption(
             "intensity", "faults per ten minutes", [(5, 10), (20, 25), (50, 35), (90, 20), (160, 10)], in: 0...2000),
         PlanOption(
             "fence", "1: check that a node without a majority stops starting tasks (rule R3)", [(1, 1)], in: 0...1),
@@ -121,11 +122,8 @@ package struct PlanOption: Sendable {
             [(Limits.cachedOutcomes, 90), (5, 10)],
             in: 0...Limits.cachedOutcomes),
         PlanOption(
-            "retryable-tasks", "tasks of failed workflows that a ledger retains for retries",
-            [(Limits.retryableWorkflowTasks, 30), (40, 45), (10, 25)], in: 0...Limits.retryableWorkflowTasks),
-        PlanOption(
-            "spare-ledgers", "ledgers of departed nodes beyond which a new node reuses the oldest",
-            [(Limits.spareLedgers, 60), (0, 30), (2, 10)], in: 0...Limits.ledgers),
+            "shard-delay", "seconds for which a ledger keeps its key shards after its node has left",
+            [(600, 40), (10, 30), (0, 30)], in: 0...3600),
         PlanOption(
             "tasks-per-step",
             "tasks that a node processes per step; 2000: the production value, with bursts of thousands",

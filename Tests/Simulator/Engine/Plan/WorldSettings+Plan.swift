@@ -18,8 +18,7 @@ extension WorldSettings {
         maxQueued = options["max-queued"]
         if options["key-bytes"] > 0 { maxKeyBytes = options["key-bytes"] }
         retention.cachedOutcomes = options["cached-outcomes"]
-        retention.retryableWorkflowTasks = options["retryable-tasks"]
-        spareLedgers = options["spare-ledgers"]
+        shardMoveDelay = .seconds(options["shard-delay"])
         tasksPerSlice = options["tasks-per-step"]
         copies = UInt8(options["copies"])
         hasRedis = options["redis"] == 1

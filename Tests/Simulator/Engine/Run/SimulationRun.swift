@@ -6,6 +6,7 @@ import ApusViews
 /// One simulation: builds a `World` from a plan, runs it through four phases, and connects the checkers to it.
 ///
 /// 1. Formation: the nodes start one after another and must form one cluster, unless faults begin immediately.
+///    Some runs then age the cluster (`AgingDrills`).
 /// 2. Faults: clients perform the planned operations while faults are injected.
 /// 3. Healed: all faults end, and clients continue for a while. The cluster must then recover: it has one complete
 ///    view, every ledger is fully replicated, every task has finished, and every call has a response.
@@ -41,6 +42,7 @@ package final class SimulationRun: @unchecked Sendable {
     private var busiestBackup: ExportChecker?
     private var checkedScenarioTasks = 0
     private var hasPassedDrill = false
+    private var agingRounds = 0
     private var violation: Violation?
     private var faultsAt: Instant?
     private var healedAt: Instant?
@@ -81,6 +83,7 @@ package final class SimulationRun: @unchecked Sendable {
     package func execute() -> SimulationReport {
         connectObservers()
         formCluster()
+        ageCluster()
         runFaultPhase()
         runHealedPhase()
         checkScenarios()
@@ -351,13 +354,31 @@ package final class SimulationRun: @unchecked Sendable {
         }
     }
 
-    private func runDrill() {
-        guard violation == nil, let clients else { return }
-        let cluster = DrillCluster(clients, placement: checkers.placement) { [self] condition, limit in
+    private func makeDrillCluster(label: String) -> DrillCluster? {
+        guard violation == nil, let clients else { return nil }
+        return DrillCluster(clients, label: label, placement: checkers.placement) { [self] condition, limit in
             advanceTime(until: condition, atMost: limit)
             return violation
         }
-        guard plan.options.drill.applies(to: cluster) else { return }
+    }
+
+    private func ageCluster() {
+        let rounds = plan.options["age"]
+        guard rounds > 0, plan.options["early-faults"] == 0, let cluster = makeDrillCluster(label: "age"),
+            cluster.canMeetDeadlines,
+            groundTruth.isNetworkReliable, cluster.nodes.count >= 2
+        else { return }
+        do {
+            let dueAt = world.now + .seconds(5) * rounds + .milliseconds(Int64(plan.faultMilliseconds))
+            try AgingDrills(cluster: cluster).age(rounds: rounds, withTasksDueAt: dueAt)
+            agingRounds = rounds
+        } catch {
+            recordViolation(error)
+        }
+    }
+
+    private func runDrill() {
+        guard let cluster = makeDrillCluster(label: "drill"), plan.options.drill.applies(to: cluster) else { return }
         do {
             try plan.options.drill.run(on: cluster)
             hasPassedDrill = true
@@ -514,7 +535,7 @@ package final class SimulationRun: @unchecked Sendable {
             "tasks": counters.accepted, "submissions rejected": counters.rejected, "unconfirmed": counters.unconfirmed,
             "without response": counters.withoutResponse, "lookups": counters.lookups,
             "lookups unavailable": counters.unavailable,
-            "views": groundTruth.viewCount,
+            "views": groundTruth.viewCount, "aging rounds": agingRounds,
             "failovers": groundTruth.failoverCount,
             "node starts": world.nodes.reduce(0) { $0 + $1.startCount },
             "settings changes": counters.settings, "settings changes applied": counters.settingsDone,

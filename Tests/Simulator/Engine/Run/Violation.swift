@@ -15,6 +15,7 @@ package import ApusPrimitives
 /// | SQS queues | `visibleTooEarly`, `messageTwice`, and `lost`, `changeLost`, `outOfOrder` and the two limits per key |
 /// | Payloads and memory | `falsePayload`, `payloadInMemory`, `overMemoryBudget`, `stuckWhenFull` |
 /// | Stalls and placement | `notRoutedAround`, `notBackInService`, `zoneLossFatal`, `unbalanced`, `needlessMove` |
+/// | Restarts and replacements | `lostWithoutFault`, `replicasDiffer` |
 /// | Backups, authentication, formats | `notExported`, `forgeryAccepted`, `unreadable` |
 package enum Invariant: String, CaseIterable, Sendable {
     // Responses to clients
@@ -101,6 +102,9 @@ package enum Invariant: String, CaseIterable, Sendable {
     case zoneLossFatal = "zone-loss-fatal"
     case unbalanced
     case needlessMove = "needless-move"
+    // Restarts and replacements
+    case lostWithoutFault = "lost-without-fault"
+    case replicasDiffer = "replicas-differ"
     // Liveness
     case notFormed = "not-formed"
     case disagreement
@@ -202,6 +206,9 @@ package enum Invariant: String, CaseIterable, Sendable {
         case .notRoutedAround: "a stalled or slow disk or link still affects tasks after 20 s"
         case .notBackInService: "a node did not return to service by itself"
         case .zoneLossFatal: "the loss of one zone or machine makes tasks unavailable"
+        case .lostWithoutFault:
+            "a node stopped gracefully with the last replica of a ledger, although a peer could take it"
+        case .replicasDiffer: "a replica with the whole log stores other tasks or keys than its primary"
         case .unbalanced: "a node has too much of the backlog a minute after a rolling restart"
         case .needlessMove: "a ledger moved without a cause, or several moved at once"
         case .notFormed: "the cluster did not form"

@@ -89,6 +89,8 @@ package final class SimulatedNode: @unchecked Sendable {
     static let cluster = "simulated"
     /// The exit reason of a node that shut down because `leave` was called.
     package static let requestedLeaveReason = "stopping"
+    /// The error with which the last graceful stop gave up on a last replica, or nil if it did not.
+    package private(set) var handoverFailure: String?
 
     package let index: Int
     package let name: NodeName
@@ -222,7 +224,7 @@ package final class SimulatedNode: @unchecked Sendable {
         configuration.verifiesEncoding = settings.verifiesEncoding
         configuration.maxKeyBytes = settings.maxKeyBytes
         configuration.retention = settings.retention
-        configuration.spareLedgers = settings.spareLedgers
+        configuration.shardMoveDelay = settings.shardMoveDelay
         configuration.minCopies = settings.minCopies
         configuration.maxMemoryBytes = settings.memoryLimit(ofNode: index)
         if let payloads = settings.diskPayloads {
@@ -306,8 +308,9 @@ package final class SimulatedNode: @unchecked Sendable {
         if core.fatalFailure == nil {
             state = .leaving
             world.timeline.trace.logText("leaves: \(reason)", node: index, at: world.now)
-            await core.leave(within: leaveTimeout)
+            let failure = await core.leave(within: leaveTimeout)
             guard process.isAlive else { return }
+            handoverFailure = failure
         }
         if let breakdown = core.fatalFailure { return scheduleExit(reason: breakdown, of: process) }
         await core.stop()

@@ -25,9 +25,8 @@ package struct WorldSettings: Sendable {
     package var diskPayloads: (thresholdBytes: Int, cacheBytes: Int)?
     /// Limits on the finished tasks that a ledger retains.
     package var retention = Retention()
-    /// The maximum number of ledgers that departed nodes may leave behind. Once there are more, a joining node takes
-    /// over the oldest of them instead of creating a new ledger.
-    package var spareLedgers = Limits.spareLedgers
+    /// How long a ledger keeps its key shards after its node has left.
+    package var shardMoveDelay = Limits.shardMoveDelay
     /// The number of tasks that a node processes in one slice. The default is very small, so that a failover
     /// takes many slices, as it would with a million tasks.
     package var tasksPerSlice = 5

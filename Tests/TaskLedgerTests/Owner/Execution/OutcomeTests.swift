@@ -130,7 +130,7 @@ import Testing
     }
 
     static func makeHarness() -> OwnerHarness {
-        let harness = OwnerHarness()
+        let harness = OwnerHarness(cachesOutcomes: false)
         harness.stepDown()
         harness.effects = []
         harness.install(view: 2, term: 2, isHome: false, copy: makeCopyWithLeases())
@@ -221,16 +221,13 @@ import Testing
         #expect(harness.status(Sample.task(50)) == nil, "the task was adopted earlier")
     }
 
-    /// Outcomes stay available after their original owner has left, until their `result_ttl` expires or newer ledgers
-    /// are retained instead.
-    @Test(arguments: [false, true]) func inheritedLedgerThatRetainsOutcomesDrainsOnlyAfterEviction(isReplaced: Bool)
-        throws
-    {
+    /// Outcomes stay available after their original owner has left, until their `result_ttl` expires.
+    @Test func inheritedLedgerDrainsOnlyAfterEviction() throws {
         let harness = OwnerHarness(slots: 1)
         let id = try #require(try harness.submit(TaskOwnerTests.makeSpec()).first)
         _ = harness.cancel(id)
         let copy = harness.stepDown()
-        harness.install(view: 2, term: 2, isHome: false, retainsOutcomes: true, copy: copy)
+        harness.install(view: 2, term: 2, isHome: false, copy: copy)
         harness.finishRecoveryScan()
         harness.commitPendingEntries()
         harness.markOutcomeStored(id)
@@ -238,11 +235,7 @@ import Testing
         #expect(!isDrained && harness.status(id) == .cancelled)
         harness.owner.evictExpiredOutcomes(wallClock: Sample.timestamp)
         #expect(harness.status(id) == .cancelled)
-        if isReplaced {
-            harness.install(view: 2, term: 2, isHome: false)
-        } else {
-            harness.owner.evictExpiredOutcomes(wallClock: Timestamp(milliseconds: Int64.max / 2))
-        }
+        harness.owner.evictExpiredOutcomes(wallClock: Timestamp(milliseconds: Int64.max / 2))
         isDrained = harness.isDrained()
         #expect(isDrained && harness.status(id) == nil)
         #expect(harness.owner.inspector.outcomeSummary.evictedEarly == 0, "the registry has the outcome")

@@ -66,16 +66,19 @@ import Testing
         harness.markOutcomeStored(ids[0])
         harness.owner.evictExcessDeadLetters(wallClock: end)
         #expect(ids.map(harness.status) == [nil, .failed])
-        #expect(harness.owner.inspector.deadLetterSummary.dropped == 1)
+        #expect(harness.owner.inspector.deadLetterSummary.dropped == 0, "expiry is no early eviction")
         #expect(harness.owner.unwrittenCount == 1)
         #expect(harness.owner.firstInvariantViolation() == nil)
     }
 
-    @Test func oldestDeadLettersAreEvictedAboveTheCountLimit() throws {
-        let harness = OwnerHarness(slots: 1, maxQueued: 100_000)
+    @Test(arguments: Retention.DeadLetterPolicy.allCases) func deadLettersAreEvictedForSpaceOnlyIfTheOperatorChoosesSo(
+        policy: Retention.DeadLetterPolicy
+    ) throws {
+        let (count, limit) = (200, 65_536)
+        let harness = OwnerHarness(slots: 1, maxQueued: 100_000, maxQueuedBytes: limit, deadLetterPolicy: policy)
         harness.stepDown()
         var copy = LedgerCopy(id: Sample.ledger)
-        for number in 1...UInt64(Limits.deadLetters + 2) {
+        for number in 1...UInt64(count) {
             _ = copy.append(.accepted(Sample.acceptance(number)), in: Term(1))
             _ = copy.append(.leased(Sample.task(number), Sample.lease(1)), in: Term(1))
             // Tasks with higher IDs have earlier failure times.
@@ -87,12 +90,20 @@ import Testing
         harness.install(view: 2, term: 2, copy: copy)
         harness.finishRecoveryScan()
         harness.commitPendingEntries()
-        for number in 1...UInt64(Limits.deadLetters + 2) { harness.markOutcomeStored(Sample.task(number)) }
+        for number in 1...UInt64(count) { harness.markOutcomeStored(Sample.task(number)) }
+        var critical = StorageAllowance()
+        (critical.isCritical, critical.outcomeBytes) = (true, 0)
+        harness.owner.setStorageAllowance(critical)
         harness.owner.evictExcessDeadLetters(wallClock: Timestamp(milliseconds: 100_000))
-        #expect(harness.owner.inspector.deadLetterSummary.count == Limits.deadLetters)
-        #expect(harness.status(Sample.task(UInt64(Limits.deadLetters + 2))) == nil)
-        #expect(harness.status(Sample.task(1)) == .failed)
-        #expect(harness.owner.inspector.deadLetterSummary.dropped == 2)
+        let summary = harness.owner.inspector.deadLetterSummary
+        #expect(summary.count + Int(summary.dropped) == count && harness.status(Sample.task(1)) == .failed)
+        if policy == .keep {
+            #expect(summary.dropped == 0)
+            #expect(throws: OwnerRejection.full) { try harness.submit(TaskOwnerTests.makeSpec()) }
+        } else {
+            #expect((limit / 5...limit / 4).contains(summary.cost) && harness.status(Sample.task(UInt64(count))) == nil)
+            #expect(try harness.submit(TaskOwnerTests.makeSpec()).count == 1)
+        }
     }
 
     @Test func bulkRetryRetriesOnlyMatchingDeadLetters() throws {

@@ -8,10 +8,11 @@ import Testing
     /// Returns a workflow in which all steps but the last have finished. The owner processes two tasks per incremental
     /// step.
     private static func makeHarness(
-        isFailing: Bool = false, isArchived: Bool = true
+        isFailing: Bool = false, isArchived: Bool = true, cachesOutcomes: Bool = true
     ) throws -> (bench: WorkflowTests.Harness, last: Assignment) {
         let steps = ["a", "b", "c", "d"].map { ($0, [String](), false) } + [("last", [], false)]
-        let harness = try WorkflowTests.Harness(steps, plan: WorkflowPlan(stopsOnFailure: false), tasksPerSlice: 2)
+        let harness = try WorkflowTests.Harness(
+            steps, plan: WorkflowPlan(stopsOnFailure: false), tasksPerSlice: 2, cachesOutcomes: cachesOutcomes)
         let starts = harness.startReadySteps()
         for ref in ["a", "b", "c", "d"] {
             if isFailing { try harness.fail(starts[ref]) } else { try harness.complete(starts[ref]) }
@@ -36,13 +37,10 @@ import Testing
         harness.node.markOutcomeStored(harness.root)
     }
 
-    /// Uses a ledger that is not the node's home ledger, and therefore evicts each outcome once the registry has stored
-    /// it.
     @Test func retainedWorkflowStepsDoNotBlockEvictionOfOtherOutcomes() throws {
-        let (harness, last) = try Self.makeHarness()
+        let (harness, last) = try Self.makeHarness(cachesOutcomes: false)
         let others = try harness.node.submit(
             TaskOwnerTests.makeSpec(), TaskOwnerTests.makeSpec(), TaskOwnerTests.makeSpec())
-        harness.node.install(view: 2, isHome: false)
         for id in others {
             Self.cancelAndCommit(id, harness)
             harness.node.markOutcomeStored(id)
@@ -103,6 +101,7 @@ import Testing
     /// The registry stores no outcomes here, and the unwritten outcomes exceed the byte limit.
     @Test func unwrittenWorkflowStepsDoNotBlockEvictionOfOtherOutcomes() throws {
         let (harness, _) = try Self.makeHarness(isArchived: false)
+        harness.node.owner.isRegistryFailing = true
         var spec = TaskOwnerTests.makeSpec()
         spec.payload = Array(repeating: 0x31, count: Limits.payloadBytes)
         let count = Limits.outcomeBytes / Limits.payloadBytes + 10

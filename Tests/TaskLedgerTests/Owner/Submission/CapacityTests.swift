@@ -11,14 +11,14 @@ import Testing
         return spec
     }
 
-    @Test(arguments: [false, true]) func continuationsMayExceedALimitByHalf(limitsBytes: Bool) throws {
+    @Test(arguments: [false, true]) func continuationsMayExceedALimit(limitsBytes: Bool) throws {
         let plain = Self.makeSpec(bytes: 1000)
         let harness =
             limitsBytes ? OwnerHarness(maxQueuedBytes: 4 * plain.capacityCost + 500) : OwnerHarness(maxQueued: 4)
         var added = plain
         added.addedBy = try harness.submit(plain, plain, plain, plain)[0]
         #expect(harness.owner.prefixLengthWithinCapacity(of: [plain]) == 0)
-        #expect(harness.owner.prefixLengthWithinCapacity(of: [added, added, added]) == 2)
+        #expect(harness.owner.prefixLengthWithinCapacity(of: Array(repeating: added, count: 100)) == 100)
     }
 
     @Test func submissionsAreLimitedByQueuedBytes() throws {
@@ -106,6 +106,7 @@ import Testing
     /// A long registry outage may lose results, but must not use the capacity for new tasks.
     @Test func unwrittenOutcomesAreBoundedAndDoNotBlockSubmissions() throws {
         let harness = OwnerHarness(slots: 1, maxQueued: 1, maxQueuedBytes: 10_000)
+        harness.owner.isRegistryFailing = true
         let result = Array(repeating: UInt8(ascii: "1"), count: Limits.outcomeBytes / 2)
         var ids: [TaskID] = []
         for _ in 0..<3 {

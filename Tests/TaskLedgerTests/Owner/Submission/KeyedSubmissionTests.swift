@@ -5,7 +5,7 @@ import Testing
 
 /// Tests whether a key's home ledger accepts, deduplicates or rejects submissions with idempotency and ordering keys.
 @Suite struct KeyedSubmissionTests {
-    static let allShards = Set((0...255).map { KeyShard(rawValue: $0) })
+    static let allShards = Set((0..<Limits.keyShards).map { KeyShard(rawValue: $0) })
 
     static func makeHarness(slots: Int = 4, secondaries: [StoreHolder] = []) -> OwnerHarness {
         let harness = OwnerHarness(slots: slots, secondaries: secondaries)

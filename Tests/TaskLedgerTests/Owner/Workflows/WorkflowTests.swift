@@ -19,9 +19,10 @@ struct WorkflowTests {
         /// - Parameter steps: For each step, its ref, the refs of its parents, and whether it has a compensation.
         init(
             _ steps: [(String, [String], Bool)], plan: WorkflowPlan = WorkflowPlan(), needed: UInt16? = nil,
-            hasRegistry: Bool = true, tasksPerSlice: Int = Limits.tasksPerSlice
+            hasRegistry: Bool = true, tasksPerSlice: Int = Limits.tasksPerSlice, cachesOutcomes: Bool = true
         ) throws {
-            node = OwnerHarness(slots: 8, hasRegistry: hasRegistry, tasksPerSlice: tasksPerSlice)
+            node = OwnerHarness(
+                slots: 8, hasRegistry: hasRegistry, tasksPerSlice: tasksPerSlice, cachesOutcomes: cachesOutcomes)
             let ids = node.owner.makeTaskIDs(for: Sample.ledger, count: steps.count + 1, microsecondsSinceEpoch: 1)
             root = ids[0]
             var specs = [TaskSpec(type: "workflow", resultTTL: 7 * 86_400_000)]
@@ -263,8 +264,7 @@ struct WorkflowTests {
     }
 
     @Test func stepsAreRetainedUntilTheRegistryStoresTheWorkflow() throws {
-        let harness = try Harness([("a", [], false)])
-        harness.node.install(view: 2, isHome: false)
+        let harness = try Harness([("a", [], false)], cachesOutcomes: false)
         let a = try #require(harness.refs["a"])
         try harness.complete(harness.startReadySteps()["a"])
         let ended = try #require(harness.node.task(a))

@@ -10,6 +10,8 @@ import math
 import threading
 import typing
 
+from apus.process_state import active_lease
+
 from .problems import JSON, Problem, quoted, unknown_types
 from .records import SIGNAL, WAIT, Spec, Task
 from .submissions import must_be_later
@@ -152,7 +154,11 @@ class Ledger:
 
     def check_capacity(self, spec: Spec) -> None:
         limit = self.queues.get(spec.queue, {}).get("max_length")
-        if limit is not None and sum(task.is_open and task.spec.queue == spec.queue for task in self.tasks.values()) >= limit:
+        if (
+            limit is not None
+            and not active_lease.get()
+            and sum(task.is_open and task.spec.queue == spec.queue for task in self.tasks.values()) >= limit
+        ):
             raise Problem("full", f"queue {quoted(spec.queue)} is full (limit: {limit} unfinished task{'' if limit == 1 else 's'}); try again in 1s")
 
     def accept(self, spec: Spec, **more: typing.Any) -> Task:

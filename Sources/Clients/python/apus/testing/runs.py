@@ -236,6 +236,7 @@ class Runner:
         stop.context = apus.Context._from_lease(
             leased, _lease=_Lease(task, self.ledger, stop) if task else None, _client=self.client, _stop=stop, _now=lambda: self.ledger.now / 1000
         )
+        stop.context._state.lease = "in-memory"
         return stop.context
 
     def _record(self, attempt: Attempt) -> None:

@@ -76,6 +76,7 @@ class Job:
         self.context = Context._from_lease(
             self.task, _lease=lease, _client=environment.client, _is_stopping=environment.is_stopping, **context_fields
         )
+        self.context._state.lease = leased[0]["lease"]
         self.app = environment.app
         self.pid = os.getpid()
         #: The thread in which a plain function is running.

@@ -40,7 +40,7 @@ final class HTTPTransport: ClusterTransport {
 
     func send(_ request: ClusterRequest, within timeout: Duration) async throws -> Data {
         let (nodes, deadline) = (try nodes.get(), ContinuousClock.now + timeout)
-        var request = request
+        var request = request.identifyingCaller
         let isLongPoll = request.wait ?? .zero > .zero && longPolls.tryAcquire()
         let permits = isLongPoll ? longPolls : request.wait == nil ? requests : shortPolls
         if !isLongPoll {

@@ -68,8 +68,11 @@ package struct AttemptRunner: Sendable {
             await TracePropagation.withHandlerSpan(for: task) {
                 do {
                     let invocation = try invocation.get()
-                    let output = try await call(
-                        invocation, context: context(of: leased, invocation, batchPosition: batchPosition, logs: logs))
+                    let output = try await ClusterRequest.$callerLease.withValue(leased.lease) {
+                        try await call(
+                            invocation,
+                            context: context(of: leased, invocation, batchPosition: batchPosition, logs: logs))
+                    }
                     return try .completion(with: output, hasTextDates: invocation.hasTextDates) {
                         try client.encoded($0, forType: task.taskType).data
                     }

@@ -165,7 +165,7 @@ extension TaskOwner {
                 .cancelled, .expired, .duplicateDiscarded, .evicted, .changed, .retried, .dependencyEnded,
                 .acceptedTogether, .workflowFailing, .workflowEnded, .resultMoved, .callbackCreated, .checkpointSaved,
                 .amended,
-                .suspended, .released, .leaseDeadlineChanged, .logsAttached:
+                .suspended, .released, .leaseDeadlineChanged, .logsAttached, .keysRemoved:
                 break
             }
         }
@@ -287,7 +287,7 @@ extension OwnedLedger {
         // Skip a task that a ledger has already taken over (adopted), as recorded in the task's marker key. The
         // exception is a task that now comes from that adopting ledger, which means that the adopting ledger was lost
         // too.
-        if isForeign, let marker = state.keys[acceptance.adoptionMarker], marker.expiresAt > now,
+        if isForeign, let marker = adoptionMarker(of: acceptance), marker.expiresAt > now,
             marker.adoptingLedger != sourceLedger
         {
             return false
@@ -296,7 +296,7 @@ extension OwnedLedger {
         // writes a marker key, so that a second replica cannot add the task again.
         let isMissed =
             isFromOrphan && state.mayHaveLostTask(acceptance.id, in: primary.id, at: now)
-            && state.keys[acceptance.adoptionMarker].map { $0.expiresAt <= now } ?? true
+            && adoptionMarker(of: acceptance).map { $0.expiresAt <= now } ?? true
         guard
             isForeign || isMissed
                 ? !state.evictions.contains(acceptance.id) : !state.evictions.mayContain(acceptance.id)
@@ -341,6 +341,14 @@ extension OwnedLedger {
             return true
         }
         return shards.acceptsKeys(of: shard)
+    }
+
+    /// Returns the marker of an adopted task. Apus 1.4 stored every marker in the ordering shard of its number.
+    private func adoptionMarker(of acceptance: Acceptance) -> KeyBinding? {
+        let name = acceptance.adoptionMarker
+        let formerShard = KeyShard(number: name.shard.number, isOrdering: true)
+        return primary.state.keys[name]
+            ?? primary.state.keys[OrphanedCopy.adoptionMarkerKey(of: acceptance.id, in: formerShard)]
     }
 
     /// Records in a reserved key (the marker) that this ledger has taken over a task from a lost ledger. The marker

@@ -106,7 +106,7 @@ extension TaskOwner {
             failovers[failoverIndex].interruptedAttempts = interrupted[failovers[failoverIndex].ledger] ?? 0
         }
         parents.startRescan(at: now)
-        for index in ledgers.indices { ledgers[index].advanceShardHandover(into: &effects) }
+        for index in ledgers.indices { ledgers[index].advanceShardHandover(at: now, into: &effects) }
         var replication: [ReplicationEffect] = []
         for index in ledgers.indices { ledgers[index].primary.retryLearnerPromotions(into: &replication) }
         effects.append(contentsOf: replication.map(OwnerEffect.replicate))
@@ -167,7 +167,7 @@ extension TaskOwner {
             case .start: slots.endReservation()
             case .ended(let id): uncommittedOutcomes.remove(id)
             case .resultSettled(let id): resultFiles.removeUncommittedChange(for: id)
-            case .grant, .settle, .shardsFrozen, .inherited, .markDirty, .cancelWorkflow, .claimKey: break
+            case .grant, .settle, .shipKeys, .inherited, .markDirty, .cancelWorkflow, .claimKey: break
             }
         }
         effects += owned.claims.heldRequests.map { .unconfirmed(request: $0.id) }

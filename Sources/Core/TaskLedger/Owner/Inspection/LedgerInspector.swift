@@ -25,6 +25,25 @@ public struct LedgerInspector {
             evictedEarly: counters.outcomesEvictedEarly)
     }
 
+    /// Returns the age up to which results are available, or nil if no result is missing before its `result_ttl`.
+    public func achievedRetention(at time: Timestamp) -> Duration? {
+        counters.newestEarlyEviction.flatMap { time < $0.expiresAt ? max(.zero, time - $0.finishedAt) : nil }
+    }
+
+    /// The approximate size and memory of the failed workflows that are kept for a retry, in bytes.
+    public var failedWorkflowUsage: (cost: Int, memory: Int) {
+        ledgers.reduce((0, 0)) { total, owned in
+            let usage = owned.primary.state.usage
+            let count = min(owned.retention.retryableTaskCount, usage.outcomeCount)
+            return count == 0
+                ? total
+                : (
+                    total.0 + usage.outcomeCost / usage.outcomeCount * count,
+                    total.1 + usage.memory.outcomes / usage.outcomeCount * count
+                )
+        }
+    }
+
     public var deadLetterSummary: DeadLetterSummary {
         let oldest = ledgers.compactMap(\.retention.deadLetters.first?.failedAt).min()
         return DeadLetterSummary(

@@ -89,6 +89,8 @@ extension TaskOwner {
         /// The number of outcomes that were evicted before their `result_ttl` expired and without being stored in the
         /// Redis registry.
         public var outcomesEvictedEarly: UInt64 = 0
+        /// The newest of those outcomes. All results that finished later are still available.
+        var newestEarlyEviction: OwnerMeters.EarlyEviction?
     }
 }
 
@@ -116,5 +118,13 @@ struct DrainRate: Sendable {
         guard let perSecond else { return 1 }
         guard perSecond > 0 else { return Limits.retryAfterSeconds }
         return Int(min(max((count / perSecond).rounded(.up), 1), Double(Limits.retryAfterSeconds)))
+    }
+}
+
+extension OwnerMeters {
+    struct EarlyEviction: Hashable, Sendable {
+        var finishedAt: Timestamp
+        /// When the result would have expired.
+        var expiresAt: Timestamp
     }
 }

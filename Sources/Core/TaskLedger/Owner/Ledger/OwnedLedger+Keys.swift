@@ -5,6 +5,23 @@ extension OwnedLedger {
     /// Appends an entry that binds keys. The entry changes no task, so no derived state needs an update.
     mutating func bindKeys(_ bindings: [KeyBinding]) { primary.append(.keysBound(bindings)) }
 
+    /// Stores the keys of shards that are moving to this ledger, and ignores those of a move that a view has cancelled.
+    ///
+    /// A key is sent again if it changes during the handover. Its expiry may then be only a millisecond later, which the
+    /// time in transit can outweigh, so the binding that arrives last wins.
+    mutating func bindShippedKeys(_ bindings: [KeyBinding]) {
+        bindKeys(
+            bindings.filter { shards.isReceiving($0.name.shard) }.map { shipped in
+                guard let known = primary.state.keys[shipped.name],
+                    (known.task, known.body) != (shipped.task, shipped.body),
+                    known.expiresAt - shipped.expiresAt < Limits.keyTransitTime
+                else { return shipped }
+                var newest = shipped
+                newest.expiresAt = max(shipped.expiresAt, known.expiresAt + Limits.keyTransitTime / 100)
+                return newest
+            })
+    }
+
     /// Binds a key to a task, replacing any earlier binding. If the earlier binding expires at or after `until`, the
     /// new expiry is set just after it, because the binding that expires later wins.
     mutating func rebindKey(

@@ -85,27 +85,12 @@ extension OwnedLedger {
         for id in retention.markAllNotInRegistry(in: primary.state) { primary.whenCommitted(.ended(id)) }
     }
 
-    /// Makes the oldest failed workflows evictable while the retention limits are exceeded. Until then, failed
-    /// workflows are kept so that they can be retried. Also makes a batch of steps evictable that their workflows no
-    /// longer need.
-    ///
-    /// - Parameter workflowBudget: The number of workflows that may still be made evictable in this turn of the event
-    ///   loop.
-    mutating func stopRetainingExcessFailedWorkflows(limits: Retention, workflowBudget: inout Int) {
+    /// Makes a batch of steps evictable that their workflows no longer need.
+    mutating func markReleasedStepsEvictable() {
         if retention.hasReleasedSteps { retention.markReleasedStepsEvictable(in: primary.state) }
-        // Make the oldest failed workflow evictable while failed workflows exceed their task limit. Also do so while
-        // outcomes exceed the byte limit and the tasks of failed workflows outnumber the evictable tasks.
-        while workflowBudget > 0, let oldest = retention.oldestRetryableWorkflow,
-            retention.retryableTaskCount > limits.retryableWorkflowTasks
-                || primary.state.usage.outcomeCost > limits.outcomeBytes
-                    && retention.retryableTaskCount > retention.evictableCount && !retention.hasReleasedSteps
-        {
-            workflowBudget -= 1
-            retention.stopRetainingForRetry(workflow: oldest, in: primary.state)
-        }
     }
 
-    /// Makes a failed workflow evictable after one of its steps was purged, because it can no longer be retried.
+    /// Makes a failed workflow evictable, so that it can no longer be retried.
     mutating func releaseFailedWorkflow(_ root: TaskID) {
         guard isRetainedForRetry(workflow: root), !retention.isUnwritten(root) else { return }
         retention.stopRetainingForRetry(workflow: root, in: primary.state)
@@ -148,14 +133,13 @@ extension OwnedLedger {
         retention.isRetainedForRetry(workflow: root, in: primary.state.tasks)
     }
 
-    /// Returns whether the ledger's dead letters exceed the limit on their number or size. Dead letters that a workflow
-    /// still needs are not counted, because one large step group would otherwise displace all other dead letters.
-    func exceedsDeadLetterLimits(_ limits: Retention) -> Bool {
-        let count = primary.state.usage.deadLetterCount
-        let retainedCount = retention.retainedDeadLetterCount
+    /// Returns whether the ledger's dead letters exceed a size or an amount of memory. Dead letters that a workflow still
+    /// needs are not counted, because one large step group would otherwise displace all other dead letters.
+    func deadLettersExceed(bytes: Int, orMemory memory: Int) -> Bool {
+        let (count, retainedCount) = (primary.state.usage.deadLetterCount, retention.retainedDeadLetterCount)
         guard count > retainedCount else { return false }
-        let cost = primary.state.usage.deadLetterCost
-        return count - retainedCount > limits.deadLetters
-            || cost - cost / count * retainedCount > limits.deadLetterBytes
+        func unretained(_ total: Int) -> Int { total - total / count * retainedCount }
+        return unretained(primary.state.usage.deadLetterCost) > bytes
+            || unretained(primary.state.usage.memory.deadLetters) > memory
     }
 }

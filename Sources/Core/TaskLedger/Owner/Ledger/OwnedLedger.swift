@@ -27,11 +27,8 @@ struct OwnedLedger: Sendable {
     private(set) var shards: LedgerShards
     /// Whether outcomes are written to a registry.
     let hasRegistry: Bool
-    /// Whether the ledger was created for this node and receives its new tasks. If false, this node took the ledger
-    /// over and only finishes its existing work.
+    /// Whether the ledger receives this node's tasks without keys.
     private(set) var isHome: Bool
-    /// Whether the ledger keeps finished tasks even though it was taken over from another node.
-    private(set) var retainsOutcomes: Bool
     /// The time until which none of the ledger's tasks may start, because the previous primary may still start them
     /// (rule R3). Nil if the tasks may start now.
     private(set) var fencedUntil: Instant?
@@ -61,10 +58,9 @@ struct OwnedLedger: Sendable {
         primary.install(viewNumber: viewNumber, secondaries: role.secondaries)
         primary.whenCommitted(.inherited)
         recovery = LedgerRecovery(upTo: primary.state.tasks.newest, at: now, formerHolderDeadline: formerHolderDeadline)
-        shards = LedgerShards(role)
+        shards = LedgerShards(role, termStart: now)
         hasRegistry = settings.hasRegistry
         isHome = role.isHome
-        retainsOutcomes = role.retainsOutcomes
         fencedUntil = role.fencedUntil.flatMap { $0 > now ? $0 : nil }
     }
 
@@ -75,7 +71,6 @@ struct OwnedLedger: Sendable {
         shards.install(role, isNextView: viewNumber == primary.viewNumber + 1)
         primary.install(viewNumber: viewNumber, secondaries: role.secondaries)
         isHome = role.isHome
-        retainsOutcomes = role.retainsOutcomes
     }
 
     mutating func advanceRecoveryScan() -> RecoveryScan.Progress { recovery.advanceScan(in: primary.state) }
@@ -94,7 +89,7 @@ struct OwnedLedger: Sendable {
 
     /// Returns whether the ledger needs no maintenance.
     func isIdle(isLinked: (NodeName) -> Bool) -> Bool {
-        (isHome || retainsOutcomes) && !shards.hasMoves && retention.unwrittenCount == 0 && !recovery.hasPostponedTails
+        shards.isIdle && retention.unwrittenCount == 0 && !recovery.hasPostponedTails
             && !retention.hasReleasedSteps && primary.state.usage.unfinishedCount == 0
             && primary.isIdle(isConnected: isLinked)
     }
@@ -103,20 +98,16 @@ struct OwnedLedger: Sendable {
 
     /// Starts handing key shards over to other ledgers if the view requires that, or continues the handover in
     /// progress.
-    mutating func advanceShardHandover(into effects: inout [OwnerEffect]) {
-        shards.advanceHandover(primary: &primary, into: &effects)
+    mutating func advanceShardHandover(at now: Instant, into effects: inout [OwnerEffect]) {
+        shards.advanceHandover(primary: &primary, at: now, into: &effects)
     }
 
-    mutating func startSendingKeysOfFrozenShards(viewNumber: UInt64) {
-        shards.startSendingKeys(primary.state.keys, viewNumber: viewNumber)
+    mutating func sendCommittedKeys(viewNumber: UInt64, into effects: inout [OwnerEffect]) {
+        shards.sendCommittedKeys(viewNumber: viewNumber, primary: &primary, into: &effects)
     }
 
     mutating func finishKeyShipment(wasStored: Bool, viewNumber: UInt64, into effects: inout [OwnerEffect]) {
-        // Continue the shard handover only if the destination stored the batch of keys. Otherwise, the next maintenance
-        // tick sends the batch again.
-        if shards.finishShipmentIfDelivered(wasStored: wasStored, keys: primary.state.keys, viewNumber: viewNumber) {
-            advanceShardHandover(into: &effects)
-        }
+        shards.finishShipment(wasStored: wasStored, viewNumber: viewNumber, primary: &primary, into: &effects)
     }
 
     mutating func removeKeysOfOtherShards(upTo limit: Int) {
@@ -134,7 +125,7 @@ struct OwnedLedger: Sendable {
         switch action {
         case .ended, .accepted, .markDirty:
             guard fencedUntil == nil || isQuiescing else { return withheldActions.append(action) }
-        case .start, .grant, .settle, .shardsFrozen, .resultSettled, .inherited, .cancelWorkflow, .claimKey: break
+        case .start, .grant, .settle, .shipKeys, .resultSettled, .inherited, .cancelWorkflow, .claimKey: break
         }
         primary.whenCommitted(action)
     }

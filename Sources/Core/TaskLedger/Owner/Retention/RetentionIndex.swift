@@ -5,7 +5,7 @@ import DequeModule
 ///
 /// | Outcome | List | Evicted |
 /// | --- | --- | --- |
-/// | not in the registry yet | `unwritten` | last, when over the limits: a long registry outage loses results instead of using the capacity for tasks |
+/// | not in the registry yet | `unwritten` | last, when over the budget while the registry fails: a long outage loses results instead of using the capacity for tasks |
 /// | needed by a workflow | `retainedSteps` | not before the workflow's outcome is stored, nor while the workflow can be retried |
 /// | a signal or a file | none | only when its `resultTTL` expires, or with the task that the file belongs to |
 /// | a result that a dependent task must fetch | `keptResults` | only when over the byte or file limits |

@@ -7,7 +7,7 @@ struct RetryableWorkflows: Sendable {
         var tasks: Int
     }
 
-    private var entries = SortedChunks<Entry>()  // Bound: at most `Retention.retryableWorkflowTasks` entries.
+    private var entries = SortedChunks<Entry>()  // Bound: one entry per task of the ledger.
     /// The number of retained records, counting both steps and workflows.
     private(set) var tasks = 0
 

@@ -5,24 +5,30 @@ public import ApusPrimitives
 /// A dead letter stays in its ledger with its payload and history, so that it can be inspected and retried, whether or
 /// not the registry has its outcome.
 ///
-/// Dead letters are limited in number, bytes and age. The oldest are evicted first, and evictions are counted. A dead
-/// letter stays while a workflow needs it or the registry lacks its outcome (see `TaskOwner+Retention.swift`). Any
-/// resulting excess over the limits reduces the capacity for new tasks.
+/// Dead letters count against the node's capacity, and are evicted for their age. Only `Retention.DeadLetterPolicy.evict`
+/// also evicts the oldest for space. In either case, a dead letter stays while a workflow needs it or the registry lacks
+/// its outcome (see `TaskOwner+Retention.swift`).
 ///
 /// A ledger that has failed over does not drain while it has dead letters.
 extension TaskOwner {
-    /// Evicts the oldest dead letters that exceed the limits on number, size or age, at most `tasksPerSlice` per
-    /// ledger. Call this periodically.
+    /// Evicts the oldest dead letters as the policy requires, at most `tasksPerSlice` per ledger. Call this periodically.
     public mutating func evictExcessDeadLetters(wallClock: Timestamp) {
+        let evictsForSpace = settings.retention.deadLetterPolicy == .evict
+        let bytes =
+            settings.maxQueuedBytes / 4
+            / max(1, ledgers.indices.count { ledgers[$0].primary.state.usage.deadLetterCount > 0 })
         for index in ledgers.indices {
             var remaining = settings.tasksPerSlice
             while remaining > 0, let deadLetter = ledgers[index].retention.oldestEvictableDeadLetter {
                 let age = wallClock.milliseconds - deadLetter.failedAt.milliseconds
                 // Stop at a dead letter whose webhook delivery task has not been created yet. A later call evicts that
                 // dead letter.
+                let isExpired = age > settings.retention.deadLetterMilliseconds
                 guard
-                    ledgers[index].exceedsDeadLetterLimits(retentionLimits(ofLedgerAt: index))
-                        || age > settings.retention.deadLetterMilliseconds,
+                    isExpired
+                        || evictsForSpace
+                            && ledgers[index].deadLettersExceed(
+                                bytes: bytes, orMemory: storage.allowance.deadLetterBytes),
                     let record = ledgers[index].primary.state[deadLetter.id], isVisible(record),
                     !record.hasPendingCallback
                 else { break }
@@ -30,7 +36,7 @@ extension TaskOwner {
                 guard evictWorkflow(workflow, beforeTask: record.id, inLedgerAt: index) else { break }
                 remaining -= 1
                 evict(record, inLedgerAt: index)
-                meters.counters.deadLettersEvicted += 1
+                if !isExpired { meters.counters.deadLettersEvicted += 1 }
             }
         }
     }
@@ -133,10 +139,6 @@ extension TaskOwner {
 }
 
 extension Limits {
-    /// The maximum number of dead letters in one ledger. The oldest are evicted first.
-    public static let deadLetters = 10_000
-    /// The approximate maximum size of one ledger's dead letters in bytes.
-    public static let deadLetterBytes = 64 << 20
     /// How long dead letters are kept, in milliseconds: 30 days.
     public static let deadLetterMilliseconds: Int64 = 30 * 86_400_000
 }

@@ -1,25 +1,31 @@
 public import ApusPrimitives
 
-/// The limits on the finished tasks that a ledger keeps. The simulator uses smaller limits, so that short runs reach
-/// them.
+/// The retention policy for finished tasks. The simulator uses smaller limits, so that short runs reach them.
+///
+/// Results share one memory budget per node (`StorageAllowance.outcomeBytes`), and the oldest are evicted first. Work that
+/// has not succeeded, which means dead letters and failed workflows, is not evicted for space unless the operator chooses
+/// so. It counts against the node's capacity instead.
 public struct Retention: Sendable, Hashable {
-    /// The number of outcomes that a ledger keeps for fast lookups after they are written to the Redis registry.
-    public var cachedOutcomes = Limits.cachedOutcomes
-    /// The number of outcomes that a ledger keeps if the cluster has no Redis registry.
-    public var outcomesWithoutRegistry = Limits.outcomesWithoutRegistry
-    /// The maximum number of outcomes that may be waiting to be written to the Redis registry.
-    public var unwrittenOutcomes = Limits.unwrittenOutcomes
-    /// The approximate bytes that all outcomes together may use.
+    /// What a node does with dead letters and failed workflows that take too much space.
+    public enum DeadLetterPolicy: String, Sendable, CaseIterable {
+        /// Keeps them, and rejects submissions once it is full.
+        case keep
+        /// Evicts the oldest once they take a quarter of its capacity.
+        case evict
+    }
+
+    public var deadLetterPolicy = DeadLetterPolicy.keep
+    public var deadLetterMilliseconds = Limits.deadLetterMilliseconds
+    /// The memory for the results of all ledgers on a node that has no memory limit.
+    public var outcomeMemoryBytes = Limits.outcomeBytes
+    /// The approximate bytes of one ledger's results, including their payloads on disk.
     public var outcomeBytes = Limits.outcomeBytes
-    /// The bytes of large payloads that a ledger keeps after their tasks are written to the Redis registry.
+    /// The number of results that a ledger caches after they are written to the Redis registry.
+    public var cachedOutcomes = Limits.cachedOutcomes
+    /// The bytes of large payloads in that cache.
     public var largePayloadBytes = 16 << 20
-    /// The number of tasks of failed workflows that are kept so that the workflows can be retried.
-    public var retryableWorkflowTasks = Limits.retryableWorkflowTasks
     /// Approximate bytes that the records of signals and files may occupy.
     public var storedValueBytes = Limits.storedValueBytes
-    public var deadLetters = Limits.deadLetters
-    public var deadLetterBytes = Limits.deadLetterBytes
-    public var deadLetterMilliseconds = Limits.deadLetterMilliseconds
 
     public init() {}
 }
@@ -45,10 +51,6 @@ extension TaskOwner {
     /// Records that the Redis registry has stored a task's outcome, which makes the task evictable unless a workflow
     /// needs it.
     ///
-    /// A ledger normally keeps its newest stored outcomes for fast lookups. Among the ledgers that were taken over from
-    /// other nodes, only the newest `Limits.rememberedLedgers` keep them. Older ones keep only dead letters, signals,
-    /// files and failed workflows.
-    ///
     /// - Parameter token: The fencing token of the stored outcome. The call is ignored if the task now has a different
     ///   outcome.
     public mutating func markOutcomeStoredInRegistry(of id: TaskID, token: FencingToken) {
@@ -67,33 +69,22 @@ extension TaskOwner {
         self.appendEvent(.evicted(record.id), inLedgerAt: index)
     }
 
-    /// Evicts up to `tasksPerSlice` outcomes that exceed the limits on their number, bytes or files.
+    /// Evicts up to `tasksPerSlice` outcomes that exceed the budget, the cache or the quota for files.
     mutating func evictExcessOutcomes(inLedgerAt index: Int) {
-        let isHome = ledgers[index].isHome
-        let retention = retentionLimits(ofLedgerAt: index)
-        let limit =
-            !settings.hasRegistry
-            ? retention.outcomesWithoutRegistry
-            : isHome || ledgers[index].retainsOutcomes ? retention.cachedOutcomes : 0
-        let bytes =
-            settings.hasRegistry && !isHome
-            ? min(retention.outcomeBytes, settings.retention.outcomeBytes / Limits.rememberedLedgers)
-            : retention.outcomeBytes
+        let retention = settings.retention
+        let cacheLimit = settings.hasRegistry ? retention.cachedOutcomes : .max
         var held: [TaskID] = []
         var remaining = settings.tasksPerSlice
-        let retryableTaskCount = ledgers[index].retention.retryableTaskCount
-        ledgers[index].stopRetainingExcessFailedWorkflows(limits: retention, workflowBudget: &remaining)
-        if ledgers[index].primary.state.usage.outcomeCost > retention.outcomeBytes {
-            ledgers[index].makeKeptResultsEvictable()
-        }
+        releaseFailedWorkflowsIfEvicting(inLedgerAt: index, workflowBudget: &remaining)
+        let evictsKeptResults = mustEvictNeededOutcomes(inLedgerAt: index)
+        if evictsKeptResults { ledgers[index].makeKeptResultsEvictable() }
         while remaining > 0,
-            ledgers[index].retention.evictableCount + held.count > limit
-                || ledgers[index].primary.state.usage.outcomeCost > bytes || exceedsOutcomeAllowance(inLedgerAt: index),
+            ledgers[index].retention.evictableCount + held.count > cacheLimit
+                || exceedsOutcomeBudget(evictableCount: ledgers[index].retention.evictableCount, inLedgerAt: index),
             let oldest = ledgers[index].retention.popOldestEvictable()
         {
             remaining -= 1
-            if ledgers[index].keepsResult(of: oldest),
-                ledgers[index].primary.state.usage.outcomeCost <= retention.outcomeBytes
+            if ledgers[index].keepsResult(of: oldest), !evictsKeptResults || !mustEvictNeededOutcomes(inLedgerAt: index)
             {
                 ledgers[index].retention.keptResults.setAside.insert(oldest)
             } else if !evictIfPossible(oldest, inLedgerAt: index) {
@@ -108,7 +99,6 @@ extension TaskOwner {
             ledgers[index].retention.largePayloads.remove(oldest)
             remaining -= 1
         }
-        let hasMoreToRelease = retryableTaskCount > 0 || ledgers[index].retention.hasReleasedSteps
         // Evict the oldest tasks with result files while the file quota is exceeded. Stop at a task whose webhook
         // delivery task has not been created yet; a later pass evicts that task.
         while remaining > 0, let oldest = ledgers[index].retention.oldestEvictableFile, exceedsFileQuota,
@@ -116,23 +106,71 @@ extension TaskOwner {
         {
             remaining -= 1
         }
-        while remaining > 0,
-            ledgers[index].retention.unwrittenCountWithoutDeadLetters > retention.unwrittenOutcomes
-                || ledgers[index].primary.state.usage.outcomeCost > retention.outcomeBytes && !hasMoreToRelease,
-            let oldest = ledgers[index].retention.nextUnwritten
-        {
-            remaining -= 1
+        if isRegistryFailing { evictUnwrittenOutcomes(inLedgerAt: index, upTo: remaining) }
+    }
+
+    /// Gives up the oldest results that the Redis registry cannot store, so that an outage does not stop submissions.
+    private mutating func evictUnwrittenOutcomes(inLedgerAt index: Int, upTo limit: Int) {
+        for _ in 0..<limit {
+            guard !ledgers[index].retention.hasReleasedSteps,
+                exceedsOutcomeBudget(
+                    evictableCount: ledgers[index].retention.unwrittenCountWithoutDeadLetters, inLedgerAt: index),
+                let oldest = ledgers[index].retention.nextUnwritten
+            else { return }
+            let keepsFailures = settings.retention.deadLetterPolicy == .keep
             let isRetained = ledgers[index].primary.state.tasks.withRecord(oldest) {
-                $0.isStoredValue || ledgers[index].mustRetain($0)
+                $0.isStoredValue || ledgers[index].mustRetain($0) || keepsFailures && $0.stepCount > 0
             }
             if isRetained == true || uncommittedOutcomes.contains(oldest) {
                 ledgers[index].retention.skipUnwrittenOutcome(oldest)
             } else {
                 ledgers[index].retention.dropUnwrittenOutcome(oldest)
-                meters.counters.outcomesEvictedEarly += 1
+                countEarlyEviction(of: oldest, inLedgerAt: index)
                 appendEvent(.evicted(oldest), inLedgerAt: index)
             }
         }
+    }
+
+    /// Returns whether a ledger must evict one of `evictableCount` outcomes. The steps of unfinished and failed workflows can
+    /// use up the budget, so as many of the newest outcomes stay as would fit it at their maximum size.
+    private func exceedsOutcomeBudget(evictableCount: Int, inLedgerAt index: Int) -> Bool {
+        let (memory, bytes) = (storage.allowance.outcomeBytes, settings.retention.outcomeBytes)
+        return ledgers[index].primary.state.usage.memory.outcomes > memory
+            && evictableCount > memory / Limits.inlineResultBytes
+            || ledgers[index].primary.state.usage.outcomeCost > bytes
+                && (ledgers[index].retention.retryableTaskCount == 0 || evictableCount > bytes / Limits.payloadBytes)
+    }
+
+    /// Returns whether a ledger must evict even the results that dependent tasks have yet to fetch.
+    private func mustEvictNeededOutcomes(inLedgerAt index: Int) -> Bool {
+        ledgers[index].primary.state.usage.outcomeCost > settings.retention.outcomeBytes
+            || storage.allowance.isCritical
+                && ledgers[index].primary.state.usage.memory.outcomes > storage.allowance.outcomeBytes
+    }
+
+    /// Makes a batch of steps evictable that their workflows no longer need. With the policy `evict`, also gives up the
+    /// oldest failed workflows while they outnumber the other outcomes of a ledger that exceeds its budget.
+    private mutating func releaseFailedWorkflowsIfEvicting(inLedgerAt index: Int, workflowBudget: inout Int) {
+        ledgers[index].markReleasedStepsEvictable()
+        guard settings.retention.deadLetterPolicy == .evict else { return }
+        while workflowBudget > 0, let oldest = ledgers[index].retention.oldestRetryableWorkflow,
+            exceedsOutcomeBudget(evictableCount: .max, inLedgerAt: index), !ledgers[index].retention.hasReleasedSteps,
+            ledgers[index].retention.retryableTaskCount > ledgers[index].retention.evictableCount
+        {
+            workflowBudget -= 1
+            ledgers[index].releaseFailedWorkflow(oldest)
+        }
+    }
+
+    /// Records that a result is about to be deleted before its `resultTTL`, and without a copy in the Redis registry.
+    private mutating func countEarlyEviction(of id: TaskID, inLedgerAt index: Int) {
+        meters.counters.outcomesEvictedEarly += 1
+        guard
+            case let (finishedAt?, expiresAt?)? = ledgers[index].primary.state.tasks.withRecord(
+                id, { ($0.finishedAt, $0.retainedUntil) }),
+            finishedAt >= meters.counters.newestEarlyEviction?.finishedAt ?? finishedAt
+        else { return }
+        meters.counters.newestEarlyEviction = OwnerMeters.EarlyEviction(finishedAt: finishedAt, expiresAt: expiresAt)
     }
 
     /// Evicts a finished task. Returns false if a workflow or a webhook still needs the task. Returns true if the task
@@ -151,7 +189,7 @@ extension TaskOwner {
         }
         if found.isHeld { return false }
         guard evictWorkflow(found.workflow, beforeTask: id, inLedgerAt: index) else { return false }
-        if !settings.hasRegistry { meters.counters.outcomesEvictedEarly += 1 }
+        if !settings.hasRegistry { countEarlyEviction(of: id, inLedgerAt: index) }
         self.appendEvent(.evicted(id), inLedgerAt: index)
         return true
     }
@@ -268,14 +306,6 @@ extension Limits {
     /// The approximate bytes that the records of signals and files may occupy in one ledger. At this limit, the keys of
     /// those records use about two thirds of `maxKeyBytes`.
     public static let storedValueBytes = 512 << 20
-    /// The number of ledgers that keep their finished tasks although their original node is gone. Each node restart
-    /// leaves one ledger without its original node. The newest such ledgers in the cluster are chosen.
-    public static let rememberedLedgers = 8
-    /// The maximum number of a ledger's outcomes that may be waiting to be written to the Redis registry. Beyond this
-    /// limit, the oldest are evicted.
-    public static let unwrittenOutcomes = 1_000_000
-    /// The number of outcomes that a ledger keeps if there is no registry. The oldest are evicted first.
-    public static let outcomesWithoutRegistry = 100_000
-    /// The approximate bytes that a ledger's outcomes may use, with or without a registry.
+    /// The default of `Retention.outcomeBytes` and `Retention.outcomeMemoryBytes`.
     public static let outcomeBytes = 256 << 20
 }

@@ -12,7 +12,7 @@ public struct StorageAllowance: Hashable, Sendable {
     public var continuationBytes = Self.unlimitedBytes
     /// The memory, in bytes, that the outcomes of one ledger may take.
     public var outcomeBytes = Self.unlimitedBytes
-    /// The memory, in bytes, that the dead letters of one ledger may take while `isCritical` is true.
+    /// The memory, in bytes, that the dead letters of one ledger may take under the policy `evict`.
     public var deadLetterBytes = Self.unlimitedBytes
     /// Whether memory is so short that accepted tasks must stop growing. Failures are then recorded without logs and
     /// with shortened messages, histories are shortened, more results are stored as files, and checkpoints cannot
@@ -74,37 +74,12 @@ extension TaskOwner {
         ledgers[index].primary.append(.amended(record.id, change))
     }
 
-    /// Returns the retention limits of a ledger. Dead letters, and outcomes that Redis or a dependent task still needs,
-    /// take precedence over new tasks, so the allowance lowers these limits only when memory is critical.
-    func retentionLimits(ofLedgerAt index: Int) -> Retention {
-        var limits = settings.retention
-        guard storage.allowance.isCritical else { return limits }
-        let (usage, allowance) = (ledgers[index].primary.state.usage, storage.allowance)
-        // The limits count payloads on disk and the allowance does not, so convert with their current ratio.
-        func lower(_ limit: inout Int, cost: Int, memory: Int, allowed: Int) {
-            if memory > allowed { limit = min(limit, Int(Double(cost) * Double(allowed) / Double(memory))) }
-        }
-        lower(
-            &limits.outcomeBytes, cost: usage.outcomeCost, memory: usage.memory.outcomes,
-            allowed: allowance.outcomeBytes)
-        lower(
-            &limits.deadLetterBytes, cost: usage.deadLetterCost, memory: usage.memory.deadLetters,
-            allowed: allowance.deadLetterBytes)
-        return limits
-    }
-
-    /// Returns whether a ledger must evict an outcome that nothing needs. The steps of unfinished workflows can use up
-    /// the allowance, so as many of the newest outcomes stay as would fit it at their maximum size.
-    func exceedsOutcomeAllowance(inLedgerAt index: Int) -> Bool {
-        let allowed = storage.allowance.outcomeBytes
-        return ledgers[index].primary.state.usage.memory.outcomes > allowed
-            && ledgers[index].retention.evictableCount > allowed / Limits.inlineResultBytes
-    }
 }
 
 extension TaskSpec {
-    /// Whether an accepted task needs this one: as its nested workflow, an added step, a signal or a file.
-    var isContinuation: Bool { addedBy != nil || owningTask != nil || startingTask != nil || isReservation }
+    /// Whether accepted work needs this task in order to finish: a running task submitted it, or it is a signal, a file, a
+    /// reservation or a move of messages. No limit on a backlog applies to it, or a full backlog could never shrink.
+    var isContinuation: Bool { addedBy != nil || owningTask != nil || isReservation || type == Self.messageMoveType }
 }
 
 extension Limits {

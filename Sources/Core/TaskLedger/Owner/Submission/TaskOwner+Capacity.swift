@@ -18,9 +18,9 @@ public enum OwnerRejection: Error, Hashable, Sendable {
 
 /// Computes how many more tasks a node accepts, and when a rejected client should retry.
 ///
-/// Two limits apply to all of a node's ledgers together: the number of unfinished tasks, and their bytes. Outcomes and
-/// dead letters have their own limits (`Retention`), but any excess that cannot be evicted yet counts against the byte
-/// limit. New tasks must also fit the `StorageAllowance`.
+/// Two limits apply to all of a node's ledgers together: the number of unfinished tasks, and their bytes. Dead letters
+/// count against the byte limit, and so do outcomes beyond their own limit (`Retention`). New tasks must also fit the
+/// `StorageAllowance`.
 ///
 /// A rejected client should retry when enough tasks will have finished, estimated from the rate over the last
 /// `Limits.drainWindow`.
@@ -57,30 +57,33 @@ extension TaskOwner {
 
     /// Returns the number of additional tasks that the node can accept.
     func remainingCapacity(forContinuation isContinuation: Bool = false) -> Int {
-        let limit = Limits.backlogLimit(settings.maxQueued, forContinuation: isContinuation)
-        return max(0, limit - unfinishedCount - reservedCapacity.count)
+        isContinuation ? .max : max(0, settings.maxQueued - unfinishedCount - reservedCapacity.count)
     }
 
     /// Returns the approximate number of additional bytes that the node can accept.
     private func remainingCapacityBytes(forContinuation isContinuation: Bool) -> Int {
-        let limit = Limits.backlogLimit(settings.maxQueuedBytes, forContinuation: isContinuation)
+        let limit =
+            settings.maxQueuedBytes + (isContinuation ? max(settings.maxQueuedBytes / 2, Limits.continuationBytes) : 0)
         return max(0, limit - usedCapacityBytes - reservedCapacity.cost)
     }
 
     /// The approximate number of bytes that count against the node's size limit. The total includes all unfinished
-    /// tasks, plus the bytes by which stored outcomes and dead letters exceed their retention limits.
+    /// tasks and dead letters, plus the bytes by which stored outcomes exceed their limit.
     public var usedCapacityBytes: Int {
         ledgers.reduce(0) { total, owned in
             total + owned.primary.state.usage.unfinishedCost
                 + max(0, owned.primary.state.usage.outcomeCost - settings.retention.outcomeBytes)
-                + max(0, owned.primary.state.usage.deadLetterCost - settings.retention.deadLetterBytes)
+                + owned.primary.state.usage.deadLetterCost
         }
     }
 
     /// Returns the length of the longest prefix of `specs` that fits the remaining capacity. The first task of a
     /// workflow is its root, which decides whether all are continuations.
     public func prefixLengthWithinCapacity(of specs: some Sequence<TaskSpec>) -> Int {
-        let isContinuation = specs.first { _ in true }?.isContinuation == true
+        prefixLengthWithinCapacity(of: specs, isContinuation: specs.first { _ in true }?.isContinuation == true)
+    }
+
+    func prefixLengthWithinCapacity(of specs: some Sequence<TaskSpec>, isContinuation: Bool) -> Int {
         let remainingCapacity = remainingCapacity(forContinuation: isContinuation)
         var bytes = remainingCapacityBytes(forContinuation: isContinuation)
         var memory = remainingMemoryBytes(forContinuation: isContinuation)
@@ -148,9 +151,7 @@ extension Limits {
     /// The longest retry delay that is suggested to a client, in seconds.
     public static let retryAfterSeconds = 60
 
-    /// Returns the effective value of a node's or a queue's limit on unfinished tasks. Continuations may exceed it by half,
-    /// or a backlog of the tasks that need them would never shrink. See `TaskSpec.isContinuation`.
-    static func backlogLimit(_ limit: Int, forContinuation isContinuation: Bool) -> Int {
-        isContinuation ? limit + min(limit - limit / 2, .max - limit) : limit
-    }
+    /// The bytes by which continuations may always exceed `maxQueuedBytes`. On a node without a memory limit, nothing else
+    /// would stop tasks that submit tasks without end.
+    static let continuationBytes = 1 << 30
 }

@@ -32,10 +32,12 @@ extension TaskOwner {
     ///   - isLastPart: Whether no more steps will follow. If true, the placeholder step `(more)`, which keeps the
     ///     workflow open for further parts, is completed at once. Otherwise a failing new step could cancel that
     ///     placeholder.
+    ///   - isContinuation: Whether a running task needs the steps. That also holds if their `addedBy` is running.
     ///   - requestID: If the result is `done`, identifies the `accepted` effect that is emitted once the steps are
     ///     committed.
     public mutating func extendWorkflow(
-        _ workflowID: TaskID, withSteps specs: [TaskSpec], ids: [TaskID], isLastPart: Bool = false, requestID: UInt64,
+        _ workflowID: TaskID, withSteps specs: [TaskSpec], ids: [TaskID], isLastPart: Bool = false,
+        isContinuation: Bool = false, requestID: UInt64,
         at now: Instant,
         timestamp: Timestamp
     ) -> ExtensionDecision {
@@ -57,8 +59,9 @@ extension TaskOwner {
         guard gate?.status.isFinal != true else { return .closed }
         if !specs.isEmpty {
             if let rejection = stepAdditionRejection(
-                for: specs, toWorkflow: record, ungroupedTasks: members, inLedgerAt: index)
-            {
+                for: specs, toWorkflow: record, ungroupedTasks: members,
+                isContinuation: isContinuation || specs[0].addedBy.flatMap { task($0)?.lease } != nil, inLedgerAt: index
+            ) {
                 return rejection
             }
             guard !createsCycle(Array(zip(ids, specs)), inWorkflow: workflowID, inLedgerAt: index) else {
@@ -130,10 +133,8 @@ extension TaskOwner {
 
     private func stepAdditionRejection(
         for specs: [TaskSpec], toWorkflow record: TaskRecord, ungroupedTasks members: [TaskRecord],
-        inLedgerAt index: Int
-    )
-        -> ExtensionDecision?
-    {
+        isContinuation: Bool, inLedgerAt index: Int
+    ) -> ExtensionDecision? {
         let workflowID = record.id
         let groups = ledgers[index].workflows[workflowID]?.groups ?? []
         let parts = members.compactMap(\.spec.workflow)
@@ -146,7 +147,9 @@ extension TaskOwner {
             Set(grouped + groups.map(\.name)).count <= Limits.workflowGroups,
             hasRoom(forUngroupedSteps: specs.filter { $0.group == nil }, beside: members)
         else { return .tooLarge }
-        guard prefixLengthWithinCapacity(of: specs) == specs.count, !ledgers[index].primary.isCongested else {
+        guard prefixLengthWithinCapacity(of: specs, isContinuation: isContinuation) == specs.count,
+            !ledgers[index].primary.isCongested
+        else {
             return .full
         }
         let refs = Set(parts.map(\.ref))

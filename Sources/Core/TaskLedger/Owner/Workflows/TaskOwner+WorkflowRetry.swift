@@ -25,7 +25,7 @@ public struct NewPayload: Hashable, Sendable {
 /// callbacks.
 ///
 /// A failed workflow can be retried while its ledger has all its steps. The steps are exempt from eviction for the
-/// workflow's `result_ttl`, up to `Retention.retryableWorkflowTasks`. A workflow that pauses on failure is unfinished,
+/// workflow's `result_ttl`. A workflow that pauses on failure is unfinished,
 /// and always keeps its steps.
 ///
 /// The workflow's outcome records its number of steps, and a retry requires that the ledger still has that many.
@@ -191,7 +191,4 @@ extension Limits {
     public static let workflowRetries: UInt32 = 100
     /// The maximum number of new payloads in one retry request.
     public static let newPayloads = 100
-    /// The maximum number of tasks that a ledger keeps so that failed workflows can be retried: 1.5 times the size of
-    /// the largest possible workflow.
-    public static let retryableWorkflowTasks = 150_000
 }

@@ -12,7 +12,7 @@ extension KeyAdvice {
     var headerValue: String {
         guard case .shards(let shards) = self else { return "any" }
         var digits = [UInt8](repeating: 0, count: 64)
-        for shard in shards { digits[63 - Int(shard.rawValue / 4)] |= 1 << (shard.rawValue % 4) }
+        for shard in shards where !shard.isOrdering { digits[63 - Int(shard.number / 4)] |= 1 << (shard.number % 4) }
         return digits.map { String($0, radix: 16) }.joined()
     }
 }

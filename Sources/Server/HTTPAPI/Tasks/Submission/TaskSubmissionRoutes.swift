@@ -11,7 +11,7 @@ enum TaskSubmissionRoutes {
         method: .post, path: "/api/tasks", aliases: ["/tasks"], scope: .submit, patternCheck: .inHandler,
         operation: Operation(
             id: "submitTask", summary: "Submit a task. The task is stored durably before the response is sent.",
-            parameters: [.wait, .prefer, .idempotencyKey, .traceParent, .declared], body: "Submission",
+            parameters: [.wait, .prefer, .idempotencyKey, .traceParent, .declared, .callerLease], body: "Submission",
             responses: [
                 .init(
                     status: 202, description: "The task was accepted. The Location header has its URL.",
@@ -35,7 +35,7 @@ enum TaskSubmissionRoutes {
         operation: Operation(
             id: "submitBatch",
             summary: "Submit up to \(Limits.batchTasks) tasks. Each is accepted or rejected individually.",
-            parameters: [.traceParent, .declared], body: "Batch", acceptsNDJSON: true,
+            parameters: [.traceParent, .declared, .callerLease], body: "Batch", acceptsNDJSON: true,
             responses: [
                 .init(status: 202, description: "All tasks were accepted.", schema: "BatchResult"),
                 .init(status: 207, description: "At least one task was rejected.", schema: "BatchResult"),
@@ -162,7 +162,8 @@ extension API {
         switch rejection {
         case .full(let retryAfter):
             Problem(
-                .full, "no node has capacity for more tasks; try again in \(retryAfter)s",
+                .full,
+                "no node has capacity for more tasks; try again in \(retryAfter)s. If `apus status` warns about dead letters, run `apus dlq purge`",
                 headers: [.retryAfter: String(retryAfter)])
         case .keysFull(let home, let retryAfter):
             Problem(

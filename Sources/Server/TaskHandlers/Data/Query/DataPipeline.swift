@@ -27,6 +27,21 @@ struct DataPipeline {
         return try encodeResult(table, rowIndices: order, inputRowCount: source.rowCount, warnings: warnings.messages)
     }
 
+    /// Returns the approximate memory that `run` needs. Rows from the payload are in memory already.
+    func estimatedBytes() throws -> Int {
+        let content: TextInput.Content
+        switch query.source {
+        case .csv(_, let input), .json(let input, _, _): content = try openContent(input)
+        case .rows: return 0
+        }
+        let size =
+            switch content {
+            case .bytes(let bytes): bytes.count
+            case .file(let file): try file.regularFileSize(errorLocation: "payload.input.file")
+            }
+        return min(size, HandlerLimits.inputFileBytes) * HandlerLimits.dataBytesPerInputByte
+    }
+
     private func openRowSource() throws -> any RowSource {
         let rows: [OrderedJSON]
         switch query.source {

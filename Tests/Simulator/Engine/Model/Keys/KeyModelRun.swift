@@ -57,6 +57,7 @@ package final class KeyModelRun {
         settings.verifiesEncoding = false
         settings.drawDiskPayloads()
         cluster = try APICluster(settings)
+        if seed % 8 == 3 { try cluster.age(rounds: 4) }
         comparison = KeyModelComparison(cluster)
         restoredNodeCount = seed % 5 == 0 ? 3 : 1
         generator = KeyModelGenerator(seed: seed, allowsShortPeriod: restoredNodeCount == 1)

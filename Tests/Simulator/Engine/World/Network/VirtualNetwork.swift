@@ -32,6 +32,8 @@ package final class VirtualNetwork: @unchecked Sendable {
     let timeline: Timeline
     package internal(set) var counters = NetworkCounters()
     var random: SeededGenerator
+    /// The bandwidth of each direction of a connection. Nil is unlimited.
+    package var streamBytesPerSecond: Int?
     /// Called with each datagram that is sent and not lost.
     var tap: ((_ bytes: [UInt8], _ from: Int, _ to: Int) -> Void)?
     private var settings: NetworkSettings

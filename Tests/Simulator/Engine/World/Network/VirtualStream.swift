@@ -188,6 +188,7 @@ final class VirtualStream: ByteStream {
         let delay =
             network.drawLatency(from: node, to: remote) + network.drawRetransmissionDelay(from: node, to: remote)
         lastArrival = max(network.timeline.now + delay, lastArrival + .nanoseconds(1))
+        if let rate = network.streamBytesPerSecond { lastArrival = lastArrival + .seconds(segment.bytes.count) / rate }
         network.timeline.schedule(
             .segment, for: nil, node: remote, at: lastArrival, detail: segment.digest
         ) { [self] in other.handleSegment(segment, from: self) }
