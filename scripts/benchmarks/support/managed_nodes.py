@@ -64,11 +64,12 @@ class ManagedNodes:
     def start(self, *nodes: int) -> None:
         """Starts the nodes, and waits only for their readiness probes."""
         seeds = ",".join(f"127.0.0.1:{port}" for port in self._peer_ports[:3])
+        environment = {name: value for name, value in os.environ.items() if not name.startswith("APUS_")}
         for node in nodes:
             addresses = ["--http", f"127.0.0.1:{self.ports[node]}", "--peer", f"127.0.0.1:{self._peer_ports[node]}", "--seeds", seeds]
             command = [self.program, "node", "--name", f"node-{node + 1}", "--data", str(self.home / str(node)), "--slots", "4", *addresses]
             with (self.home / f"{node}.log").open("a") as log:
-                self.processes[node] = subprocess.Popen(command, stdout=log, stderr=log)
+                self.processes[node] = subprocess.Popen(command, stdout=log, stderr=log, env=environment)
         wait_until(lambda: all(self._get(node, "/readyz") for node in nodes), "readiness")
 
     def stop(self, node: int, *, discards_disk: bool = False) -> None:
