@@ -51,7 +51,7 @@ public struct ErrorsDocument: ResponseDocument {
     @Field("errors") public var errors: [Group]
     @Field(
         "unseen",
-        "Tasks left ungrouped because of the limits of \(Limits.errorGroups) groups and \(Limits.groupedRetries) retrying tasks per node."
+        "Tasks left ungrouped because of the limits per node: \(Limits.errorGroups) groups, \(Limits.groupedRetries) retrying tasks, and the time for reading dead letters."
     )
     public var ungrouped: UInt64
     @Field("missing", schema: Schemas.missing) public var missing: [String]

@@ -43,13 +43,15 @@ struct NodeDeadLetterService: DeadLetterService {
     func deadLetterGroups(matching query: TaskQuery) async -> ClusterResult<DeadLetterGroups> {
         let request = ListRequest(query, limit: 0)
         let (responses, missing) = await node.fanOut.queryAllLedgers(
-            .deadLetterGroups, request, within: .seconds(5), requiredFeatureLevel: request.requiredFeatureLevel)
+            .deadLetterGroups, request, within: Limits.deadLetterGroupingTime + .seconds(1),
+            requiredFeatureLevel: request.requiredFeatureLevel)
         return ClusterResult(responses.values.reduce(into: DeadLetterGroups()) { $0.add($1.groups) }, missing: missing)
     }
 
     func errorGroups(matching query: TaskQuery) async -> ClusterResult<ErrorGroups> {
         let (responses, missing) = await node.fanOut.queryAllLedgers(
-            .errors, ListRequest(query, limit: 0), within: .seconds(2), requiredFeatureLevel: Limits.historyFeatureLevel
+            .errors, ListRequest(query, limit: 0), within: Limits.errorGroupingTime + .milliseconds(500),
+            requiredFeatureLevel: Limits.historyFeatureLevel
         )
         let groups = responses.indexSorted { $0.key < $1.key }.reduce(into: ErrorGroups()) { $0.add($1.value.groups) }
         return ClusterResult(groups, missing: missing)

@@ -73,6 +73,7 @@ extension OwnedQueue {
         var walk = DeadLetterGroupScan()
         let terms = owner.terms
         let (now, filter) = (node.timestamp, makeFilter(for: request))
+        let deadline = node.now + Limits.deadLetterGroupingTime
         runSearchSlices(with: filter) { [self] isPreview in
             if isPreview {
                 var preview = walk
@@ -80,12 +81,13 @@ extension OwnedQueue {
                 return false
             }
             owner.inspector.advanceDeadLetterGroupScan(&walk) { filter.matches($0, at: now, on: self) }
-            if walk.isComplete {
+            let isOver = walk.isComplete || node.now > deadline
+            if isOver {
                 reply(
                     DeadLetterGroupsReply(
                         groups: walk.groups, covered: filter.isIncomplete ? [] : ledgersStillOwned(inTerms: terms)))
             }
-            return walk.isComplete
+            return isOver
         }
     }
 
@@ -125,11 +127,12 @@ extension OwnedQueue {
 
     func collectErrorGroups(matching request: ListRequest, reply: @escaping @Sendable (ErrorsReply) -> Void) {
         var scan = ErrorGroupScan()
-        let (terms, now) = (owner.terms, node.timestamp)
+        let (terms, now, deadline) = (owner.terms, node.timestamp, node.now + Limits.errorGroupingTime)
         slices.runUntilTrue { [self] in
-            guard owner.inspector.advanceErrorGroupScan(&scan, where: { request.matches($0, at: now) }) else {
-                return false
+            let isOver = owner.inspector.advanceErrorGroupScan(&scan, isOutOfTime: node.now > deadline) {
+                request.matches($0, at: now)
             }
+            guard isOver else { return false }
             var groups = scan.groups
             for group in node.meters.onLoop.errors.recentErrorGroups(
                 at: now, queue: request.queue, taskType: request.taskType)
@@ -173,4 +176,8 @@ extension ListRequest {
 extension Limits {
     /// The time after which a payload search ends its page, so that a slow disk does not make the caller time out.
     fileprivate static let payloadSearchTime = Duration.seconds(1)
+    /// How long an owner reads dead letters for error groups. Only memory bounds their number.
+    static let errorGroupingTime = Duration.milliseconds(1500)
+    /// How long an owner reads dead letters for dead letter groups.
+    static let deadLetterGroupingTime = Duration.seconds(4)
 }

@@ -137,7 +137,26 @@ import Testing
         #expect(runSearch(DeadLetterSearch(before: nil, limit: 0)) == [])
     }
 
+    @Test func pageOfDeadLettersSkipsTheOthersInFewSlices() throws {
+        let harness = OwnerHarness(slots: 1, tasksPerSlice: 2)
+        let ids = try Self.makeDeadLetters(harness, Array(repeating: ("e", "usual"), count: 120))
+        var (search, slices) = (DeadLetterSearch(before: ids[60], limit: 2), 1)
+        while !harness.owner.inspector.advanceDeadLetterSearch(&search, where: { _ in true }) { slices += 1 }
+        #expect(search.tasks.map(\.id) == [ids[59], ids[58]])
+        #expect((2...3).contains(slices))
+    }
+
     // MARK: Dead letter groups
+
+    @Test func errorScanThatIsOutOfTimeCountsTheRestAsUngrouped() throws {
+        let harness = OwnerHarness(slots: 1, tasksPerSlice: 2)
+        let ids = try Self.makeDeadLetters(harness, Array(repeating: ("e", "usual"), count: 5))
+        var scan = ErrorGroupScan()
+        #expect(!harness.owner.inspector.advanceErrorGroupScan(&scan) { _ in true })
+        #expect(harness.owner.inspector.advanceErrorGroupScan(&scan, isOutOfTime: true) { _ in true })
+        #expect(scan.groups.groups.map(\.failed) == [2] && scan.groups.groups.first?.sample == ids.last)
+        #expect(scan.groups.ungrouped == 3)
+    }
 
     private static func makeDeadLetters(_ harness: OwnerHarness, _ failures: [(type: String, message: String)]) throws
         -> [TaskID]

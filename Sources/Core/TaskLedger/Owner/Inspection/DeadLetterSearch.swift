@@ -12,7 +12,8 @@ struct DeadLetterCursor: Sendable {
 /// The state of a search for the newest matching dead letters. The search runs in batches, across several turns of the
 /// event loop.
 ///
-/// A node has few dead letters compared with its tasks, so the search scans all dead letters and no other tasks.
+/// The index is sorted by time of failure and a page by task ID, so the search scans the whole index. It reads only the
+/// records whose IDs could be on the page.
 public struct DeadLetterSearch: Sendable {
     private let before: TaskID?
     private let since: Timestamp?
@@ -32,11 +33,13 @@ public struct DeadLetterSearch: Sendable {
         self.limit = limit
     }
 
-    fileprivate mutating func addIfMatching(_ record: TaskRecord, matches: (TaskRecord) -> Bool) {
-        if let before, record.id >= before { return }
-        if let since, record.id.createdAt < since { return }
-        if tasks.count >= limit, tasks.last.map({ record.id < $0.id }) ?? true { return }
-        guard matches(record) else { return }
+    fileprivate func couldInclude(_ id: TaskID) -> Bool {
+        if let before, id >= before { return false }
+        if let since, id.createdAt < since { return false }
+        return tasks.count < limit || limit > 0 && id > tasks[limit - 1].id
+    }
+
+    fileprivate mutating func add(_ record: TaskRecord) {
         // Find the insertion point by searching from the end of `tasks`. Tasks mostly fail in the order in which they
         // were created, so the record usually belongs near the end.
         let cursor = tasks.lastIndex { record.id < $0.id }.map { $0 + 1 } ?? 0
@@ -50,20 +53,33 @@ extension LedgerInspector {
     public func advanceDeadLetterSearch(_ search: inout DeadLetterSearch, where matches: (TaskRecord) -> Bool) -> Bool {
         var cursor = search.cursor
         defer { search.cursor = cursor }
-        return visitNextDeadLetters(from: &cursor) { search.addIfMatching($0, matches: matches) }
+        return visitNextDeadLetters(from: &cursor, where: { search.couldInclude($0) }) {
+            if matches($0) { search.add($0) }
+        }
     }
 
     /// Calls `visit` for the next batch of dead letters, skipping those whose failure is not committed yet. Returns
     /// whether the scan is complete.
-    func visitNextDeadLetters(from cursor: inout DeadLetterCursor, _ visit: (TaskRecord) -> Void) -> Bool {
-        var remaining = min(settings.tasksPerSlice, Limits.deadLettersPerSlice)
+    func visitNextDeadLetters(
+        from cursor: inout DeadLetterCursor, where isWanted: (TaskID) -> Bool = { _ in true },
+        _ visit: (TaskRecord) -> Void
+    ) -> Bool {
+        // Reading a record costs far more than skipping an entry of the index.
+        let costOfReading = 50
+        var remaining = min(settings.tasksPerSlice, Limits.deadLettersPerSlice) * costOfReading
         for owned in ledgers where cursor.ledger.map({ $0 <= owned.primary.id }) ?? true {
             if cursor.ledger != owned.primary.id { cursor = DeadLetterCursor(ledger: owned.primary.id) }
-            while let next = owned.retention.deadLetters.position(before: cursor.last) {
+            let index = owned.retention.deadLetters
+            var next = index.position(before: cursor.last)
+            while let position = next {
                 guard remaining > 0 else { return false }
-                remaining -= 1
-                let deadLetter = owned.retention.deadLetters[next]
-                cursor.last = deadLetter
+                let deadLetter = index[position]
+                (cursor.last, next) = (deadLetter, index.position(before: position))
+                guard isWanted(deadLetter.id) else {
+                    remaining -= 1
+                    continue
+                }
+                remaining -= costOfReading
                 if let record = owned.primary.state[deadLetter.id], isOutcomeVisible(record) { visit(record) }
             }
         }

@@ -101,6 +101,7 @@ public struct ErrorGroups: Hashable, Sendable {
 public struct ErrorGroupScan: Sendable {
     public fileprivate(set) var groups = ErrorGroups()
     fileprivate var deadLetterCursor = DeadLetterCursor()
+    fileprivate var scannedDeadLetters = 0
     fileprivate var hasScannedDeadLetters = false
     /// The last retrying task that was scanned in each ledger.
     fileprivate var retryCursors: [LedgerID: TaskID] = [:]  // Bound: one entry per ledger.
@@ -112,7 +113,11 @@ public struct ErrorGroupScan: Sendable {
 extension LedgerInspector {
     /// Adds the errors of the next batch of matching tasks to the scan's groups, and returns whether the scan is
     /// complete.
-    public func advanceErrorGroupScan(_ scan: inout ErrorGroupScan, where matches: (TaskRecord) -> Bool) -> Bool {
+    ///
+    /// - Parameter isOutOfTime: Counts the remaining dead letters as ungrouped, without reading them.
+    public func advanceErrorGroupScan(
+        _ scan: inout ErrorGroupScan, isOutOfTime: Bool = false, where matches: (TaskRecord) -> Bool
+    ) -> Bool {
         func addFailure(of record: TaskRecord, to groups: inout ErrorGroups) {
             guard let failure = record.failure, matches(record) else { return }
             let time = record.finishedAt ?? record.history.entries.last?.at ?? record.id.createdAt
@@ -120,9 +125,16 @@ extension LedgerInspector {
             if record.isDeadLetter { group.failed = 1 } else { group.retrying = 1 }
             groups.add(group)
         }
+        if isOutOfTime, !scan.hasScannedDeadLetters {
+            scan.groups.ungrouped += UInt64(max(0, deadLetterSummary.count - scan.scannedDeadLetters))
+            scan.hasScannedDeadLetters = true
+        }
         guard scan.hasScannedDeadLetters else {
             var position = scan.deadLetterCursor
-            let isComplete = visitNextDeadLetters(from: &position) { addFailure(of: $0, to: &scan.groups) }
+            let isComplete = visitNextDeadLetters(from: &position) {
+                scan.scannedDeadLetters += 1
+                addFailure(of: $0, to: &scan.groups)
+            }
             (scan.deadLetterCursor, scan.hasScannedDeadLetters) = (position, isComplete)
             return false
         }
