@@ -45,7 +45,7 @@ def fill(nodes: ManagedNodes, keys: int, delayed: int = 0) -> list[str]:
     nodes.await_rest()
     submit_all(nodes, [DELAYED_TASK | ({"unique": f"reminder-{number}"} if number % 2 else {}) for number in range(delayed)])
     ids = submit_all(nodes, keyed_tasks(keys))
-    wait_until(lambda: unfinished(nodes) == delayed, "the tasks to finish")
+    wait_until(lambda: unfinished(nodes) == delayed, "the tasks to finish", seconds=900, interval=0.5)
     nodes.await_rest()
     return ids
 
