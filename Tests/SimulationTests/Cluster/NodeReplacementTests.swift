@@ -52,6 +52,17 @@ import Testing
         #expect(other.identity == identity && cluster.isConverged, "\(other.state)")
     }
 
+    @Test func restartedNodeGetsItsLedgerBackOnASlowNetwork() {
+        #expect(cluster.waitUntilConverged())
+        nodes[1].leave()
+        #expect(cluster.waitUntil(timeout: .seconds(30)) { view(at: nodes[1]) == nil })
+        cluster.world.network.setAllPaths(PathSettings(latency: .milliseconds(460), jitter: .zero))
+        cluster.world.run(for: .seconds(5))
+        nodes[1].start()
+        #expect(cluster.waitUntilConverged(timeout: .seconds(120)))
+        #expect(view(at: nodes[1])?.ledgers.count == 3)
+    }
+
     /// In its stale view, the resumed node still holds the name, so every member appears to have responded.
     @Test func nodeReplacedWhilePausedMarksTaskListIncomplete() throws {
         #expect(cluster.waitUntilConverged())

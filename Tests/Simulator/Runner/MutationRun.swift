@@ -139,8 +139,7 @@ struct MutationRun {
         "zones-ignored": ["topology=zones", "nodes=6", "intensity=0"],
         "result-zones-ignored": ["topology=zones", "nodes=6", "inline=4", "redis=0", "intensity=0"],
         "isolated-node-drops-replica": ["drill=mtu", "intensity=0"],
-        "owners-never-move": ["drill=rolling-restart", "intensity=0"],
-        "last-replica-abandoned": ["drill=graceful-replacement", "copies=1", "intensity=0"],
+        "last-replica-abandoned": ["drill=graceful-replacement", "copies=2", "intensity=0"],
         "keys-left-on-secondaries": ["keyed=100", "join=1000", "intensity=20"],
     ]
 

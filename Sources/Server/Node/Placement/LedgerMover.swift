@@ -16,8 +16,8 @@ import ApusWire
 final class LedgerMover {
     private enum Phase {
         case replicating(until: Instant)
-        case quiescing(since: Instant)
-        case steppedDown(at: Instant)
+        case quiescing(grantsDeliveredAt: Instant, until: Instant)
+        case steppedDown(until: Instant)
     }
 
     private let node: NodeContext
@@ -123,18 +123,20 @@ final class LedgerMover {
             else {
                 return removeOldReplica(of: ledger, for: move, in: view, on: queue)
             }
-            if queue.owner.tryQuiesce(ledger.id, until: node.now + Limits.quiesceTimeout) {
-                current?.phase = .quiescing(since: node.now)
+            let roundTrip = longestRoundTrip(on: queue)
+            let end = node.now + Limits.quiesceTimeout + roundTrip * Limits.roundTripsPerMovePhase
+            if queue.owner.tryQuiesce(ledger.id, until: end) {
+                current?.phase = .quiescing(
+                    grantsDeliveredAt: node.now + Limits.grantDeliveryTime + roundTrip, until: end)
             }
-        case .quiescing(let since):
-            guard isPossible, ledger.hasReplica(on: move.owner), node.now - since < Limits.quiesceTimeout else {
+        case .quiescing(let grantsDeliveredAt, let deadline):
+            guard isPossible, ledger.hasReplica(on: move.owner), node.now < deadline else {
                 return finish(move, hasSucceeded: false)
             }
-            stepDownIfAtRest(from: ledger.id, quiescingSince: since, on: queue)
-        case .steppedDown(let time):
+            stepDownIfAtRest(from: ledger.id, notBefore: grantsDeliveredAt, on: queue)
+        case .steppedDown(let deadline):
             // Only a new term makes the ledger available again, so ask for it back if the successor does not take over.
-            let wanted =
-                node.now - time < Limits.successorTimeout ? move : LedgerMove(ledger: ledger.id, owner: node.name)
+            let wanted = node.now < deadline ? move : LedgerMove(ledger: ledger.id, owner: node.name)
             queue.notifyVoters(.handover(LedgerHandover(move: wanted, term: term)))
         }
     }
@@ -151,18 +153,24 @@ final class LedgerMover {
             .unreachable(UnreachableSecondary(ledger: ledger.id, view: view.number, term: ledger.term, secondary: old)))
     }
 
-    private func stepDownIfAtRest(from ledger: LedgerID, quiescingSince since: Instant, on queue: isolated OwnedQueue) {
+    private func stepDownIfAtRest(from ledger: LedgerID, notBefore earliest: Instant, on queue: isolated OwnedQueue) {
         queue.commitDelayedEntries()
-        guard node.now - since >= Limits.grantDeliveryTime + node.links.roundTripTimes.longest, queue.effects.isEmpty,
+        guard node.now >= earliest, queue.effects.isEmpty,
             queue.payloads.pendingDeliveries[ledger] == nil,
             queue.owner.isAtRest(ledger, isLinked: { node.links.isLinked($0) })
         else {
             let delay = Duration.milliseconds(2)
             return alarm.set(for: node.now + delay, after: delay) { queue.mover.advance(on: queue) }
         }
-        current?.phase = .steppedDown(at: node.now)
+        current?.phase = .steppedDown(
+            until: node.now + Limits.successorTimeout + longestRoundTrip(on: queue) * Limits.roundTripsPerMovePhase)
         queue.stepDown(from: [ledger])
         advance(on: queue)
+    }
+
+    /// Ignores former members, whose last measurement is never replaced.
+    private func longestRoundTrip(on queue: isolated OwnedQueue) -> Duration {
+        queue.view?.members.map { node.links.roundTripTimes.roundTripTime(to: $0.id.name) }.max() ?? .zero
     }
 
     private func destination(of move: LedgerMove) -> NodeName? { move.owner == node.name ? move.added : move.owner }
@@ -189,4 +197,7 @@ extension Limits {
     static let grantDeliveryTime = Duration.milliseconds(100)
     /// How long an owner that has stepped down waits for its successor.
     static let successorTimeout = Duration.seconds(1)
+    /// The round trips that are added to `quiesceTimeout` and `successorTimeout`. Otherwise no move would finish on a slow
+    /// network, and a restarted node would never get its ledger back.
+    static let roundTripsPerMovePhase = 4
 }
