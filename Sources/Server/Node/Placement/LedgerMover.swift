@@ -107,8 +107,9 @@ final class LedgerMover {
         guard !queue.isStopped, let (move, term, phase) = current, let view = queue.view,
             let ledger = view.ledger(move.ledger)
         else { return }
+        // A lapse of this node's permit only delays the move. It is usually brief, and no fault of the destination.
         let isPossible =
-            queue.owner.term(of: ledger.id) == term && !queue.owner.isPaused
+            queue.owner.term(of: ledger.id) == term
             && destination(of: move).map { canMove(ledger.id, to: $0, on: queue) } ?? true
         switch phase {
         case .replicating(let deadline):
@@ -116,7 +117,7 @@ final class LedgerMover {
                 if let added = move.added { queue.owner.cancelLearner(added, of: ledger.id) }
                 return finish(move, hasSucceeded: false)
             }
-            guard move.added.map(ledger.hasReplica) ?? true else { return }
+            guard !queue.owner.isPaused, move.added.map(ledger.hasReplica) ?? true else { return }
             // Becoming the founder needs a new term, even for the current owner.
             guard
                 move.owner != node.name || queue.placement.successors[ledger.id]?.name == node.name && move.added == nil
@@ -155,7 +156,7 @@ final class LedgerMover {
 
     private func stepDownIfAtRest(from ledger: LedgerID, notBefore earliest: Instant, on queue: isolated OwnedQueue) {
         queue.commitDelayedEntries()
-        guard node.now >= earliest, queue.effects.isEmpty,
+        guard node.now >= earliest, !queue.owner.isPaused, queue.effects.isEmpty,
             queue.payloads.pendingDeliveries[ledger] == nil,
             queue.owner.isAtRest(ledger, isLinked: { node.links.isLinked($0) })
         else {

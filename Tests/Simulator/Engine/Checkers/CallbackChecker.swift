@@ -108,6 +108,7 @@ struct CallbackChecker {
             guard
                 isThere || submissions.isBulkPurgeRequested(forQueue: TaskSpec.deliveryQueue)
                     || hasRedisLostData && responseChecker.isOnlyInRegistry(delivery)
+                    || responseChecker.mayBeLostWithRegistry(delivery)
             else {
                 return makeViolation("\(id) is \(outcome), but its callback task \(delivery) does not exist")
             }
