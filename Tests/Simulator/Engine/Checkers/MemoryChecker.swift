@@ -67,6 +67,8 @@ final class MemoryChecker {
             let resident = large.filter {
                 $0.spec.payloadReference == nil && $0.spec.type != TaskSpec.nestedType
                     && $0.spec.unique?.onRepeat != .append && $0.spec.keyClaim?.mergesPayloads != true
+                    // The marker of a lost payload is large only by the simulator's low threshold.
+                    && $0.spec.storedPayload != .inMemory(TaskPayload.lostMarker)
             }
             guard resident.reduce(0, { $0 + $1.spec.payloadByteCount }) > cacheBytes, let first = resident.first else {
                 continue
