@@ -44,7 +44,8 @@ struct TopicChecker {
             for (name, id) in reported.sorted(by: { $0.key < $1.key })
             where records[id] == nil && !inspector.isExemptFromChecks(id, sentAt: message.sentAt) {
                 guard world.redis?.results[id] == nil, !responseChecker.mayBePurged(id),
-                    !(hasRedisLostData && responseChecker.isOnlyInRegistry(id))
+                    !(hasRedisLostData && responseChecker.isOnlyInRegistry(id)),
+                    !responseChecker.mayBeLostWithRegistry(id)
                 else {
                     continue
                 }

@@ -60,9 +60,10 @@ struct WorkflowChecker {
         return nil
     }
 
-    /// Returns whether the registry stores the whole workflow, or did so before Redis lost its data.
+    /// Returns whether the registry stores the whole workflow, or Redis has lost it or could not store it in time.
     private func isInRegistry(_ id: TaskID) -> Bool {
         world.redis?.results[id] != nil || hasRedisLostData && responseChecker.isOnlyInRegistry(id)
+            || responseChecker.mayBeLostWithRegistry(id)
     }
 
     private func workflowProblem(

@@ -321,7 +321,9 @@ package final class SimulationRun: @unchecked Sendable {
             if healthyAt == nil, violation == nil, finalChecker.viewDisagreement == nil { healthyAt = world.now }
         }
         repeatEvery(.seconds(10)) { [self] in
+            let recoveries = clusterOperator.recoveryCount
             clusterOperator.recoverLostQuorum(healedAt: healedAt)
+            if clusterOperator.recoveryCount > recoveries { clients?.repeatReverts() }
             clusterOperator.giveUpDestroyedLedgers()
         }
         if plan.options["scenarios"] > 0 {

@@ -44,6 +44,13 @@ extension Clients {
         }
     }
 
+    /// Called after a forced recovery, which discards the settings that only the missing nodes knew.
+    func repeatReverts() {
+        let reverts = confirmedReverts
+        confirmedReverts = []
+        for revert in reverts { revert() }
+    }
+
     /// Adds an API token, and revokes it through another node. Once the revocation is confirmed, every node with
     /// up-to-date settings must reject the token.
     private func addAndRevokeToken(_ operation: Operation) {
@@ -98,9 +105,9 @@ extension Clients {
         guard isReachable(node) else { return retry() }
         callService("a settings reset", at: node) {
             await $0.settings.changeSettings(.type(type, [field]))
-        } _: { outcome in
-            if case .applied? = outcome { return }
-            retry()
+        } _: { [self] outcome in
+            guard case .applied? = outcome else { return retry() }
+            confirmedReverts.append { [unowned self] in revertTaskTypeSetting(of: type, to: field, at: node) }
         }
     }
 
@@ -157,7 +164,7 @@ extension Clients {
             if case .applied(let settings)? = outcome,
                 settings.queueSettings(named: queue).withField(field) == settings.queueSettings(named: queue)
             {
-                return
+                return confirmedReverts.append { [unowned self] in revertQueueSetting(of: queue, to: field, at: node) }
             }
             world.schedule(after: Self.retryDelay) { [self] in revertQueueSetting(of: queue, to: field, at: next) }
         }

@@ -28,6 +28,8 @@ final class Clients: @unchecked Sendable {
     private var random: SeededGenerator
     private var recheckRandom: SeededGenerator
     var counters = Counters()
+    /// Each closure repeats a revert of a setting that the cluster has confirmed.
+    var confirmedReverts: [() -> Void] = []
     /// The calls that have no response yet, by call number.
     private var pendingCalls: [Int: Call] = [:]
     private var lastCall = 0
