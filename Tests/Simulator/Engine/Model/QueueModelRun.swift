@@ -58,6 +58,7 @@ final class QueueModelRun {
 
     private func create(_ queue: QueueModel.Queue) throws {
         try call("CreateQueue", queue, #""Attributes": {"FifoQueue": "\#(queue == .fifo)"}"#)
+        awaitKeyReports()
     }
 
     private func setKeyConcurrency(_ limit: Int) throws {
@@ -65,13 +66,14 @@ final class QueueModelRun {
         let response = try cluster.request("PATCH", "/api/queues/limited", #"{"per_key": {"concurrency": \#(limit)}}"#)
         guard response.status == 200 else { throw APICluster.Failure(response.text) }
         model.keyConcurrency = limit
-        // No task of a limited key starts until every node has reported its running tasks under the new limit.
-        cluster.world.run(for: .milliseconds(30))
+        awaitKeyReports()
     }
 
+    /// After any change of settings, no task of a limited key starts until every node has reported its running tasks.
+    private func awaitKeyReports() { cluster.world.run(for: .milliseconds(30)) }
+
     private func setRedrivePolicy(_ isOn: Bool) throws {
-        // The nodes report their limited keys again after any change of settings.
-        defer { cluster.world.run(for: .milliseconds(30)) }
+        defer { awaitKeyReports() }
         let policy = #"{\"deadLetterTargetArn\": \"dead\", \"maxReceiveCount\": \#(QueueModel.maxReceiveCount)}"#
         try call("SetQueueAttributes", .plain, #""Attributes": {"RedrivePolicy": "\#(isOn ? policy : "")"}"#)
         model.hasRedrivePolicy = isOn
