@@ -107,7 +107,7 @@ final class LedgerMover {
         guard !queue.isStopped, let (move, term, phase) = current, let view = queue.view,
             let ledger = view.ledger(move.ledger)
         else { return }
-        // A lapse of this node's permit only delays the move. It is usually brief, and no fault of the destination.
+        // A paused owner (one without a start permit) only delays the move, because the destination is not at fault.
         let isPossible =
             queue.owner.term(of: ledger.id) == term
             && destination(of: move).map { canMove(ledger.id, to: $0, on: queue) } ?? true
@@ -169,7 +169,7 @@ final class LedgerMover {
         advance(on: queue)
     }
 
-    /// Ignores former members, whose last measurement is never replaced.
+    /// Returns the longest round-trip time to a current member. The times of former members are never updated.
     private func longestRoundTrip(on queue: isolated OwnedQueue) -> Duration {
         queue.view?.members.map { node.links.roundTripTimes.roundTripTime(to: $0.id.name) }.max() ?? .zero
     }
@@ -191,8 +191,8 @@ extension Limits {
     /// The time allowed for a move, in addition to the time for copying the ledger at the slowest expected rate.
     static let moveTimeout = Duration.seconds(15)
     static let slowestMoveBytesPerSecond = 1 << 20
-    /// The longest time for which a ledger starts no tasks while its owner waits for the log to come to rest. It is
-    /// shorter than `ownerRetryTimeout`.
+    /// How long a ledger starts no tasks while its owner waits for the log to come to rest. Even with
+    /// `roundTripsPerMovePhase` added, it is shorter than `ownerRetryTimeout` if a round trip takes under 250 ms.
     static let quiesceTimeout = Duration.seconds(1)
     /// The time for the last grants to reach their nodes before a new owner asks those nodes which attempts they hold.
     static let grantDeliveryTime = Duration.milliseconds(100)
