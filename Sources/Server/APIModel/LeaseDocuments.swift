@@ -31,13 +31,17 @@ private struct LeaseDocument: JSONWritable {
 
     init(_ task: LeasedTask) { self.task = task }
 
-    private enum CodingKeys: String, CodingKey { case lease, task, prefetched }
+    private enum CodingKeys: String, CodingKey {
+        case lease, task, prefetched
+        case maxRunning = "max_running"
+    }
 
     func write(to json: inout JSONWriter) {
         json.writeObject(keyedBy: CodingKeys.self) { object in
             object.writeMember(.lease, task.lease.description)
             object.writeMember(.task, LeasedTaskDocument(task: task))
             if task.isPrefetched { object.writeMember(.prefetched, true) }
+            if let most = task.maxRunning { object.writeMember(.maxRunning, most) }
         }
     }
 }
@@ -209,6 +213,10 @@ extension Schemas {
                     "lease": lease,
                     "prefetched": described(
                         boolean, "True if the task was leased beyond `max`, because of Apus-Prefetch."),
+                    "max_running": described(
+                        count,
+                        "The most tasks that the worker may run at once while it holds this one, which may crash workers."
+                    ),
                     "task": object(
                         [
                             "id": uuid, "task_type": string, "queue": string, "priority": count,
@@ -232,7 +240,7 @@ extension Schemas {
                             "last_attempt": described(boolean, "True if a failure of this attempt is not retried."),
                             "delivery": described(string, "The delivery guarantee: `at_least_once` or `at_most_once`."),
                         ], optional: ["awaited", "paged_parents"]),
-                ], optional: ["prefetched"])),
+                ], optional: ["prefetched", "max_running"])),
         "stop": described(
             array(object(["lease": lease, "reason": stringEnum(StoppedLease.Reason.allCases.map(\.name))])),
             "Leases whose tasks the worker should stop."), "outcomes": array(reference(toSchema: "LeaseVerdict")),

@@ -81,6 +81,8 @@ public struct WorkerLeaseRequest: Hashable, Sendable {
     /// The queues that the worker serves. Empty means all queues.
     public var queues: NameSet
     public var held: [WorkerLease]
+    /// Further leases to renew, whose tasks the worker has not started yet. See `TaskRecord.maxRunningOnWorker`.
+    public var waiting: [WorkerLease] = []
     /// Whether `held` lists every lease that the worker holds. If true, a lease of this worker that is missing from
     /// `held` either never reached the worker or was abandoned by it.
     public var listsAllLeases: Bool
@@ -110,6 +112,8 @@ public struct WorkerLeaseRequest: Hashable, Sendable {
 
     /// Whether the request may be granted tasks.
     public var isLeasing: Bool { wanted > 0 || prefetch > 0 }
+    /// The leases to renew: `held`, followed by `waiting`.
+    public var listed: [WorkerLease] { waiting.isEmpty ? held : held + waiting }
 
     public init(
         worker: NodeName, leaseMilliseconds: UInt32, wanted: UInt32 = 0, taskTypes: NameSet = [],
@@ -187,8 +191,10 @@ struct WorkerLeaseTracker: Sendable {
         var duration: Duration
         /// When the lease expires unless the worker renews it.
         var expiresAt: Instant
-        /// When the attempt exceeds its timeout.
+        /// When the attempt exceeds its timeout, or once it has, when its time to stop is over.
         var attemptDeadline: Instant
+        /// When the attempt exceeded its timeout, or nil if it has not.
+        var timedOutAt: Instant?
         /// The node that the worker contacted last, or nil if unknown.
         var contactNode: NodeName?
         /// When the lease is checked next, or nil if no timer is set.
@@ -202,8 +208,11 @@ struct WorkerLeaseTracker: Sendable {
         var isPrefetched = false
         /// Whether `expiresAt` is the lease's recorded deadline, which no renewal changes.
         var isFixed = false
+        /// Whether the worker has reported that the task waits for room. Its timeout then does not apply yet.
+        var isWaiting = false
 
-        var nextDeadline: Instant { min(expiresAt, attemptDeadline) }
+        var mayBeUnstarted: Bool { isPrefetched || isWaiting }
+        var nextDeadline: Instant { isWaiting ? expiresAt : min(expiresAt, attemptDeadline) }
     }
 
     private var trackedLeases: [TaskID: TrackedLease] = [:]  // Bound: one entry per unfinished task.
@@ -231,14 +240,31 @@ struct WorkerLeaseTracker: Sendable {
         if !tracked.isFixed { tasks[tracked.lease.holder.name, default: []].insert(id) }
     }
 
-    /// Extends the lease to `duration` from now, and updates the contact node if one is given.
+    /// Extends the lease to `duration` from now, and updates the contact node if one is given. A timed-out attempt gets
+    /// its full grace period, because its worker is evidently still stopping it.
     mutating func renewLease(of id: TaskID, for duration: Duration, at now: Instant, contactNode: NodeName?) {
         trackedLeases[id]?.duration = duration
         trackedLeases[id]?.expiresAt = now + duration
         if let contactNode { trackedLeases[id]?.contactNode = contactNode }
+        if let time = trackedLeases[id]?.timedOutAt {
+            trackedLeases[id]?.attemptDeadline = time + Limits.timeoutGracePeriod
+        }
     }
 
     mutating func markPrefetched(_ id: TaskID) { trackedLeases[id]?.isPrefetched = true }
+
+    mutating func markWaiting(_ id: TaskID) {
+        trackedLeases[id]?.isWaiting = true
+        trackedLeases[id]?.timedOutAt = nil
+    }
+
+    func hasTimedOut(_ id: TaskID) -> Bool { trackedLeases[id]?.timedOutAt != nil }
+
+    mutating func requestStopAfterTimeout(of id: TaskID, at now: Instant) {
+        trackedLeases[id]?.timedOutAt = now
+        trackedLeases[id]?.attemptDeadline = now + Limits.timeoutNoticePeriod
+        queueWorkerNotification(about: id)
+    }
 
     mutating func recordDurationChange(of id: TaskID, atEntrySequence sequence: UInt64) {
         trackedLeases[id]?.durationChangeSequence = sequence
@@ -267,6 +293,8 @@ struct WorkerLeaseTracker: Sendable {
         }
         trackedLeases[attempt.id]?.expiresAt = now + tracked.duration
         trackedLeases[attempt.id]?.attemptDeadline = now + timeout
+        trackedLeases[attempt.id]?.timedOutAt = nil
+        trackedLeases[attempt.id]?.isWaiting = false
     }
 
     /// Sets the lease's timer to the lease's next deadline, unless the timer is already set to that time or earlier.

@@ -227,6 +227,7 @@ public struct TaskOwner: ~Copyable, Sendable {
     /// | --- | --- | --- |
     /// | completed | the task is unfinished, for any attempt of this run | `completed`; any other executor is stopped |
     /// | failed | it is the current attempt | `rescheduled`, or `failed` if the error is not retryable or no retries remain |
+    /// | failed, in a shared process | it is the current attempt | interrupted, as if the executor had died |
     /// | failed, with logs | the attempt has already failed without logs | `logsAttached` |
     /// | stopped | it is the current attempt | `cancelled` if requested; otherwise ready again, or `failed` if `at_most_once` |
     /// | released | it is the current attempt | `cancelled` if requested; otherwise ready again, without blame |
@@ -320,6 +321,8 @@ public struct TaskOwner: ~Copyable, Sendable {
         switch report.outcome {
         case .completed:
             break
+        case .failed where report.outcome.isSharedCrash:
+            interruptAttempt(of: record, lease: lease, countsAgainstTask: true, inLedgerAt: index, timestamp: timestamp)
         case .failed(let failure):
             failAttempt(
                 of: record, lease: lease, failure: failure, by: executor.name, inLedgerAt: index, at: now,

@@ -17,6 +17,9 @@ public struct TaskFailure: Hashable, Sendable {
 
     /// The failure `type` for an attempt whose process died. Used only if that process was not a cluster node.
     public static let processEnded = "process_ended"
+    /// The failure `type` with which a worker reports the death of a process that ran several tasks. It is recorded as an
+    /// interruption. It is no outcome of its own, so that an earlier release can still record it, as a failure.
+    public static let sharedProcessEnded = "shared_process_ended"
     /// The failure `type` for an attempt that exceeded its task's `timeout`.
     public static let timeout = "timeout"
 

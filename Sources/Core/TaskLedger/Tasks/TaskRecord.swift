@@ -156,6 +156,12 @@ public struct TaskRecord: Hashable, Sendable {
     /// Whether the task was interrupted so often that it may be crashing its nodes, and must therefore run alone on a
     /// node.
     public var isSuspectedPoison: Bool { interruptionsSinceProgress >= Limits.interruptionsBeforeIsolation }
+    /// How many tasks, including this one, a worker may run while it holds this task. Nil if there is no limit. A crash
+    /// makes suspects of all tasks of a worker, which may be hundreds, so they first run in groups, and only then alone.
+    var maxRunningOnWorker: UInt32? {
+        guard isSuspectedPoison else { return nil }
+        return interruptionsSinceProgress == Limits.interruptionsBeforeIsolation ? Limits.suspectsPerWorker : 1
+    }
     /// The number of interruptions since the task last saved a new checkpoint or suspended itself. Only these
     /// interruptions can fail the task as poison (presumed to crash its nodes), because a task that makes progress is
     /// merely long-running.
@@ -435,6 +441,8 @@ public struct TaskRecord: Hashable, Sendable {
 extension Limits {
     /// The number of interruptions after which a task runs alone on a node.
     public static let interruptionsBeforeIsolation: UInt32 = 2
+    /// The most tasks that run on a worker together with a task that has just reached that number.
+    static let suspectsPerWorker: UInt32 = 10
     /// The number of interruptions without progress after which a task fails as poison, because it is presumed to crash
     /// its nodes. Includes the interruptions before the task was isolated.
     public static let poisonInterruptions: UInt32 = 5

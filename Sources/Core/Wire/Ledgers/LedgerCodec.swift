@@ -73,6 +73,7 @@ extension ByteWriter {
         writeField(5, value.wasReturnedUnstarted, unlessEqualTo: false) { $0.writeBool($1) }
         writeField(6, value.firstLeasedAt) { $0.writeTimestamp($1) }
         writeField(7, value.returnedLeases, unlessEqualTo: 0) { $0.writeVarint(UInt64($1)) }
+        writeField(8, value.maxRunning) { $0.writeVarint(UInt64($1)) }
         writeEndOfFields()
     }
 
@@ -179,6 +180,7 @@ extension ByteReader {
             case 5: assignment.wasReturnedUnstarted = try reader.readBool()
             case 6: assignment.firstLeasedAt = try reader.readTimestamp()
             case 7: assignment.returnedLeases = try reader.readCounter("returned leases")
+            case 8: assignment.maxRunning = try reader.readCounter("running tasks")
             default: return false
             }
             return true

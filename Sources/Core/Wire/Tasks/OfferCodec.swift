@@ -18,6 +18,12 @@ extension ByteWriter {
         writeField(6, request.generation) { $0.writeUInt64($1.rawValue) }
         writeField(7, request.revokedLedgers, unlessEqualTo: []) { $0.writeArray($1) { $0.writeLedgerID($1) } }
         writeField(8, request.listedLedgers) { $0.writeArray($1) { $0.writeLedgerID($1) } }
+        writeField(9, request.waiting, unlessEqualTo: []) { $0.writeArray($1) { $0.writeWorkerLease($1) } }
+    }
+
+    public mutating func writeWorkerLease(_ lease: WorkerLease) {
+        writeAttemptID(lease.attempt)
+        writeNodeID(lease.holder)
     }
 
     public mutating func writeWorkerGrantFields(_ grant: WorkerGrant) {
@@ -56,11 +62,19 @@ extension ByteReader {
             case 6: fields.generation = Generation(try reader.readUInt64())
             case 7: fields.revokedLedgers = try reader.readLedgerIDs(upTo: Limits.ledgers, "ledgers")
             case 8: fields.listedLedgers = try reader.readLedgerIDs(upTo: Limits.ledgers, "ledgers")
+            case 9:
+                fields.waiting = try reader.readArray(upTo: Limits.leasesPerWorker, "leases") {
+                    (reader) throws(WireError) in try reader.readWorkerLease()
+                }
             default: return false
             }
             return true
         }
         request = fields
+    }
+
+    public mutating func readWorkerLease() throws(WireError) -> WorkerLease {
+        WorkerLease(attempt: try readAttemptID(), holder: try readNodeID())
     }
 
     public mutating func readWorkerGrantFields(into grant: inout WorkerGrant) throws(WireError) {

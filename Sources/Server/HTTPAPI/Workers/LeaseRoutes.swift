@@ -134,8 +134,8 @@ enum LeaseRoutes {
     private static let unstartedParameter = Operation.Parameter(
         name: "Apus-Unstarted", location: "header", schema: ["type": "string", "examples": ["6"]],
         description:
-            "The number of leases at the start of `holding` that were prefetched and may not have started. They are not "
-            + "renewed. The request then prefetches even without a free slot, and does not wait for tasks.")
+            "The number of leases at the start of `holding` that may not have started. With Apus-Prefetch, they are not "
+            + "renewed, and the request prefetches even without a free slot, and does not wait for tasks.")
     private static let sequenceParameter = Operation.Parameter(
         name: "Apus-Sequence", location: "header", schema: ["type": "string", "examples": ["3"]],
         description:

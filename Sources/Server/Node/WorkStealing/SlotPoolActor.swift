@@ -413,13 +413,7 @@ actor SlotPool: NodeActor {
             thief.recordTaskDuration(elapsed)
             durations.record(elapsed, forTaskType: run.taskType)
             if run.isTimedOut, let spec = running.first(where: { $0.assignment.attempt == attempt })?.assignment.spec {
-                // Report a timeout, unless the handler succeeded. A late success is still accepted, because no other
-                // attempt of the task has started yet.
-                switch outcome {
-                case .completed: break
-                case .failed(let failure): outcome = .failed(spec.timeoutFailure(logs: failure.logs))
-                case .stopped, .released, .suspended: outcome = .failed(spec.timeoutFailure())
-                }
+                outcome = outcome.afterTimeout(of: spec)
             }
         }
         if case .completed = outcome { completedCount += 1 }

@@ -250,18 +250,7 @@ extension Codec {
 
 }
 
-extension ByteWriter {
-    mutating func writeWorkerLease(_ lease: WorkerLease) {
-        writeAttemptID(lease.attempt)
-        writeNodeID(lease.holder)
-    }
-}
-
 extension ByteReader {
-    mutating func readWorkerLease() throws -> WorkerLease {
-        WorkerLease(attempt: try readAttemptID(), holder: try readNodeID())
-    }
-
     /// Reads an array with one element per lease. Unlike `Codec.array`, it is specialized for its elements.
     fileprivate mutating func readPerLease<Element>(
         _ fieldName: String, _ readElement: (inout ByteReader) throws -> Element

@@ -11,6 +11,7 @@ struct LeaseAcquirer: Sendable {
     /// One worker's lease request, and the owners' responses that have been collected so far.
     private struct LeaseRound {
         let request: LeaseRequest
+        /// The leases to renew.
         let held: [WorkerLease]
         /// Whether `held` lists all of the worker's leases. If true, every task owner must be contacted, so that each
         /// owner can revoke any of the worker's leases that `held` does not list.
@@ -28,9 +29,8 @@ struct LeaseAcquirer: Sendable {
 
         init(_ request: LeaseRequest, heldLeases held: [WorkerLease], isFullReport: Bool, view: View) {
             self.request = request
-            // Owners count a listed lease as started, and revoke one that a complete list omits. An unstarted lease ends
-            // long before it needs a renewal.
-            self.held = request.unstartedLeases.isEmpty ? held : held.filter { !request.unstartedLeases.contains($0) }
+            // A prefetched task starts or is released long before its lease needs a renewal.
+            self.held = request.prefetchesAhead ? held.filter { !request.unstartedLeases.contains($0) } : held
             self.isFullReport = isFullReport
             self.view = view
             stopped = LedgerRoutes(held, in: view, ledger: \.attempt.ledger).deleted.map { StoppedLease($0, .lost) }
@@ -48,6 +48,10 @@ struct LeaseAcquirer: Sendable {
                 listsAllLeases: renewsLeases && isFullReport,
                 preferredTasks: selection.preferredTasks, sortKeyLimit: selection.sortKeyLimit,
                 offerLimit: selection.offerLimit)
+            if !request.unstartedLeases.isEmpty {
+                ownerRequest.waiting = ownerRequest.held.filter(request.unstartedLeases.contains)
+                ownerRequest.held.removeAll(where: request.unstartedLeases.contains)
+            }
             ownerRequest.prefetch = UInt32(clamping: selection.prefetch)
             ownerRequest.isFixed = request.isFixed
             if ownerRequest.listsAllLeases {
@@ -80,6 +84,7 @@ struct LeaseAcquirer: Sendable {
                 task.attemptNumber = assignment.attemptNumber
                 task.isPrefetched = index >= wanted
                 task.firstLeasedAt = assignment.firstLeasedAt
+                task.maxRunning = assignment.maxRunning
                 if task.isPrefetched { prefetched.append(task) } else { tasks.append(task) }
             }
         }
@@ -214,7 +219,7 @@ struct LeaseAcquirer: Sendable {
         }
         round.isShort = false
         for ((selection, ownerRequest), grant) in zip(requests, grants) {
-            if !ownerRequest.held.isEmpty, grant?.hasUnknownLeases != false { round.isRenewalIncomplete = true }
+            if !ownerRequest.listed.isEmpty, grant?.hasUnknownLeases != false { round.isRenewalIncomplete = true }
             if let grant { round.add(grant, wanted: selection.wanted) }
             round.isShort = round.isShort || grant?.assignments.count ?? 0 < selection.preferredTasks.count
         }

@@ -27,7 +27,7 @@ final class WorkerLeaseServer {
         _ reply: @escaping @Sendable (WorkerGrant?) -> Void
     ) {
         guard leaseRequest.revokedLedgers.isEmpty else { return revokeGrant(leaseRequest, on: queue, reply) }
-        guard leaseRequest.isLeasing || !leaseRequest.held.isEmpty || leaseRequest.listsAllLeases else {
+        guard leaseRequest.isLeasing || !leaseRequest.listed.isEmpty || leaseRequest.listsAllLeases else {
             return reply(
                 WorkerGrant(
                     holder: node.identity, assignments: [], stopped: [],
@@ -42,7 +42,7 @@ final class WorkerLeaseServer {
         queue.scheduleTurn()
         // A response confirms an extension. After a restart or a failover, the view may name this node as the owner of a
         // ledger that it does not serve.
-        let hasUnknownLeases = !queue.owner.knowsLeases(leaseRequest.held)
+        let hasUnknownLeases = !queue.owner.knowsLeases(leaseRequest.listed)
         if !leaseRequest.isLeasing, hasUnknownLeases { return reply(nil) }
         let extended = queue.owner.ledgersWithUncommittedDurationChanges(of: leaseRequest.held)
         // A fixed lease whose deadline was moved to now must have ended by the time that its holder gets the response.
@@ -213,7 +213,7 @@ final class WorkerLeaseServer {
     private func verdict(for report: AttemptReport, on queue: isolated OwnedQueue) -> WorkerVerdict {
         let record = queue.owner.task(report.attempt.id)
         return WorkerVerdict(
-            isRecorded: report.outcome == .released || queue.owner.hasRecordedOutcome(report.attempt),
+            isRecorded: report.outcome == .released || report.outcome.isSharedCrash || queue.owner.hasRecordedOutcome(report.attempt),
             status: record?.status,
             due: record?.due)
     }

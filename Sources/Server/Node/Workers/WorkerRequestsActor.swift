@@ -38,7 +38,7 @@ actor WorkerRequests: NodeActor {
     private struct CachedLeases {
         var held: Set<WorkerLease>  // Bound: at most the number of leases that one worker holds.
         var renewedAt: Instant
-        /// The leases that the last renewal omitted because they had not started. Their owners may want them stopped.
+        /// The leases that had not started at the last renewal. Their owners must learn of a start at once.
         var omitted: Set<WorkerLease>  // Bound: at most the number of leases that one worker holds.
     }
 
@@ -307,7 +307,8 @@ actor WorkerRequests: NodeActor {
         let held = heldLeases + tasks.map(\.lease)
         if !held.isEmpty { waiting.recordActivity(of: poll.worker) }
         // The owner must learn at once that an at-most-once task has started, or a release would let it start again.
-        guard !tasks.contains(where: { $0.spec.delivery == .atMostOnce }) else {
+        // It must also learn at once whether a suspect is waiting, which must then not be blamed for a crash.
+        guard !tasks.contains(where: { $0.spec.delivery == .atMostOnce || $0.maxRunning != nil }) else {
             leaseCache.remove(poll.worker)
             return
         }

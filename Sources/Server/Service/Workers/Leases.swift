@@ -18,7 +18,7 @@ public struct LeaseRequest: Sendable, Hashable {
     public var leaseDuration: Duration
     /// The leases that the worker currently holds. Nil if the worker does not report them.
     public var heldLeases: [WorkerLease]?
-    /// Those of `heldLeases` that were prefetched and may not have started. They are neither renewed nor counted as started.
+    /// Those of `heldLeases` that may not have started. They are renewed only if the request does not prefetch.
     public var unstartedLeases: Set<WorkerLease> = []  // Bound: `Limits.leasesPerWorker`.
     public var info = WorkerInfo()
     /// Whether the request comes from a node's built-in `EndpointWorker`, which posts tasks to HTTP endpoints. A task
@@ -63,6 +63,8 @@ public struct LeasedTask: Sendable, Hashable {
     public var attemptNumber: UInt32
     /// When the task was first leased. Nil unless the lease is fixed.
     public var firstLeasedAt: Timestamp?
+    /// How many tasks the worker may run while it holds this one, which may crash workers. Nil if there is no limit.
+    public var maxRunning: UInt32?
 
     public init(
         lease: WorkerLease, spec: TaskSpec, parents: [ParentOutcome?], checkpoint: [UInt8] = [],
@@ -142,8 +144,6 @@ extension Limits {
     /// The default duration of a worker's lease, in seconds.
     public static let leaseSeconds = 30
     public static let leaseSecondsRange = 5...3600
-    /// The maximum number of leases that one worker may hold.
-    public static let leasesPerWorker = 1000
     /// The maximum number of distinct task types that the workers of a cluster may serve.
     public static let workerTypes = 1000
     /// How long a task type is kept after a worker last served it. A type that still has unfinished tasks is kept

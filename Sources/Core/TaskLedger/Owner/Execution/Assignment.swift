@@ -26,6 +26,8 @@ public struct Assignment: Hashable, Sendable {
     public var firstLeasedAt: Timestamp?
     /// The number of earlier leases in this run that are known not to have started.
     public var returnedLeases: UInt32 = 0
+    /// For a worker's lease, `TaskRecord.maxRunningOnWorker`.
+    public var maxRunning: UInt32?
 
     public init(
         ledger: LedgerID, id: TaskID, token: FencingToken, spec: TaskSpec, isIsolated: Bool,

@@ -11,6 +11,21 @@ public enum AttemptOutcome: Hashable, Sendable {
     case released
     /// The attempt suspended the task, and a later attempt continues it. See `TaskOwner+Suspension.swift`.
     indirect case suspended(Suspension)
+
+    /// Returns the outcome to record for an attempt that was told to stop at its timeout. A late success still counts,
+    /// because no other attempt of the task has started yet.
+    public func afterTimeout(of spec: TaskSpec) -> AttemptOutcome {
+        switch self {
+        case .completed: self
+        case .failed(let failure): .failed(spec.timeoutFailure(logs: failure.logs))
+        case .stopped, .released, .suspended: .failed(spec.timeoutFailure())
+        }
+    }
+
+    /// Whether the task did nothing wrong, as far as is known: its process died while it ran other tasks too.
+    public var isSharedCrash: Bool {
+        if case .failed(let failure) = self { failure.type == TaskFailure.sharedProcessEnded } else { false }
+    }
 }
 
 /// The outcome of an attempt. The executor resends the report until the task's owner confirms that the report is no

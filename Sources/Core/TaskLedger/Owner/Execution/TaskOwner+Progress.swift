@@ -23,6 +23,7 @@ extension TaskOwner {
         }
         recordExecutorActivity(of: attempt, at: now, timestamp: timestamp)
         if record.isCancellationDue { return .stop(.cancelled) }
+        if leases.workers.hasTimedOut(attempt.id) { return .stop(.timeout) }
         if let progress = update.progress {
             leases.progress[attempt.id] = (attempt, progress)
         }

@@ -11,7 +11,7 @@ public import ApusPrimitives
 /// | the worker releases it | the attempt is interrupted if the worker had listed it, unless the report says that it never started |
 /// | the grant does not reach the worker's node | that node revokes it, and it is no attempt |
 /// | the worker sends nothing for the lease duration | the attempt is interrupted |
-/// | the attempt exceeds its timeout | the attempt fails, as on a node |
+/// | the attempt exceeds its timeout | as on a node, the attempt is told to stop, and fails once it has, or after a grace period |
 /// | the worker lists all its leases without this one | the attempt is interrupted if the worker had listed it before; otherwise it never started |
 ///
 /// The owner reports an expired or cancelled lease to the worker's last known node, which passes the notice on in the
@@ -54,6 +54,9 @@ extension TaskOwner {
                 assignment.firstLeasedAt = record.firstLeasedAt ?? timestamp
                 meters.recordAttemptStart(of: record, attemptNumber: record.attempts + 1, at: now)
             }
+            assignment.maxRunning = record.maxRunningOnWorker
+            // Further tasks would only wait in the worker, while other workers could run them.
+            if let most = assignment.maxRunning { limit = min(limit, Int(most)) }
             self.appendEvent(.leased(record.id, lease), inLedgerAt: index)
             chargeLimits(forStartOf: record, inLedgerAt: index, at: now)
             trackWorkerLease(
@@ -213,7 +216,7 @@ extension TaskOwner {
         for leaseRequest: WorkerLeaseRequest, via contactNode: NodeName, at now: Instant, timestamp: Timestamp
     ) -> [StoppedLease] {
         var stopped: [StoppedLease] = []
-        for lease in leaseRequest.held {
+        for (position, lease) in leaseRequest.listed.enumerated() {
             let attempt = lease.attempt
             guard let index = ledgerIndex(knowing: attempt) else { continue }
             recoverTaskIfNotYetScanned(attempt.id, inLedgerAt: index)
@@ -237,16 +240,21 @@ extension TaskOwner {
                 updateLeaseTimer(for: attempt)
                 // The list includes the leases of the worker's last response. Presume that they have started, because
                 // one may have crashed the worker, unless a wrong guess would break a promise.
-                if record.spec.delivery == .atLeastOnce, leases.workers[attempt.id]?.isPrefetched != true {
-                    recordAttemptsStarted([attempt], at: now, timestamp: timestamp)
+                if record.spec.delivery == .atLeastOnce, leases.workers[attempt.id]?.mayBeUnstarted != true {
+                    recordWorkerStart(of: attempt, at: now, timestamp: timestamp)
                 }
                 continue
             }
             leases.workers.renewLease(of: attempt.id, for: duration, at: now, contactNode: contactNode)
+            let isWaiting = position >= leaseRequest.held.count && !current.isStarted
+            if isWaiting {
+                leases.workers.markWaiting(attempt.id)
+            } else {
+                recordWorkerStart(of: attempt, at: now, timestamp: timestamp)
+            }
             updateLeaseTimer(for: attempt)
-            recordAttemptsStarted([attempt], at: now, timestamp: timestamp)
-            if leaseRequest.leaseMilliseconds != current.workerLeaseMilliseconds {
-                let start = record.startedAt ?? timestamp
+            if !isWaiting, leaseRequest.leaseMilliseconds != current.workerLeaseMilliseconds {
+                let start = task(attempt.id)?.startedAt ?? timestamp
                 self.appendEvent(
                     .started(
                         attempt.id, attempt.token, at: start, workerLeaseMilliseconds: leaseRequest.leaseMilliseconds),
@@ -254,7 +262,11 @@ extension TaskOwner {
                 leases.workers.recordDurationChange(
                     of: attempt.id, atEntrySequence: ledgers[index].primary.copy.last.sequence)
             }
-            if record.isCancelRequested { stopped.append(StoppedLease(lease, .cancelled)) }
+            if record.isCancelRequested {
+                stopped.append(StoppedLease(lease, .cancelled))
+            } else if leases.workers.hasTimedOut(attempt.id) {
+                stopped.append(StoppedLease(lease, .timeout))
+            }
         }
         if leaseRequest.listsAllLeases {
             revokeLeasesNotListed(in: leaseRequest, via: contactNode, at: now, timestamp: timestamp)
@@ -287,10 +299,22 @@ extension TaskOwner {
 
     /// Handles any message from an attempt's executor: marks the attempt as started, and renews a worker's lease.
     mutating func recordExecutorActivity(of attempt: AttemptID, at now: Instant, timestamp: Timestamp) {
-        if let tracked = leases.workers[attempt.id], !tracked.isFixed {
-            leases.workers.renewLease(of: attempt.id, for: tracked.duration, at: now, contactNode: nil)
-            updateLeaseTimer(for: attempt)
+        guard let tracked = leases.workers[attempt.id], !tracked.isFixed else {
+            return recordAttemptsStarted([attempt], at: now, timestamp: timestamp)
         }
+        leases.workers.renewLease(of: attempt.id, for: tracked.duration, at: now, contactNode: nil)
+        recordWorkerStart(of: attempt, at: now, timestamp: timestamp)
+        updateLeaseTimer(for: attempt)
+    }
+
+    /// Records the start of a worker's attempt, unless it is already recorded. A worker starts a task when it receives
+    /// it, but the owner may learn of that seconds later. Only a task that was reported as waiting starts now.
+    private mutating func recordWorkerStart(of attempt: AttemptID, at now: Instant, timestamp: Timestamp) {
+        guard let lease = lease(of: attempt), !lease.isStarted else { return }
+        guard leases.workers[attempt.id]?.isWaiting == true, let timeout = task(attempt.id)?.spec.timeout else {
+            return recordAttemptsStarted([attempt], at: now, timestamp: lease.at)
+        }
+        leases.workers.restartDeadlines(of: attempt, timeout: .milliseconds(Int64(timeout)), at: now)
         recordAttemptsStarted([attempt], at: now, timestamp: timestamp)
     }
 
@@ -310,6 +334,11 @@ extension TaskOwner {
                 let record = ledgers[index].primary.state[id],
                 let lease = record.lease, lease.token == tracked.lease.attempt.token
             else { continue }
+            guard tracked.timedOutAt == nil else {
+                stopTrackingLease(of: id, inLedgerAt: index)
+                failTimedOutAttempt(of: record, lease: lease, inLedgerAt: index, at: now, timestamp: timestamp)
+                continue
+            }
             // The worker did not list this lease, but may still receive it or may have received it after sending the
             // list. An at-most-once task must not run twice, so leave its lease in place until it expires.
             // That is soon if the worker has said that it is exiting.
@@ -369,16 +398,25 @@ extension TaskOwner {
             updateLeaseTimer(for: tracked.lease.attempt)
         } else if now < tracked.nextDeadline {
             updateLeaseTimer(for: tracked.lease.attempt)
+        } else if tracked.timedOutAt != nil {
+            failTimedOutAttempt(of: record, lease: lease, inLedgerAt: index, at: now, timestamp: timestamp)
         } else if tracked.expiresAt <= now || Self.wouldHaveExpired(lease, of: record) {
-            let isBlamed = lease.isStarted || record.hasUnreportedLease
+            let isBlamed = lease.isStarted || record.hasUnreportedLease && !tracked.isWaiting
             interruptAttempt(
                 of: record, lease: lease, countsAgainstTask: isBlamed, inLedgerAt: index, timestamp: timestamp)
         } else {
-            let failure = record.spec.timeoutFailure()
-            failAttempt(
-                of: record, lease: lease, failure: failure, by: lease.holder.name, inLedgerAt: index, at: now,
-                timestamp: timestamp)
+            // The attempt keeps its lease while it stops, so that its key's next task and its own retry do not overlap it.
+            leases.workers.requestStopAfterTimeout(of: record.id, at: now)
+            updateLeaseTimer(for: tracked.lease.attempt)
         }
+    }
+
+    private mutating func failTimedOutAttempt(
+        of record: TaskRecord, lease: Lease, inLedgerAt index: Int, at now: Instant, timestamp: Timestamp
+    ) {
+        failAttempt(
+            of: record, lease: lease, failure: record.spec.timeoutFailure(), by: lease.holder.name, inLedgerAt: index,
+            at: now, timestamp: timestamp)
     }
 
     /// Returns whether a lease whose attempt has timed out would have expired first, had a pause of its owner not
@@ -409,11 +447,14 @@ extension TaskOwner {
                     // The lease belongs to a different holder, so acknowledge the request without applying the report.
                     return true
                 }
+                if leases.workers.hasTimedOut(attempt.id), !report.isUnstarted {
+                    report.outcome = report.outcome.afterTimeout(of: record.spec)
+                }
                 // Record the attempt's start first, because a short attempt can finish before the worker has reported
                 // that start.
                 if report.outcome != .released {
-                    recordAttemptsStarted([attempt], at: now, timestamp: lease.at)
-                } else if !lease.isStarted, leases.workers[attempt.id]?.isPrefetched == true {
+                    recordWorkerStart(of: attempt, at: now, timestamp: timestamp)
+                } else if !lease.isStarted, leases.workers[attempt.id]?.mayBeUnstarted == true {
                     report.isUnstarted = true
                 } else if lease.isStarted, !report.isUnstarted {
                     // Workers also release attempts that they have interrupted, and an at-most-once task must not start
@@ -452,6 +493,8 @@ extension TaskOwner {
 }
 
 extension Limits {
+    /// The maximum number of leases that one worker may hold.
+    public static let leasesPerWorker = 1000
     /// The maximum number of tasks that a worker can prefetch in one request.
     public static let prefetchTasks = 100
     /// The delay of a grant up to which its deadlines are left unchanged, which saves work for each task.
@@ -461,4 +504,8 @@ extension Limits {
     /// The time by which a paused owner postpones the deadlines of a worker's lease at each check. An owner is paused
     /// while it is draining or has lost its permit to start tasks.
     static let pausedLeaseCheckInterval = Duration.seconds(1)
+    /// How long a timed-out attempt keeps its lease unless its worker renews it. A worker that polls does so within 2 s.
+    public static let timeoutNoticePeriod = Duration.milliseconds(2500)
+    /// How long a timed-out attempt keeps its lease at most. The Python worker kills a function after 5 s.
+    public static let timeoutGracePeriod = Duration.seconds(10)
 }
