@@ -19,9 +19,11 @@ from apus.context import Context
 from apus.encoding import describe_non_json, to_json
 from apus.errors import NotJSON
 from apus.hooks import Hooks
+from apus.key_templates import TEMPLATE_OPTIONS, literal_key
 from apus.limits import DEFAULTS_MEMBER, RESULTS_MEMBER
 from apus.options import ScheduleOption, options_to_json
 from apus.payloads import fill_in_results, incompatible_payload, join_payloads, payload_arguments, permanent_failure
+from apus.placeholders import Placeholder, compute_without
 from apus.policy import Queue
 from apus.serialization import Mismatch, Serializer, SerializerFactory
 
@@ -182,7 +184,7 @@ class Definition:
         except NotJSON as error:
             reasons = (describe_non_json(value, f"{self.name}({name})", ()) for name, value in values.items())
             raise NotJSON(next(filter(None, reasons), f"{error}")) from None
-        return Call(self, payload, self._resolve_options(options, bound) if options else {}, size, steps, options.get("submit_timeout"))
+        return Call(self, payload, self._resolve_options(options, bound, steps) if options else {}, size, steps, options.get("submit_timeout"))
 
     @property
     def _submit_signature(self) -> inspect.Signature:
@@ -197,17 +199,26 @@ class Definition:
         except TypeError as error:
             raise TypeError(f"{self.name}(): {error}") from None
 
-    def _resolve_options(self, options: dict[str, typing.Any], arguments: dict[str, typing.Any]) -> dict[str, typing.Any]:
-        """Calls the options that are computed from the arguments, and converts all options to JSON."""
-        bound = inspect.BoundArguments(self._submit_signature, arguments)
-        bound.apply_defaults()
-        resolved = {name: value(*bound.args, **bound.kwargs) if callable(value) else value for name, value in options.items()}
-        if isinstance(unique := resolved.get("unique"), dict) and callable(unique.get("key")):
-            resolved["unique"] = unique | {"key": _literal_key(unique["key"](*bound.args, **bound.kwargs))}
-        elif callable(options.get("unique")):
-            resolved["unique"] = unique | {"key": _literal_key(unique.get("key"))} if isinstance(unique, dict) else _literal_key(unique)
+    def _resolve_options(
+        self, options: dict[str, typing.Any], arguments: dict[str, typing.Any], steps: dict[str, typing.Any]
+    ) -> dict[str, typing.Any]:
+        """Calls the options that are computed from the arguments, and converts all options to JSON. `steps`: the arguments without a value."""
+        resolved = dict(options)
+        for name, value in options.items():
+            if callable(value) or name == "unique" and isinstance(value, dict) and callable(value.get("key")):
+                compute = functools.partial(self._compute_option, name, value, arguments)
+                resolved[name] = compute_without(steps, compute, self.name, name) if steps else compute({})
         self._check_unique(resolved)
         return options_to_json(resolved)
+
+    def _compute_option(self, name: str, option: typing.Any, arguments: dict[str, typing.Any], replacements: dict[str, typing.Any]) -> typing.Any:
+        bound = inspect.BoundArguments(self._submit_signature, arguments | replacements)
+        bound.apply_defaults()
+        value = option(*bound.args, **bound.kwargs) if callable(option) else option
+        if name == "unique" and isinstance(value, dict):
+            key = value.get("key")
+            return value | {"key": literal_key(key(*bound.args, **bound.kwargs) if callable(key) else key)}
+        return literal_key(value) if name in TEMPLATE_OPTIONS else value
 
     def _dump_argument(self, name: str, value: typing.Any) -> typing.Any:
         try:
@@ -301,23 +312,13 @@ def _registered_definition(task_type: str) -> Definition:
     return default_definitions[task_type]
 
 
-class Placeholder:
-    """Stands for a value that a workflow step receives when it runs."""
-
-    @staticmethod
-    def stands_for(argument: typing.Any) -> bool:
-        return isinstance(argument, Placeholder) or (
-            isinstance(argument, (list, tuple)) and bool(argument) and all(isinstance(item, Placeholder) for item in argument)
-        )
-
-
 @dataclasses.dataclass(frozen=True)
 class Call(typing.Generic[R]):
     """A call that has not been submitted yet. Calls with the same function and arguments are equal."""
 
     definition: Definition
     payload: typing.Any
-    #: Fields of `POST /api/tasks`.
+    #: Fields of `POST /api/tasks`. With `promised`, a value may be an `UncomputableOption`.
     options: dict[str, typing.Any] = dataclasses.field(default_factory=dict, compare=False)
     #: The payload's size in bytes.
     size: int = dataclasses.field(default=0, compare=False, repr=False)
@@ -336,8 +337,3 @@ class Call(typing.Generic[R]):
                 "of submitting it"
             )
         return {"task_type": self.definition.name, "payload": self.payload} | self.options
-
-
-def _literal_key(key: typing.Any) -> typing.Any:
-    """Escapes the braces in a computed unique key, so that nodes do not expand it as a template."""
-    return key.replace("%", "%25").replace("{", "%7B") if isinstance(key, str) and "{{" in key else key

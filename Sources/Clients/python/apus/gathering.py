@@ -8,6 +8,7 @@ import typing
 
 from apus.attempt_client import AttemptClient
 from apus.errors import Failure, Refused
+from apus.key_templates import literal_key
 from apus.limits import KEY_CONFLICT
 
 #: The name of the list parameter, or None for a raw payload; the items as JSON; and the items as the function received them.
@@ -29,7 +30,7 @@ def resubmit_items(client: AttemptClient | None, task_id: str, task_type: str, b
     if len(received) == 1 or not client:
         raise Failure("the attempt failed because the function called again() to retry the task's item", type="item_failed")
     task = client.task(task_id)
-    options = {field: task[field] for field in _INHERITED_FIELDS if task[field] is not None}
+    options = {field: literal_key(task[field]) if field == "fairness_key" else task[field] for field in _INHERITED_FIELDS if task[field] is not None}
     for position in positions:
         payload = {parameter: [serialized[position]]} if parameter else [serialized[position]]
         try:

@@ -17,6 +17,7 @@ from apus.aliases import Duration
 from apus.codec import current_codec
 from apus.definition import Call
 from apus.errors import Refused, TaskFailed, Unavailable
+from apus.key_templates import with_unescaped_keys
 from apus.keys import task_kind
 from apus.limits import FILE_TRANSFER_SECONDS, FINAL_STATUSES, GENERATED_KEY_SECONDS, MAX_FILE_BYTES, MAX_KEY_SECONDS
 from apus.options import TaskId, option_to_json, options_to_json, path_segment
@@ -163,6 +164,8 @@ class Operations:
 
     async def call(self, method: str, path: str, body: typing.Any = None) -> typing.Any:
         """Sends any request of the HTTP API: `client.call("PATCH", "/api/queues/mail", {"rate_limit": 5})`."""
+        if path.startswith("/api/subscriptions/"):
+            body = with_unescaped_keys(body)
         return await self._request(method, path, current_codec().write_tasks(body, path))
 
     async def cancel(self, id: str) -> None:

@@ -11,6 +11,7 @@ import urllib.parse
 
 from apus.aliases import Computed, Duration
 from apus.errors import Refused
+from apus.placeholders import reject_placeholders
 from apus.serialization import to_seconds
 from apus.transport.timeouts import check_timeout
 
@@ -109,7 +110,10 @@ def option_to_json(value: typing.Any) -> typing.Any:
 
 
 def options_to_json(options: collections.abc.Mapping[str, typing.Any]) -> dict[str, typing.Any]:
-    return {name: option_to_json(value) for name, value in options.items() if name != "submit_timeout"}
+    converted = {name: option_to_json(value) for name, value in options.items() if name != "submit_timeout"}
+    for name, value in converted.items():
+        reject_placeholders(name, value)
+    return converted
 
 
 def check_option_names(options: dict[str, typing.Any], names: collections.abc.Iterable[str], owner: str) -> dict[str, typing.Any]:

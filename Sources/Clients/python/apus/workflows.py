@@ -15,13 +15,14 @@ import uuid
 
 from apus.aliases import Duration, R
 from apus.codec import current_codec
-from apus.definition import Call, Definition, Placeholder
+from apus.definition import Call, Definition
 from apus.encoding import to_json
 from apus.errors import Refused
 from apus.limits import FINAL_STATUSES, RESULTS_MEMBER
 from apus.operations import Operations, default_operations
 from apus.options import as_list, check_option_names, option_to_json, options_to_json
 from apus.payloads import GROUP_SOURCE
+from apus.placeholders import Placeholder, UncomputableOption
 from apus.tasks import TaskHandle
 from apus.tracing import submission_headers
 from apus.transport.nodes import TimeBudget, backoff_delays, run_blocking
@@ -56,9 +57,13 @@ class _UndoWithoutResult(typing.Protocol):
 _Undo: typing.TypeAlias = "_UndoWithResult[R] | _UndoWithoutResult | Call[typing.Any] | Workflow | str | JSON | None"
 
 
-@dataclasses.dataclass(frozen=True)
+@dataclasses.dataclass(frozen=True, repr=False)
 class _Signal(Placeholder):
     name: str
+
+    @property
+    def _source(self) -> str:
+        return f"signal {self.name}"
 
 
 @dataclasses.dataclass(eq=False, repr=False)
@@ -85,8 +90,9 @@ class Step(Placeholder, typing.Generic[R]):
         """The step itself, typed as its result, so that mypy can check it as an argument."""
         return typing.cast(R, self)
 
-    def __repr__(self) -> str:
-        return f"<step {self.ref}>"
+    @property
+    def _source(self) -> str:
+        return f"step {self.ref}"
 
     @property
     def _may_be_grouped(self) -> bool:
@@ -127,6 +133,14 @@ def _copy_lists(arguments: dict[str, typing.Any]) -> dict[str, typing.Any]:
     return {name: value if isinstance(value, Placeholder) else list(value) for name, value in arguments.items()}
 
 
+def _require_computed(task: JSON) -> JSON:
+    """Raises if one of the task's final options could not be computed."""
+    for value in task.values():
+        if isinstance(value, UncomputableOption):
+            raise TypeError(f"{value}")
+    return task
+
+
 class Workflow:
     """A graph of steps that depend on each other:
 
@@ -145,11 +159,10 @@ class Workflow:
         check_option_names(options, _WORKFLOW_OPTIONS, "apus.Workflow")
         self._submit_timeout = shortest_submit_timeout(options.pop("submit_timeout", None))
         self._call_timeouts: set[Duration | None] = set()
-        self._options = ({"name": name} if name else {}) | {
-            member: self._follow_up(value) if member in _FOLLOW_UPS else option_to_json(value)
-            for member, value in options.items()
-            if value is not None
-        }
+        self._options: JSON = {"name": name} if name else {}
+        for member, value in options.items():
+            if value is not None:
+                self._options |= {member: self._follow_up(value)} if member in _FOLLOW_UPS else options_to_json({member: value})
         self._steps: dict[str, Step[typing.Any]] = {}
         #: The members of each group that a step waits for, by group name.
         self._awaited_groups: dict[str, list[Step[typing.Any]]] = {}
@@ -192,9 +205,8 @@ class Workflow:
         self._call_timeouts.add(shortest_submit_timeout(options.get("submit_timeout")))
         after = options.pop("after", ())
         call = task if isinstance(task, Call) else None
-        step: Step[typing.Any] = Step(
-            ref, self, number, body | options_to_json(options), call.definition if call else None, _copy_lists(call.promised) if call else {}, []
-        )
+        body = _require_computed(body | options_to_json(options))
+        step: Step[typing.Any] = Step(ref, self, number, body, call.definition if call else None, _copy_lists(call.promised) if call else {}, [])
         self._set_parents(step, [after] if isinstance(after, Placeholder) else as_list(after))
         self._steps[ref] = step
         return step
@@ -232,7 +244,7 @@ class Workflow:
             return self._task(task)
         call = task.call(_Signal("")) if task.definition.parameters and not task.definition.has_payload else task.call()
         # The step that it undoes is its only parent.
-        return self._task(call) | ({"payload": {RESULTS_MEMBER: dict.fromkeys(call.promised, 0)}} if call.promised else {})
+        return _require_computed(self._task(call)) | ({"payload": {RESULTS_MEMBER: dict.fromkeys(call.promised, 0)}} if call.promised else {})
 
     def _set_parents(self, step: Step[typing.Any], after: list[typing.Any]) -> None:
         lists: dict[str | None, list[typing.Any]] = {

@@ -54,7 +54,7 @@ def submission_options(task: typing.Any, args: typing.Any, kwargs: typing.Any) -
             return value
         bound = inspect.signature(task.func).bind(*context, *args, **kwargs)
         bound.apply_defaults()
-        # It stays a function because a computed unique key is escaped, while a constant one is a template.
+        # It stays a function because a computed key is escaped, while a constant one is a template.
         return lambda _payload: value(*bound.args[len(context) :], **bound.kwargs)
 
     values = {name: bind(value) for name, value in options_of(task.func).items() if name not in HANDLER_OPTIONS}
