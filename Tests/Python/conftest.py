@@ -68,7 +68,7 @@ def isolated_module(request):
         # Otherwise `apus.testing.Node` would run an installed executable, or the newest build.
         unittest.mock.patch.dict(os.environ, APUS_PROGRAM=BINARY),
         unittest.mock.patch.object(sys, "path", list(sys.path)),
-        unittest.mock.patch.object(process_state, "codec", None),
+        unittest.mock.patch.multiple(process_state, codec=None, replaced_types=frozenset()),
         restored_logging(),
     ):
         yield

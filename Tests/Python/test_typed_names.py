@@ -1,11 +1,15 @@
 """How functions are mapped to task type names, and how name conflicts are handled."""
 
+import contextlib
+import sqlite3
 import subprocess
 import sys
+import zlib
 
 import apus
 import pytest
-from apus.testing import Cluster, NotInMemory
+from apus.process_state import process_state
+from apus.testing import Cluster
 from harness import LIBRARY
 
 
@@ -15,34 +19,72 @@ def test_the_library_lists_the_same_built_in_types_as_a_node(node):
     assert served == apus.limits.BUILTIN_TASK_TYPES - {"exec"}
 
 
-def test_a_function_named_like_a_built_in_type_is_rejected():
+@pytest.fixture
+def registry(monkeypatch):
+    """A registry with its own `send_email`, in a process that has a codec."""
+    monkeypatch.setattr(process_state, "replaced_types", frozenset())
+    monkeypatch.setattr(process_state, "codec", None)
+    apus.use_codec(zlib.compress, zlib.decompress)
     registry = apus.Registry()
 
-    def send_email(to: str) -> None: ...
-    def resize(photo: str) -> None: ...
+    @registry.task
+    def send_email(to: str) -> str:
+        return f"sent to {to}"
 
-    with pytest.raises(ValueError, match=r"'send_email' is a built-in.*would never be called: .*task_type=\"test_typed_names\.send_email\""):
-        registry.task(send_email)
-    with pytest.raises(ValueError, match="'image' is a built-in task type"):
-        registry.task(former=("image",))(resize)
-    registry.task(task_type="mails.send")(send_email)
-    assert send_email.call("ann").body == {"task_type": "mails.send", "payload": {"to": "ann"}}
-    assert list(registry.handlers) == ["mails.send"]
-    # The raw form stays allowed for compatibility, but the built-in handler takes precedence.
-    worker = apus.Registry()
-    worker.task("echo")(lambda payload: "mine")
-    worker.task("http")(lambda payload: "mine")
-    with Cluster(worker) as cluster:
-        assert cluster.client.result(cluster.client.submit("echo", 7)) == 7
+    return registry
 
-        @cluster.task
-        def image(url: str) -> str:
-            return url
 
-        assert image.submit("a").result() == "a"
-        cluster.client.submit("http", {})
-        with pytest.raises(NotInMemory):
-            cluster.run()
+def test_a_function_replaces_the_built_in_type_of_its_name(registry):
+    registry.task("sleep")(lambda payload: "mine")
+    registry.task("gather")(lambda payload: "mine")
+    with Cluster(registry) as cluster:
+        assert registry.handlers["send_email"].submit("ann").result() == "sent to ann"
+        assert [cluster.client.result(cluster.client.submit(name)) for name in ("sleep", "gather")] == ["mine", {"parents": []}]
+        cluster.task("http")(lambda payload: "a stub")
+    assert [name for name in sorted(apus.limits.BUILTIN_TASK_TYPES) if process_state.codec.covers(name)] == ["send_email", "sleep"]
+    # A program that only submits by name can list the type.
+    apus.use_codec(zlib.compress, zlib.decompress, types=["image", "e*"])
+    assert [name for name in sorted(apus.limits.BUILTIN_TASK_TYPES) if process_state.codec.covers(name)] == ["image"]
+
+
+def test_every_submission_claims_a_replaced_type_and_encodes_its_payload(registry, monkeypatch, tmp_path):
+    send_email, requests = registry.handlers["send_email"], []
+    by_call, by_name = apus.Workflow(), apus.Workflow()
+    by_call.add(send_email.call("ann"))
+    by_name.add("send_email", {"to": "ann"})
+    with contextlib.closing(sqlite3.connect(tmp_path / "shop.db")) as database, database:
+        apus.create_outbox(database)
+        send_email.submit_in(database, "ann")
+    route = Cluster._route
+
+    def record(cluster, method, path, body, headers):
+        requests.append((headers.get("Apus-Declared"), b'"ann"' in body))
+        return route(cluster, method, path, body, headers)
+
+    monkeypatch.setattr(Cluster, "_route", record)
+    with Cluster(registry) as cluster:
+        send_email.submit("ann")
+        cluster.client.submit("send_email", {"to": "ann"})
+        apus.submit_many([send_email.call("ann")])
+        by_call.submit()
+        by_name.submit()
+        apus.Relay(f"sqlite:{tmp_path}/shop.db").drain()
+        cluster.client.submit("echo", "ann")
+    assert requests == [('"send_email";handler', False)] * 6 + [(None, True)]
+
+
+def test_a_function_cannot_replace_a_type_that_workflows_need():
+    registry = apus.Registry()
+
+    def gather() -> None: ...
+
+    with pytest.raises(ValueError, match=r"'gather' is a built-in.*would never be called: .*task_type=\"test_typed_names\.gather\""):
+        registry.task(gather)
+    with pytest.raises(ValueError, match="'for_each' is a built-in task type"):
+        registry.task(task_type="crops.gather", former=("for_each",))(gather)
+    registry.task(task_type="crops.gather")(gather)
+    assert gather.call().body == {"task_type": "crops.gather", "payload": {}}
+    assert list(registry.handlers) == ["crops.gather"]
 
 
 def test_two_functions_with_the_same_name_are_rejected():

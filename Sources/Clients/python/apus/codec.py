@@ -16,7 +16,7 @@ from apus.aliases import A
 from apus.encoding import to_json
 from apus.errors import Undecodable
 from apus.key_templates import find_payload_template
-from apus.limits import BUILTIN_TASK_TYPES, ENCODED_MEMBER
+from apus.limits import BUILTIN_TASK_TYPES, ENCODED_MEMBER, WORKFLOW_TASK_TYPES
 from apus.logs import log
 from apus.process_state import process_state
 
@@ -79,8 +79,9 @@ def use_codec(encode: _Transform, decode: _Transform, *, types: collections.abc.
     """Makes all clients and workers in this process encode task data: `apus.use_codec(zlib.compress, zlib.decompress)`.
 
     - `encode`: takes JSON as bytes, and returns any bytes. `decode` reverses it.
-    - `types`: the task types whose payloads, results, checkpoints and log lines are encoded, as names or patterns such as "pay.*". Built-in
-      types are never encoded. "apus.wait" stands for the values of `complete` and `signal`. Decoding applies to all types.
+    - `types`: the task types whose payloads, results, checkpoints and log lines are encoded, as names or patterns such as "pay.*". A pattern
+      matches a built-in type only if this program defines a function for it. "apus.wait" stands for the values of `complete` and `signal`.
+      Decoding applies to all types.
     """
     if not callable(encode) or not callable(decode):
         raise TypeError("use_codec takes two functions from bytes to bytes, such as zlib.compress and zlib.decompress")
@@ -111,8 +112,11 @@ class Codec(PlainCodec):
         return bytes(data)
 
     def covers(self, task_type: typing.Any) -> bool:
-        if not isinstance(task_type, str) or task_type in BUILTIN_TASK_TYPES or task_type.startswith("apus.") and task_type != _WAIT_TYPE:
+        if not isinstance(task_type, str) or task_type in WORKFLOW_TASK_TYPES or task_type.startswith("apus.") and task_type != _WAIT_TYPE:
             return False
+        if task_type in BUILTIN_TASK_TYPES and task_type not in process_state.replaced_types:
+            # Nodes must read the payload, unless another program handles the type, which a pattern cannot express.
+            return task_type in self.types
         return any(task_type == pattern or fnmatch.fnmatchcase(task_type, pattern) for pattern in self.types)
 
     def write(self, task_type: str, value: typing.Any, label: str) -> typing.Any:

@@ -26,10 +26,12 @@ MAX_BATCH_BYTES = 4 << 20
 GENERATED_KEY_SECONDS = 600
 MAX_KEY_SECONDS = 31_536_000
 FINAL_STATUSES = ("completed", "failed", "cancelled", "expired")
-#: Task types that nodes run themselves, so a worker might never receive them. `exec` exists only on nodes that are configured with programs.
+#: Task types that nodes run themselves, unless an application has a handler for them. `exec` exists only on nodes that are configured with programs.
 BUILTIN_TASK_TYPES = frozenset(
     {"data", "echo", "email", "exec", "fail", "for_each", "gather", "http", "image", "noop", "process", "send_email", "sleep"}
 )
+#: The built-in types that workflows depend on, which an application cannot replace.
+WORKFLOW_TASK_TYPES = frozenset({"for_each", "gather"})
 #: The payload member that holds the arguments which equal their defaults.
 DEFAULTS_MEMBER = "apus:defaults"
 #: The member of a serialized pydantic model that lists the fields which are not in `model_fields_set`.

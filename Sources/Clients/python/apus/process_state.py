@@ -11,6 +11,8 @@ import typing
 class ProcessState:
     #: The codec that `use_codec` has installed, or None. Read it with `current_codec`.
     codec: typing.Any = None
+    #: The built-in task types for which this program defines its own function.
+    replaced_types: frozenset[str] = frozenset()
 
 
 process_state = ProcessState()

@@ -17,9 +17,10 @@ from apus.chunks import ChunkDefinition
 from apus.definition import Definition, default_definitions
 from apus.errors import Failure
 from apus.hooks import Hooks, is_main_module_copy
-from apus.limits import BUILTIN_TASK_TYPES
+from apus.limits import BUILTIN_TASK_TYPES, WORKFLOW_TASK_TYPES
 from apus.options import Options, Policy, check_option_names, option_to_json
 from apus.policy import Queue
+from apus.process_state import process_state
 from apus.tasks import Task
 
 if typing.TYPE_CHECKING:
@@ -66,7 +67,7 @@ class Registry:
         self.definitions: dict[str, Definition] = {}
         self.handlers: dict[str, Handler] = {}
         #: Reserved task types, which only raw-payload functions may use.
-        self.taken = BUILTIN_TASK_TYPES
+        self.taken = WORKFLOW_TASK_TYPES
         self._around = Hooks()
         self._lifespan = Hooks()
 
@@ -150,6 +151,11 @@ class Registry:
         if not existing or not is_main_module_copy(underlying_function(existing), underlying_function(function)):
             self.definitions.update(dict.fromkeys(task_types, definition))
             self.handlers.update(dict.fromkeys(task_types, function))
+        self._replace_builtin_types(task_types)
+
+    def _replace_builtin_types(self, task_types: collections.abc.Iterable[str]) -> None:
+        """From now on, submissions and the codec treat these types as the application's."""
+        process_state.replaced_types |= BUILTIN_TASK_TYPES.intersection(task_types) - WORKFLOW_TASK_TYPES
 
     def around(self, hook: H) -> H:
         """Wraps each attempt in a generator function with one `yield`. An `async` hook wraps only `async` functions."""
@@ -167,6 +173,7 @@ class Registry:
         function, definition = self.handlers[task_type], self.definitions.get(task_type)
         if not definition or definition.function is not function:
             definition = self.definitions[task_type] = Definition(task_type, function, around=self._around)
+            self._replace_builtin_types([task_type])
         return definition
 
 

@@ -20,8 +20,8 @@ from apus.limits import KEY_CONFLICT, MAX_BATCH_BYTES, MAX_KEY_SECONDS
 from apus.logs import log, log_to_stderr
 from apus.outbox import Row, RowFailure, Table
 from apus.relay_database import Connect, connector, open_table
+from apus.tracing import declared_header
 from apus.transport.blocking import Transport
-from apus.transport.http import quote_header
 from apus.transport.nodes import backoff_delays
 from apus.worker.timing import TICK_SECONDS
 
@@ -205,7 +205,7 @@ class Relay:
                     b"[" + b",".join(submissions[row].body for row in batch) + b"]",
                     _REQUEST_TIMEOUT_SECONDS,
                     required={"results": list},
-                    headers={"Apus-Declared": ", ".join(map(quote_header, types))} if types else {},
+                    headers={"Apus-Declared": declared_header(types)} if types else {},
                 )["results"]
             except Refused as error:
                 if error.status not in _ROW_CAUSED_STATUSES:

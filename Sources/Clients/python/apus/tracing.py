@@ -9,6 +9,7 @@ import functools
 import sys
 import typing
 
+from apus.process_state import process_state
 from apus.transport.http import quote_header
 from apus.version import __version__
 
@@ -42,11 +43,17 @@ def _span(operation: str, task_type: str, attributes: dict[str, typing.Any], car
 
 def submission_headers(task_types: collections.abc.Iterable[str], *, are_declared: bool = True) -> contextlib.AbstractContextManager[dict[str, str]]:
     """Traces a submission, and yields its headers. With `are_declared`, the cluster accepts types that no worker has served yet."""
-    plain, quoted = _join_task_types(frozenset(task_types))
-    return trace_span("send", plain, {}, {"Apus-Declared": quoted} if are_declared else {})
+    names, replaced = frozenset(task_types), process_state.replaced_types
+    plain, quoted = _join_task_types(names, replaced)
+    return trace_span("send", plain, {}, {"Apus-Declared": quoted} if are_declared or names & replaced else {})
+
+
+def declared_header(task_types: collections.abc.Iterable[str]) -> str:
+    """The value of `Apus-Declared`. The parameter `handler` tells nodes to stop running their built-in type of that name."""
+    return _join_task_types(frozenset(task_types), process_state.replaced_types)[1]
 
 
 @functools.lru_cache(maxsize=256)
-def _join_task_types(task_types: frozenset[str]) -> tuple[str, str]:
+def _join_task_types(task_types: frozenset[str], replaced: frozenset[str]) -> tuple[str, str]:
     names = sorted(task_types)
-    return ", ".join(names), ", ".join(map(quote_header, names))
+    return ", ".join(names), ", ".join(quote_header(name) + (";handler" if name in replaced else "") for name in names)

@@ -23,6 +23,7 @@ from apus.operations import Operations, default_operations
 from apus.options import as_list, check_option_names, option_to_json, options_to_json
 from apus.payloads import GROUP_SOURCE
 from apus.placeholders import Placeholder, UncomputableOption
+from apus.process_state import process_state
 from apus.tasks import TaskHandle
 from apus.tracing import submission_headers
 from apus.transport.nodes import TimeBudget, backoff_delays, run_blocking
@@ -226,6 +227,7 @@ class Workflow:
             self._call_timeouts |= task._call_timeouts
             return {"task_type": "apus.workflow", "payload": task.body}
         if isinstance(task, str):
+            self._types |= process_state.replaced_types & {task}
             return {"task_type": task, "payload": payload}
         if not isinstance(task, Call):
             raise TypeError(f"a step must be a call such as add.call(1), a workflow, or the name of a type, got {task!r:.80}")

@@ -22,6 +22,17 @@ _SHARED_GROUP = "(for_each)"
 Add = collections.abc.Callable[[list[JSON]], JSON]
 
 
+class StubRegistry(apus.Registry):
+    """Functions that stand in for those of nodes or other programs. Any name is allowed, and a built-in type remains built-in."""
+
+    def __init__(self) -> None:
+        super().__init__()
+        self.taken = frozenset()
+
+    def _replace_builtin_types(self, task_types: collections.abc.Iterable[str]) -> None:
+        pass
+
+
 def _wrong(message: str, type: str = "invalid_payload") -> apus.Failure:
     return apus.Failure(message, type=type, retryable=False)
 
@@ -37,7 +48,7 @@ def _members(payload: typing.Any, *known: str) -> JSON:
 
 def registry(workflow_of: collections.abc.Callable[[str], tuple[str, Add] | None], routes: Routes) -> apus.Registry:
     """`workflow_of` returns a task's ref and a function that extends its workflow, or None if it is in no workflow."""
-    made = apus.Registry()
+    made = StubRegistry()
 
     @made.task("echo")
     def echo(payload: typing.Any) -> typing.Any:

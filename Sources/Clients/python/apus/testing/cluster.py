@@ -15,7 +15,7 @@ import typing
 import apus
 from apus import declare
 from apus.codec import current_codec
-from apus.limits import BUILTIN_TASK_TYPES
+from apus.limits import BUILTIN_TASK_TYPES, WORKFLOW_TASK_TYPES
 from apus.registry import default_registry
 
 from . import builtin_types
@@ -47,8 +47,7 @@ class Cluster:
         self._ledger = WaitingLedger(int(start * 1000), self._known)
         self._routes = Routes(self._ledger, self._stop)
         #: The test's replacements for task functions.
-        self._substitutes = apus.Registry()
-        self._substitutes.taken = frozenset()
+        self._substitutes = builtin_types.StubRegistry()
         #: Like `apus.task`: registers a replacement for a task function, or for a type that another program serves.
         self.task = self._substitutes.task
         builtin = builtin_types.registry(self._workflow_of, self._routes)
@@ -228,8 +227,8 @@ class Cluster:
 
     def _registry_of(self, task: Task) -> apus.Registry:
         name = task.spec.task_type
-        # Nodes run built-in types themselves, even if a function of the application has the same name.
-        registries = [self._substitutes, self._registries[-1]] if name in BUILTIN_TASK_TYPES else self._registries
+        # Nodes run the types that workflows depend on, even if a function of the application has the same name.
+        registries = [self._substitutes, self._registries[-1]] if name in WORKFLOW_TASK_TYPES else self._registries
         found = next((registry for registry in registries if name in registry.handlers), None)
         if found:
             return found
