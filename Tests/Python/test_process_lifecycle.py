@@ -1,5 +1,6 @@
 """How `python -m apus worker` starts, supervises and replaces its child processes."""
 
+import argparse
 import contextlib
 import os
 import pathlib
@@ -15,6 +16,7 @@ import urllib.request
 
 import pytest
 import test_process_worker
+from apus.worker import command, supervisor
 from harness import ATTEMPT_TIMEOUT_SECONDS, LIBRARY, Node, free_port, until
 
 pytestmark = pytest.mark.second_tier
@@ -280,6 +282,13 @@ def test_an_import_failure_exits_with_code_78(start_worker, source, message):
 def test_an_invalid_option_exits_with_code_2(start_worker):
     worker = start_worker(PID, "--slots", "many")
     assert worker.wait_for_exit(10) == 2 and "--slots: must be between 1 and 1000, got 'many'" in worker.output
+
+
+@pytest.mark.parametrize(("names", "queues"), [(["a,b"], ["a", "b"]), (["a", "b, c"], ["a", "b", "c"]), ([","], None)])
+def test_queues_are_separated_by_commas_or_spaces(monkeypatch, names, queues):
+    monkeypatch.setattr(supervisor, "run", lambda settings: settings.queues)
+    command.add(parser := argparse.ArgumentParser())
+    assert command.run(parser.parse_args(["tasks", "--node", "http://127.0.0.1:1", "--queues", *names])) == (queues or 2)
 
 
 def test_modules_can_be_selected_by_pattern_or_file_path(start_worker, node):

@@ -23,7 +23,14 @@ def add(parser: argparse.ArgumentParser) -> None:
         metavar="N",
         help=("number of `async` tasks to run concurrently, in one additional process (default: 100)"),
     )
-    option("--queues", nargs="+", action="extend", default=[], metavar="QUEUE", help="take tasks only from these queues (default: all)")
+    option(
+        "--queues",
+        nargs="+",
+        action="extend",
+        default=[],
+        metavar="QUEUE",
+        help="take tasks only from these queues, separated by commas or spaces (default: all)",
+    )
     option("--name", default="", help="the worker's name in the cluster (default: the host name)")
     option("--app", default="", help="the application and its version, such as 'shop 41', for `apus workers` and the dashboard")
     option("--max-tasks", type=_positive, default=0, metavar="N", help="replace a process after this many tasks")
@@ -69,6 +76,9 @@ def run(options: argparse.Namespace) -> int:
     nodes = options.node or [url for url in re.split(r"[\s,]+", os.environ.get("APUS_URL", "")) if url]
     if not nodes:
         return _usage_error("no node URL is configured; pass --node http://127.0.0.1:8000, or set APUS_URL")
+    queues = [name.strip() for text in options.queues for name in text.split(",")]
+    if not all(queues):
+        return _usage_error("--queues has an empty name; give names such as mail,reports")
     try:
         Client(*nodes)
     except ValueError as error:
@@ -80,7 +90,7 @@ def run(options: argparse.Namespace) -> int:
             slots=options.slots,
             async_slots=options.async_slots,
             name=options.name,
-            queues=options.queues,
+            queues=queues,
             stop_seconds=options.stop_seconds,
             max_tasks=options.max_tasks,
             max_memory_bytes=options.max_memory,
