@@ -144,6 +144,8 @@ class Context(AttemptScoped):
     _stop: threading.Event = dataclasses.field(default_factory=threading.Event, repr=False)
     _reason: list[str] = dataclasses.field(default_factory=list, repr=False)
     _is_stopping: collections.abc.Callable[[], bool] = dataclasses.field(default=lambda: False, repr=False)
+    #: Whether half of the time from the start of the shutdown until the worker interrupts its functions has passed.
+    _is_shutdown_half_over: collections.abc.Callable[[], bool] = dataclasses.field(default=lambda: False, repr=False)
     #: Unix time, which `apus.testing` replaces with its own clock.
     _now: collections.abc.Callable[[], float] = dataclasses.field(default=time.time, repr=False)
     _state: AttemptState = dataclasses.field(default_factory=AttemptState, repr=False)
@@ -379,6 +381,9 @@ class Context(AttemptScoped):
         object.__setattr__(self, "checkpoint", checkpoint)
 
     def _suspend(self, later: Later, *, is_binding: bool = False) -> Later:
+        if self._state.steps and self._state.steps.is_handing_over:
+            # The step that did not start must not be delayed by this sleep or wait, which may even depend on it.
+            later = Later(0)
         later._is_from_library = True
         self._state.suspension = later
         self._state.is_suspension_binding |= is_binding
@@ -452,6 +457,9 @@ def attempt_scope(context: Context, final: tuple[type[BaseException], ...] = ())
     try:
         with trace_span("process", context.task_type, attributes, context.metadata):
             yield
+            if state.steps and state.steps.is_handing_over:
+                # The function has stopped waiting for a step that only the shutdown kept from running.
+                context._suspend(Later(0), is_binding=True)
             if state.suspension and state.is_suspension_binding:
                 # `gather(return_exceptions=True)` or a bare `except` has swallowed it, and the task must not complete early.
                 raise state.suspension

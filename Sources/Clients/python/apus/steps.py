@@ -66,7 +66,8 @@ def step(name: str, function: collections.abc.Callable[P, R], /, *arguments: P.a
         call.steps.store.load(name)
         if call.reach():
             return typing.cast(R, call.replay())
-        call.check_start()
+        if call.must_hand_over(can_wait=not _is_on_event_loop()):
+            call.hand_over()
     with call:
         if call.steps and call.steps.store.has_unsaved_failures:
             call.save_earlier_failures()
@@ -101,7 +102,8 @@ async def astep(name: str, function: Handler, /, *arguments: typing.Any, **named
         if call.context.is_stopping and call.context._state.delivery is None:
             with steps.marked_running(name):
                 await asyncio.to_thread(call.context._should_hand_over)
-        call.check_start()
+        if call.must_hand_over():
+            await call.hand_over_async()
     with call:
         if steps and steps.store.has_unsaved_failures:
             await asyncio.to_thread(call.save_earlier_failures)
@@ -143,9 +145,11 @@ async def asleep(name: str, seconds: Duration) -> None:
     if is_ahead:
         # Lets sibling coroutines reach their first step: the thread above may have finished without a turn of the loop.
         await asyncio.sleep(_STEP_POLL_SECONDS)
-        # A sleep inside a step would wait for that step.
-        while steps.running and not active_step.get():  # noqa: ASYNC110  Steps also run in other threads.
-            await asyncio.sleep(_STEP_POLL_SECONDS)
+        # Another step may await the one that encloses this sleep, so an inner sleep waits only if a shutdown limits the time.
+        if not active_step.get() or context.is_stopping:
+            with steps.marked_suspending(name, _enclosing_steps()):
+                while steps.has_steps_that_can_finish:  # noqa: ASYNC110  Steps also run in other threads.
+                    await asyncio.sleep(_STEP_POLL_SECONDS)
         raise _suspend_for_sleep(context, steps)
 
 
@@ -223,12 +227,43 @@ class _StepCall:
         self._add_failure(error, self.failure)
         return error
 
-    def check_start(self) -> None:
+    def must_hand_over(self, *, can_wait: bool = True) -> bool:
+        """Whether the step must be left to another worker. Moving there now is safe, while being interrupted inside the step would repeat it.
+
+        `can_wait`: whether the caller can wait for other steps. If it cannot, a handover would repeat those.
+        """
         assert self.steps
-        _check_attempt_continues(self.context)
-        if not self.steps.running and self.context._should_hand_over():
-            # Moving to another worker now is safe, while being killed inside the step would repeat it.
-            raise self.context._suspend(Later(0), is_binding=True)
+        context, enclosing = self.context, self.scope.path[:-1]
+        _check_attempt_continues(context)
+        if not context.is_stopping:
+            return False
+        # A handover inside a step repeats that step, so its inner steps start for as long as it has a chance to finish.
+        if not self.steps.running.isdisjoint(enclosing) and not context._is_shutdown_half_over():
+            return False
+        return (can_wait or not self.steps.running.difference(enclosing)) and context._should_hand_over()
+
+    def hand_over(self) -> typing.NoReturn:
+        for _ in self._polls_until_handover():
+            time.sleep(_STEP_POLL_SECONDS)
+        raise self.context._suspend(Later(0), is_binding=True)
+
+    async def hand_over_async(self) -> typing.NoReturn:
+        for _ in self._polls_until_handover():
+            # A timeout around this step must not expire because of the shutdown: the function would take that for the step's outcome.
+            with contextlib.suppress(asyncio.CancelledError):
+                await asyncio.sleep(_STEP_POLL_SECONDS)
+        raise self.context._suspend(Later(0), is_binding=True)
+
+    def _polls_until_handover(self) -> collections.abc.Iterator[None]:
+        """Yields for as long as other steps can finish. Raises if the attempt ends in another way."""
+        assert self.steps
+        self.steps.is_handing_over = True
+        with self.steps.marked_suspending(self.name, self.scope.path[:-1]):
+            while self.steps.has_steps_that_can_finish:
+                yield
+                self.context.check()
+                if self.context._state.is_aborted:
+                    raise Stopped("lost")
 
     def save_earlier_failures(self) -> None:
         """This step may replace one that failed, which must not run again even if the worker dies inside this one."""
@@ -338,6 +373,10 @@ def _claim_step_name(context: Context, name: str) -> AttemptSteps | None:
 def _enclosing_steps() -> tuple[str, ...]:
     running = active_step.get()
     return running.path if running else ()
+
+
+def _is_on_event_loop() -> bool:
+    return asyncio._get_running_loop() is not None
 
 
 def _check_attempt_continues(context: Context) -> None:

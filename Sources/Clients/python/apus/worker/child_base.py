@@ -77,6 +77,7 @@ class Child(ProcessLocal, abc.ABC):
             Client(*settings.nodes),
             progress,
             lambda: self.page.is_stopping,
+            lambda: self.page.is_shutdown_half_over,
             settings.app,
             settings.capture_logs,
             mirror,

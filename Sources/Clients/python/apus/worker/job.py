@@ -29,6 +29,8 @@ class JobEnvironment:
     client: Client
     progress: ProgressSink
     is_stopping: typing.Callable[[], bool]
+    #: See `Context._is_shutdown_half_over`.
+    is_shutdown_half_over: typing.Callable[[], bool]
     #: The name and version of the application, for error messages.
     app: str
     captures_logs: bool = False
@@ -74,7 +76,12 @@ class Job:
         self.task = chunk_task(list(self.tasks.values())) if self.definition.chunk else leased[0]["task"]
         lease = None if self.definition.chunk else LeaseHandle(leased[0]["lease"], environment.progress)
         self.context = Context._from_lease(
-            self.task, _lease=lease, _client=environment.client, _is_stopping=environment.is_stopping, **context_fields
+            self.task,
+            _lease=lease,
+            _client=environment.client,
+            _is_stopping=environment.is_stopping,
+            _is_shutdown_half_over=environment.is_shutdown_half_over,
+            **context_fields,
         )
         self.context._state.lease = leased[0]["lease"]
         self.app = environment.app

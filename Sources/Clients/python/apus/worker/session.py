@@ -397,6 +397,10 @@ class LeaseSession(abc.ABC):
         if not self.is_needed(attempt):
             self.interrupt(attempt)
 
+    def stop_all(self, reason: str) -> None:
+        for attempt in list(self.attempts.values()):
+            self.stop(attempt, reason)
+
     def is_needed(self, attempt: Attempt) -> bool:
         """Whether the call that runs the attempt still has a task that is not stopped."""
         if self.config.chunk_seconds is None:

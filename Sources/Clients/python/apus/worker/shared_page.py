@@ -24,7 +24,7 @@ class SharedPage:
 
     SIZE = 65536
     _STOP = struct.Struct("<Q")
-    _IS_STOPPING_AT, _IS_BLOCKED_AT = 8, 9
+    _IS_STOPPING_AT, _IS_BLOCKED_AT, _IS_SHUTDOWN_HALF_OVER_AT = 8, 9, 10
     _PROGRESS = struct.Struct("<II")
     _PROGRESS_AT = 64
     _OUTCOME = struct.Struct("<III")
@@ -60,6 +60,15 @@ class SharedPage:
     @is_stopping.setter
     def is_stopping(self, is_stopping: bool) -> None:
         self.memory[self._IS_STOPPING_AT] = is_stopping
+
+    @property
+    def is_shutdown_half_over(self) -> bool:
+        """See `Context._is_shutdown_half_over`."""
+        return self.memory[self._IS_SHUTDOWN_HALF_OVER_AT] == 1
+
+    @is_shutdown_half_over.setter
+    def is_shutdown_half_over(self, is_half_over: bool) -> None:
+        self.memory[self._IS_SHUTDOWN_HALF_OVER_AT] = is_half_over
 
     @property
     def is_blocked(self) -> bool:

@@ -178,10 +178,9 @@ class Supervisor:
             await asyncio.sleep(TICK_SECONDS)
             ticks += 1
             now = time.monotonic()
+            if self.stop_at < math.inf:
+                self._advance_shutdown(self.stop_at - now)
             for session in self.sessions.values():
-                if self.stop_at - now <= min(KILL_AFTER_SECONDS, self.settings.stop_seconds / 2):
-                    for attempt in list(session.attempts.values()):
-                        session.stop(attempt, "shutdown")
                 session.tick()
             unkillable = sum(now > process.killed_at + 2 * KILL_AFTER_SECONDS for process in self.table.by_pid.values())
             if unkillable >= self.settings.slots:
@@ -218,10 +217,19 @@ class Supervisor:
         if not self.sessions:
             return self._exit(0)
         log.info(DRAINING_MESSAGE, self.settings.stop_seconds)
-        for process in self.table.all:
-            process.page.is_stopping = True
+        self._advance_shutdown(self.settings.stop_seconds)
         for session in self.sessions.values():
             session.drain()
+
+    def _advance_shutdown(self, seconds_left: float) -> None:
+        """Called repeatedly, because a stopping worker still starts processes for the attempts that wait for one."""
+        cleanup_seconds = min(KILL_AFTER_SECONDS, self.settings.stop_seconds / 2)
+        for process in self.table.all:
+            process.page.is_stopping = True
+            process.page.is_shutdown_half_over = seconds_left <= (self.settings.stop_seconds + cleanup_seconds) / 2
+        if seconds_left <= cleanup_seconds:
+            for session in self.sessions.values():
+                session.stop_all("shutdown")
 
     def _abort(self, code: int) -> None:
         self.table.kill_all()

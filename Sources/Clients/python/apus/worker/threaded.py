@@ -38,6 +38,9 @@ from apus.worker.startup import describe_skipped_hooks, sanitize_worker_name, sc
 from apus.worker.thread_sessions import SessionThread, ThreadSession
 from apus.worker.timing import DRAINING_MESSAGE, EXIT_ALL_STUCK, EXIT_SECONDS, FINAL_REQUEST_SECONDS, TICK_SECONDS
 
+#: Timeouts above a few years overflow.
+_MAX_STOP_SECONDS = 1e7
+
 
 class Worker(Registry, ProcessLocal):
     """Runs task functions in threads, and `async` ones on one event loop. It cannot kill a function; `python -m apus worker` can.
@@ -115,8 +118,7 @@ class Worker(Registry, ProcessLocal):
         It is safe to call from any thread and from signal handlers.
         """
         if self._stop_at is None:
-            # Timeouts above a few years overflow.
-            self._stop_at = time.monotonic() + min(self.stop_seconds, 1e7)
+            self._stop_at = time.monotonic() + min(self.stop_seconds, _MAX_STOP_SECONDS)
         if self._sessions:
             self._sessions.stop(self._stop_at)
 
@@ -182,7 +184,9 @@ class Worker(Registry, ProcessLocal):
     def _serve(self, runner: Runner) -> None:
         self._client = Client(*self._urls, token=self._token)
         nodes, progress = NodeList(self._urls, self._token), ProgressSender(Transport(self._urls, self._token))
-        environment = JobEnvironment(self, self._client, progress, lambda: self._stop_at is not None, self.app, self.capture_logs)
+        environment = JobEnvironment(
+            self, self._client, progress, lambda: self._stop_at is not None, self._is_shutdown_half_over, self.app, self.capture_logs
+        )
         log.info("worker %s serves %s", self._process_name(), ", ".join(sorted(self.handlers)))
         if skipped := describe_skipped_hooks(self):
             log.info("%s", skipped)
@@ -205,6 +209,9 @@ class Worker(Registry, ProcessLocal):
                 exit_by(deadline, EXIT_ALL_STUCK if is_all_stuck else 0, has_stuck_threads=sessions.has_unfinished_jobs)
         if sessions.error:
             raise sessions.error
+
+    def _is_shutdown_half_over(self) -> bool:
+        return self._stop_at is not None and self._stop_at - time.monotonic() <= min(self.stop_seconds, _MAX_STOP_SECONDS) / 2
 
     def _wait_for(self, sessions: SessionThread) -> None:
         has_logged = False
