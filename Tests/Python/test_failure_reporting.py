@@ -21,8 +21,8 @@ def shop(tmp_path_factory, node):
             "decimal": decimal.Decimal("7.5"), "no number": float("nan"), "a text": "soon", "null": None,
         }
         RESULTS = {
-            "nan": [0, 1, 2, {"price": float("nan")}], "infinity": {"a b": [float("-inf")]}, "set": {"tags": {1}}, "date": datetime.date(2026, 1, 2),
-            "surrogate": {"file": "caf\\udce9"}, "key": {"rows": {(1, 2): 3}}, "pair": "\\ud83d\\ude00", "bytes": [b"x"],
+            "nan": [0, 1, 2, {"price": float("nan")}], "infinity": {"a b": [float("-inf")]}, "object": {"tags": {object()}},
+            "surrogate": {"file": "caf\\udce9"}, "key": {"rows": {(1, 2): 3}}, "pair": "\\ud83d\\ude00",
         }
         cyclic = []
         cyclic.append(cyclic)
@@ -123,11 +123,9 @@ def test_unusual_exceptions_are_reported_and_retried(shop, node, name, type, mes
     [
         ("nan", "result[3].price is NaN, which JSON cannot represent"),
         ("infinity", "result['a b'][0] is -Infinity, which JSON cannot represent"),
-        ("set", "result.tags is of type set, which JSON cannot represent"),
-        ("date", "result is of type date, which JSON cannot represent"),
+        ("object", "result.tags[0] is of type object, which JSON cannot represent"),
         ("surrogate", "result.file has an unpaired surrogate, which JSON cannot represent: 'caf\\udce9'"),
         ("key", "result.rows has a key of type tuple, which JSON cannot represent: (1, 2)"),
-        ("bytes", "result[0] is of type bytes, which JSON cannot represent"),
         ("itself", "result.a[0] contains itself"),
     ],
 )

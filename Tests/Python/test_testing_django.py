@@ -20,6 +20,7 @@ FILES = {
     """,
     "shop/__init__.py": "",
     "shop/tasks.py": """
+        import datetime
         from django.contrib.auth import get_user_model
         from django.db import connection
         from shop.framework import task
@@ -32,6 +33,10 @@ FILES = {
         @task(takes_context=True, priority=50, queue_name="mail")
         async def greet(context, name):
             return f"hello {name}, {context.attempt}"
+
+        @task
+        def receipt():
+            return {"on": datetime.date(2030, 1, 2), "text": b"paid"}
 
         @task
         def find(number):
@@ -64,6 +69,7 @@ FILES = {
             assert ended(tasks.add.enqueue(2, b=3)).return_value == 5
             assert ended(tasks.greet.enqueue("Ann")).return_value == "hello Ann, 1"
             assert ended(tasks.a_function_whose_name_is_longer_than_a_type_of_tasks_may_be_here.enqueue()).return_value == "long"
+            assert ended(tasks.receipt.enqueue()).return_value == {"on": "2030-01-02", "text": "paid"}
             failed = ended(tasks.find.enqueue(7))
             assert (failed.status, failed.errors[0].exception_class, failed.attempts) == ("FAILED", LookupError, 2)
             assert "raise LookupError(number)" in failed.errors[0].traceback and failed.errors[0].traceback.startswith("Traceback (")

@@ -175,6 +175,28 @@ def test_json_from_other_languages_is_converted(kind: typing.Any, payload: typin
     assert given == value and type(given) is type(value)
 
 
+@pytest.mark.parametrize("form", ["plain", "dict", "raw", "chunk"])
+def test_an_unannotated_result_has_the_json_form_of_its_type(form: str) -> None:
+    def returned(value: typing.Any, kind: typing.Any, *name: str, **options: typing.Any) -> typing.Any:
+        def f(items: typing.Any) -> typing.Any:
+            return value
+
+        worker = apus.Worker("http://127.0.0.1:1")
+        f.__annotations__ = {"return": kind}
+        worker.task(*name, **options)(f)
+        return worker.call("f", [1] if options else {"items": 1})
+
+    def unannotated(value: typing.Any) -> typing.Any:
+        if form == "chunk":
+            return returned([value], typing.Any, chunk=2)[0]
+        return returned(value, typing.Any, "f") if form == "raw" else returned(value, dict if form == "dict" else typing.Any)
+
+    # A named tuple is an array without an annotation, as `json.dumps` has it.
+    samples = [(kind, value) for kind, values in VALUES.items() if kind is not Point for value in values]
+    for kind, value in [*samples, (set[Color], set(Color)), (dict[datetime.date, Size], {datetime.date(2030, 1, 2): Size(1)})]:
+        assert unannotated({Color.RED: (value,)}) == {"red": [returned(value, kind)]}, value
+
+
 @pytest.mark.parametrize(
     "kind, value, message",
     [
@@ -192,7 +214,7 @@ def test_json_from_other_languages_is_converted(kind: typing.Any, payload: typin
         (Address, {"street": "a", "no": 1}, "f(value) has no field 'no'"),
         (tuple[int, int], (1, 2, 3), "f(value): must have 2 elements, got 3"),
         (typing.Literal["a", 1], "b", "f(value): must be 'a' or 1, got 'b'"),
-        (typing.Any, {1}, "f(value) is of type set, which JSON cannot represent"),
+        (typing.Any, {1}, "f(value) is of type set, which JSON cannot represent: annotate the parameter"),
         pytest.param(Marked, {}, "f(value).street is missing", marks=pytest.mark.skipif(sys.version_info < (3, 11), reason="needs Python 3.11")),
     ],
 )

@@ -25,7 +25,7 @@ from apus.options import ScheduleOption, options_to_json
 from apus.payloads import fill_in_results, incompatible_payload, join_payloads, payload_arguments, permanent_failure
 from apus.placeholders import Placeholder, compute_without
 from apus.policy import Queue
-from apus.serialization import Mismatch, Serializer, SerializerFactory
+from apus.serialization import Mismatch, Serializer, SerializerFactory, to_json_form
 
 
 @dataclasses.dataclass(eq=False)
@@ -182,7 +182,7 @@ class Definition:
         try:
             size = len(to_json(payload))
         except NotJSON as error:
-            reasons = (describe_non_json(value, f"{self.name}({name})", ()) for name, value in values.items())
+            reasons = (self._describe_non_json(name, value) for name, value in values.items())
             raise NotJSON(next(filter(None, reasons), f"{error}")) from None
         return Call(self, payload, self._resolve_options(options, bound, steps) if options else {}, size, steps, options.get("submit_timeout"))
 
@@ -227,6 +227,13 @@ class Definition:
             raise TypeError(f"{error}") from None
         except RecursionError:
             raise TypeError(f"{self.name}({name}): the argument contains itself, or is nested too deeply: refer to related objects by id") from None
+
+    def _describe_non_json(self, name: str, value: typing.Any) -> str | None:
+        """`value` is an argument after `_dump_argument`, so only its unannotated parts can have a type that an annotation would convert."""
+        reason = describe_non_json(value, f"{self.name}({name})", ())
+        if reason and not self.has_payload and not describe_non_json(to_json_form(value), name, ()):
+            return f"{reason}: annotate the parameter with its full type, so that the worker can rebuild the value"
+        return reason
 
     def _canonical_payload(self, values: dict[str, typing.Any]) -> dict[str, typing.Any]:
         """The payload of a call with an idempotency key. It is the same whether a default argument is passed or omitted.

@@ -28,6 +28,7 @@ from apus.comparison import ABSENT, EXCLUDED_FIELD_ERROR, find_difference, is_ex
 from apus.encoding import to_json
 from apus.errors import NotJSON
 from apus.limits import UNSET_MEMBER
+from apus.placeholders import Placeholder
 from apus.pydantic_models import aliased_arguments, load_model, model_encodings, unknown_model_keys, without_unset_members
 
 
@@ -58,6 +59,7 @@ Converter = collections.abc.Callable[[typing.Any, str], typing.Any]
 JSON_KINDS = {type(None): "null", bool: "bool", int: "int", float: "float", str: "string", list: "array", dict: "object"}
 ANY_JSON_KIND = frozenset(JSON_KINDS.values())
 _JSON_OBJECT = frozenset({"object"})
+_JSON_SCALARS = (str, int, float, bool, type(None))
 _JSON_CONTAINERS = (dict, list, tuple)
 
 
@@ -78,6 +80,8 @@ class Serializer:
     read: Converter = _identity
     #: The JSON is the value itself.
     is_verbatim: bool = False
+    #: For a scalar type: returns the JSON form of a value, without checking that it can be read back.
+    encode: collections.abc.Callable[[typing.Any], typing.Any] | None = None
     #: For a type with fixed fields: their names, and a function that returns the keys of an object that are not among them.
     field_names: frozenset[str] | None = None
     unknown_keys: collections.abc.Callable[[dict[str, typing.Any]], set[str]] = lambda _: set()
@@ -149,7 +153,55 @@ def _write_unannotated(value: typing.Any, path: str) -> typing.Any:
     return value
 
 
+def to_json_form(value: typing.Any, *, keeps_bytes: bool = False) -> typing.Any:
+    """Converts a value that has no annotation according to the types of its parts.
+
+    It never raises `Mismatch`, because nobody reads the JSON back into those types. A part without a JSON form is left for `to_json` to report.
+    """
+    if type(value) not in _JSON_SCALARS:
+        try:
+            to_json(value)
+        except NotJSON:
+            with contextlib.suppress(RecursionError):
+                return _convert_by_type(value, keeps_bytes)
+    return value
+
+
+def _convert_by_type(value: typing.Any, keeps_bytes: bool) -> typing.Any:
+    kind = type(value)
+    if isinstance(value, (*_JSON_SCALARS, Placeholder, AttemptScoped, bytearray, memoryview)) or keeps_bytes and isinstance(value, bytes):
+        return value
+    convert = functools.partial(_convert_by_type, keeps_bytes=keeps_bytes)
+    if encode := next((_SCALARS[base].encode for base in kind.__mro__ if base in _SCALARS), None):
+        return encode(value)
+    if isinstance(value, enum.Enum):
+        return convert(value.value)
+    if isinstance(value, pathlib.PurePath):
+        return os.fspath(value)
+    if dataclasses.is_dataclass(kind):
+        # With `compare=False`, an `init=False` field may be a cache of any type.
+        names = [field.name for field in dataclasses.fields(kind) if (field.init or field.compare) and hasattr(value, field.name)]
+        return {name: convert(getattr(value, name)) for name in names}
+    if hasattr(kind, "model_validate_json"):
+        with contextlib.suppress(TypeError, ValueError):
+            return without_unset_members(next(model_encodings(value, "")))
+    elif isinstance(value, collections.abc.Mapping):
+        return {_converted_key(key, keeps_bytes): convert(item) for key, item in value.items()}
+    elif isinstance(value, collections.abc.Set):
+        return sorted(map(convert, value), key=repr)
+    elif isinstance(value, collections.abc.Sequence):
+        return [convert(item) for item in value]
+    return value
+
+
+def _converted_key(key: typing.Any, keeps_bytes: bool = False) -> typing.Any:
+    """A key whose JSON form is an array or an object stays as it is, for `to_json` to report."""
+    converted = _convert_by_type(key, keeps_bytes)
+    return key if isinstance(converted, (list, dict)) else converted
+
+
 PASSTHROUGH = Serializer("anything", ANY_JSON_KIND, is_verbatim=True)
+_UNANNOTATED_RESULT = Serializer("anything", ANY_JSON_KIND, write=lambda value, _: to_json_form(value), is_verbatim=True)
 _UNANNOTATED = Serializer("anything", ANY_JSON_KIND, write=_write_unannotated, is_verbatim=True)
 
 
@@ -178,7 +230,9 @@ def _scalar(
     def write(value: typing.Any, path: str) -> typing.Any:
         return encode(value) if is_lossless and type(value) is exact_type else _verified(read, value, encode(value), path)
 
-    return Serializer(name, frozenset(json_kinds), lambda value: isinstance(value, kind) and not isinstance(value, rejected), write, read)
+    return Serializer(
+        name, frozenset(json_kinds), lambda value: isinstance(value, kind) and not isinstance(value, rejected), write, read, encode=encode
+    )
 
 
 def _format_datetime(value: datetime.datetime) -> str:
@@ -252,7 +306,7 @@ class SerializerFactory:
 
     - `is_raw`: for raw payloads. Only dataclasses and their contents are converted, and other values pass through.
     - `is_result`: for return values, which cannot be retried. A reader ignores fields that a newer worker has added, and unannotated values
-      get the usual conversions of `json.dumps`.
+      are converted by `to_json_form`.
     """
 
     def __init__(self, *, is_raw: bool = False, is_result: bool = False) -> None:
@@ -270,7 +324,7 @@ class SerializerFactory:
         if self.is_raw:
             return self._raw(kind, origin, arguments, path)
         if origin in (typing.Any, object) or isinstance(origin, typing.TypeVar):
-            return PASSTHROUGH if self.is_result else _UNANNOTATED
+            return _UNANNOTATED_RESULT if self.is_result else _UNANNOTATED
         if origin in _SCALARS:
             return _SCALARS[origin]
         if origin in _ARRAYS:
@@ -355,14 +409,14 @@ class SerializerFactory:
 
     def _mapping(self, arguments: tuple[typing.Any, ...], path: str) -> Serializer:
         keys, items = (self.of(kind, f"{path}[...]") for kind in arguments or (typing.Any, typing.Any))
-        has_string_keys = keys in (PASSTHROUGH, _UNANNOTATED) or keys.json_kinds == {"string"}
+        has_string_keys = keys in (PASSTHROUGH, _UNANNOTATED, _UNANNOTATED_RESULT) or keys.json_kinds == {"string"}
         if not has_string_keys and keys.json_kinds & {"string", "array", "object"}:
             raise TypeError(f"{path}: {keys.name} cannot be the key of a JSON object: use one scalar type, or a list of pairs")
 
         def write(value: typing.Any, path: str) -> dict[typing.Any, typing.Any]:
             if keys is _UNANNOTATED:
                 _write_unannotated(dict.fromkeys(value), path)
-            names = [keys.dump(key, f"{path}: the key {key!a:.80}") for key in value]
+            names = [_converted_key(key) if keys is _UNANNOTATED_RESULT else keys.dump(key, f"{path}: the key {key!a:.80}") for key in value]
             return {name if has_string_keys else json.dumps(name): items.dump(item, f"{path}.{name}") for name, item in zip(names, value.values())}
 
         def read_key(name: str, path: str) -> typing.Any:

@@ -19,6 +19,7 @@ from apus.django.isolation import attempt_thread
 from apus.django.task_options import options_of
 from apus.encoding import safe_text
 from apus.errors import RenamedFailure
+from apus.serialization import to_json_form
 
 _SHUTDOWN_WAIT_SECONDS = 2
 
@@ -48,7 +49,7 @@ class Run:
     def execute(self) -> typing.Any:
         try:
             self._start()
-            value = normalize_json(self._call())
+            value = _normalize_result(self._call())
         except BaseException as error:  # noqa: BLE001  Timeouts and cancellations also end the attempt.
             reported = self._note_exception(error)
             self._finish()
@@ -60,7 +61,7 @@ class Run:
         """Signal receivers run in the attempt's thread, where they may use the ORM."""
         try:
             await sync_to_async(self._start)()
-            value = normalize_json(await self._call())
+            value = _normalize_result(await self._call())
         except GeneratorExit:
             raise
         except BaseException as error:  # noqa: BLE001  It is raised again.
@@ -135,6 +136,11 @@ class Run:
             # The exception only stopped the function.
             return results.to_task_error(end.error | {"message": trace})
         return base.TaskError(exception_class_path=_class_path(self.error), traceback=trace)
+
+
+def _normalize_result(value: typing.Any) -> typing.Any:
+    """Also accepts dates, UUIDs and the like, because a failure would repeat the task's effects. Bytes become text, as Django defines."""
+    return normalize_json(to_json_form(value, keeps_bytes=True))
 
 
 def _class_path(error: BaseException) -> str:
