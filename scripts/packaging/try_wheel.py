@@ -52,10 +52,10 @@ def run_first_job() -> None:
             while not request("GET", "/api/workers")["workers"]:
                 assert worker.poll() is None and time.monotonic() - started < 300, "the worker did not connect"
                 time.sleep(0.05)
-            run("apus", "submit", "hello", '"world"', "--wait", expect="Hello, world!")
+            run("apus", "submit", "hello", '{"name": "world"}', "--wait", expect="Hello, world!")
             first_result_seconds = time.monotonic() - started
             run("apus", "kill", "2")
-            run("apus", "submit", "hello", '"again"', "--wait", expect="Hello, again!")
+            run("apus", "submit", "hello", '{"name": "again"}', "--wait", expect="Hello, again!")
         finally:
             worker.terminate()
     print(
