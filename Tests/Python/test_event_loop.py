@@ -110,7 +110,7 @@ def test_a_slow_log_handler_does_not_block_the_loop(run, node):
 
 
 def test_an_async_handler_that_outlives_its_attempt_is_cancelled(run, node):
-    """A handler with a `Context` gets 10 s to notice the stop. Other async handlers are cancelled immediately."""
+    """A handler with a `Context` gets 5 s to notice the stop. Other async handlers are cancelled immediately."""
     program = run("""
         import asyncio, logging, sys
         import apus

@@ -22,7 +22,7 @@ pytestmark = [pytest.mark.second_tier, pytest.mark.portable]
 #: Defines the task type PREFIX-KIND for each kind, and PREFIX-secret-KIND with a codec. A payload is an action and a tag for the lines.
 TASKS = """
     import asyncio, logging, logging.config, os, signal, sys, threading, time, zlib
-    import apus
+    import apus, apus.worker.session
 
     log = logging.getLogger("shop.mail")
     barrier = threading.Barrier(6)
@@ -101,6 +101,7 @@ TASKS = """
     apus.task("PREFIX-pair", chunk=2, within=60)(lambda payloads: [run(*payload) or apus.Failure("declined") for payload in payloads])
 
     if __name__ == "__main__":
+        apus.worker.session._TIMEOUT_GRACE_SECONDS = 1
         apus.work(sys.argv[1], slots=12, stop_seconds=1, **({"capture_logs": True} if sys.argv[2:] else {}))
     """
 ALL_KINDS = [*KINDS, *(f"secret-{kind}" for kind in KINDS)]
@@ -125,7 +126,7 @@ class Deployment:
         return self.node.wait_for_task(id)["error"]
 
     def late_error(self, id: str) -> dict:
-        """The lines of a timeout arrive after the node has recorded it."""
+        """The lines of a timeout may arrive after the node has recorded it."""
         return until(lambda: "logs" in (error := self.node.task(id)["error"] or {}) and error, lambda: f"logs in {self.node.task(id)}")
 
     @property
@@ -181,7 +182,9 @@ def test_concurrent_attempts_and_their_steps_keep_their_own_lines(app) -> None:
 @pytest.mark.parametrize("other_queue", ["default", "other"])
 def test_a_chunk_has_lines_only_if_its_tasks_share_a_queue(app, other_queue: str) -> None:
     for action in ["return", "raise", *(["crash"] if isinstance(app.program, Worker) else [])]:
-        for error in map(app.error, [app.submit("pair", action), app.submit("pair", action, queue=other_queue)]):
+        # Other tasks would run again after the crash, each in a chunk of its own.
+        ids = [app.submit("pair", action, queue=queue, delivery="at_most_once") for queue in ("default", other_queue)]
+        for error in map(app.error, ids):
             assert "logs" not in error if other_queue == "other" else set(messages(error)) == {"said *** to pair"}
 
 
@@ -195,7 +198,7 @@ def test_a_timeout_has_lines_even_if_the_function_keeps_running(app) -> None:
     ids = [(kind, app.submit(kind, "hang", timeout=ATTEMPT_TIMEOUT_SECONDS)) for kind in ALL_KINDS]
     ids.append(("plain", app.submit("plain", "ignore", timeout=ATTEMPT_TIMEOUT_SECONDS)))
     late = app.submit("thread", "hang", "late", timeout=ATTEMPT_TIMEOUT_SECONDS, max_retries=1, retry={"base": 600, "max": 600, "jitter": 0})
-    assert messages(app.late_error(late)) == ["said *** to late"]
+    app.program.wait_for_output(f"({late}) failed on attempt 1")
     (app.program.directory / "late").touch()
     assert app.node.wait_for_task(late)["status"] == "completed"
     for kind, id in ids:
@@ -207,12 +210,18 @@ def test_a_timeout_has_lines_even_if_the_function_keeps_running(app) -> None:
 
 def test_a_crash_has_the_lines_that_need_no_codec(node, tmp_path) -> None:
     with deploy(node, tmp_path, "processes") as app:
-        bystander = app.submit("async", "hang", "bystander")
-        app.program.wait_for_output("to bystander")
         for kind in ("plain", "thread", "async_chunk", "secret-plain", "secret-async"):
             error = app.error(app.submit(kind, "crash"))
             assert error["type"] == "killed" and ("logs" not in error if "secret" in kind else messages(error) == [f"said *** to {kind}"])
-        assert messages(app.error(bystander)) == ["said *** to bystander"]
+        bystander = app.submit("async", "hang", "bystander", delivery="at_most_once")
+        app.program.wait_for_output("to bystander")
+        culprit = app.submit("thread", "crash")
+        assert (app.error(bystander)["type"], messages(app.error(bystander))) == ("interrupted", ["said *** to bystander"])
+        # The culprit runs again, and fails only once it is alone. Each task is logged when it has failed, and not before.
+        assert app.error(culprit)["type"] == "killed"
+        for id in (bystander, culprit):
+            assert "will not be retried" in app.program.wait_for_output(f"({id}) failed")
+            assert app.program.output.count(f"({id}) failed") == 1
 
 
 @pytest.mark.parametrize("way", ["processes", "threads"])

@@ -10,11 +10,13 @@ import urllib.request
 import pytest
 from apus.transport.nodes import NodeList
 from apus.worker import frames
+from apus.worker.attempt import Attempt
+from apus.worker.isolation import RunLimit
 from apus.worker.outcomes import Outcome
 from apus.worker.prefetch import PrefetchWindow
 from apus.worker.process_sessions import SyncSession
 from apus.worker.processes import Process
-from apus.worker.session import Attempt, SessionConfig
+from apus.worker.session import SessionConfig
 from harness import until
 from test_process_worker import start_worker  # noqa: F401
 
@@ -140,7 +142,7 @@ def test_an_idle_process_takes_over_part_of_a_batch_unless_the_tasks_are_very_sh
     """The test plays the part of the child processes, and never yields to the event loop, so no timer rebalances the batch."""
 
     async def run():
-        session = SyncSession(SessionConfig("w", ["job"], [], 2, 30, "app", None), NodeList(["http://127.0.0.1:1"]), None, print)
+        session = SyncSession(SessionConfig("w", ["job"], [], 2, 30, "app", None), NodeList(["http://127.0.0.1:1"]), RunLimit(), None, print)
         session.prefetch.durations["job"] = session.prefetch.slowest = seconds
         session.processes = {Process(session.role, None, session) for _ in range(2)}
         session.available = list(session.processes)

@@ -34,7 +34,8 @@ UNRESPONSIVE_WORKER = """
         try:
             await asyncio.sleep(600)
         finally:
-            print("finally", flush=True)
+            await asyncio.sleep(0.3)
+            print("finally:", apus.Client(sys.argv[1]).task(apus.current.id)["status"], flush=True)
 
     apus.work(sys.argv[1], slots=2, stop_seconds=float(sys.argv[2]))
     print("work has returned")
@@ -43,24 +44,24 @@ UNRESPONSIVE_WORKER = """
 
 @pytest.mark.parametrize("how", ["sleep", "pool", "thread", "busy"])
 def test_the_worker_exits_after_stop_seconds(run, node, how):
-    program = run(UNRESPONSIVE_WORKER, "1")
+    program = run(UNRESPONSIVE_WORKER, "0.2")
     task = node.submit("stubborn", how, max_retries=0)
     program.wait_for_output("begun")
     started_at = time.monotonic()
     program.process.send_signal(signal.SIGTERM)
     assert program.wait_for_exit(10) == 0, program.output
     elapsed = time.monotonic() - started_at
-    assert 0.9 < elapsed < 4 and "work has returned" in program.output, (elapsed, program.output)
+    assert 1.1 < elapsed < 4 and "work has returned" in program.output, (elapsed, program.output)
     # The task is released, which does not use up a retry.
     until(lambda: node.task(task)["status"] == "pending", "the task is released")
 
 
-def test_async_handlers_are_cancelled_at_shutdown(run, node):
-    program = run(UNRESPONSIVE_WORKER, "0.5")
+def test_async_handlers_are_cancelled_at_shutdown_and_keep_their_leases_until_they_end(run, node):
+    program = run(UNRESPONSIVE_WORKER, "0.2")
     task = node.submit("stubborn-async", max_retries=0)
     program.wait_for_output("begun")
     program.process.send_signal(signal.SIGINT)
-    assert program.wait_for_exit(10) == 0 and "finally" in program.output, program.output
+    assert program.wait_for_exit(10) == 0 and "finally: processing" in program.output, program.output
     until(lambda: node.task(task)["status"] == "pending", "the task is released")
 
 

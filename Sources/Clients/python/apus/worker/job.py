@@ -184,7 +184,8 @@ class Job:
         if self.context.stopped and not self.has_started:
             return [Outcome.unstarted(lease, task) for lease, task in self.tasks.items()]
         if self.context.stopped in ("cancelled", "timeout"):
-            # The tasks of a chunk may have been stopped for different reasons, which only the session knows.
+            # The tasks of a chunk may have been stopped for different reasons, which only the session knows. It reports these lines.
+            self.captured_logs()
             return [Outcome.released(lease) for lease in self.tasks]
         if self.context.stopped:
             # Whatever a library made of the interruption, it is not an error of the function.

@@ -77,6 +77,11 @@ class AttemptLog:
             serialized = self._serialized = lines, contextvars.copy_context().run(self._encode, lines)
         return serialized[1]
 
+    @property
+    def last_serialized(self) -> bytes:
+        """The latest result of `serialize`, for a thread that must not call the codec."""
+        return self._serialized[1]
+
     def _encoded_type(self) -> str | None:
         return next(filter(current_codec().covers, self._task_types), None)
 

@@ -56,6 +56,8 @@ class Outcome:
     is_replacement: bool = False
     #: Whether lease requests list the lease until this outcome is acknowledged. A node counts a listed lease as started.
     is_listed: bool = True
+    #: Called if the task has failed once this outcome is recorded. For an outcome whose effect only the cluster knows.
+    on_task_failure: typing.Callable[[], None] | None = None
 
     @property
     def text(self) -> bytes:

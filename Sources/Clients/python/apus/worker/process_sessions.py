@@ -6,6 +6,7 @@ import abc
 import asyncio
 import collections.abc
 import contextlib
+import functools
 import json
 import math
 import signal
@@ -18,12 +19,14 @@ from apus.progress import split_progress_fields
 from apus.transport.link import Link
 from apus.transport.nodes import NodeList
 from apus.worker import frames
+from apus.worker.attempt import Attempt
 from apus.worker.failure_log import FailedAttempt
-from apus.worker.outcomes import Outcome, error_document
+from apus.worker.isolation import RunLimit
+from apus.worker.outcomes import Outcome, error_document, is_at_most_once
 from apus.worker.pacing import CHECK_SECONDS, LINGER_SECONDS
 from apus.worker.processes import Process, ProcessTable
 from apus.worker.replacement_log import Replacement
-from apus.worker.session import Attempt, LeaseSession, SessionConfig
+from apus.worker.session import LeaseSession, SessionConfig
 from apus.worker.settings import ASYNC, SYNC
 from apus.worker.timing import TICK_SECONDS
 
@@ -32,6 +35,8 @@ KILL_AFTER_SECONDS = 5
 #: Replaced async processes that may still be finishing tasks. At this limit the current one stays in use.
 _MAX_RETIRING_ASYNC = 4
 _MAX_UNLOGGED_FAILURES = 1000
+#: The error type that a node counts as an interruption, because any task of the process may have caused its end.
+_SHARED_PROCESS_ENDED = "shared_process_ended"
 #: The most expected run time of the prefetched tasks that a process gets at once.
 _MAX_BATCH_SECONDS = 0.07
 
@@ -39,8 +44,15 @@ _MAX_BATCH_SECONDS = 0.07
 class ProcessSession(LeaseSession):
     role: str
 
-    def __init__(self, config: SessionConfig, nodes: NodeList, table: ProcessTable, on_import_failure: collections.abc.Callable[[str], None]) -> None:
-        super().__init__(config, nodes)
+    def __init__(
+        self,
+        config: SessionConfig,
+        nodes: NodeList,
+        run_limit: RunLimit,
+        table: ProcessTable,
+        on_import_failure: collections.abc.Callable[[str], None],
+    ) -> None:
+        super().__init__(config, nodes, run_limit)
         self.table = table
         self.on_import_failure = on_import_failure
         self.processes: set[Process] = set()
@@ -63,13 +75,9 @@ class ProcessSession(LeaseSession):
         """Sends the attempt's progress, unless its process does that."""
 
     def mirrored_logs(self, attempt: Attempt) -> bytes:
+        # A child sends the job's own buffer, which it can encode, and from which other jobs cannot displace lines.
         process: Process | None = attempt.executor
-        return process.page.logs.serialize(attempt.chunk_lease or attempt.lease) if process and process.page.logs else b""
-
-    def collect_timeout_logs(self, attempt: Attempt) -> None:
-        # The async process responds to an interrupt with the job's own buffer, from which other jobs cannot displace lines.
-        if self.role == SYNC or self.is_needed(attempt):
-            self.report_timeout_logs(attempt, self.mirrored_logs(attempt))
+        return attempt.logs or (process.page.logs.serialize(attempt.chunk_lease or attempt.lease) if process and process.page.logs else b"")
 
     def has_logged_timeout(self, attempt: Attempt) -> bool:
         return attempt.is_timeout_logged
@@ -97,8 +105,12 @@ class ProcessSession(LeaseSession):
         if not any(process.is_ready and not process.is_retiring for process in self.processes):
             self.lacks_executors = True
             # Another worker can run them meanwhile.
-            for attempt in list(self.waiting):
-                self.stop(attempt, "shutdown")
+            self._release_unstarted()
+
+    def _release_unstarted(self) -> None:
+        self.release_deferred()
+        for attempt in list(self.waiting):
+            self.stop(attempt, "shutdown")
 
     def deactivate(self) -> None:
         """Retires all processes, and releases the attempts that were waiting for one."""
@@ -130,8 +142,10 @@ class ProcessSession(LeaseSession):
 
     def dispatch(self) -> None:
         # A response may have crossed the deactivation, and a draining session starts processes only for attempts that need one.
-        for attempt in [] if self.is_active else list(self.waiting):
-            self.stop(attempt, "shutdown")
+        if not self.is_active:
+            self._release_unstarted()
+        elif self.lacks_executors:
+            self.release_deferred()
         super().dispatch()
         if self.is_draining:
             self.start_missing_processes()
@@ -146,8 +160,7 @@ class ProcessSession(LeaseSession):
         elif kind == frames.LOGS:
             leases, logs = json.loads(body)
             for attempt in filter(None, map(self.attempts.get, leases)):
-                if attempt.stop_reason == "timeout":
-                    self.report_timeout_logs(attempt, logs.encode())
+                attempt.logs = logs.encode()
         elif kind != frames.READY:
             self.handle_outcomes(process, kind, frames.TimedOutcome.decode_all(body))
         elif process.is_retiring:
@@ -165,7 +178,7 @@ class ProcessSession(LeaseSession):
         if attempts and process.killed_at == math.inf:
             log.warning("process %d died with tasks still running (%d): %s", process.pid, len(attempts), reason)
         for attempt in attempts:
-            task = asyncio.create_task(self._finish_orphan(attempt, reason if process.killed_at == math.inf else ""))
+            task = asyncio.create_task(self._finish_orphan(attempt, reason if process.killed_at == math.inf else "", was_alone=len(attempts) == 1))
             self._background.add(task)
             task.add_done_callback(self._background.discard)
         if process.is_ready or process.is_retiring:
@@ -173,15 +186,26 @@ class ProcessSession(LeaseSession):
         else:
             self._handle_failed_start(reason)
 
-    async def _finish_orphan(self, attempt: Attempt, reason: str) -> None:
+    async def _finish_orphan(self, attempt: Attempt, reason: str, *, was_alone: bool) -> None:
         """For an attempt whose process has died. `reason` is empty if the supervisor killed it."""
         # Its last checkpoint must arrive before the outcome ends the lease.
         await self.send_progress(attempt)
         if attempt.stop_reason or not reason:
             return self.finish(Outcome.released(attempt.lease))
-        error = error_document("killed" if "killed" in reason else "exited", reason)
-        self.log_failure(FailedAttempt.of(attempt.task, error))
-        self.finish(Outcome.failed(attempt.lease, error).with_logs(self.mirrored_logs(attempt)))
+        if was_alone:
+            error = error_document("killed" if "killed" in reason else "exited", reason)
+        elif is_at_most_once(attempt.task):
+            # A node would fail it in the same way, but without the reason and the log lines.
+            error = error_document("interrupted", f"the process that this at-most-once task shared with others ended: {reason}", retryable=False)
+        else:
+            error = error_document(_SHARED_PROCESS_ENDED, reason)
+        outcome, failure = Outcome.failed(attempt.lease, error).with_logs(self.mirrored_logs(attempt)), FailedAttempt.of(attempt.task, error)
+        if error["type"] == _SHARED_PROCESS_ENDED:
+            # The task normally runs again without using a retry, but a node that runs Apus 1.4 counts a failed attempt.
+            outcome.on_task_failure = functools.partial(self.log_failure, failure._replace(is_final=True))
+        else:
+            self.log_failure(failure)
+        self.finish(outcome)
 
     def log_failure(self, failure: FailedAttempt) -> None:
         """Has a child log it, because only there is the application's logging configured, and its error tracker."""
@@ -254,8 +278,15 @@ class SyncSession(ProcessSession):
 
     role = SYNC
 
-    def __init__(self, config: SessionConfig, nodes: NodeList, table: ProcessTable, on_import_failure: collections.abc.Callable[[str], None]) -> None:
-        super().__init__(config, nodes, table, on_import_failure)
+    def __init__(
+        self,
+        config: SessionConfig,
+        nodes: NodeList,
+        run_limit: RunLimit,
+        table: ProcessTable,
+        on_import_failure: collections.abc.Callable[[str], None],
+    ) -> None:
+        super().__init__(config, nodes, run_limit, table, on_import_failure)
         #: For each process with a batch, the number of the job that it was running at the last check.
         self._positions: dict[Process, int] = {}
         self._progress_link = Link(nodes)
@@ -300,7 +331,7 @@ class SyncSession(ProcessSession):
         seconds = 0.0
         for count, attempt in enumerate(attempts):
             # `rebalance` takes a slow batch apart only for a while after its response, and an attempt with a job number comes from such a batch.
-            is_batchable = not attempt.job_number and (attempt.is_prefetched or attempt.lease in self.pacer.newest)
+            is_batchable = not attempt.job_number and (attempt.is_prefetched or attempt.lease in self.pacer.newest) and not self.run_limit.limits
             seconds += durations.get(attempt.task["task_type"], 1) if is_batchable else 1
             may_queue = attempt.is_prefetched and attempt.task["priority"] == first.task["priority"]
             if seconds >= (max(limit, share) if may_queue else limit):
@@ -391,8 +422,15 @@ class AsyncSession(ProcessSession):
 
     role = ASYNC
 
-    def __init__(self, config: SessionConfig, nodes: NodeList, table: ProcessTable, on_import_failure: collections.abc.Callable[[str], None]) -> None:
-        super().__init__(config, nodes, table, on_import_failure)
+    def __init__(
+        self,
+        config: SessionConfig,
+        nodes: NodeList,
+        run_limit: RunLimit,
+        table: ProcessTable,
+        on_import_failure: collections.abc.Callable[[str], None],
+    ) -> None:
+        super().__init__(config, nodes, run_limit, table, on_import_failure)
         #: The process that should be replaced as soon as fewer are retiring.
         self._pending_replacement: Process | None = None
 

@@ -36,8 +36,9 @@ class Backoff:
 class Reporter:
     """Most outcomes go with the next lease request. While a lease request is waiting, they are sent on a second connection."""
 
-    def __init__(self, nodes: NodeList) -> None:
+    def __init__(self, nodes: NodeList, on_verdicts: typing.Callable[[], None]) -> None:
         self.link = Link(nodes)
+        self.on_verdicts = on_verdicts
         self.queued: collections.deque[Outcome] = collections.deque()
         #: From a rejected batch. They are sent one by one, to find the outcome that caused the rejection.
         self.suspects: collections.deque[Outcome] = collections.deque()
@@ -50,9 +51,13 @@ class Reporter:
         self.is_closed = False
 
     @property
+    def outcomes(self) -> tuple[Outcome, ...]:
+        return (*self.in_flight.values(), *self.suspects, *self.queued)
+
+    @property
     def leases(self) -> list[str]:
         """They stay held until their outcomes are acknowledged."""
-        return [outcome.lease for outcome in (*self.in_flight.values(), *self.suspects, *self.queued) if outcome.is_listed]
+        return [outcome.lease for outcome in self.outcomes if outcome.is_listed]
 
     @property
     def is_idle(self) -> bool:
@@ -90,7 +95,13 @@ class Reporter:
 
     def handle_verdicts(self, batch: list[Outcome], verdicts: list[dict[str, typing.Any]]) -> bool:
         """Queues again what no node could record. Returns whether all was acknowledged."""
-        unrecorded = [outcome for outcome, verdict in zip(batch, verdicts) if verdict["error"]] + batch[len(verdicts) :]
+        unrecorded = []
+        for outcome, verdict in zip(batch, verdicts):
+            if verdict["error"]:
+                unrecorded.append(outcome)
+            elif outcome.on_task_failure and verdict.get("status") == "failed":
+                outcome.on_task_failure()
+        unrecorded += batch[len(verdicts) :]
         self.queued.extend(unrecorded)
         return not unrecorded
 
@@ -142,6 +153,7 @@ class Reporter:
             raise
         finally:
             self.in_flight = {}
+            self.on_verdicts()
 
     async def flush(self) -> None:
         """Waits until `run` has had every outcome acknowledged."""

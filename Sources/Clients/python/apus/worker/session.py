@@ -20,7 +20,9 @@ from apus.transport.http import quote_header
 from apus.transport.link import Abandoned
 from apus.transport.nodes import NodeList
 from apus.version import __version__
+from apus.worker.attempt import Attempt
 from apus.worker.failure_log import FailedAttempt
+from apus.worker.isolation import DeferredAttempts, RunLimit
 from apus.worker.job import interruption_error, timeout_error
 from apus.worker.outcomes import Outcome
 from apus.worker.pacing import RequestPacer
@@ -33,6 +35,8 @@ from apus.worker.responses import LeaseResponse
 _RENEWAL_DELAY_SECONDS = 0.5
 #: The most and the least time that a node has to respond once the `wait` of a lease request is over.
 _MAX_RESPONSE_SECONDS, _MIN_RESPONSE_SECONDS = 10, 3
+#: How long a node keeps the lease of an attempt that has timed out, so that its function can end.
+_TIMEOUT_GRACE_SECONDS = 10
 
 
 @dataclasses.dataclass(frozen=True)
@@ -49,65 +53,35 @@ class SessionConfig:
     chunk_seconds: float | None
 
 
-@dataclasses.dataclass(eq=False, slots=True)
-class Attempt:
-    lease: str
-    task: dict[str, typing.Any]
-    #: The lease and its task as JSON.
-    text: str
-    deadline: float
-    #: It was leased beyond the free slots, and must start or be released within `HOLD_SECONDS`.
-    is_prefetched: bool = False
-    #: Which of the session's lease requests received it. Every later request lists it.
-    request_number: int = 0
-    #: What runs it: a job or a process. None while it is waiting.
-    executor: typing.Any = None
-    launched_at: float = 0
-    #: Why its result is no longer needed: `cancelled`, `timeout`, `lost` or `shutdown`.
-    stop_reason: str = ""
-    #: The cluster no longer counts the lease as held.
-    is_lost: bool = False
-    #: For how many ticks its function has kept running after it should have stopped.
-    overdue_ticks: int = 0
-    #: For a child that runs one job at a time: which of its jobs this is, and the progress that was last sent.
-    job_number: int = 0
-    sent_progress: bytes = b""
-    #: For a task of a chunk in a child: the first lease of that chunk.
-    chunk_lease: str = ""
-    has_reported_logs: bool = False
-    #: For an attempt in a child: whether the child has logged its timeout, and until when the log handlers may work on that.
-    is_timeout_logged: bool = False
-    logging_deadline: float = -math.inf
-
-    @property
-    def name(self) -> str:
-        return f"the handler of {self.task['task_type']!r} (task {self.task['id']})"
-
-
 class LeaseSession(abc.ABC):
     """One worker as the cluster sees it: requests tasks, keeps their leases, and reports outcomes. Subclasses run the functions.
 
     A lease is *waiting* (for a process, or for its chunk to fill), then *running*, then *finished*, until a node acknowledges its outcome.
-    Every request lists the leases in these states that are not lost; the cluster gives any other to another worker.
+    A lease with `max_running` is *deferred* before all that: see `DeferredAttempts`. Every request lists the leases in these states that
+    are not lost; the cluster gives any other to another worker.
 
-    Invariants: each attempt finishes once, an attempt that is stopped while waiting never runs, no task is twice in one chunk, no
-    request presents a waiting prefetched attempt as started or lists a lease that arrived during the drain, and an at-most-once attempt
-    that may have started is never released.
+    Invariants: each attempt finishes once, a stopped attempt keeps its lease until its function has ended (after a timeout, at most for
+    the grace period), an attempt that is stopped while waiting never runs, no task is twice in one chunk, no request presents a deferred
+    or waiting prefetched attempt as started or lists a lease that arrived during the drain, and an at-most-once attempt that may have
+    started is never released.
     All methods run on one event loop.
     """
 
     #: Whether a drain also waits for functions whose result no longer counts.
     waits_for_lost_attempts = True
 
-    def __init__(self, config: SessionConfig, nodes: NodeList) -> None:
+    def __init__(self, config: SessionConfig, nodes: NodeList, run_limit: RunLimit) -> None:
         self.config = config
         self.nodes = nodes
+        self.run_limit = run_limit
+        run_limit.sessions.append(self)
+        self.deferred = DeferredAttempts(nodes)
         #: Waiting and running, by lease.
         self.attempts: dict[str, Attempt] = {}
         self.waiting: list[Attempt] = []
         self.stuck_count = 0
         self.poller = Poller(nodes, self._headers())
-        self.reporter = Reporter(nodes)
+        self.reporter = Reporter(nodes, run_limit.handle_change)
         self.is_draining = False
         #: Whether no executor can be started. A node would otherwise replace each released lease, often with the same task.
         self.lacks_executors = False
@@ -121,6 +95,8 @@ class LeaseSession(abc.ABC):
         self.prefetch = PrefetchWindow(config.slots)
         self.pacer = RequestPacer(self, self.prefetch, self.reporter.send_queued)
         self._request_count = 0
+        #: The outcomes that the lease request in flight carries.
+        self._carried: list[Outcome] = []
         #: The leases that the latest request listed, if it asked for more than none. The node offers their slots once they have ended.
         self._refillable: frozenset[str] = frozenset()
         self._chunk_timer: asyncio.TimerHandle | None = None
@@ -139,6 +115,10 @@ class LeaseSession(abc.ABC):
     def idle_slots(self) -> int:
         return self.config.slots - len(self.attempts) + len(self.waiting)
 
+    @property
+    def unacknowledged_leases(self) -> list[str]:
+        return [outcome.lease for outcome in (*self._carried, *self.reporter.outcomes)]
+
     @abc.abstractmethod
     def launch(self, attempts: list[Attempt]) -> int:
         """Starts a prefix of the attempts, or all as one chunk, and sets their `executor`. Returns how many, or 0 if none can start now."""
@@ -148,26 +128,15 @@ class LeaseSession(abc.ABC):
         """Stops the function that runs the attempt."""
 
     @abc.abstractmethod
-    def collect_timeout_logs(self, attempt: Attempt) -> None:
-        """Passes the captured lines of a running attempt to `report_timeout_logs`, now or soon."""
-
-    @abc.abstractmethod
     def has_logged_timeout(self, attempt: Attempt) -> bool:
         """Whether the attempt's job has logged the timeout. In a thread, it does so while the function is still running."""
 
+    @abc.abstractmethod
     def mirrored_logs(self, attempt: Attempt) -> bytes:
         """The captured lines for a failure that the attempt's job has not reported itself."""
-        return b""
 
-    def report_timeout_logs(self, attempt: Attempt, logs: bytes) -> None:
-        """Does not wait for the attempt's outcome, because the function may hang, or return a result that comes too late.
-
-        The node has already recorded the timeout, and takes only the lines from this report.
-        """
-        if logs and not attempt.has_reported_logs:
-            attempt.has_reported_logs = True
-            outcome = Outcome.failed(attempt.lease, timeout_error(attempt.task)).with_logs(logs)
-            self.reporter.add(dataclasses.replace(outcome, is_listed=False))
+    def collect_timeout_logs(self, attempt: Attempt) -> None:  # noqa: B027
+        """Prepares `mirrored_logs` for a running attempt that has timed out, in case its function never ends."""
 
     def rebalance(self, leases: typing.Iterable[str]) -> None:  # noqa: B027
         """Makes those of the attempts that wait behind another one in their executor available to all executors."""
@@ -235,18 +204,22 @@ class LeaseSession(abc.ABC):
     async def _request_leases(self) -> bool:
         """Returns False if no node responded."""
         outcomes = [] if self._is_drained else self.reporter.take_batch()
-        capacity, holding, unstarted = self._offered_capacity, self._held_leases(), len(self.pacer.prefetched)
-        wait, timeout = self._request_times(capacity, holding, outcomes, has_unstarted=bool(unstarted))
-        is_closed = self.is_draining or self.lacks_executors
+        capacity, holding, deferred = self._offered_capacity, self._held_leases(), list(self.deferred.attempts)
+        unstarted = len(self.pacer.prefetched) + len(deferred)
+        wait, timeout = self._request_times(capacity, holding, outcomes, has_unstarted=bool(self.pacer.prefetched or self.deferred.unreported))
+        # A node would otherwise replace each lease that ends.
+        is_closed = self.is_draining or self.lacks_executors or self.run_limit.room <= 0
         body = self._request_body(0 if is_closed else min(len(holding) + capacity, 1000), holding, wait)
         if outcomes:
             body = body[:-1] + b',"outcomes":[' + b",".join(outcome.text for outcome in outcomes) + b"]}"
-        prefetch = max(0, min(self.prefetch.next_size(), 1000 - len(holding) - capacity)) if capacity or unstarted and not is_closed else 0
+        may_prefetch = (capacity or unstarted and not is_closed) and not self.run_limit.limits
+        prefetch = max(0, min(self.prefetch.next_size(), 1000 - len(holding) - capacity)) if may_prefetch else 0
         headers = {name: f"{count}" for name, count in (("Apus-Prefetch", prefetch), ("Apus-Unstarted", unstarted)) if count}
         sent_at = time.monotonic()
-        # A request with unstarted tasks does not wait, so later outcomes can go with the next one.
-        self.reporter.hold(sent_at + (HOLD_SECONDS if unstarted else 0))
+        # A request with prefetched tasks does not wait, so later outcomes can go with the next one.
+        self.reporter.hold(sent_at + (HOLD_SECONDS if self.pacer.prefetched else 0))
         self._request_count += 1
+        self._carried = outcomes
         self._refillable = frozenset(() if is_closed or capacity else holding)
         may_be_granted = not is_closed and bool(capacity or prefetch or outcomes or not self.reporter.is_idle)
         try:
@@ -263,8 +236,12 @@ class LeaseSession(abc.ABC):
             # Only a request without unstarted tasks makes the cluster revoke the leases of a lost response.
             self.pacer.release_prefetched()
             if isinstance(error, Unavailable):
+                self.release_deferred()
                 self._handle_unavailable(error)
             return isinstance(error, Abandoned)
+        finally:
+            self._carried = []
+        self.deferred.unreported.difference_update(deferred)
         if capacity or prefetch:
             leases = [leased for leased, _ in response.leases]
             self.prefetch.record_response(leases, free=capacity, prefetch=prefetch, seconds=time.monotonic() - sent_at)
@@ -284,7 +261,7 @@ class LeaseSession(abc.ABC):
 
     @property
     def _offered_capacity(self) -> int:
-        return 0 if self.is_draining else max(0, self.capacity)
+        return 0 if self.is_draining else int(max(0, min(self.capacity - len(self.deferred.attempts), self.run_limit.room)))
 
     @property
     def _is_drained(self) -> bool:
@@ -293,7 +270,7 @@ class LeaseSession(abc.ABC):
     def _held_leases(self) -> list[str]:
         """Those that may not have started come first."""
         started = [lease for lease, attempt in self.attempts.items() if not attempt.is_lost and lease not in self.pacer.prefetched]
-        return [*self.pacer.prefetched, *started, *self.reporter.leases]
+        return [*self.deferred.attempts, *self.pacer.prefetched, *started, *self.reporter.leases]
 
     def _request_body(self, most: int, holding: list[str] | None, wait: float) -> bytes:
         """Without `holding`, the request says nothing about the worker's leases."""
@@ -332,15 +309,59 @@ class LeaseSession(abc.ABC):
         for stopped in response.stop:
             if attempt := self.attempts.get(stopped["lease"]):
                 self.stop(attempt, stopped["reason"])
-        for leased, text in response.leases:
+            elif stopped["lease"] in self.deferred.attempts:
+                self._release_deferred(stopped["lease"])
+        if response.leases:
+            self._receive_leases(response.leases)
+        self.dispatch()
+
+    def _receive_leases(self, leases: list[tuple[dict[str, typing.Any], str]]) -> None:
+        ordinary = []
+        for leased, text in leases:
             deadline = self.last_response_at + leased["task"]["timeout"]
             attempt = Attempt(leased["lease"], leased["task"], text, deadline, leased.get("prefetched", False), self._request_count)
+            if leased.get("max_running") and not self.is_draining:
+                self.deferred.add(attempt)
+                self.run_limit.add(attempt.lease, leased["max_running"])
+            else:
+                ordinary.append(attempt)
+        room = self.run_limit.room
+        for count, attempt in enumerate(ordinary):
             self._accept(attempt)
-            if self.is_draining:
+            if self.is_draining or count >= room:
                 self.stop(attempt, "shutdown")
-        if response.leases:
-            self.on_leases()
+        self.on_leases()
+
+    # Deferred attempts
+
+    async def start_deferred(self, leases: list[str]) -> None:
+        """Accepts them together, so that they can form one chunk."""
+        for lease in leases:
+            if not await self.deferred.extend(lease, self.config.lease_seconds) and lease in self.deferred.attempts:
+                self._release_deferred(lease)
+        for attempt in [self.deferred.remove(lease) for lease in leases if lease in self.deferred.attempts]:
+            attempt.deadline = time.monotonic() + attempt.task["timeout"]
+            self._accept(attempt)
+        self.on_leases()
         self.dispatch()
+
+    def release_deferred(self) -> None:
+        for lease in list(self.deferred.attempts):
+            self._release_deferred(lease)
+
+    def _release_deferred(self, lease: str) -> None:
+        # The cluster would count a started lease that is no longer listed as a crash.
+        is_listed = lease in self.deferred.extended
+        attempt = self.deferred.remove(lease)
+        self.outcome_counts[attempt.task["task_type"], "release"] += 1
+        self.reporter.add(dataclasses.replace(Outcome.unstarted(lease, attempt.task), is_listed=is_listed))
+
+    def handle_lost_capacity(self) -> None:
+        """The `RunLimit` has no room left, so any task that the waiting request is granted would have to be released."""
+        self.pacer.release_prefetched()
+        self.dispatch()
+        if self.poller.may_be_granted:
+            self._end_request()
 
     # Attempts
 
@@ -359,13 +380,15 @@ class LeaseSession(abc.ABC):
         """Starts the waiting attempts that can start."""
         self._launch_waiting()
         self.pacer.handle_dispatch()
+        self.run_limit.handle_change()
 
     def _launch_waiting(self) -> None:
         if self._chunk_timer:
             self._chunk_timer.cancel()
         is_chunked = self.config.chunk_seconds is not None
+        may_fill_chunk = is_chunked and not self.is_draining and not self.run_limit.limits
         while self.waiting:
-            if is_chunked and len(self.waiting) < self.config.slots and not self.is_draining and (delay := self._chunk_due - time.monotonic()) > 0:
+            if may_fill_chunk and len(self.waiting) < self.config.slots and (delay := self._chunk_due - time.monotonic()) > 0:
                 self._chunk_timer = asyncio.get_running_loop().call_later(delay, self.dispatch)
                 return
             if not (count := self.launch(self.waiting[: self.config.slots] if is_chunked else self.waiting)):
@@ -386,7 +409,9 @@ class LeaseSession(abc.ABC):
 
     def stop(self, attempt: Attempt, reason: str) -> None:
         """The attempt's result is no longer needed. A chunk runs on until that is true of all its tasks."""
-        attempt.is_lost = attempt.is_lost or reason in ("timeout", "lost")
+        attempt.is_lost = attempt.is_lost or reason == "lost"
+        if reason == "timeout":
+            attempt.timed_out_at = min(attempt.timed_out_at, time.monotonic())
         if attempt.stop_reason:
             return
         attempt.stop_reason = reason
@@ -410,8 +435,15 @@ class LeaseSession(abc.ABC):
     def stop_timed_out(self) -> None:
         """The cluster also reports timeouts, but it may be unreachable."""
         now = time.monotonic()
-        for attempt in [attempt for attempt in self.attempts.values() if now > attempt.deadline]:
-            self.stop(attempt, "timeout")
+        for attempt in list(self.attempts.values()):
+            if now > attempt.timed_out_at + _TIMEOUT_GRACE_SECONDS and not attempt.is_timeout_reported:
+                # The function may never end, or return a result that comes too late, and its lines must still be recorded.
+                attempt.is_timeout_reported = attempt.is_lost = True
+                self.reporter.add(Outcome.failed(attempt.lease, timeout_error(attempt.task)).with_logs(self.mirrored_logs(attempt)))
+                if self._is_drained:
+                    self._end_request()
+            elif now > attempt.deadline:
+                self.stop(attempt, "timeout")
 
     def finish_run(self, outcome: Outcome, seconds: float | None = None) -> None:
         """For a function that has returned after `seconds`, by default the time since its launch."""
@@ -432,8 +464,8 @@ class LeaseSession(abc.ABC):
         if (kind := outcome.kind) == "release":
             outcome = self._stopped_outcome(attempt, outcome)
             kind = outcome.kind
-        if attempt.has_reported_logs:
-            outcome = outcome.without_logs()
+        if attempt.is_timeout_reported:
+            outcome = dataclasses.replace(outcome.without_logs(), is_listed=False)
         self.outcome_counts[attempt.task["task_type"], kind] += 1
         self.reporter.add(outcome)
         if attempt.is_lost:
@@ -471,6 +503,7 @@ class LeaseSession(abc.ABC):
     def set_stuck_count(self, count: int) -> None:
         if count != self.stuck_count:
             self.stuck_count = count
+            self.run_limit.handle_change()
             self.poller.link.set_headers(self._headers())
 
     # Shutdown
@@ -478,6 +511,7 @@ class LeaseSession(abc.ABC):
     def drain(self) -> None:
         """Takes no more tasks. Those in a response that is still in transit are released when it arrives."""
         self.is_draining = True
+        self.release_deferred()
         self.pacer.release_prefetched()
         self.dispatch()
         self._end_request()
@@ -488,7 +522,7 @@ class LeaseSession(abc.ABC):
 
     def end_attempts(self) -> None:
         """Gives every attempt an outcome now, without waiting for its function."""
-        if unfinished := sum(not attempt.is_lost for attempt in self.attempts.values()):
+        if unfinished := sum(not attempt.is_over for attempt in self.attempts.values()):
             log.warning("the worker stopped with unfinished tasks (%d); only those that are safe to repeat will run elsewhere", unfinished)
         for attempt in list(self.attempts.values()):
             attempt.stop_reason = attempt.stop_reason or "shutdown"
@@ -515,6 +549,7 @@ class LeaseSession(abc.ABC):
         finally:
             self.poller.close()
             self.reporter.link.close()
+            self.deferred.link.close()
 
 
 async def close_sessions(running: dict[typing.Any, asyncio.Task[None]], timeout: float) -> None:

@@ -18,6 +18,7 @@ from apus.logs import log, log_to_stderr
 from apus.transport.nodes import NodeList
 from apus.worker import frames
 from apus.worker.exiting import exit_now
+from apus.worker.isolation import RunLimit
 from apus.worker.probes import Probes
 from apus.worker.process_sessions import KILL_AFTER_SECONDS, AsyncSession, ProcessSession, SyncSession
 from apus.worker.processes import Process, ProcessTable
@@ -39,6 +40,7 @@ class Supervisor:
         self.nodes = NodeList(settings.nodes)
         self.name = f"{sanitize_worker_name(settings.name or socket.gethostname())}-{os.urandom(4).hex()}"
         self.table = ProcessTable(settings)
+        self.run_limit = RunLimit()
         #: By the suffix of their name.
         self.sessions: dict[str, ProcessSession] = {}
         self.session_tasks: dict[ProcessSession, asyncio.Task[None]] = {}
@@ -156,7 +158,7 @@ class Supervisor:
             session.reconfigure(config)
         else:
             kind = AsyncSession if is_async else SyncSession
-            session = self.sessions[group["suffix"]] = kind(config, self.nodes, self.table, self._handle_import_failure)
+            session = self.sessions[group["suffix"]] = kind(config, self.nodes, self.run_limit, self.table, self._handle_import_failure)
             session.on_leases = self._is_busy.set
             self.session_tasks[session] = asyncio.create_task(session.run())
             self.session_tasks[session].add_done_callback(self._handle_task_end)

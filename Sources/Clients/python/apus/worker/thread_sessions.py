@@ -6,7 +6,6 @@ import asyncio
 import collections.abc
 import concurrent.futures
 import contextlib
-import functools
 import math
 import sys
 import threading
@@ -15,14 +14,18 @@ import typing
 
 from apus.logs import log
 from apus.transport.nodes import NodeList
+from apus.worker.attempt import Attempt
+from apus.worker.isolation import RunLimit
 from apus.worker.job import Job, JobEnvironment
 from apus.worker.outcomes import Outcome
 from apus.worker.runner import Runner
-from apus.worker.session import Attempt, LeaseSession, SessionConfig, close_sessions
+from apus.worker.session import LeaseSession, SessionConfig, close_sessions
 from apus.worker.timing import EXIT_ALL_STUCK, FINAL_REQUEST_SECONDS, TICK_SECONDS
 
 #: How long a function may keep running after its attempt is over before it counts as stuck.
 _STUCK_THREAD_SECONDS = 10
+#: The same, before an `async` function is cancelled. It can then still end within a timeout's grace period.
+_CANCEL_AFTER_SECONDS = 5
 
 
 @contextlib.contextmanager
@@ -43,8 +46,8 @@ def _loop_hidden() -> collections.abc.Iterator[None]:
 class ThreadSession(LeaseSession):
     waits_for_lost_attempts = False
 
-    def __init__(self, config: SessionConfig, nodes: NodeList, runner: Runner, environment: JobEnvironment) -> None:
-        super().__init__(config, nodes)
+    def __init__(self, config: SessionConfig, nodes: NodeList, run_limit: RunLimit, runner: Runner, environment: JobEnvironment) -> None:
+        super().__init__(config, nodes, run_limit)
         self.runner = runner
         self.environment = environment
         self.loop = asyncio.get_running_loop()
@@ -73,15 +76,18 @@ class ThreadSession(LeaseSession):
     def collect_timeout_logs(self, attempt: Attempt) -> None:
         job: Job = attempt.executor
 
-        def report(logs: bytes) -> None:
-            # The loop is closed if the worker has stopped.
-            with contextlib.suppress(RuntimeError):
-                self.loop.call_soon_threadsafe(self.report_timeout_logs, attempt, logs)
+        def serialize() -> collections.abc.Callable[[], None]:
+            job.captured_logs()
+            return lambda: None
 
         if job.captured:
             # The application's codec must not delay the leases.
             with _loop_hidden():
-                self.runner.threads.submit(lambda: functools.partial(report, job.captured_logs()))
+                self.runner.threads.submit(serialize)
+
+    def mirrored_logs(self, attempt: Attempt) -> bytes:
+        job: Job | None = attempt.executor
+        return job.captured.last_serialized if job and job.captured else b""
 
     def has_logged_timeout(self, attempt: Attempt) -> bool:
         job: Job | None = attempt.executor
@@ -97,7 +103,7 @@ class ThreadSession(LeaseSession):
             self.loop.call_soon_threadsafe(self._complete, outcomes)
 
     def _complete(self, outcomes: list[Outcome]) -> None:
-        was_lost = any(attempt.is_lost for outcome in outcomes if (attempt := self.attempts.get(outcome.lease)))
+        was_lost = any(attempt.is_over for outcome in outcomes if (attempt := self.attempts.get(outcome.lease)))
         for outcome in outcomes:
             self.finish_run(outcome)
         if was_lost:
@@ -113,11 +119,11 @@ class ThreadSession(LeaseSession):
         for attempt in self.attempts.values():
             by_job.setdefault(attempt.executor, []).append(attempt)
         for job, (first, *others) in by_job.items():
-            if not all(attempt.is_lost for attempt in (first, *others)):
+            if not all(attempt.is_over for attempt in (first, *others)):
                 continue
             first.overdue_ticks += 1
-            if first.overdue_ticks == limit and self.runner.cancel(job):
-                log.warning("%s is still running %d s after its attempt ended; cancelling it", job.name, _STUCK_THREAD_SECONDS)
+            if first.overdue_ticks == _CANCEL_AFTER_SECONDS / TICK_SECONDS and self.runner.cancel(job):
+                log.warning("%s is still running %d s after its attempt ended; cancelling it", job.name, _CANCEL_AFTER_SECONDS)
             elif first.overdue_ticks == limit:
                 log.error(
                     "%s is still running %d s after its attempt ended, and keeps its slot\n%s",
@@ -125,8 +131,7 @@ class ThreadSession(LeaseSession):
                     _STUCK_THREAD_SECONDS,
                     self.runner.stack(job),
                 )
-            # A cancelled function has as long again to end.
-            if first.overdue_ticks >= (limit if job.thread else 2 * limit):
+            if first.overdue_ticks >= limit:
                 stuck += 1 + len(others)
         self.set_stuck_count(stuck)
 
@@ -154,12 +159,12 @@ class _DaemonExecutor(concurrent.futures.ThreadPoolExecutor):
 
 
 class SessionThread(threading.Thread):
-    """Runs the sessions until they are drained or `stop_at` has passed. No application code runs here, so none can delay a lease."""
+    """Runs the sessions until they are drained or `end_at` has passed. No application code runs here, so none can delay a lease."""
 
     def __init__(
         self,
         configs: collections.abc.Callable[[], list[SessionConfig]],
-        make_session: collections.abc.Callable[[SessionConfig], ThreadSession],
+        make_session: collections.abc.Callable[[SessionConfig, RunLimit], ThreadSession],
         registered: threading.Event,
     ) -> None:
         super().__init__(name="apus-leases", daemon=True)
@@ -168,15 +173,17 @@ class SessionThread(threading.Thread):
         self.make_session = make_session
         #: Set once the cluster knows the types of all sessions.
         self.registered = registered
-        self.stop_at = math.inf
+        #: When the functions are interrupted, and when their leases are given up even if they are still running.
+        self.stop_at = self.end_at = math.inf
+        self._run_limit = RunLimit()
         #: The error that ended the thread. None after an orderly stop.
         self.error: BaseException | None = None
         self.has_unfinished_jobs = False
         self._wake: collections.abc.Callable[[], object] = lambda: None
 
-    def stop(self, deadline: float) -> None:
+    def stop(self, deadline: float, cleanup_seconds: float = 0) -> None:
         """From any thread, and from signal handlers."""
-        self.stop_at = min(self.stop_at, deadline)
+        self.stop_at, self.end_at = min(self.stop_at, deadline), min(self.end_at, deadline + cleanup_seconds)
         with contextlib.suppress(RuntimeError):
             self._wake()
 
@@ -205,10 +212,12 @@ class SessionThread(threading.Thread):
                     self._apply_configs(running)
         finally:
             for session in running:
-                for attempt in list(session.attempts.values()):
-                    self.has_unfinished_jobs = True
-                    session.stop(attempt, "shutdown")
+                self._interrupt_all(session)
             await close_sessions(running, FINAL_REQUEST_SECONDS)
+
+    def _interrupt_all(self, session: ThreadSession) -> None:
+        self.has_unfinished_jobs = self.has_unfinished_jobs or bool(session.attempts)
+        session.stop_all("shutdown")
 
     def _handle_loop_error(self, loop: asyncio.AbstractEventLoop, context: dict[str, typing.Any]) -> None:
         """A failed callback may have lost an outcome, so the worker must not go on leasing tasks."""
@@ -220,7 +229,7 @@ class SessionThread(threading.Thread):
         by_name = {session.config.name: session for session in running}
         for config in self.configs():
             if not (session := by_name.get(config.name)):
-                session = self.make_session(config)
+                session = self.make_session(config, self._run_limit)
                 running[session] = asyncio.create_task(session.run())
                 running[session].add_done_callback(lambda _: self._wake())
             elif session.config != config:
@@ -233,6 +242,8 @@ class SessionThread(threading.Thread):
                 task.result()
             if self.stop_at < math.inf and not session.is_draining:
                 session.drain()
+            if time.monotonic() >= self.stop_at:
+                self._interrupt_all(session)
             if self.registered.is_set():
                 session.tick()
         if all(session.last_response_at > -math.inf for session in running):
@@ -240,4 +251,4 @@ class SessionThread(threading.Thread):
         if self.stop_at == math.inf and all(session.stuck_count >= session.config.slots for session in running):
             log.critical("every slot is held by a stuck handler: exiting, so that the worker can be restarted")
             self.error = SystemExit(EXIT_ALL_STUCK)
-        return not self.error and time.monotonic() < self.stop_at and not all(task.done() for task in running.values())
+        return not self.error and time.monotonic() < self.end_at and not all(task.done() for task in running.values())

@@ -40,6 +40,8 @@ from apus.worker.timing import DRAINING_MESSAGE, EXIT_ALL_STUCK, EXIT_SECONDS, F
 
 #: Timeouts above a few years overflow.
 _MAX_STOP_SECONDS = 1e7
+#: How long the functions that are interrupted after `stop_seconds` keep their leases, so that they can end before another task of their key starts.
+_CLEANUP_SECONDS = 1
 
 
 class Worker(Registry, ProcessLocal):
@@ -120,7 +122,7 @@ class Worker(Registry, ProcessLocal):
         if self._stop_at is None:
             self._stop_at = time.monotonic() + min(self.stop_seconds, _MAX_STOP_SECONDS)
         if self._sessions:
-            self._sessions.stop(self._stop_at)
+            self._sessions.stop(self._stop_at, _CLEANUP_SECONDS)
 
     def call(self, task_type: str, payload: typing.Any = None, **context: typing.Any) -> typing.Any:
         """Calls a task function without a cluster, for tests. The payload and the result pass through JSON, and exceptions propagate."""
@@ -192,7 +194,7 @@ class Worker(Registry, ProcessLocal):
             log.info("%s", skipped)
         warn_of_undeclared_schedules(self._urls, scheduled_types(self), self._token)
         sessions = self._sessions = SessionThread(
-            self._session_configs, lambda each: ThreadSession(each, nodes, runner, environment), self._registered
+            self._session_configs, lambda config, run_limit: ThreadSession(config, nodes, run_limit, runner, environment), self._registered
         )
         if self._stop_at is not None:
             self.stop()
@@ -216,7 +218,7 @@ class Worker(Registry, ProcessLocal):
     def _wait_for(self, sessions: SessionThread) -> None:
         has_logged = False
         # Short waits, because a signal that another thread receives does not wake this one.
-        while sessions.is_alive() and time.monotonic() < sessions.stop_at + EXIT_SECONDS / 2:
+        while sessions.is_alive() and time.monotonic() < sessions.end_at + EXIT_SECONDS / 2:
             sessions.join(TICK_SECONDS)
             # A signal handler must not log.
             if self._was_signalled and not has_logged:
