@@ -68,6 +68,11 @@ def exists(program, kind, scenario):
     if event is Event.BUSY_HANDLER and (program.is_in_node or program is Program.JAVASCRIPT):
         # Endpoints and `exec` tasks compute in other processes. JavaScript has one thread, so the manual rules such handlers out.
         return False
+    if event is Event.NEIGHBOR_KILLS_PROCESS:
+        return program is Program.COMMAND
+    if event in (Event.NEIGHBOR_KILLS_WORKER, Event.SLOW_CLEANUP) and program.is_in_node:
+        # Endpoints and `exec` tasks run in other processes. A node kills a program that times out, and cannot see an endpoint's cleanup.
+        return False
     if program.is_in_node:
         # A node passes leases and outcomes to its own workers without a connection, and starts a task when it has leased it. Its death
         # and its drain are the worker's SIGKILL and SIGTERM.

@@ -33,8 +33,9 @@ class PollingTrial(Trial):
             return DEFAULT_LEASE_SECONDS
         if self.event is Event.BUSY_HANDLER or self.scenario.needs_expiry or self.program.is_released and self.scenario.before_protocol:
             return SHORT_LEASE_SECONDS
+        is_killed = self.event in {*SIGNALS, Event.NEIGHBOR_KILLS_WORKER} - {Event.SIGTERM}
         # Between two requests, a node watches only the connection of a library's worker.
-        return SHORT_LEASE_SECONDS if self.program is Program.JAVASCRIPT and self.event in SIGNALS - {Event.SIGTERM} else NEVER_SECONDS
+        return SHORT_LEASE_SECONDS if self.program is Program.JAVASCRIPT and is_killed else NEVER_SECONDS
 
     async def start_worker(self, stack):
         self._stack = stack
@@ -53,7 +54,7 @@ class PollingTrial(Trial):
         # The two tasks of a kind fill a chunk, unless they must wait.
         chunk_size, chunk_seconds = (3, NEVER_SECONDS) if self.point is Point.NOT_STARTED else (2, 0.5)
         environment |= {"KINDS": " ".join(KINDS[self.program]), "CHUNK_SIZE": f"{chunk_size}", "CHUNK_SECONDS": f"{chunk_seconds}"}
-        with open(self.directory / "output", "wb") as log:
+        with open(self.directory / "output", "ab") as log:
             return start_session(command, cwd=self.directory, env=environment, stdout=log, stderr=log)
 
     def _is_polling(self):

@@ -12,7 +12,13 @@ class Event(enum.Enum):
     SECOND_SIGNAL = "second_signal"
     SIGKILL = "sigkill"
     TIMEOUT = "timeout"
+    #: A timeout after which the function needs time to end, while the next task of its ordering key is waiting.
+    SLOW_CLEANUP = "slow_cleanup"
     CANCELLATION = "cancellation"
+    #: Another task kills the whole worker each time that it runs, and a supervisor restarts the worker.
+    NEIGHBOR_KILLS_WORKER = "neighbor_kills_worker"
+    #: Another task of the same function kills its own child process each time that it runs.
+    NEIGHBOR_KILLS_PROCESS = "neighbor_kills_process"
     #: The worker's connections break, and the messages in transit are lost.
     LOST_RESPONSE = "lost_response"
     #: The functions compute without a pause, on every thread that they can get, for longer than a lease.
@@ -41,6 +47,7 @@ class Point(enum.Enum):
 
 SIGNALS = {Event.SIGTERM, Event.DEADLINE, Event.SECOND_SIGNAL, Event.SIGKILL}
 NODE_EVENTS = {Event.NODE_DIES, Event.NODE_DRAINS, Event.NODE_FREEZES}
+NEIGHBOR_EVENTS = {Event.NEIGHBOR_KILLS_WORKER, Event.NEIGHBOR_KILLS_PROCESS}
 DELIVERIES = ("at_least_once", "at_most_once")
 
 
@@ -155,6 +162,13 @@ SCENARIOS = [
     Scenario(Event.NODE_FREEZES,  Point.OUTCOME_IN_TRANSIT, completed(1),    completed(1)),
 
     Scenario(Event.BUSY_HANDLER,  Point.RUNNING,            completed(1),    completed(1)),
+
+    # The outcome is `overlapped` if the key's next task starts before the function has ended.
+    Scenario(Event.SLOW_CLEANUP,  Point.RUNNING,            timeout(1),      timeout(1)),
+
+    # A task runs alone after its third interruption.
+    Scenario(Event.NEIGHBOR_KILLS_WORKER,  Point.RUNNING,   completed(1, 2, 3, 4), completed(1) | interrupted(0, 1)),
+    Scenario(Event.NEIGHBOR_KILLS_PROCESS, Point.RUNNING,   completed(1, 2, 3, 4), completed(1) | interrupted(0, 1)),
 ]
 # fmt: on
 
@@ -168,4 +182,9 @@ IMPOSSIBLE = {
     (Event.NODE_DIES, Point.ACCEPTED): "the worker is the node, so this is SIGKILL",
     (Event.NODE_DRAINS, Point.ACCEPTED): "the worker is the node, so this is SIGTERM",
     (Event.NODE_FREEZES, Point.ACCEPTED): "the worker is the node, so its peers see SIGKILL",
-} | {(Event.BUSY_HANDLER, point): "no function is running" for point in Point if point is not Point.RUNNING}
+} | {
+    (event, point): "no function is running"
+    for event in (Event.BUSY_HANDLER, Event.SLOW_CLEANUP, *NEIGHBOR_EVENTS)
+    for point in Point
+    if point is not Point.RUNNING
+}

@@ -7,9 +7,10 @@ import os
 from .cluster import Cluster, Outage
 from .kinds import Program
 from .launcher import Launcher
+from .neighbor_trials import CleanupTrial, CrashTrial
 from .node_trials import EndpointTrial, SlotTrial
 from .polling_trial import PollingTrial
-from .scenarios import Event
+from .scenarios import NEIGHBOR_EVENTS, Event
 
 #: For each cluster, what happens to its node `a`, in order. None is for the trials that stop no node.
 CLUSTER_EVENTS = [(None,), (Event.SIGKILL, Event.SIGTERM), (Event.SECOND_SIGNAL, Event.DEADLINE, Event.NODE_FREEZES)]
@@ -55,7 +56,10 @@ def _real_time_priority():
 
 def _make_trial(cells, directory, launcher):
     kind = {Program.ENDPOINT: EndpointTrial, Program.NODE_SLOT: SlotTrial}.get(cells[0].program)
-    return kind(cells, directory) if kind else PollingTrial(cells, directory, launcher)
+    if kind:
+        return kind(cells, directory)
+    event = cells[0].scenario.event
+    return (CrashTrial if event in NEIGHBOR_EVENTS else CleanupTrial if event is Event.SLOW_CLEANUP else PollingTrial)(cells, directory, launcher)
 
 
 async def _run_batches(cluster, batches):
@@ -73,8 +77,8 @@ async def _run_independently(trials):
         async with limit:
             await trial.run()
 
-    # Those of a node's own workers take longest.
-    await asyncio.gather(*map(run, sorted(trials, key=lambda trial: not trial.program.is_in_node)))
+    # The longest trials start first.
+    await asyncio.gather(*map(run, sorted(trials, key=lambda trial: not (trial.program.is_in_node or trial.event is Event.NEIGHBOR_KILLS_WORKER))))
 
 
 async def _run_during_outage(cluster, event, trials):

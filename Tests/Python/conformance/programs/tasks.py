@@ -1,7 +1,12 @@
-"""The task functions of the Python workers. Each records its start, waits for the file `gate`, and records that it has finished."""
+"""The task functions of the Python workers. Each records its start, waits for the file `gate`, and records that it has finished.
+
+A payload can change that with `seconds` (the time to run instead of waiting for the gate), `kills` (its `process` or its `worker`, shortly
+after the start) and `cleanup` (the seconds that the function needs to end once it is stopped).
+"""
 
 import asyncio
 import os
+import signal
 import sys
 import time
 
@@ -23,20 +28,44 @@ def compute_while_busy():
         os.sched_yield()
 
 
-def run(payloads):
+def largest(payloads, field):
+    return max((payload[field] for payload in payloads if field in payload), default=None)
+
+
+def pauses(payloads):
+    """The body of a function. It yields the seconds for which the function sleeps."""
     record(payloads, "started")
-    while not os.path.exists("gate"):
-        apus.current.sleep(INTERVAL)
+    if victim := largest(payloads, "kills"):
+        yield INTERVAL
+        if victim == "worker" and __name__ != "__main__":
+            os.kill(os.getppid(), signal.SIGKILL)
+        os.kill(os.getpid(), signal.SIGKILL)
+    if (seconds := largest(payloads, "seconds")) is not None:
+        yield seconds
+    while seconds is None and not os.path.exists("gate"):
+        yield INTERVAL
         compute_while_busy()
     record(payloads, "finished")
+
+
+def run(payloads):
+    try:
+        for seconds in pauses(payloads):
+            apus.current.sleep(seconds)
+    finally:
+        if cleanup := largest(payloads, "cleanup"):
+            time.sleep(cleanup)
+            record(payloads, "ended")
 
 
 async def run_async(payloads):
-    record(payloads, "started")
-    while not os.path.exists("gate"):  # noqa: ASYNC240  Another process creates the file.
-        await asyncio.sleep(INTERVAL)
-        compute_while_busy()
-    record(payloads, "finished")
+    try:
+        for seconds in pauses(payloads):
+            await asyncio.sleep(seconds)
+    finally:
+        if cleanup := largest(payloads, "cleanup"):
+            await asyncio.sleep(cleanup)
+            record(payloads, "ended")
 
 
 def plain(payload):
