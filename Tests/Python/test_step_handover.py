@@ -1,10 +1,11 @@
-"""A stopping worker starts no new step, and repeats none that could finish. The tests use the in-memory cluster."""
+"""Steps in a worker that stops: none starts, and none repeats that could finish. The tests use the in-memory cluster."""
 
 # ruff: noqa: F811  Imported fixtures are shadowed by the parameters that request them.
 
 import asyncio
 import collections.abc
 import concurrent.futures
+import contextlib
 import contextvars
 import time
 
@@ -143,6 +144,26 @@ def test_inner_steps_start_while_their_enclosing_step_has_time_to_finish(cluster
 
     run(cluster, lambda _: [apus.step("outer", outer), apus.step("late", begin, "late")])
     assert starts == [("outer", 1), ("inner", 1), ("late", 2)]
+
+
+def test_a_stopped_attempt_ends_only_after_the_thread_of_its_step(cluster) -> None:
+    """The attempt would otherwise free its ordering key while the step's function is still running."""
+
+    async def job(_: object) -> None:
+        loop, task = asyncio.get_running_loop(), asyncio.current_task()
+
+        def stopped_meanwhile() -> None:
+            apus.current._end("cancelled")
+            loop.call_soon_threadsafe(task.cancel)
+            time.sleep(SLOW_SECONDS)
+            begin("end of the step")
+
+        with contextlib.suppress(asyncio.CancelledError):
+            await apus.astep("step", stopped_meanwhile)
+        begin("end of the attempt")
+
+    run(cluster, job)
+    assert starts == [("end of the step", 1), ("end of the attempt", 1)]
 
 
 def test_a_plain_step_on_the_event_loop_does_not_wait_for_steps_that_need_that_loop(cluster) -> None:

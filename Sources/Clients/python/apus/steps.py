@@ -109,7 +109,7 @@ async def astep(name: str, function: Handler, /, *arguments: typing.Any, **named
             await asyncio.to_thread(call.save_earlier_failures)
         is_async = inspect.iscoroutinefunction(function)
         bound = functools.partial(function, *arguments, **named)
-        result = bound() if is_async else await call.framework.run_in_thread(bound)
+        result = bound() if is_async else await call.run_in_thread(bound)
         result = await result if inspect.isawaitable(result) else result
         if steps:
             result = call.record(result)
@@ -264,6 +264,25 @@ class _StepCall:
                 self.context.check()
                 if self.context._state.is_aborted:
                     raise Stopped("lost")
+
+    async def run_in_thread(self, function: collections.abc.Callable[[], R]) -> R:
+        """A thread cannot be cancelled, so a stopped attempt waits for it, and keeps its lease meanwhile. The worker limits that time."""
+        is_running = False
+
+        def run() -> R:
+            nonlocal is_running
+            is_running = True
+            try:
+                return function()
+            finally:
+                is_running = False
+
+        try:
+            return await self.framework.run_in_thread(run)
+        except asyncio.CancelledError:
+            while is_running and self.context.stopped:  # noqa: ASYNC110  The function runs in another thread.
+                await asyncio.sleep(_STEP_POLL_SECONDS)
+            raise
 
     def save_earlier_failures(self) -> None:
         """This step may replace one that failed, which must not run again even if the worker dies inside this one."""
