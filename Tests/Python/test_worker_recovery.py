@@ -62,7 +62,7 @@ def test_replacing_processes_interrupts_no_attempt(start_worker, node):
     assert {node.wait_for_task(id)["attempt"] for id in [node.submit("churn") for _ in range(100)]} == {1}
 
 
-def test_a_stop_does_not_wait_for_a_thread_that_has_timed_out(run, node):
+def test_a_stop_waits_only_for_the_grace_period_of_a_thread_that_has_timed_out(run, node):
     program = run(
         """
     import apus, sys, time
@@ -82,6 +82,7 @@ def test_a_stop_does_not_wait_for_a_thread_that_has_timed_out(run, node):
         time.sleep(600)
 
     apus.transport.link.Link.post = count
+    apus.worker.session._TIMEOUT_GRACE_SECONDS = 1.5
     """
         + MAIN
     )
