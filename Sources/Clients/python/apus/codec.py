@@ -15,7 +15,7 @@ import typing
 from apus.aliases import A
 from apus.encoding import to_json
 from apus.errors import Undecodable
-from apus.key_templates import find_payload_template
+from apus.key_templates import find_key_template
 from apus.limits import BUILTIN_TASK_TYPES, ENCODED_MEMBER, WORKFLOW_TASK_TYPES
 from apus.logs import log
 from apus.process_state import process_state
@@ -142,7 +142,7 @@ class Codec(PlainCodec):
             return body
         # Nodes accept several names for these fields.
         task_type = body.get("task_type") or body.get("type") or body.get("name") or ""
-        if (template := find_payload_template(body)) and self.covers(task_type):
+        if (template := find_key_template(body)) and self.covers(task_type):
             option, key = template
             raise ValueError(f"{option}: nodes cannot expand the template {key!r}, because the payload is encoded; pass a literal key or a function")
         return {

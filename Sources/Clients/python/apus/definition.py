@@ -217,8 +217,8 @@ class Definition:
         value = option(*bound.args, **bound.kwargs) if callable(option) else option
         if name == "unique" and isinstance(value, dict):
             key = value.get("key")
-            return value | {"key": literal_key(key(*bound.args, **bound.kwargs) if callable(key) else key)}
-        return literal_key(value) if name in TEMPLATE_OPTIONS else value
+            return value | {"key": literal_key(name, key(*bound.args, **bound.kwargs) if callable(key) else key)}
+        return literal_key(name, value) if name in TEMPLATE_OPTIONS else value
 
     def _dump_argument(self, name: str, value: typing.Any) -> typing.Any:
         try:

@@ -30,7 +30,9 @@ def resubmit_items(client: AttemptClient | None, task_id: str, task_type: str, b
     if len(received) == 1 or not client:
         raise Failure("the attempt failed because the function called again() to retry the task's item", type="item_failed")
     task = client.task(task_id)
-    options = {field: literal_key(task[field]) if field == "fairness_key" else task[field] for field in _INHERITED_FIELDS if task[field] is not None}
+    options = {
+        field: literal_key(field, task[field]) if field == "fairness_key" else task[field] for field in _INHERITED_FIELDS if task[field] is not None
+    }
     for position in positions:
         payload = {parameter: [serialized[position]]} if parameter else [serialized[position]]
         try:

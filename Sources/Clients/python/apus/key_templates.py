@@ -7,16 +7,24 @@ import typing
 
 #: The options in which nodes expand templates.
 TEMPLATE_OPTIONS = ("unique", "ordering_key", "fairness_key")
-_PAYLOAD_REFERENCE = re.compile(r"\{\{ *payload\b.*?\}\}")
+_TEMPLATE_PATH = re.compile(r"\{\{(.*?)\}\}", re.DOTALL)
 
 
 class _EscapedKey(str):
     original: str
 
 
-def literal_key(key: typing.Any) -> typing.Any:
-    """Escapes the braces in a key that would otherwise be a template. Different keys remain different."""
+def is_key_template(option: str, key: typing.Any) -> bool:
+    """An ordering or fairness key that refers to neither the payload nor the topic is literal text, even if it has braces."""
     if not isinstance(key, str) or "{{" not in key:
+        return False
+    paths = _TEMPLATE_PATH.findall(key.replace(" ", ""))
+    return option == "unique" or any(path == "topic" or path.lstrip(".").partition(".")[0] == "payload" for path in paths)
+
+
+def literal_key(option: str, key: typing.Any) -> typing.Any:
+    """Escapes the braces in a key that would otherwise be a template."""
+    if not is_key_template(option, key):
         return key
     escaped = _EscapedKey(key.replace("%", "%25").replace("{", "%7B"))
     escaped.original = key
@@ -32,11 +40,11 @@ def with_unescaped_keys(body: typing.Any) -> typing.Any:
     return body.original if isinstance(body, _EscapedKey) else body
 
 
-def find_payload_template(task: dict[str, typing.Any]) -> tuple[str, str] | None:
-    """The name and the key of the first option of a submission that refers to its payload."""
+def find_key_template(task: dict[str, typing.Any]) -> tuple[str, str] | None:
+    """The name and the key of the first option of a submission that is a template."""
     for option in TEMPLATE_OPTIONS:
         value = task.get(option)
         key = value.get("key") if isinstance(value, dict) else value
-        if isinstance(key, str) and _PAYLOAD_REFERENCE.search(key):
-            return option, key
+        if is_key_template(option, key):
+            return option, f"{key}"
     return None
