@@ -125,11 +125,52 @@ def test_a_test_can_stub_built_in_and_registered_task_types(cluster):
 
 
 def test_unsupported_features_raise_not_in_memory(cluster):
-    for method, path, body in (("POST", "/api/cluster/drain", None), ("GET", "/api/cluster", None), ("PATCH", "/api/queues/a", {"max_bytes": 7})):
+    id = cluster.client.submit("echo")
+    filters = ("fairness_key", "ordering_key")
+    for method, path, body in (
+        ("POST", "/api/cluster/drain", None),
+        ("GET", "/api/cluster", None),
+        ("PATCH", "/api/queues/a", {"max_bytes": 7}),
+        ("POST", "/api/tasks", {"task_type": "echo", "newer_field": 7}),
+        ("GET", "/api/queues/default?newer=true", None),
+        ("GET", "/api/tasks?queue=a&queue=b", None),
+        ("POST", "/api/dead-letters/purge", {"error": ""}),
+        ("DELETE", f"/api/tasks/{id}?dry_run=true", None),
+        ("POST", f"/api/dead-letters/{id}/purge", {"dry_run": True}),
+        *((method, f"/api/tasks?{name}=a", None) for method in ("GET", "DELETE") for name in filters),
+        *(("GET", f"/api/dead-letters?{name}=a", None) for name in (*filters, "metadata.a")),
+        *(("POST", f"/api/dead-letters/{action}", {name: "a"}) for action in ("retry", "purge") for name in (*filters, "metadata", "dry_run")),
+    ):
         with pytest.raises(NotInMemory, match="apus_node"):
             cluster.client.call(method, path, body)
     with pytest.raises(NotInMemory, match="callback_url"):
         cluster.client.submit("echo", callback_url="https://example.org/done")
+
+
+@pytest.mark.parametrize("mode", ["keep", "append"])
+def test_withdrawing_a_step_that_others_share_needs_a_node(cluster, mode):
+    flow, options = apus.Workflow(), {"delay": 60, "unique": {"key": "index", "on_repeat": mode}}
+    flow.add("echo", "a", **options)
+    handle = flow.submit()
+    if mode == "keep":
+        cluster.client.submit("echo", "b", **options)
+    else:
+        (other := apus.Workflow()).add("echo", "b", **options)
+        other.submit()
+    with pytest.raises(NotInMemory, match="work of other callers"):
+        handle.cancel()
+
+
+@pytest.mark.parametrize("is_step", [False, True])
+def test_a_task_cannot_wait_for_one_that_is_queued_behind_it(cluster, is_step):
+    @cluster.task(ordering_key="account-7")
+    def parent() -> None:
+        (flow := apus.Workflow()).add("noop", ordering_key="account-7")
+        apus.current.wait(task=flow.submit() if is_step else cluster.client.submit("noop", ordering_key="account-7"))
+
+    assert parent.submit().wait() == "failed"
+    assert [(failure.type, "account-7" in failure.message) for failure in cluster.failures] == [("cannot_wait", True)]
+    assert cluster.tasks[1]["status"] == "completed"
 
 
 def test_a_full_queue_raises_immediately(cluster):

@@ -5,12 +5,14 @@ import re
 
 import apus
 import pytest
-from apus.testing import Cluster
+from apus.testing import Cluster, NotInMemory
 
 pytestmark = pytest.mark.second_tier
 
 UNKNOWN_ID = "01a29967-ed9a-755c-8000-0cc7218ee5ae"
 LONG = "x" * 300
+#: Stands for the status of a request that raised `NotInMemory`.
+UNSUPPORTED = 0
 PAST, FUTURE = "2020-01-01T00:00:00Z", "2999-01-01T00:00:00Z"
 
 
@@ -739,6 +741,8 @@ def make_runner(client, run=lambda: None):
             return 200, client.call(method, path, body)
         except apus.Refused as error:
             return error.status, error.problem
+        except NotInMemory:
+            return UNSUPPORTED, None
 
     return RequestRunner(send)
 
@@ -747,4 +751,7 @@ def make_runner(client, run=lambda: None):
 def test_the_in_memory_cluster_responds_like_a_real_node(name, node):
     expected = make_runner(apus.Client(node.url)).run_all(REQUESTS[name])
     with Cluster() as cluster:
-        assert make_runner(cluster.client, cluster.run).run_all(REQUESTS[name]) == expected
+        actual = make_runner(cluster.client, cluster.run).run_all(REQUESTS[name])
+    for (request, response), (_, of_node) in zip(actual, expected, strict=True):
+        # The in-memory cluster cannot tell an unknown name from a newer feature, unless it resembles a known one.
+        assert response == of_node or response[0] == UNSUPPORTED and re.search(r'is not a known (field|query parameter)"', of_node[1]), request

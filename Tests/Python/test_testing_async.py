@@ -2,13 +2,14 @@
 
 import asyncio
 import contextlib
+import contextvars
 import math
 import time
 
 import apus
 import pytest
 from apus.testing import Cluster
-from harness import free_port
+from harness import free_port, until
 
 pytestmark = pytest.mark.portable
 
@@ -178,3 +179,65 @@ def test_a_workflow_names_the_step_that_it_waits_for():
         flow.approval("boss", after=flow.add("echo"))
         with pytest.raises(TimeoutError, match='Waiting for approval of step "boss"'):
             apus.TaskHandle(flow.submit().id).wait(1)
+
+
+def run_all(cluster, how):
+    cluster.run() if how == "run" else asyncio.run(cluster.arun())
+
+
+@pytest.mark.parametrize("how", ["run", "arun"])
+def test_a_task_sees_only_the_context_variables_of_lifespans(worker, how):
+    variables = [contextvars.ContextVar(name, default=False) for name in ("test", "plain", "async")]
+
+    @worker.lifespan
+    def plain_hook():
+        token = variables[1].set(True)
+        yield
+        variables[1].reset(token)
+
+    @worker.lifespan
+    async def async_hook():
+        variables[2].set(True)
+        yield
+
+    @worker.task
+    def visible() -> list[str]:
+        names = [variable.name for variable in variables if variable.get()]
+        variables[0].set(True)
+        return names
+
+    @worker.task
+    async def visible_on_loop() -> list[str]:
+        return visible()
+
+    variables[0].set(True)
+    with Cluster(worker) as cluster:
+        handles = [task.submit() for task in (visible, visible_on_loop) * 2]
+        run_all(cluster, how)
+        assert [handle.result() for handle in handles] == [["plain"], ["plain", "async"]] * 2
+    assert not variables[1].get()
+
+
+@pytest.mark.parametrize("how", ["run", "arun"])
+def test_a_timeout_or_cancellation_interrupts_a_function(worker, how):
+    interrupted = []
+
+    @worker.task(max_retries=0)
+    async def hang(cancels: bool) -> None:
+        if cancels:
+            await apus.AsyncClient().cancel(apus.current.id)
+        try:
+            await asyncio.sleep(10)
+        except asyncio.CancelledError:
+            interrupted.append(apus.current.stopped)
+            raise
+
+    @worker.task(timeout=0.02, max_retries=0)
+    def poll() -> None:
+        until(lambda: apus.current.stopped, "the attempt times out", 10)
+
+    with Cluster(worker) as cluster:
+        handles = [hang.with_options(timeout=0.02).submit(False), hang.submit(True), poll.submit()]
+        run_all(cluster, how)
+        assert [handle.status() for handle in handles] == ["failed", "cancelled", "failed"]
+        assert (interrupted, [failure.type for failure in cluster.failures]) == (["timeout", "cancelled"], ["timeout"] * 2)

@@ -148,3 +148,35 @@ def test_a_declared_schedule_has_its_own_keys_and_the_constant_keys_of_its_funct
     assert task == {"task_type": "report", "payload": {}, "fairness_key": "ann", "ordering_key": "reports"}
     with pytest.raises(TypeError, match="a schedule cannot compute the key"):
         scheduled_task(schedule=apus.every(60), unique={"key": lambda: "k"})
+
+
+def test_limits_per_key_narrow_an_idempotency_key_to_its_fairness_key(cluster, key):
+    def submit(tenant):
+        return cluster.client.submit("echo", queue=key, idempotency_key=key, fairness_key=tenant)
+
+    first = submit("ann")
+    with pytest.raises(apus.Refused, match="different request"):
+        submit("bob")
+    cluster.client.call("PATCH", f"/api/queues/{key}", {"per_key": {"concurrency": 1}})
+    second = submit("bob")
+    assert (submit("ann"), submit("bob")) == (first, second) and len({first, second, submit("cy")}) == 3
+
+
+@pytest.mark.parametrize("field", ["unique", "ordering_key", "fairness_key"])
+def test_a_key_template_needs_a_value(cluster, key, field):
+    def step(user):
+        return submit_steps(cluster, {"payload": {"user": user}, field: template})[0]
+
+    def plain(user):
+        return cluster.client.submit("echo", {"user": user}, **{field: template})
+
+    def message(user):
+        return cluster.client.call("POST", f"/api/topics/{key}", {"payload": {"user": user}})["tasks"][0]["id"]
+
+    template = key + "-{{payload.user}}"
+    cluster.client.call("PUT", f"/api/subscriptions/{key}", {"topic": key, "task": ECHO | {field: template}})
+    for submit in (plain, step, message):
+        value = cluster.client.task(submit(7))[field]
+        assert (value["key"] if field == "unique" else value) == f"{key}-7"
+        with pytest.raises(apus.Refused, match="payload.user"):
+            submit(None)

@@ -13,6 +13,7 @@ from apus.declare import Declaration
 from apus.encoding import to_json
 from apus.errors import NotJSON
 from apus.limits import MAX_NAME_BYTES
+from apus.testing.problems import NotInMemory
 from apus.testing.routes import Routes
 from apus.testing.waiting import WaitingLedger
 
@@ -26,6 +27,8 @@ def find_problems(declaration: Declaration) -> collections.abc.Iterator[str]:
             status, response = routes.respond(method, path, to_json(body), {})
         except NotJSON as error:
             return [f"{subject}: {error}"]
+        except NotInMemory as error:
+            return [f"{subject}: {error._what} is not known to this version of the library"]
         problem = json.loads(response) if status >= 400 else {}
         errors = [f"{error['pointer'].lstrip('/')}: {error['detail']}" for error in problem.get("errors", [])]
         return [f"{subject}: {error}" for error in errors or [problem["detail"]]] if problem else []

@@ -10,16 +10,17 @@
 Payloads and results pass through JSON, and functions run as in a worker, but one at a time and in the test's thread. Waiting for a result
 runs all due tasks. In async tests, `arun`, `aadvance` and async waits run async functions on the test's event loop.
 
-Invalid requests are rejected as a node rejects them. Features that need a real node raise `NotInMemory`: webhooks, backups, the cluster's
-state, and task types that contact other services. A test provides a replacement for such types, and for those that other programs serve:
+Invalid requests are rejected as a node rejects them. This package implements only part of a node, and does not gain the server's newer
+features. Those raise `NotInMemory`, as do webhooks, backups, the cluster's state, and any route, filter or field that it does not know.
+Test them with the fixture `apus_node`, which starts a real node, and a worker in this process: see `Node`.
+
+A test provides a replacement for task types that contact other services, and for those that other programs serve:
 
     @apus_cluster.task("http")
     def respond(payload):
         return {"status": 200}
 
-Tasks take no time, so rate and concurrency limits have no effect.
-
-The fixture `apus_node` starts a real node, and a worker in this process: see `Node`.
+Tasks do not move the clock, so rate and concurrency limits have no effect. Real time counts against a task's timeout.
 """
 
 from .cluster import Cluster

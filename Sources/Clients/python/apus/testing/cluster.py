@@ -246,5 +246,4 @@ class Cluster:
         return (task.ref, add) if workflow else None
 
     def _stop(self, task: Task) -> None:
-        if context := self._runner.contexts.get(task.id):
-            context._end("cancelled")
+        self._runner.cancel(task)

@@ -8,7 +8,7 @@ import math
 import re
 import typing
 
-from .problems import ERRORS, JSON, hint, pointer, quoted
+from .problems import ERRORS, JSON, pointer, quoted, unknown_name
 
 HORIZON = 31_536_000
 DAY = 86_400
@@ -79,13 +79,13 @@ class Reader:
         return any(error["pointer"].startswith(place) for error in self.errors)
 
     def members(self, value: JSON, names: collections.abc.Collection[str], place: str = "") -> collections.abc.Iterator[tuple[str, typing.Any, str]]:
-        """The name, value and JSON pointer of each allowed member. Other members are reported as errors."""
+        """The name, value and JSON pointer of each allowed member. See `unknown_name` for other members."""
         for name, member in value.items():
             inner = place + pointer(name)
             if name in names:
                 yield name, member, inner
             else:
-                self.report(inner, "is not a known field" + hint(name, names))
+                self.report(inner, unknown_name("field", name, names))
 
     def a(self, expected: typing.Any, value: typing.Any, place: str, text: str, *, or_null: bool = True) -> bool:
         """Whether the value has the expected type. A mismatch is reported, unless it is an allowed null."""

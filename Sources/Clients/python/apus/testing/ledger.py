@@ -52,7 +52,7 @@ class Ledger:
         self.tasks: dict[str, Task] = {}
         #: Queue settings by queue name.
         self.queues: dict[str, JSON] = {}
-        #: By idempotency key and ordering key: the request's fingerprint, its task id, and the key's expiry.
+        #: By idempotency key and its scope: the request's fingerprint, its task id, and the key's expiry.
         self.keys: dict[tuple[str, str | None], tuple[str, str, int]] = {}
         self.lanes: collections.defaultdict[str, list[str]] = collections.defaultdict(list)
         #: By task id, the ids of the tasks that wait for it.
@@ -112,8 +112,9 @@ class Ledger:
 
     def submit(self, spec: Spec) -> tuple[Task, bool]:
         """Returns the task, and whether the request was a duplicate."""
-        name = (spec.key or "", spec.initial_lane)
-        if known := self.bound(name):
+        name, other_name = self._key_names(spec)
+        earlier = self.bound(other_name)
+        if known := (earlier if earlier and earlier[0] == spec.fingerprint else self.bound(name)):
             fingerprint, id, _ = known
             if fingerprint != spec.fingerprint:
                 raise Problem(
@@ -132,9 +133,19 @@ class Ledger:
         if spec.claims_key or not (task := self.merge(spec)):
             self.check_capacity(spec)
             task = self.accept(spec)
+        else:
+            task.has_merged_submission = True
         if spec.key:
             self.keys[name] = spec.fingerprint, task.id, self.now + spec.delay + spec.window
         return task, False
+
+    def _key_names(self, spec: Spec) -> tuple[tuple[str, str | None], tuple[str, str | None]]:
+        """The idempotency key with its scope now, and with the scope that it had before the queue's `per_key` was added or removed."""
+        plain = spec.key or "", spec.initial_lane
+        if spec.ordering_key or not spec.fairness_key:
+            return plain, plain
+        limited = spec.key or "", f"\0limited/{spec.queue}\n{spec.fairness_key}"
+        return (limited, plain) if "per_key" in self.queues.get(spec.queue, {}) else (plain, limited)
 
     def merge(self, spec: Spec) -> Task | None:
         """Merges the submission into a task with the same unique key, and returns that task if there is one."""

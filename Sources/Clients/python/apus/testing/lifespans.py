@@ -16,12 +16,13 @@ _deferred: list[LoopLifespan] = []
 class LoopLifespan:
     """An asyncio task that enters the hooks, and exits them when the cluster is closed or the loop shuts down."""
 
-    def __init__(self, hooks: Hooks) -> None:
+    def __init__(self, hooks: Hooks, variables: contextvars.Context) -> None:
         self.loop = asyncio.get_running_loop()
         self._entered = asyncio.Event()
         self._closing = asyncio.Event()
-        # An empty context, so that the hooks do not see an attempt that happens to be running.
-        self._task = contextvars.Context().run(self.loop.create_task, self._hold(hooks))
+        #: The context variables of the plain hooks and, once they are entered, of these hooks.
+        self.variables = variables
+        self._task = variables.copy().run(self.loop.create_task, self._hold(hooks))
 
     async def _hold(self, hooks: Hooks) -> None:
         try:
@@ -31,6 +32,7 @@ class LoopLifespan:
             for lifespan in earlier:
                 await lifespan.aclose()
             async with hooks.enter_async(only=True):
+                self.variables = contextvars.copy_context()
                 self._entered.set()
                 # `asyncio.run` cancels this task when it ends. The code after the hook's `yield` must run then too.
                 with contextlib.suppress(asyncio.CancelledError):

@@ -96,14 +96,15 @@ class Node:
 
     def _becomes_ready(self) -> bool:
         """Returns False if the node has exited or hangs. It exits if its UDP gossip port, which is not held, is in use."""
-        client = apus.Client(self.url, timeout=1)
+        # Single attempts, because the client's backoff would notice the node late.
+        client = apus.Client(self.url, timeout=0)
         end = time.monotonic() + _START_TIMEOUT_SECONDS
         while self._process.poll() is None and time.monotonic() < end:
             try:
                 client.call("GET", "/readyz")
                 return True
             except (apus.Unavailable, apus.Refused):
-                time.sleep(0.02)
+                time.sleep(0.005)
         self._end()
         return False
 

@@ -78,6 +78,13 @@ def hint(text: str, names: collections.abc.Iterable[str]) -> str:
     return f'; did you mean "{name}"?' if name else ""
 
 
+def unknown_name(kind: str, name: str, names: collections.abc.Iterable[str]) -> str:
+    """The error message for a misspelled field or query parameter. Any other name raises `NotInMemory`, because nodes may know it."""
+    if suggestion := hint(name, names):
+        return f"is not a known {kind}{suggestion}"
+    raise NotInMemory(f"the {kind} {quoted(name)}")
+
+
 def unknown_types(types: list[str], known: collections.abc.Iterable[str], place: str, detail: str = "names an unknown task type") -> Problem:
     name = nearest(types[0], known)
     advice = f'did you mean "{name}"? To submit' if name else "to submit"
@@ -108,3 +115,4 @@ class NotInMemory(NotImplementedError):
 
     def __init__(self, what: str, fix: str = "use the apus_node fixture to test against a real node") -> None:
         super().__init__(f"the in-memory cluster does not support {what}; {fix}")
+        self._what = what

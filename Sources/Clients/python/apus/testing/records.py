@@ -132,6 +132,8 @@ class Task:
     #: A sequence number in submission order.
     place: int
     status: str = "pending"
+    #: A submission with the same unique key got this task instead of one of its own.
+    has_merged_submission: bool = False
     #: When the current run began.
     begun_at: int = 0
     due: int | None = None

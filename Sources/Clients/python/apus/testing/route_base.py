@@ -5,7 +5,7 @@ from __future__ import annotations
 import collections.abc
 import typing
 
-from .problems import JSON, Problem, hint, quoted
+from .problems import JSON, Problem, quoted, unknown_name
 from .records import NESTED, Task
 from .schedules import Schedules
 from .submissions import is_id
@@ -46,7 +46,7 @@ class RouteBase:
         """Rejects query parameters that are not in `names`. A name that ends with a dot is a prefix."""
         for name in query:
             if name not in names and not any(name.startswith(known) for known in names if known.endswith(".")):
-                raise Problem.at(f"?{name}", "is not a known query parameter" + hint(name, [known for known in names if not known.endswith(".")]))
+                raise Problem.at(f"?{name}", unknown_name("query parameter", name, [known for known in names if not known.endswith(".")]))
 
     def task(self, id: str) -> Task:
         if not is_id(id):

@@ -22,7 +22,9 @@ class Routes(TaskRoutes, SearchRoutes, SettingRoutes, TopicRoutes, WaitingRoutes
         path, _, text = target.partition("?")
         parts = [urllib.parse.unquote(part) for part in path.strip("/").split("/")]
         try:
-            query = dict(urllib.parse.parse_qsl(text, keep_blank_values=True))
+            query = dict(pairs := urllib.parse.parse_qsl(text, keep_blank_values=True))
+            if len(query) < len(pairs):
+                raise NotInMemory("repeated query parameters")
             route, parameters = self._find(method, parts[parts[0] == "api" :], path)
             self.headers = headers
             status, document = route(*parameters, query, (body or b"") if route == self.POST_files else json.loads(body) if body else None)

@@ -11,13 +11,14 @@ import inspect
 import json
 import sys
 import threading
+import time
 import typing
 
 import apus
-from apus.attempts import Waiter, run_attempt
+from apus.attempts import Waiter, isolate_shared_variables, run_attempt
 from apus.errors import leaf_exceptions
 from apus.worker.failure_log import FailedAttempt
-from apus.worker.handler_loops import HandlerLoops
+from apus.worker.handler_loops import HandlerLoops, LoopCall
 from apus.worker.job import chunk_task
 from apus.worker.log_capture import AttemptLog, active_log, install_log_capture
 from apus.worker.outcomes import Outcome
@@ -75,21 +76,52 @@ class _Lease:
 
 
 class _StopEvent(threading.Event):
-    """Set when the attempt must stop. Waiting for it returns immediately, but counts against the attempt's timeout."""
+    """Set when the attempt must stop. Waiting for it returns immediately, but counts against the attempt's timeout, as real time does."""
 
     context: apus.Context
 
-    def __init__(self, timeout: float) -> None:
+    def __init__(self) -> None:
         super().__init__()
-        self.seconds_left = timeout
+        self._timer: threading.Timer | None = None
+        self._cancel_function: collections.abc.Callable[[], object] = lambda: None
 
     def wait(self, timeout: float | None = None) -> bool:
-        seconds = self.seconds_left if timeout is None else timeout
-        self.seconds_left -= seconds
-        object.__setattr__(self.context, "deadline", self.context.deadline - seconds)
-        if self.seconds_left <= 0 and not self.is_set():
-            self.context._end("timeout")
+        self._set_seconds_left(0 if timeout is None else self.context.seconds_left - timeout)
         return self.is_set()
+
+    @contextlib.contextmanager
+    def timing(self, timeout: float) -> collections.abc.Iterator[None]:
+        """Interrupts the attempt if the block takes longer than `timeout` seconds."""
+        self._set_seconds_left(timeout)
+        try:
+            yield
+        finally:
+            self._stop_timer()
+
+    def _set_seconds_left(self, seconds: float) -> None:
+        self._stop_timer()
+        object.__setattr__(self.context, "deadline", time.monotonic() + seconds)
+        if seconds > 0:
+            self._timer = threading.Timer(seconds, self.interrupt, ["timeout"])
+            self._timer.daemon = True
+            self._timer.start()
+        elif not self.is_set():
+            self.context._end("timeout")
+
+    def _stop_timer(self) -> None:
+        if self._timer:
+            self._timer.cancel()
+
+    def interrupt(self, reason: str) -> None:
+        """From any thread. An async function is cancelled, and a plain one notices at `check` or `sleep`."""
+        if not self.is_set():
+            self.context._end(reason)
+            self._cancel_function()
+
+    def on_interrupt(self, cancel: collections.abc.Callable[[], object]) -> None:
+        self._cancel_function = cancel
+        if self.is_set():
+            cancel()
 
 
 @dataclasses.dataclass
@@ -106,24 +138,36 @@ class Attempt:
     error: BaseException | None = None
     captured: AttemptLog | None = None
 
+    @property
+    def stop(self) -> _StopEvent:
+        return typing.cast(_StopEvent, self.context._stop)
+
     def call(self, wait: Waiter | None = None) -> typing.Any:
-        """As in a worker, the context variables that the function sets end with the attempt."""
-        return contextvars.copy_context().run(run_attempt, self.definition, self.leased, self.context, wait)
+        return run_attempt(self.definition, self.leased, self.context, wait)
+
+    def new_variables(self, of_lifespans: contextvars.Context) -> contextvars.Context:
+        """As in a worker, the function sees the context variables of the lifespan hooks, and none of the code that submitted or awaits it."""
+        variables = of_lifespans.copy()
+        variables.run(_enclosing_tasks.set, _enclosing_tasks.get() | {task.id for task in self.tasks})
+        variables.run(active_log.set, self.captured)
+        return variables
+
+    @contextlib.contextmanager
+    def running(self) -> collections.abc.Iterator[None]:
+        """Surrounds the call of the function, inside `new_variables`."""
+        with isolate_shared_variables(), self.stop.timing(self.leased["timeout"]), self.capturing_errors():
+            yield
 
     @contextlib.contextmanager
     def capturing_errors(self) -> collections.abc.Iterator[None]:
         """Lets through what is meant for the test and not for the task, such as Ctrl-C and `pytest.fail`."""
-        token = _enclosing_tasks.set(_enclosing_tasks.get() | {task.id for task in self.tasks})
-        log_token = active_log.set(self.captured)
         try:
             yield
         except BaseException as error:
             if not all(map(_ends_attempt, leaf_exceptions(error))):
                 raise
-            self.error = error
-        finally:
-            active_log.reset(log_token)
-            _enclosing_tasks.reset(token)
+            # Whatever the function made of a cancellation, it is not a failure.
+            self.error = apus.Stopped("cancelled") if self.context.stopped == "cancelled" else error
 
     def outcomes(self) -> list[Outcome]:
         results = [self.error] * len(self.tasks) if self.error is not None else self.result if self.definition.chunk else [self.result]
@@ -160,7 +204,18 @@ class Runner:
     def run(self, tasks: list[Task], definition: apus.Definition, registry: apus.Registry) -> None:
         """Runs an attempt that the ledger has started, and records its outcome."""
         with self._attempt(tasks, definition, registry) as attempt, attempt.capturing_errors():
-            wait = self._loops[id(registry)].wait
+            loops = self._loops[id(registry)]
+            variables = loops.current().variables if definition.is_async else loops.variables
+            attempt.new_variables(variables).run(self._call_in_this_thread, attempt, loops)
+
+    @staticmethod
+    def _call_in_this_thread(attempt: Attempt, loops: HandlerLoops) -> None:
+        def wait(pending: collections.abc.Awaitable[typing.Any]) -> typing.Any:
+            call = LoopCall(lambda: pending, "a handler", contextvars.copy_context())
+            attempt.stop.on_interrupt(call.cancel)
+            return loops.wait_for(call)
+
+        with attempt.running():
             attempt.result = attempt.call(wait)
             if inspect.isawaitable(attempt.result):
                 attempt.result = wait(attempt.result)
@@ -180,9 +235,12 @@ class Runner:
             call.result()
 
     async def _call_on_loop(self, attempt: Attempt) -> None:
-        if attempt.definition.is_async:
-            await self._enter_async_lifespans(attempt.registry)
-        with attempt.capturing_errors():
+        registry = attempt.registry
+        variables = await self._enter_async_lifespans(registry) if attempt.definition.is_async else self._loops[id(registry)].variables
+        await attempt.new_variables(variables).run(asyncio.get_running_loop().create_task, self._await_function(attempt))
+
+    async def _await_function(self, attempt: Attempt) -> None:
+        with attempt.running():
             # A plain function stays in the test's thread, to which a database connection may be bound. Other loops must not be blocked.
             # Django rejects queries on an event loop, and its integration lends the test's connection to another thread.
             is_django = "apus.django.isolation" in sys.modules
@@ -190,22 +248,32 @@ class Runner:
             attempt.result = attempt.call() if is_inline else await asyncio.to_thread(attempt.call)
             if inspect.isawaitable(attempt.result):
                 await self._enter_async_lifespans(attempt.registry)
+                task = typing.cast("asyncio.Task[None]", asyncio.current_task())
+                attempt.stop.on_interrupt(lambda: task.get_loop().call_soon_threadsafe(task.cancel))
                 attempt.result = await attempt.result
 
-    async def _enter_async_lifespans(self, registry: apus.Registry) -> None:
-        key = id(registry), asyncio.get_running_loop()
+    async def _enter_async_lifespans(self, registry: apus.Registry) -> contextvars.Context:
+        """Returns the context variables that the hooks have set."""
+        key, loops = (id(registry), asyncio.get_running_loop()), self._loops[id(registry)]
         # A background loop has entered the hooks by itself.
-        if any(background.loop is key[1] for background in self._loops[id(registry)].loops):
-            return
+        if background := next((each for each in loops.loops if each.loop is key[1]), None):
+            return background.variables
         if key not in self._loop_lifespans:
-            self._loop_lifespans[key] = LoopLifespan(registry._lifespan)
+            self._loop_lifespans[key] = LoopLifespan(registry._lifespan, loops.variables)
         await self._loop_lifespans[key].wait_until_entered()
+        return self._loop_lifespans[key].variables
+
+    def _enter_plain_lifespans(self, registry: apus.Registry) -> HandlerLoops:
+        """Like a new worker process, the hooks start without context variables. The returned loops keep those that they set."""
+        variables, hooks = contextvars.Context(), contextlib.ExitStack()
+        variables.run(hooks.enter_context, registry._lifespan.enter())
+        self._lifespans.callback(variables.run, hooks.close)
+        return variables.run(HandlerLoops, registry._lifespan)
 
     @contextlib.contextmanager
     def _attempt(self, tasks: list[Task], definition: apus.Definition, registry: apus.Registry) -> collections.abc.Iterator[Attempt]:
         if id(registry) not in self._loops:
-            self._lifespans.enter_context(registry._lifespan.enter())
-            self._loops[id(registry)] = HandlerLoops(registry._lifespan)
+            self._loops[id(registry)] = self._enter_plain_lifespans(registry)
         leased: list[JSON] = [json.loads(dumped(task.leased)) for task in tasks]
         contexts = [self._context(each, task) for each, task in zip(leased, tasks)]
         self.contexts |= {task.id: context for task, context in zip(tasks, contexts)}
@@ -232,7 +300,7 @@ class Runner:
                     del self.contexts[task.id]
 
     def _context(self, leased: JSON, task: Task | None) -> apus.Context:
-        stop = _StopEvent(leased["timeout"])
+        stop = _StopEvent()
         stop.context = apus.Context._from_lease(
             leased, _lease=_Lease(task, self.ledger, stop) if task else None, _client=self.client, _stop=stop, _now=lambda: self.ledger.now / 1000
         )
@@ -254,6 +322,13 @@ class Runner:
             with self.ledger.attempt_ended:
                 self.ledger.attempt_ended.notify_all()
                 self.ledger.apply_outcome(task, outcome, text.partition(":")[2] if "result" in outcome else None)
+                if "wait" in outcome and task.error and task.error["type"] == "cannot_wait":
+                    self.failures.append(Failure(task.spec.task_type, task.attempt, "cannot_wait", task.error["message"], task.id))
+
+    def cancel(self, task: Task) -> None:
+        """Interrupts the task's attempt, if it is running. A chunk goes on, because its other tasks still need it."""
+        if context := self.contexts.get(task.id):
+            typing.cast(_StopEvent, context._stop).interrupt("cancelled")
 
     def runs_in_another_thread(self, task: Task) -> bool:
         return task.status == "processing" and self._threads.get(task.id) != threading.get_ident()

@@ -13,6 +13,10 @@ from .route_base import Query, Response, RouteBase
 from .submissions import is_id
 
 _FILTERS = ("status", "queue", "task_type", "schedule", "since", "until", "created_after", "created_before", "text", "waiting", "workflow", "group")
+_FILTERS_OF_NODES = (
+    "status, waiting, queue, task_type, fairness_key, ordering_key, schedule, workflow, error, group, text, since, until, created_after, "
+    "created_before"
+)
 _LETTER_FILTERS = ("queue", "task_type", "age", "since", "until", "error", "group")
 _STATUS_FILTERS = {name: status for status in STATUSES for name in (DISPLAY_NAMES.get(status, status), status)}
 _PAGE = 1000
@@ -107,7 +111,7 @@ class SearchRoutes(RouteBase):
         if "all" in query and is_filtered:
             raise Problem.at("?all", "cannot be combined with a filter")
         if "all" not in query and not is_filtered:
-            raise Problem.at("?all", f"must be true to cancel all unfinished tasks; otherwise filter by {', '.join(_FILTERS)}")
+            raise Problem.at("?all", f"must be true to cancel all unfinished tasks; otherwise filter by {_FILTERS_OF_NODES}")
         over = next((status for status in query.get("status", "").split(",") if status in ENDS), None)
         if over:
             raise Problem.at("?status", f"cannot include {over}, because only unfinished tasks can be cancelled")
@@ -132,6 +136,8 @@ class SearchRoutes(RouteBase):
         error = query.get("error") or ""
         if "*" in error or "group" in query:
             raise NotInMemory("error groups or wildcards in dead-letter filters")
+        if query.get("error") == "":
+            raise NotInMemory("an empty error filter")
         latest = self.ledger.now - float(query.get("age") or 0) * 1000
         since, until = self._time_range(query)
         return [
@@ -150,21 +156,26 @@ class SearchRoutes(RouteBase):
             raise Problem("not-found", f"task {task.id} is not a dead letter (status {task.display_status})", id=task.id)
         return 200, task.document()
 
-    def POST_dead_letters_x_retry(self, id: str, query: Query, _: typing.Any) -> Response:
+    def POST_dead_letters_x_retry(self, id: str, query: Query, body: typing.Any) -> Response:
         task = self.task(id)
-        self.check(query)
+        self._check_no_options(query, body)
         if not task.is_open and task.status != "failed":
             raise self._no_letter(task)
         self.retry(task)
         return 200, task.document()
 
-    def POST_dead_letters_x_purge(self, id: str, query: Query, _: typing.Any) -> Response:
+    def POST_dead_letters_x_purge(self, id: str, query: Query, body: typing.Any) -> Response:
         task = self.task(id)
-        self.check(query)
+        self._check_no_options(query, body)
         if task.status != "failed":
             raise self._no_letter(task)
         task.is_purged = True
         return 200, {"id": task.id, "action": "purged"}
+
+    def _check_no_options(self, query: Query, body: typing.Any) -> None:
+        self.check(query)
+        if body:
+            raise NotInMemory("a body in a request for one dead letter")
 
     @staticmethod
     def _no_letter(task: Task) -> Problem:
@@ -180,7 +191,7 @@ class SearchRoutes(RouteBase):
         self.check(query)
         names, reader = ("ids", *_LETTER_FILTERS, "all"), Reader()
         if body is not None and not isinstance(body, dict):
-            reader.report("", f"must be an object with any of {', '.join(names)}, got {kind(body)}")
+            reader.report("", f'must be an object with "ids", "all" or filters such as "queue", got {kind(body)}')
             body = None
         given: JSON = {}
         for name, value, place in reader.members(body or {}, names):
@@ -203,7 +214,7 @@ class SearchRoutes(RouteBase):
         if body and "all" in body and given:
             reader.report("/all", 'cannot be combined with "ids" or a filter')
         if "ids" in given and filters:
-            reader.report("/ids", f"cannot be combined with {', '.join(_LETTER_FILTERS)}")
+            reader.report("/ids", "cannot be combined with a filter")
         if "since" in filters and "until" in filters and filters["until"] <= filters["since"]:
             reader.report("/until", f"must be later than since ({filters['since']})")
         if reader.errors:

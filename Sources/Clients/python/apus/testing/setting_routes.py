@@ -34,12 +34,13 @@ class SettingRoutes(RouteBase):
 
     # Queues
 
-    def GET_queues(self, _: Query, __: typing.Any) -> Response:
+    def GET_queues(self, query: Query, _: typing.Any) -> Response:
+        self.check(query)
         names = sorted({*self.ledger.queues, *(task.spec.queue for task in self.ledger.tasks.values() if task.role != "root")})
         return 200, {"queues": [self._queue(name) for name in names], "aging_seconds": 30, "overtaken_at_most_seconds": 270}
 
-    def GET_queues_x(self, name: str, _: Query, __: typing.Any) -> Response:
-        queue = next((queue for queue in self.GET_queues({}, None)[1]["queues"] if queue["name"] == name), None)
+    def GET_queues_x(self, name: str, query: Query, _: typing.Any) -> Response:
+        queue = next((queue for queue in self.GET_queues(query, None)[1]["queues"] if queue["name"] == name), None)
         if queue:
             return 200, queue
         raise Problem("not-found", f"queue {quoted(name)} not found; a queue exists once it has tasks or settings")

@@ -9,11 +9,13 @@ import re
 import typing
 import uuid
 
+from apus.key_templates import is_key_template
+
 from .fields import DAY, HORIZON, KEY_BYTES, NAME_BYTES, RETRIES, Reader, kind, rfc3339
 from .key_context import KeyContext
-from .problems import JSON, NotInMemory, hint, pointer, quoted, written
+from .problems import JSON, NotInMemory, pointer, quoted, unknown_name, written
 from .records import NESTED, PAYLOAD_BYTES, SIGNAL, WAIT, Spec
-from .uniqueness import UniqueFields
+from .uniqueness import UniqueFields, rendered_key
 
 _ALIASES = {"name": "task_type", "type": "task_type", "data": "payload"}
 _FIELDS = (
@@ -102,6 +104,8 @@ class Submission:
         self._take(defaults("queues", self.spec.queue))
         named = {name for name, value in body.items() if value is not None}
         self._check_together()
+        if not context.is_in_subscription:
+            self._render_keys()
         if self.unique or self.spec.ordering_key:
             self._apply_keys(named)
         # The fingerprint comes first, because the result of checking a nested workflow depends on the time.
@@ -109,6 +113,14 @@ class Submission:
         self._check_own_type(named, defaults, read_nested, is_scheduled)
         if self.window is not None and self.spec.key is None:
             self.reader.report("/idempotency_window", NO_KEY)
+
+    def _render_keys(self) -> None:
+        for field in ("ordering_key", "fairness_key"):
+            if is_key_template(field, template := getattr(self.spec, field)):
+                try:
+                    setattr(self.spec, field, rendered_key(template, {"payload": json.loads(self.spec.payload)}, field))
+                except ValueError as error:
+                    self.reader.report(f"/{field}", f"{error}")
 
     def _apply_keys(self, named: set[str]) -> None:
         spec, unique = self.spec, self.unique.unique if self.unique else None
@@ -128,7 +140,7 @@ class Submission:
     def _read(self, name: str, value: typing.Any, is_scheduled: bool) -> None:
         place = pointer(name)
         if name not in _FIELDS:
-            return self.reader.report(place, "is not a known field" + hint(name, _FIELDS))
+            return self.reader.report(place, unknown_name("field", name, _FIELDS))
         # A null field counts as omitted.
         if value is None:
             return

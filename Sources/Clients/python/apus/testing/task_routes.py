@@ -80,6 +80,7 @@ class TaskRoutes(RouteBase):
 
     def DELETE_tasks_x(self, id: str, query: Query, _: typing.Any) -> Response:
         task = self.task(id)
+        self.check(query)
         if not task.is_open:
             raise Problem(
                 "already-finished", f"task {task.id} has already finished (status {task.display_status}) and cannot be cancelled", id=task.id

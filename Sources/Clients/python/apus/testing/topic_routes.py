@@ -5,6 +5,8 @@ from __future__ import annotations
 import re
 import typing
 
+from apus.key_templates import is_key_template
+
 from .fields import NAME, NAME_RULE, Reader, kind
 from .graphs import Graph, read_submission
 from .key_context import KeyContext
@@ -70,14 +72,10 @@ def _refers_to_message(path: str) -> bool:
     return path.strip() == "topic" or path.strip().split(".")[0] == "payload"
 
 
-def _is_template(key: str) -> bool:
-    return any(map(_refers_to_message, _PLACE.findall(key)))
-
-
 def _unknown_placeholders(spec: Spec) -> list[tuple[str, str]]:
     """The field and path of each one. A fairness key that never refers to the message is literal text."""
     keys = {"unique": spec.unique.key} if spec.unique else {"ordering_key": spec.ordering_key or ""}
-    if spec.fairness_key and _is_template(spec.fairness_key):
+    if spec.fairness_key and is_key_template("fairness_key", spec.fairness_key):
         keys["fairness_key"] = spec.fairness_key
     unknown = [("payload", path) for path in _PLACE.findall(spec.payload) if path.replace(" ", "").split(".")[0] not in ("payload", "topic")]
     return unknown + [(field, path) for field, key in keys.items() for path in _PLACE.findall(key) if not _refers_to_message(path)]
@@ -88,9 +86,7 @@ def _message_key(value: str | JSON, field: str, subscription: str, message: JSON
     if isinstance(value, dict):
         return value | {"key": _message_key(value["key"], field, subscription, message)}
     try:
-        key = rendered_key(value, message) if _is_template(value) else value
-        if field == "ordering_key" and key.startswith("\0"):
-            raise ValueError("must not start with U+0000, which is reserved for internal keys")
+        key = rendered_key(value, message, field) if is_key_template(field, value) else value
     except ValueError as error:
         detail = f'does not fit subscription {quoted(subscription)}, whose "{field}" {error}'
         raise Problem.of([{"pointer": "/payload", "detail": detail}], "message", "nothing was published") from None

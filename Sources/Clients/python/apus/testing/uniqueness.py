@@ -75,11 +75,13 @@ class UniqueFields:
         spec.unique, spec.ordering_key = unique, f"\0unique/{spec.queue}\n{spec.task_type}\n{unique.key}"
 
 
-def rendered_key(template: str, values: JSON) -> str:
-    """Replaces the placeholders of a key. Raises `ValueError` with a message whose subject is the key."""
+def rendered_key(template: str, values: JSON, field: str = "unique") -> str:
+    """Replaces the placeholders of a key. Raises `ValueError` with a message whose subject is the key. A null value counts as missing."""
     key = re.sub(r"\{\{(.*?)\}\}", lambda place: _text(place[1].replace(" ", ""), values), template)
     if not 1 <= len(key.encode()) <= KEY_BYTES:
         raise ValueError(f"must be 1 to {KEY_BYTES} bytes long after payload values are substituted")
+    if field == "ordering_key" and key.startswith("\0"):
+        raise ValueError("must not start with U+0000, which is reserved for internal keys")
     return key
 
 
@@ -91,5 +93,7 @@ def _text(path: str, values: JSON) -> str:
         elif isinstance(found, dict) and step in found:
             found = found[step]
         else:
-            raise ValueError(f"refers to {quoted(path)}, which is not a field of the payload")
+            found = None
+    if found is None:
+        raise ValueError(f"refers to {quoted(path)}, which is not a field of the payload, or is null")
     return found if isinstance(found, str) else written(found)

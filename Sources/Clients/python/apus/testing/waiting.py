@@ -6,7 +6,7 @@ import dataclasses
 
 from .fields import DAY, HORIZON
 from .ledger import Ledger
-from .problems import JSON, Problem, written
+from .problems import JSON, Problem, quoted, written
 from .records import NESTED, PAYLOAD_BYTES, SIGNAL, WAIT, Awaited, Spec, Task, Unique
 
 _AWAITED = 100
@@ -169,11 +169,14 @@ class WaitingLedger(Ledger):
         awaited = {each.signal or (each.id,): each for each in task.awaited}
         awaited = {name: each for name, each in awaited.items() if name not in {one.signal or (one.id,) for one in new}}
         awaited |= {each.signal or (each.id,): each for each in new}
+        deadlocks = [reason for each in new if (reason := self._deadlock(task, each))]
         problem = (
             "an at-most-once task cannot wait, because resuming would start it a second time"
             if task.spec.delivery == "at_most_once"
             else "a task cannot wait for itself"
             if any(each.id == task.id for each in new)
+            else deadlocks[0]
+            if deadlocks and (not wait["any"] or len(deadlocks) == len(new))
             else f"a task can wait for at most {_AWAITED} different tasks and signals in one run"
             if len(awaited) > _AWAITED
             else None
@@ -193,6 +196,24 @@ class WaitingLedger(Ledger):
                 self._record_awaited(task, other.outcome if other else {"id": each.id, "status": "lost", "result_bytes": 0, "error": None})
         if task.is_cancel_requested and task.awaits_nested_workflow:
             self.cancel_nested_workflow(task)
+
+    def _deadlock(self, task: Task, awaited: Awaited) -> str | None:
+        """Explains why the awaited task cannot end before `task`, which keeps its key while it waits. None if it can."""
+        unvisited, visited = [awaited.id], set()
+        while unvisited and task.spec.task_type != NESTED:
+            if (id := unvisited.pop()) in (task.id, task.workflow):
+                return f"task {awaited.id} cannot finish before this task has, so this task cannot wait for it"
+            if id in visited or not (other := self.find(id)) or not other.is_open:
+                continue
+            visited.add(id)
+            if (key := task.spec.ordering_key) and key == other.spec.ordering_key and not other.merged_into:
+                name = f"deduplication key {quoted(task.spec.unique.key)}" if task.spec.unique else f"ordering key {quoted(key)}"
+                return f"task {id} needs {name}, which is held until this task has finished, so this task cannot wait for it; give it another key"
+            if other.role == "root":
+                unvisited += [step.id for step in self.tasks.values() if step.workflow == id]
+            elif other.status == "blocked":
+                unvisited += [other.merged_into] if other.merged_into else [] if other.spec.needed else other.spec.depends_on
+        return None
 
     def _record_parent(self, task: Task, parent: Task) -> None:
         if task.is_suspended:

@@ -8,7 +8,7 @@ import graphlib
 
 from .fields import rfc3339
 from .graphs import CYCLE_RULE, GROUP_RULE, GROUPED_STEPS, GROUPS, Graph, Step
-from .problems import JSON, Problem, unknown_types
+from .problems import JSON, NotInMemory, Problem, unknown_types
 from .records import GATE, NODE, UNKNOWN_END, Spec, Task, explained
 from .waiting import WaitingLedger
 
@@ -301,6 +301,7 @@ class Workflows:
         if workflow.failed_by or root.is_cancel_requested:
             waiting = [step for step in steps if step.is_open and step.status != "processing" and not step.is_cancel_requested]
             if waiting:
+                self._require_unshared(waiting)
                 return self.ledger.cancel_together(waiting)
         elif self._join(workflow):
             return
@@ -311,6 +312,15 @@ class Workflows:
             return
         if (not has_failed or self._compensate(workflow)) and self._call_back(workflow, has_failed=has_failed):
             self._end(workflow, failed, has_failed=has_failed)
+
+    def _require_unshared(self, steps: list[Task]) -> None:
+        """A node runs the work that other callers have merged into a withdrawn step. Here, only a task that kept its own payload runs."""
+        for step in (step for step in steps if step.spec.unique):
+            merged = [task for id in self.ledger.children[step.id] if (task := self.ledger.tasks[id]).merged_into == step.id and task.is_open]
+            if step.has_merged_submission or any(
+                task.workflow != step.workflow and task.spec.unique and task.spec.unique.on_repeat != "keep" for task in merged
+            ):
+                raise NotInMemory(f"withdrawing the step {step.ref!r}, into which the work of other callers was merged")
 
     def _join(self, workflow: Workflow) -> bool:
         """Releases or ends the steps whose groups have ended. Returns True if it ended one, which advances the workflow again."""
