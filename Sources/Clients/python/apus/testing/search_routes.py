@@ -203,8 +203,7 @@ class SearchRoutes(RouteBase):
             elif name == "group":
                 raise NotInMemory("error groups")
             elif name in ("since", "until"):
-                time = reader.time(value, place)
-                given[name] = None if time is None else rfc3339(time)
+                given[name] = reader.string(value, place, or_null=False)
             elif name == "age":
                 age = reader.seconds(value, place, HORIZON)
                 given[name] = None if age is None else age / 1000
@@ -215,8 +214,10 @@ class SearchRoutes(RouteBase):
             reader.report("/all", 'cannot be combined with "ids" or a filter')
         if "ids" in given and filters:
             reader.report("/ids", "cannot be combined with a filter")
-        if "since" in filters and "until" in filters and filters["until"] <= filters["since"]:
-            reader.report("/until", f"must be later than since ({filters['since']})")
+        try:
+            self._time_range({} if reader.errors else filters)
+        except Problem as problem:
+            reader.errors += [error | {"pointer": "/" + error["pointer"][1:]} for error in problem.document["errors"]]
         if reader.errors:
             raise Problem.of(reader.errors, "filter")
         letters = {task.id: task for task in self._letters({name: filters[name] for name in ("queue", "task_type") if name in filters}, filters)}
@@ -234,6 +235,7 @@ class SearchRoutes(RouteBase):
         return 200, {
             "action": action,
             "count": count,
+            "dry_run": False,
             "left": 0,
             "rejected": 0 if "ids" in given else len(rejected),
             "missing": [],
