@@ -53,8 +53,11 @@ class CleanupTrial(NeighborTrial):
         self.ids = dict(zip(self.cells, await self.submit_batch(first)))
         following = [self.task(cell.kind, f"{self.path(cell).name}.next", {"seconds": 0}, ordering_key=key) for cell, key in keys.items()]
         await self.submit_batch(following)
+        await eventually(lambda: self.have_all("started"), "the functions start")
 
     async def run_event(self) -> None:
+        # The worker itself may have no slot for the next tasks until the functions have ended.
+        self.start_successor()
         await eventually(lambda: self.have_all("ended") and self.have_all("next.started"), "the functions end, and the next tasks start")
 
     def result(self, cell: Cell) -> tuple[str, int]:

@@ -179,6 +179,9 @@ class PollingTrial(Trial):
         await self._wait_for_exit()
         await self.proxy.close()
         assert self.process.returncode in EXIT_CODES[self.event], f"the worker exited with code {self.process.returncode}"
+        self.start_successor()
+
+    def start_successor(self):
         successor = asyncio.create_task(self._run_successor())
         self._stack.push_async_callback(_cancel, successor)
 
