@@ -12,8 +12,8 @@ from .trial import TASK_TIMEOUT_SECONDS
 
 #: Longer than a task takes to kill its process.
 HEALTHY_SECONDS = 1
-#: Longer than the next task takes to start once its key is free.
-CLEANUP_SECONDS = 2
+#: Longer than the 2 s for which a node waits for a worker that does not list the lease, and shorter than the 5 s until a process is killed.
+CLEANUP_SECONDS = 3
 
 
 class NeighborTrial(PollingTrial):
