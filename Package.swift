@@ -203,13 +203,20 @@ let package = Package(
         tests(
             "TracesTests",
             ["ApusPrimitives", "ApusTaskLedger", "ApusWebClient", "ApusService", "ApusTraces", httpTypes, logging]),
+        // The startup that `apus node` and the embedded node share.
+        target(
+            "Server/NodeHost",
+            [
+                "ApusPrimitives", "ApusEventLoop", "ApusJournal", "ApusRegistry", "ApusSecurity", "ApusTaskExecution",
+                "ApusService", "ApusNodeCore", "ApusWebServer", "ApusHTTPAPI", logging,
+            ], settings: unoptimized),
         // A node embedded in a user's program.
         target(
             "Clients/swift/ApusNode", module: "ApusNode",
             [
                 "Apus", "ApusPrimitives", "ApusTaskLedger", "ApusEventLoop", "ApusRegistry", "ApusTaskExecution",
                 "ApusService",
-                "ApusAPIModel", "ApusNodeCore", "ApusWebServer", "ApusHTTPAPI", "ApusSecurity", logging, lifecycle,
+                "ApusAPIModel", "ApusNodeCore", "ApusNodeHost", "ApusHTTPAPI", "ApusSecurity", logging, lifecycle,
             ]),
         target(
             "CLI/ClientCommands",
@@ -222,7 +229,7 @@ let package = Package(
             [
                 "ApusClientCommands",
                 "ApusPrimitives", "ApusTaskLedger", "ApusEventLoop", "ApusJournal", "ApusService", "ApusAPIModel",
-                "ApusRegistry", "ApusTaskExecution", "ApusNodeCore",
+                "ApusRegistry", "ApusTaskExecution", "ApusNodeCore", "ApusNodeHost",
                 "ApusWebServer", "ApusWebClient", "ApusHTTPAPI", "ApusSQS", "ApusTaskHandlers", "ApusTraces",
                 "ApusCChild",
                 "ApusSecurity",
@@ -236,7 +243,7 @@ let package = Package(
             [
                 "ApusPrimitives", "ApusEventLoop", "ApusWebServer", "ApusAPIModel", "ApusRegistry", "ApusService",
                 "ApusClientCommands", "ApusNodeCommand", "ApusAPIReports", "ApusSecurity", "ApusTaskLedger",
-                "ApusViews", httpTypes,
+                "ApusViews", "ApusNodeHost", httpTypes,
                 arguments, logging,
             ], exclude: ["Released"]),
         tests(

@@ -312,3 +312,29 @@ def test_duplicate_keeps_the_payload_exactly(cluster, page):
     page.await_text("#toasts", "Submitted task echo")
     (copy,) = [t["id"] for t in cluster.request("node-1", "/api/tasks?queue=duplicates")["tasks"] if t["id"] != id]
     assert f'"payload":{payload},' in cluster.request_text(f"/api/tasks/{copy}")
+
+
+@pytest.mark.parametrize("interface", ["dashboard", "command"])
+def test_retry_one_customers_failures_since_a_time(cluster, page, interface):
+    def fail(customer):
+        return cluster.create_dead_letter("outage", queue=f"billing-{interface}", fairness_key=f"{interface}-{customer}")
+
+    others = [fail(7)]
+    since = next_second()
+    wanted = [fail(7), fail(7)]
+    others += [fail(70), fail(8)]
+    if interface == "command":
+        arguments = ["--fairness-key", "command-7", "--since", time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime(since))]
+        assert cluster.run("dlq", "retry", *arguments, "--dry-run") == "Would retry 2 dead letters.\n"
+        assert "Retried 2 dead letters." in cluster.run("dlq", "retry", *arguments)
+    else:
+        page.open(cluster.address["node-1"], "#errors")
+        page.fill("Fairness key", "dashboard-7" + Keys.ENTER, "main")
+        page.await_row("outage", " 3 ")
+        set_time_range(page, since, None)
+        page.await_row("outage", " 2 ")
+        page.assert_fits_phone_and_desktop()
+        page.click("Retry all")
+        page.click("Retry all 2", "dialog")
+    wait_until(lambda: [task(cluster, id)["run"] for id in wanted] == [2, 2], "the customer's recent failures are retried")
+    assert [task(cluster, id)["run"] for id in others] == [1, 1, 1]

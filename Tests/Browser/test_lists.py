@@ -83,6 +83,10 @@ def test_cancel_all_cancels_only_the_previewed_matches(cluster, page):
     depth = lambda queue: cluster.request("node-1", f"/api/queues/{queue}")["depth"]
     submit("spring", 120)
     submit("summer", 1)
+    for mistake, message in [("meta=customer:7", "write it as key=value"), ("customer=7", 'no filter "customer"')]:
+        page.open(cluster.address["node-1"], f"#tasks?queue=spring&{mistake}")
+        page.await_text("main", message)
+        assert "Cancel all" not in " ".join(page.buttons())
     page.open(cluster.address["node-1"], "#tasks?queue=spring")
     wait_until(lambda: page.find(".toolbar .tools button"), "Cancel all is offered")
     page.find(".toolbar .tools button")[0].click()

@@ -125,7 +125,7 @@ import Testing
             try cluster.callService { try? await $0.tasks.task(id, wait: nil).requireSnapshot().finishedAt }
         }
         var purge = DeadLetterChange(isPurge: true)
-        (purge.endedSince, purge.endedBefore) = (times[1], times[2])
+        (purge.filter.endedSince, purge.filter.endedBefore) = (times[1], times[2])
         let outcome = try cluster.callService { [purge] in await $0.deadLetters.changeDeadLetters(purge) }
         #expect(outcome.count == 1)
         let left = try cluster.callService { await $0.tasks.tasks(matching: TaskQuery(statuses: [.failed])) }.tasks.map(

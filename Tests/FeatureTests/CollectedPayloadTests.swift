@@ -43,6 +43,21 @@ import Testing
         #expect(try cluster.leaseReadyTasks().isEmpty)
     }
 
+    /// The key model covers cancelled workflows.
+    @Test(arguments: [("append", "[2,3]"), ("replace", "3"), ("keep", "2")])
+    func otherRequestsRunWhenTheStepsWorkflowFails(mode: String, payload: String) throws {
+        let cluster = try APICluster(nodes: 3)
+        let key = #""delay": 20, "unique": {"key": "u", "on_repeat": "\#(mode)"}"#
+        let failing = try cluster.submitWorkflow(["shared": key + #", "payload": 1"#, "bad": ""])
+        try cluster.submit(key + #", "payload": 2"#)
+        let other = try cluster.submitWorkflow(["merged": key + #", "payload": 3"#])
+        #expect(try cluster.runReadyTasks(failing: ["bad"]) == ["bad"])
+        try cluster.wait(for: failing, toBe: "failed")
+        cluster.world.run(for: .seconds(25))
+        #expect(try cluster.runReadyTasks().first == payload)
+        try cluster.wait(for: other, toBe: "completed")
+    }
+
     @Test func cancellingTheStepDiscardsThePayloads() throws {
         let cluster = try APICluster(nodes: 3)
         let step = try cluster.collectPayloads(#""unique": {"key": "u", "on_repeat": "append"}"#)

@@ -40,6 +40,14 @@ import Testing
         for task in tasks { try cluster.reportOutcome(task.lease, .completed([0x31])) }
     }
 
+    @Test func throttledTasksCountAsWaiting() throws {
+        try submit(5, key: "a")
+        #expect(try leaseAdmittedTasks().count == 2)
+        cluster.world.run(for: .seconds(60))
+        let queue = try cluster.request("GET", "/api/queues/crawl")
+        #expect(try #require(queue["oldest_age_seconds"].flatMap(Double.init), "\(queue.text)") > 60)
+    }
+
     private static let key = #""queue": "crawl", "fairness_key": "a""#
     private static let task = #""task_type": "work", \#(key)"#
 

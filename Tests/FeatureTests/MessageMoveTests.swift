@@ -133,6 +133,27 @@ import Testing
         #expect(try cluster.takeAllMessages(of: "dead").map(\.body) == ["a"])
     }
 
+    @Test func forgedOriginDoesNotReachAnUnrelatedQueue() throws {
+        let origin = #"{"id": "\#(try cluster.submit())", "queue": "other", "receives": "1"}"#
+        let task = #"{"task_type": "sqs.dead", "queue": "dead", "payload": {"body": "a", "origin": \#(origin)}}"#
+        try #require(
+            try cluster.request("POST", "/api/tasks", task, headers: ["Apus-Declared": #""sqs.dead""#]).status < 300)
+        cluster.world.run(for: .milliseconds(100))
+        try start()
+        #expect(try waitForMove(toBe: "FAILED")["Results.0.FailureReason"]?.contains("DestinationArn") == true)
+        #expect(try cluster.takeAllMessages(of: "other").isEmpty)
+    }
+
+    @Test func nodesThatServeOnlyOtherQueuesRunTheMove() throws {
+        let cluster = try APICluster(nodes: 2) { $0.queues = [0: ["a"], 1: ["b"]] }
+        try cluster.createQueue("dead")
+        try cluster.createQueue("mail", deadLetters: "dead")
+        try cluster.send("a", to: "mail")
+        try cluster.failAllMessages(of: "mail")
+        try cluster.wait(for: try cluster.post("/api/queues/dead/redrive"), toBe: "completed")
+        #expect(try cluster.takeAllMessages(of: "mail").map(\.body) == ["a"])
+    }
+
     @Test func fullDestinationDelaysTheMove() throws {
         try fail((0..<9).map(String.init), in: "Mail")
         #expect(try cluster.request("PATCH", "/api/queues/other", #"{"max_length": 3}"#).status == 200)

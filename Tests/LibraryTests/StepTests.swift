@@ -1,7 +1,8 @@
-import Apus
 import ApusTesting
 import Foundation
 import Testing
+
+@testable import Apus
 
 @Suite struct StepTests {
     @Test func retryAndSleepRepeatNoCompletedStep() async throws {
@@ -168,6 +169,23 @@ import Testing
         let outcome = try await ScriptedNode().run(
             handlers { try await $0.step("a") { "done" } }, isStopping: true, delivery)[0]
         #expect(outcome[kind] != nil, "\(outcome)")
+    }
+
+    @Test func stoppingWorkerFinishesARunningStepAndStartsNoOther() async throws {
+        let effects = Effects()
+        let concurrent = handlers { context in
+            let (started, start) = AsyncStream<Void>.makeStream()
+            async let slow = context.step("slow") {
+                context.stopFlag.set()
+                start.finish()
+                try await Task.sleep(for: .milliseconds(50))
+                return effects.record("slow")
+            }
+            for await _ in started {}
+            return "\(try await context.step("next") { effects.record("next") } + slow)"
+        }
+        let outcome = try await ScriptedNode().run(concurrent, #""delivery": "at_least_once""#)[0]
+        #expect(outcome["wait"] != nil && effects.all == ["slow"], "\(outcome)")
     }
 
     @Test(arguments: [(403, "step_storage_refused", false), (404, "steps_lost", false)])

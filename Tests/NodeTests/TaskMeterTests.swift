@@ -24,7 +24,9 @@ import Testing
     /// Returns the queue's metrics after `events`, where `record` is the resulting state of the task.
     private func queueMetrics(_ events: [LedgerEvent], _ record: TaskRecord) throws -> TaskMeter.Queue {
         var meter = TaskMeter(maxMeteredQueues: 50, at: Self.now)
-        meter.countTaskEvents(in: Self.records(events), at: Self.now) { $0 == record.id ? record : nil }
+        meter.countTaskEvents(in: Self.records(events), at: Self.now, timestamp: time(2000)) {
+            $0 == record.id ? record : nil
+        }
         return try #require(meter.queues.first { $0.name == record.spec.queue })
     }
 
@@ -37,7 +39,7 @@ import Testing
                 LedgerEvent.accepted(
                     Self.acceptance("queue-\(number)", TaskID(high: UInt64(round), low: UInt64(number))))
             }
-            meter.countTaskEvents(in: Self.records(events), at: Self.now) { _ in nil }
+            meter.countTaskEvents(in: Self.records(events), at: Self.now, timestamp: time(0)) { _ in nil }
         }
         #expect(meter.queues.map(\.name) == ["other", "default"] + (0..<49).map { "queue-\($0)" })
         #expect(meter.queues[0].accepted == 2 * 951)
@@ -48,7 +50,8 @@ import Testing
         var meter = TaskMeter(maxMeteredQueues: 3, at: Self.now)
         func accept(_ queue: String, _ hours: Int64) {
             meter.countTaskEvents(
-                in: Self.records([.accepted(Self.acceptance(queue))]), at: Self.now + .seconds(3600 * hours)
+                in: Self.records([.accepted(Self.acceptance(queue))]), at: Self.now + .seconds(3600 * hours),
+                timestamp: time(0)
             ) { _ in
                 nil
             }
@@ -71,13 +74,16 @@ import Testing
     @Test func defaultQueueKeepsItsSeriesOnAMachineThatHasLongBeenUp() {
         let start = Self.now + .seconds(30 * 86_400)
         var meter = TaskMeter(maxMeteredQueues: 1, at: start)
-        meter.countTaskEvents(in: Self.records([.accepted(Self.acceptance("mail"))]), at: start) { _ in nil }
+        meter.countTaskEvents(in: Self.records([.accepted(Self.acceptance("mail"))]), at: start, timestamp: time(0)) {
+            _ in nil
+        }
         #expect(meter.queues.map(\.name) == ["other", "default"])
     }
 
     @Test func queueNamedOtherUsesTheOverflowSeries() {
         var meter = TaskMeter(maxMeteredQueues: 0, at: Self.now)
-        meter.countTaskEvents(in: Self.records([.accepted(Self.acceptance("other"))]), at: Self.now) { _ in nil }
+        meter.countTaskEvents(in: Self.records([.accepted(Self.acceptance("other"))]), at: Self.now, timestamp: time(0))
+        { _ in nil }
         #expect(meter.queues.map(\.name) == ["other"])
         #expect(meter.queues[0].accepted == 1)
     }
@@ -96,6 +102,22 @@ import Testing
         #expect(queue.attempts == [1, 0, 0, 0])
         #expect(queue.waits.sum == 2 && queue.runs.sum == 0.7)
         #expect(queue.waits.counts[5] == 1 && queue.runs.counts[4] == 1)
+    }
+
+    /// The owner learns of a start on a worker or another node only later.
+    @Test func waitEndsWhenTheAttemptStarted() throws {
+        let record = TaskRecord(Self.acceptance("mail"))
+        let start = LedgerEvent.started(record.id, Self.token, at: time(500), workerLeaseMilliseconds: nil)
+        #expect(try queueMetrics([.accepted(Self.acceptance("mail")), start], record).waits.sum == 0.5)
+    }
+
+    @Test func recentActivityIsLimitedAndIdleQueuesAreEvicted() {
+        var recent = RecentQueueActivity()
+        for number in 0...Limits.meteredQueues { recent.update(queue: "q\(number)", at: Self.now) { $0.arrivals += 1 } }
+        #expect(recent.windows.count == Limits.meteredQueues)
+        let later = Self.now + Limits.statsWindow * 2
+        recent.update(queue: "late", at: later) { $0.arrivals += 1 }
+        #expect(recent.statistics(ofQueue: "late", at: later)?.arrivals == 1 && recent.windows.count == 1)
     }
 
     /// The record already shows the next attempt, because the task was leased again in the same turn.

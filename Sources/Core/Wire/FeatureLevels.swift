@@ -31,4 +31,6 @@ extension Limits {
     public static let keyClaimsFeatureLevel: UInt64 = 9
     /// The feature level from which the two key shards of a number may belong to different ledgers (see `KeyShard`).
     public static let separateShardsFeatureLevel: UInt64 = 10
+    /// The feature level from which a node filters by keys, and applies all filters and dry runs to dead letters.
+    public static let keyFiltersFeatureLevel: UInt64 = 10
 }

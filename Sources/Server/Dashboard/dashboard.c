@@ -42,6 +42,9 @@ static const unsigned char errors_js[] = {
 static const unsigned char failover_js[] = {
 #embed "page/failover.js"
 };
+static const unsigned char filters_js[] = {
+#embed "page/filters.js"
+};
 static const unsigned char format_js[] = {
 #embed "page/format.js"
 };
@@ -158,6 +161,7 @@ static const struct dashboard_file files[] = {
     {"dom.js", dom_js, sizeof dom_js},
     {"errors.js", errors_js, sizeof errors_js},
     {"failover.js", failover_js, sizeof failover_js},
+    {"filters.js", filters_js, sizeof filters_js},
     {"format.js", format_js, sizeof format_js},
     {"graph.js", graph_js, sizeof graph_js},
     {"header.js", header_js, sizeof header_js},

@@ -47,6 +47,8 @@ public struct NodeConfiguration: Sendable {
     /// Whether the operator declared the network trusted. The node then joins without a key and does not warn about
     /// unauthenticated ports.
     public var isTrustedNetwork = false
+    /// Whether the node's handlers of `TaskSpec.builtinTypes` are the built-in ones, and not an application's.
+    public var hasBuiltinHandlers = false
     /// A second HTTP address that rejects modifying requests, or nil if there is none.
     public var readOnlyHTTP: Address?
     /// The address of the Amazon SQS endpoint, or nil if the endpoint is off.

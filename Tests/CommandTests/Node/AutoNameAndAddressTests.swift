@@ -1,9 +1,11 @@
+import ApusEventLoop
 import ApusPrimitives
 import Foundation
 import Testing
 
 @testable import ApusClientCommands
 @testable import ApusNodeCommand
+@testable import ApusNodeHost
 
 /// `--name auto` and `--advertise auto`.
 @Suite struct AutoNameAndAddressTests {
@@ -62,8 +64,8 @@ import Testing
                 && settings.configuration.workDirectory == settings.configuration.dataDirectory + "/work")
     }
 
-    @Test func autoAdvertiseFindsNumericIPv4Address() async throws {
-        let address = try await AdvertiseAddress.detectLocalAddress(
+    @Test func autoAdvertiseFindsNumericIPv4Address() throws {
+        let address = try AdvertiseAddress.detectLocalAddress(
             routingTo: [Address(host: "127.0.0.1", port: 6379)], ipv4Only: true)
         #expect(isNumericHost(address) && !address.contains(":"))
     }

@@ -1,9 +1,11 @@
+import ApusEventLoop
 import ApusNodeCore
 import ApusPrimitives
 import Testing
 
 @testable import ApusClientCommands
 @testable import ApusNodeCommand
+@testable import ApusNodeHost
 
 struct SeedResolutionTests {
     @Test(arguments: [("10.1.2.3", true), ("localhost", true), ("no-such-host.invalid", false)])

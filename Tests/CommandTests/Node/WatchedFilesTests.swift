@@ -3,6 +3,7 @@ import Testing
 
 @testable import ApusClientCommands
 @testable import ApusNodeCommand
+@testable import ApusNodeHost
 
 @Suite(.timeLimit(.minutes(1))) struct WatchedFilesTests {
     private func writeFile(_ text: String, at path: String) throws {
@@ -30,10 +31,11 @@ import Testing
         let directory = try TemporaryDirectory()
         let path = directory.path + "/key"
         try writeFile("one", at: path)
-        let files = WatchedFiles(paths: [path], interval: .milliseconds(2))
+        var files = WatchedFiles(paths: [path])
+        files.interval = .milliseconds(2)
         let known = try files.read()
         let (offers, offer) = AsyncStream.makeStream(of: String.self)
-        let watch = Task {
+        let watch = Task { [files] in
             await files.watchForChanges(from: known) { contents in
                 let text = (try? contents.get()).map { String(decoding: $0[0], as: UTF8.self) } ?? "unreadable"
                 offer.yield(text)

@@ -82,8 +82,8 @@ import Testing
         let response = try await api(.post, path, body: #"{"since":"\#(since)","until":"\#(until)"}"#)
         #expect(response.status == 200)
         var expected = DeadLetterChange(isPurge: action == "purge")
-        expected.endedSince = Samples.time
-        expected.endedBefore = Self.later
+        expected.filter.endedSince = Samples.time
+        expected.filter.endedBefore = Self.later
         #expect(api.service.update { $0.deadLetterChanges } == [expected])
     }
 

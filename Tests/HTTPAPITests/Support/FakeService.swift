@@ -159,6 +159,8 @@ final class FakeService: ClusterService, SubmissionService, TaskService, DeadLet
         }
     }
 
+    func replaceBuiltinHandlers(ofTypes types: [String]) async -> Bool { true }
+
     func deleteTaskType(_ name: String) async -> Bool { name == "resize" }
 
     func returnUndeliveredLeases(_ leases: [WorkerLease], of request: LeaseRequest) async {

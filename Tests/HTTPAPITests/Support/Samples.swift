@@ -120,7 +120,7 @@ enum Samples {
     ]
 
     static let health = HealthDocument(
-        status: .healthy, node: node(1), members: 2, workers: 8, pendingTasks: 5, completedTasks: 6, timestamp: time)
+        status: .healthy, node: node(1), members: 2, slots: 8, pendingTasks: 5, completedTasks: 6, timestamp: time)
 
     static func member(_ number: Int, _ state: ClusterReport.MemberState = .alive) -> ClusterReport.MemberReport {
         let address = Address(host: "127.0.0.1", port: UInt16(9000 + number))

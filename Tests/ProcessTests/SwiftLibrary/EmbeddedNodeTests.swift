@@ -53,7 +53,7 @@ extension ProcessTests {
                 options.http = "127.0.0.1:\(ports[0])"
                 options.peer = "127.0.0.1:\(ports[1])"
                 options.data = directory
-                options.seeds = cluster.nodes.map { "127.0.0.1:\($0.peerPort)" }
+                options.seeds = cluster.nodes.map { "localhost:\($0.peerPort)" }
                 let node = try ApusNode.Node(options, handlers: Self.handlers)
                 let running = Task { try await node.run() }
                 defer { running.cancel() }
@@ -129,6 +129,9 @@ extension ProcessTests {
             #expect(errorMessage { $0 = .from(environment: ["APUS_ZONE": "a b"]) }?.hasPrefix("zone: ") == true)
             #expect(
                 errorMessage { $0 = .from(environment: ["APUS_MAX_MEMORY": "127M"]) }?.hasPrefix("maxMemory: ") == true)
+            for name in ["APUS_TOKENS", "APUS_SLOTS", "APUS_TRUSTED_NETWORK"] {
+                #expect(errorMessage { $0 = .from(environment: [name: "many"]) }?.hasPrefix("\(name): ") == true)
+            }
             #expect(errorMessage { $0.slots = 0 }?.hasPrefix("slots: ") == true)
             #expect(errorMessage { $0.redis = "http://x" }?.hasPrefix("redis: ") == true)
         }

@@ -2,14 +2,29 @@
 import Apus
 import Foundation
 
-struct Plain: TaskParameters {
-    static let taskType = "plain"
-    var path: String
+protocol Job {
+    var path: String { get }
+    /// How long to run, instead of waiting for the gate.
+    var seconds: Double? { get }
+    var kills: String? { get }
+    /// How long the handler takes to stop when it is cancelled.
+    var cleanup: Double? { get }
 }
 
-struct Chunked: TaskParameters {
+struct Plain: TaskParameters, Job {
+    static let taskType = "plain"
+    var path: String
+    var seconds: Double?
+    var kills: String?
+    var cleanup: Double?
+}
+
+struct Chunked: TaskParameters, Job {
     static let taskType = "chunk"
     var path: String
+    var seconds: Double?
+    var kills: String?
+    var cleanup: Double?
 }
 
 /// Appends a line to the file of each task.
@@ -24,13 +39,34 @@ func record(_ suffix: String, for paths: [String]) throws {
 /// It yields the processor, so that it delays no other trial.
 func computeUntilGateOpens() { while access("gate", F_OK) != 0 { sched_yield() } }
 
-func runUntilGateOpens(_ paths: [String]) async throws {
-    try record("started", for: paths)
+func waitForGate() async throws {
     while access("gate", F_OK) != 0 {
         try await Task.sleep(for: .milliseconds(200))
         guard access("busy", F_OK) == 0 else { continue }
         for _ in 0..<ProcessInfo.processInfo.activeProcessorCount { Task.detached { computeUntilGateOpens() } }
         computeUntilGateOpens()
+    }
+}
+
+func run(_ jobs: [any Job]) async throws {
+    let paths = jobs.map(\.path)
+    try record("started", for: paths)
+    if jobs.contains(where: { $0.kills != nil }) {
+        try await Task.sleep(for: .milliseconds(200))
+        kill(getpid(), SIGKILL)
+    }
+    do {
+        if let seconds = jobs.compactMap(\.seconds).max() {
+            try await Task.sleep(for: .seconds(seconds))
+        } else {
+            try await waitForGate()
+        }
+    } catch {
+        if let cleanup = jobs.compactMap(\.cleanup).max() {
+            try await Task.detached { try await Task.sleep(for: .seconds(cleanup)) }.value
+            try record("ended", for: paths)
+        }
+        throw error
     }
     try record("finished", for: paths)
 }
@@ -44,10 +80,8 @@ else {
 }
 
 var handlers = Handlers()
-handlers.add(Plain.self) { task, _ in try await runUntilGateOpens([task.path]) }
-handlers.add(chunksOf: chunkSize, within: .seconds(chunkSeconds), Chunked.self) { tasks, _ in
-    try await runUntilGateOpens(tasks.map(\.path))
-}
-var worker = Worker(handlers: handlers)
+handlers.add(Plain.self) { task, _ in try await run([task]) }
+handlers.add(chunksOf: chunkSize, within: .seconds(chunkSeconds), Chunked.self) { tasks, _ in try await run(tasks) }
+var worker = Worker(handlers: handlers, slots: environment["SLOTS"].flatMap { Int($0) } ?? 4)
 worker.shutdownTimeout = .seconds(stopSeconds)
 try await worker.runUntilSignal()

@@ -92,6 +92,7 @@ import Testing
         advance(by: .seconds(10))
         harness.owner.renewAllWorkerLeases(at: harness.now)
         advance(by: .seconds(20))
+        advance(by: Limits.timeoutNoticePeriod)
         #expect(ids.map(harness.status) == [.failed, .pending])
     }
 

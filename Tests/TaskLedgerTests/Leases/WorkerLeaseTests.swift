@@ -177,16 +177,59 @@ import Testing
         #expect(record.status == .pending && record.interruptions == 1)
     }
 
-    @Test func attemptTimesOutEvenIfItsLeaseIsRenewed() throws {
-        let (harness, lease) = try Self.makeHarnessWithLease(Self.makeSpec(retries: 1, timeout: 10_000))
-        _ = Self.renewLeases(harness, Self.makeRequest([lease]))
-        harness.now = harness.now + .seconds(10)
+    /// Returns a harness whose task has just exceeded its timeout, although its lease was renewed.
+    private static func makeHarnessWithTimeout() throws -> (OwnerHarness, WorkerLease) {
+        let (harness, lease) = try makeHarnessWithLease(makeSpec(retries: 1, timeout: 10_000))
+        _ = renewLeases(harness, makeRequest([lease]))
+        harness.now += .seconds(10)
+        harness.fireDueTimers()
+        #expect(harness.owner.takeWorkersToNotify().map(\.workers) == [[worker]])
+        return (harness, lease)
+    }
+
+    @Test(arguments: [(true, Limits.timeoutGracePeriod), (false, Limits.timeoutNoticePeriod)])
+    func timedOutAttemptKeepsItsLeaseForABoundedTime(isRenewed: Bool, period: Duration) throws {
+        let (harness, lease) = try Self.makeHarnessWithTimeout()
+        if isRenewed {
+            #expect(Self.renewLeases(harness, Self.makeRequest([lease])) == [StoppedLease(lease, .timeout)])
+        }
+        harness.now += period - .milliseconds(1)
+        harness.fireDueTimers()
+        #expect(harness.status(lease.attempt.id) == .processing)
+        harness.now += .milliseconds(1)
         harness.fireDueTimers()
         let record = try #require(harness.task(lease.attempt.id))
         #expect(record.status == .scheduled && record.failure?.type == "timeout" && record.failures == 1)
         #expect(Self.renewLeases(harness, Self.makeRequest([lease])) == [StoppedLease(lease, .timeout)])
-        // The worker must be notified of the timeout.
-        #expect(harness.owner.takeWorkersToNotify().map(\.workers) == [[Self.worker]])
+    }
+
+    @Test(arguments: [AttemptOutcome.released, .stopped, .failed(Sample.finalFailure), .completed([1])])
+    func onlyAResultReplacesATimeout(outcome: AttemptOutcome) throws {
+        let (harness, lease) = try Self.makeHarnessWithTimeout()
+        #expect(Self.reportOutcome(harness, lease, outcome))
+        let record = try #require(harness.task(lease.attempt.id))
+        if case .completed = outcome {
+            #expect(record.status == .completed)
+        } else {
+            #expect(record.status == .scheduled && record.failure?.type == "timeout")
+        }
+    }
+
+    /// The task may wait in its worker for longer than its timeout, and another task may crash the worker meanwhile.
+    @Test func waitingLeaseNeitherTimesOutNorIsBlamed() throws {
+        let (harness, lease) = try Self.makeHarnessWithLease(Self.makeSpec(timeout: 10_000))
+        var request = Self.makeRequest()
+        request.waiting = [lease]
+        for _ in 0..<3 {
+            #expect(Self.renewLeases(harness, request).isEmpty)
+            harness.now += .seconds(20)
+            harness.fireDueTimers()
+        }
+        #expect(harness.status(lease.attempt.id) == .processing)
+        harness.now += .seconds(10)
+        harness.fireDueTimers()
+        let record = try #require(harness.task(lease.attempt.id))
+        #expect(record.status == .pending && record.interruptions == 0 && record.failures == 0)
     }
 
     @Test func workerOutcomeIsRecordedOnce() throws {

@@ -137,7 +137,6 @@ final class OwnerHarness {
     func task(_ id: TaskID) -> TaskRecord? { owner.task(id) }
     func copy(of ledger: LedgerID) -> LedgerCopy? { owner.ledgerCopy(of: ledger) }
     func workflowRecords(_ root: TaskID) -> [TaskRecord]? { owner.workflowRecords(forRoot: root) }
-    func statistics(of queue: String, at now: Instant) -> QueueStatistics? { owner.statistics(ofQueue: queue, at: now) }
     var nextTimerDeadline: Instant? { owner.nextTimerDeadline }
 
     func status(_ id: TaskID) -> TaskStatus? { owner.task(id)?.status }

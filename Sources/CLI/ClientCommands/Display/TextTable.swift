@@ -154,3 +154,14 @@ func formatBytes(_ count: UInt64) -> String {
 func truncateText(_ text: String, to length: Int) -> String {
     text.count <= length ? text : text.prefix(length - 1) + "…"
 }
+
+extension TextTable {
+    /// Adds a column with one value for each row, unless all values are nil.
+    mutating func insertColumn(_ title: String, at position: Int, ifAnyOf values: [String?]) {
+        guard values.contains(where: { $0 != nil }) else { return }
+        columns.insert(Column(title: title, dropPriority: 1), at: position)
+        for (row, value) in values.enumerated() {
+            rows[row].insert(Cell(truncateText(value ?? "", to: 20)), at: position)
+        }
+    }
+}

@@ -1,5 +1,6 @@
 import ApusClientCommands
 import ApusEventLoop
+import ApusNodeHost
 import ApusTaskHandlers
 import ArgumentParser
 import Foundation

@@ -1,6 +1,7 @@
 import ApusClientCommands
 import ApusEventLoop
 import ApusNodeCore
+import ApusNodeHost
 import ApusPrimitives
 import ApusSecurity
 import Foundation

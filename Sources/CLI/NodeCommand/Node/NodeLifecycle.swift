@@ -2,6 +2,7 @@ import ApusClientCommands
 import ApusEventLoop
 import ApusHTTPAPI
 import ApusNodeCore
+import ApusNodeHost
 import ApusSQS
 import ApusTaskHandlers
 import Glibc
@@ -13,30 +14,25 @@ import Logging
 /// failed journal or a duplicate name, its state cannot be trusted. The process then exits immediately, as if it had
 /// been killed, and the other nodes take over.
 struct NodeLifecycle {
-    let node: Node
-    let servers: [APIServer]
+    let host: NodeHost
     let sqsServer: SQSServer?
     let endpoints: EndpointWorker
     let logger: Logger
     let format: LogFormat
 
-    /// How long a leaving node waits for running tasks to finish, or for a stalled copy of its last replicas. It is below
-    /// the 30 seconds after which `down` and most supervisors kill the process.
-    private static let shutdownTimeout = Duration.seconds(25)
     /// The maximum time for which a leaving node keeps its HTTP port open after handing over its tasks, so that a load
     /// balancer can stop sending it requests.
     private static let loadBalancerDelay = Duration.seconds(4)
     private static let shutdownSignals = [repeatableShutdownSignal, SIGTERM, SIGINT]
 
-    func run() async throws {
-        // Open the HTTP ports before joining, because a node that clients cannot reach should not join.
-        try await node.start {
-            for server in servers { _ = try await server.start() }
-            try await sqsServer?.start()
-        }
+    private var node: Node { host.node }
+
+    func run() async throws { try await host.run(openListener: { try await sqsServer?.start() }, serveUntilStopped) }
+
+    private func serveUntilStopped() async throws {
         let listener = Task { await shutDownOnTerminationSignal() }
         defer { listener.cancel() }
-        let endpointTask = Task { await endpoints.run(shutdownTimeout: Self.shutdownTimeout) }
+        let endpointTask = Task { await endpoints.run(shutdownTimeout: NodeHost.shutdownTimeout) }
         _ = await node.waitForStopReason()
         // A new process could not read its settings from a pipe again.
         if node.needsRestart, !SettingFile.hasReadPipe { restartProcess() }
@@ -46,12 +42,12 @@ struct NodeLifecycle {
         var handoverFailure: String?
         if node.fatalFailure == nil {
             let servedRequestCount = servedRequests
-            handoverFailure = await node.leave(within: Self.shutdownTimeout) {
+            handoverFailure = await node.leave(within: NodeHost.shutdownTimeout) {
                 await endpointTask.value
                 await waitForTrafficToStop(servedRequestCount: servedRequestCount)
                 // Close the HTTP port while this node is still a cluster member. The node forwards the submissions that
                 // it receives to its peers, and they reject submissions from non-members.
-                for server in servers { await server.shutdown() }
+                await host.closeServers()
                 await sqsServer?.shutdown()
             }
         }
@@ -81,7 +77,7 @@ struct NodeLifecycle {
         if readlink("/proc/self/exe", &path, Int(PATH_MAX)) > 0 { execv(path, CommandLine.unsafeArgv) }
     }
 
-    private var servedRequests: UInt64 { (servers.first?.servedRequests ?? 0) + (sqsServer?.servedRequests ?? 0) }
+    private var servedRequests: UInt64 { (host.servers.first?.servedRequests ?? 0) + (sqsServer?.servedRequests ?? 0) }
 
     /// Waits until requests stop arriving, for at most `loadBalancerDelay`.
     ///

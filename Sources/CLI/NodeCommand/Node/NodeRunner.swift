@@ -2,6 +2,7 @@ import ApusClientCommands
 import ApusEventLoop
 import ApusHTTPAPI
 import ApusNodeCore
+import ApusNodeHost
 import ApusPrimitives
 import ApusSQS
 import ApusSecurity
@@ -68,7 +69,6 @@ struct NodeRunner {
                 "the open file limit allows fewer concurrent `exec` tasks than there are slots",
                 metadata: ["programs": "\(files.maxPrograms)", "reason": "\(OpenFileLimit.advice)"])
         }
-        let seeds = configuration.seeds.map { Seed(resolving: $0.name) }
         let certificateReloader = try settings.httpCertificate.map {
             try CertificateReloader(certificate: $0, key: settings.httpCertificateKey ?? $0)
         }
@@ -78,69 +78,41 @@ struct NodeRunner {
         let backups = BackupHandler(directory: settings.backups, client: outbound, secrets: settings.secrets)
         let nested = NestedWorkflowHandler()
         let moves = MessageMoveHandler()
-        let node: Node
+        var hostSettings = NodeHost.Settings(
+            makeConfiguration(certificateReloader: certificateReloader), redis: settings.redis.value,
+            clusterKey: settings.clusterKey, publicOrigins: settings.publicURL)
+        hostSettings.maxClientConnections = files.maxClientConnections
+        hostSettings.makeSecureNetwork = certificateReloader?.secureNetwork
+        hostSettings.reloadsOnHangUp = true
+        let builtins = Self.builtinHandlers(
+            settings: settings, httpClient: outbound, subprocess: NodeCommand.attemptProgram)
+        let host: NodeHost
         do {
-            node = try Node(
-                try await makeConfiguration(seeds: seeds, certificateReloader: certificateReloader),
-                registry: settings.redis.value,
-                handlers: Self.builtinHandlers(
-                    settings: settings, httpClient: outbound, subprocess: NodeCommand.attemptProgram) + [
-                        nested, backups, moves,
-                    ],
-                lock: lock,
-                logger: logger)
-            nested.attach(to: DirectAPI(service: node.service, logger: logger))
+            host = try NodeHost(
+                hostSettings, handlers: builtins + [nested, backups, moves], lock: lock, logger: logger)
         } catch {
             await outbound.shutdown()
             throw error is PeerAuthenticator.SetupError
                 ? CommandFailure("cannot start the node: \(error)", code: 78) : error
         }
+        let node = host.node
+        nested.attach(to: DirectAPI(service: node.service, logger: logger))
         backups.connect(to: node.service)
         moves.connect(to: node.service, scheduler: node.scheduler)
         // Create the outbox with owner-only access, so that emails stay private even if others can read the work
         // directory. If this fails, the `email` handler reports the error later.
         if settings.mailServer.value == nil { mkdir(configuration.workDirectory + "/outbox", 0o700) }
-        var limits = ServerSettings()
-        // The open file limit is split evenly between the listeners.
-        let listeners = [configuration.http, configuration.readOnlyHTTP, configuration.sqs].compactMap(\.self)
-        limits.connections = min(limits.connections, max(16, files.maxClientConnections / listeners.count))
-        if let budget = configuration.memoryBudget {
-            // The read-only listener takes no request bodies, so only the other two divide the buffers.
-            limits.limits.fit(intoBufferBytes: budget.bufferBytes / (configuration.sqs == nil ? 1 : 2))
-        }
-        let authenticator = TokenAuthenticator(
-            node.service,
-            addresses: listeners + [configuration.peer, configuration.gossip],
-            isAlwaysRequired: configuration.alwaysRequiresTokens)
-        authenticator.setRootTokens(settings.clusterKey?.keys.rootTokens ?? [])
-        let clients = certificateReloader?.secureNetwork(for: node) ?? node.clientNetwork
-        var servers: [APIServer] = []
-        for case (let address?, let isReadOnly) in [(configuration.http, false), (configuration.readOnlyHTTP, true)] {
-            servers.append(
-                APIServer(
-                    service: node.service, address: address, on: clients, scheduler: node.scheduler,
-                    settings: limits, publicOrigins: settings.publicURL, isReadOnly: isReadOnly,
-                    isSecure: certificateReloader != nil,
-                    authenticator: authenticator, sibling: servers.first, logger: logger))
-        }
         let sqsServer = configuration.sqs.map { address in
             SQSServer(
-                service: node.service, authority: authenticator, address: address, on: clients,
-                scheduler: node.scheduler, settings: limits, isSecure: certificateReloader != nil,
+                service: node.service, authority: host.authenticator, address: address, on: host.clientNetwork,
+                scheduler: node.scheduler, settings: host.serverSettings, isSecure: certificateReloader != nil,
                 publicURLs: settings.publicURL.map(\.description), logger: logger)
         }
         let endpoints = EndpointWorker(
             at: node.service, client: outbound, secrets: settings.webhookSecrets.value, logger: logger)
-        let watch = Task { [logger] in
-            await SeedResolver(node: node, logger: logger).resolveUntilJoined(startingWith: seeds)
-        }
-        defer { watch.cancel() }
-        let keys = Task { [settings] in await settings.clusterKey?.watchKeyFile(for: node, authenticator: authenticator)
-        }
-        defer { keys.cancel() }
         do {
             try await NodeLifecycle(
-                node: node, servers: servers, sqsServer: sqsServer, endpoints: endpoints, logger: logger, format: format
+                host: host, sqsServer: sqsServer, endpoints: endpoints, logger: logger, format: format
             )
             .run()
         } catch {
@@ -171,28 +143,10 @@ struct NodeRunner {
                 settings: settings, httpClient: try OutboundHTTP(policy: settings.outbound), subprocess: nil))
     }
 
-    private func resolveAdvertisedHost() async throws -> String {
-        let configuration = settings.configuration
-        guard configuration.advertise == AdvertiseAddress.automatic else { return configuration.advertise }
-        guard configuration.peer.isWildcard else { return configuration.peer.host }
-        let sharedEndpoints =
-            (settings.redis.value.map { [Address(host: $0.host, port: $0.port)] } ?? [])
-            + configuration.seeds.map(\.name)
-        let found = try await AdvertiseAddress.detectLocalAddress(
-            routingTo: sharedEndpoints, ipv4Only: configuration.peer.host == "0.0.0.0")
-        logger.info("detected the address to advertise", metadata: ["host": "\(found)"])
-        return found
-    }
-
-    /// Returns the node's configuration, completed with the resolved addresses, the cluster keys, and this process's
-    /// hooks for logging, certificates and tracing.
-    private func makeConfiguration(seeds: [Seed], certificateReloader: CertificateReloader?) async throws
-        -> NodeConfiguration
-    {
+    /// Returns the node's configuration, completed with this process's hooks for logging, certificates and tracing.
+    private func makeConfiguration(certificateReloader: CertificateReloader?) -> NodeConfiguration {
         var configuration = settings.configuration
-        configuration.advertise = try await resolveAdvertisedHost()
-        configuration.seeds = seeds
-        configuration.keys = settings.clusterKey?.keys
+        configuration.hasBuiltinHandlers = true
         configuration.signsCallbacks = settings.webhookSecrets.value != nil
         configuration.logLevel = logLevel
         if let certificateReloader { configuration.certificate = { certificateReloader.state } }

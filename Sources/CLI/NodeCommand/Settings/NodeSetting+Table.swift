@@ -1,6 +1,7 @@
 import ApusClientCommands
 import ApusJournal
 import ApusNodeCore
+import ApusNodeHost
 import ApusPrimitives
 import ApusTaskHandlers
 import ApusTaskLedger
@@ -104,7 +105,7 @@ extension NodeSetting {
 
     static let slots = NodeSetting(
         "slots", \.configuration.slots, .integerFormat(in: Limits.slots),
-        defaultFrom: { min(max(2 * $0.processors, Limits.slots.lowerBound), Limits.slots.upperBound) })
+        defaultFrom: { NodeConfiguration.defaultSlots(processors: $0.processors) })
     static let queues = NodeSetting("queues", \.configuration.queues, .queueNames, default: [])
     static let maxQueued = NodeSetting(
         "max-queued", \.configuration.maxQueued, .integerFormat(in: 1...100_000_000), default: 1_000_000)

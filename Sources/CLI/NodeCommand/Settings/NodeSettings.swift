@@ -1,6 +1,7 @@
 import ApusClientCommands
 import ApusHTTPAPI
 import ApusNodeCore
+import ApusNodeHost
 import ApusPrimitives
 import ApusRegistry
 import ApusTaskHandlers

@@ -1,4 +1,5 @@
 import ApusClientCommands
+import ApusNodeHost
 import ApusRegistry
 import ApusSecurity
 import ApusTaskHandlers
@@ -110,7 +111,7 @@ extension SettingFormat<ClusterKeySetting?> {
                     return nil
                 }
                 do throws(KeyRing.Invalid) {
-                    return ClusterKeySetting(keys: try KeyRing.load(fromPathOrKeys: input.text), file: file)
+                    return try ClusterKeySetting(input.text)
                 } catch {
                     reader.addProblem("\(input.origin): \(file.map { "`\($0)`" } ?? "the value") \(error)")
                     return nil
@@ -126,12 +127,10 @@ extension SettingFormat<ValueOrFile<RedisURL>> {
         Self(
             pathKind: .existing,
             parse: { input, reader in
-                // Treat the value as a path only if that file exists. Any other value is parsed as a URL, so that an
-                // invalid value gets the URL parser's error, which describes the expected format.
-                let file = !input.text.contains("://") && access(input.text, F_OK) == 0 ? input.text : nil
+                let setting = RedisSetting(input.text)
+                let file = setting.file
                 do {
-                    let contents = try file.map { try WatchedFiles(paths: [$0]).read()[0] }
-                    let url = try RedisURL(contents.map { String(decoding: $0, as: UTF8.self).trimmed } ?? input.text)
+                    let url = try setting.readURL()
                     for (name, path) in url.tls?.files ?? [] where access(path, R_OK) != 0 {
                         reader.addProblem("\(input.origin): cannot read the `\(name)` file `\(path)`")
                     }

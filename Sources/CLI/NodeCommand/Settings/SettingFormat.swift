@@ -2,6 +2,7 @@ import ApusClientCommands
 import ApusHTTPAPI
 import ApusJournal
 import ApusNodeCore
+import ApusNodeHost
 import ApusPrimitives
 
 /// The syntax of a setting's value: how it is parsed, and how `--print-config` shows it.
@@ -36,6 +37,10 @@ extension SettingFormat {
         self.init(
             parse: { input, reader in reader.parseOrReportProblem(input, expectedFormat: expected, with: parse) },
             display: display)
+    }
+
+    init(_ syntax: SettingSyntax<Value>, display: @escaping @Sendable (Value) -> String? = { "\($0)" }) {
+        self.init(expected: syntax.expected, parse: syntax.parse, display: display)
     }
 
     /// Creates a format with a fixed set of values. The error for any other value suggests the closest choice.
@@ -136,11 +141,7 @@ extension SettingFormat<Duration?> {
 }
 
 extension SettingFormat<Bool> {
-    static var yesOrNo: Self {
-        Self(
-            expected: "yes or no", parse: { ["yes": true, "true": true, "no": false, "false": false][$0] },
-            display: { $0 ? "yes" : "no" })
-    }
+    static var yesOrNo: Self { Self(.yesOrNo) { $0 ? "yes" : "no" } }
 
     /// Returns the format of a choice between two named modes.
     static func booleanFormat(falseKeyword: String, trueKeyword: String) -> Self {
@@ -167,10 +168,8 @@ extension SettingFormat<SyncPolicy> {
 
 // MARK: Names
 
-private let nameRule = "1 to 63 characters from a-z 0-9 . _ -, starting with a letter or digit"
-
 extension SettingFormat<NodeName> {
-    static var nodeName: Self { Self(expected: "a name (\(nameRule))", parse: { NodeName($0) }) }
+    static var nodeName: Self { Self(SettingSyntax.nodeName) }
 }
 
 extension SettingFormat<String> {
@@ -178,14 +177,7 @@ extension SettingFormat<String> {
 }
 
 extension SettingFormat<String?> {
-    /// A failure zone. An empty value means no zone, because that is what Kubernetes passes for a missing label.
-    static var zone: Self {
-        Self(
-            expected: "a zone name (\(NodeConfiguration.zoneRule))",
-            parse: { text -> String?? in
-                NodeConfiguration.isValidZone(text) ? .some(text.isEmpty ? nil : text) : .none
-            }, display: { $0 })
-    }
+    static var zone: Self { Self(SettingSyntax.zone) { $0 } }
 }
 
 extension SettingFormat<[String]> {
@@ -208,40 +200,24 @@ extension SettingFormat<[String]> {
 // MARK: Addresses
 
 extension SettingFormat<Address> {
-    /// The format of a listen address: `localhost` or an IP address, followed by a port.
-    static var listenAddress: Self {
-        Self(
-            expected: "IP:PORT, such as 127.0.0.1:8000 or [::1]:8000",
-            parse: { text in
-                guard let address = Address(text), address.port > 0 else { return nil }
-                if address.host == "localhost" { return Address(host: "127.0.0.1", port: address.port) }
-                return isNumericHost(address.host) ? address : nil
-            })
-    }
+    static var listenAddress: Self { Self(SettingSyntax.listenAddress) }
 }
 
 extension SettingFormat<String> {
-    static var advertisedHost: Self {
-        Self(
-            expected: "an IP address such as 10.0.0.7, or `auto`",
-            parse: { isNumericHost($0) || $0 == AdvertiseAddress.automatic ? $0 : nil })
-    }
+    static var advertisedHost: Self { Self(SettingSyntax.advertisedHost) }
 }
 
 extension SettingFormat<[Seed]> {
-    /// Gossip addresses, whose hosts may be DNS names. `NodeRunner` resolves them.
     static var seeds: Self {
-        listFormat(
-            elementDescription: "HOST:PORT addresses",
-            parse: { Address($0).flatMap { $0.port > 0 ? Seed(name: $0, addresses: []) : nil } },
-            display: { $0.name.description })
+        let seed = SettingSyntax.seed
+        return listFormat(elementDescription: seed.expected, parse: seed.parse, display: { $0.name.description })
     }
 }
 
 extension SettingFormat<[WebOrigin]> {
     static var webOrigins: Self {
-        listFormat(
-            elementDescription: "URLs in the form https://HOST[:PORT] or http://HOST[:PORT]", parse: { WebOrigin($0) })
+        let origin = SettingSyntax.webOrigin
+        return listFormat(elementDescription: origin.expected, parse: origin.parse)
     }
 }
 

@@ -1,6 +1,7 @@
 import ApusClientCommands
 import ApusEventLoop
 import ApusNodeCore
+import ApusNodeHost
 import ApusPrimitives
 import ApusRegistry
 import Foundation
@@ -147,8 +148,4 @@ struct SettingReader {
                     + "or --advertise auto")
         }
     }
-}
-
-extension Address {
-    var isWildcard: Bool { host == "0.0.0.0" || host == "::" }
 }

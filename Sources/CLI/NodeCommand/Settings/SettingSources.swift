@@ -1,4 +1,5 @@
 import ApusClientCommands
+import ApusNodeHost
 import ApusPrimitives
 import ApusRegistry
 import Foundation

@@ -1,10 +1,11 @@
 public import Apus
+import ApusNodeHost
 import Foundation
 
 /// The settings of an embedded node. They are a subset of the settings of `apus node`.
 public struct NodeOptions: Sendable {
     /// The node's name, matching `[a-z0-9][a-z0-9._-]*`. It must be unique in the cluster and stay the same across
-    /// restarts.
+    /// restarts. With `auto`, the node generates a name, and stores it in its data directory.
     public var name = "node-1"
     /// The listen address of the HTTP API, which clients and workers use.
     public var http = "127.0.0.1:8000"
@@ -12,13 +13,15 @@ public struct NodeOptions: Sendable {
     public var publicURLs: [String] = []
     /// The listen address for traffic between nodes (TCP and UDP).
     public var peer = "127.0.0.1:9000"
-    /// The IP address at which other nodes reach this node. The default is the host of `peer`.
+    /// The IP address at which other nodes reach this node, or `auto` to detect it. The default is the host of `peer`, or
+    /// `auto` if that is a wildcard address.
     public var advertise: String?
     /// The data directory. The default is `apus-data/NAME`.
     public var data: String?
-    /// The URL of the Redis server used for node discovery and result storage: `redis://HOST:PORT/DATABASE`.
+    /// The URL of the Redis server used for node discovery and result storage: `redis://HOST:PORT/DATABASE`, or
+    /// the path of a file that contains the URL.
     public var redis: String?
-    /// The `peer` addresses of other nodes to contact when joining the cluster.
+    /// The `peer` addresses of other nodes to contact when joining the cluster. They may have host names.
     public var seeds: [String] = []
     /// The cluster name. Nodes with a different cluster name are rejected.
     public var cluster = "default"
@@ -40,6 +43,8 @@ public struct NodeOptions: Sendable {
     /// Whether a failed attempt is stored with the last lines of its `TaskContext.logger`. Anyone who may read the task
     /// can read them, unless `codec` encodes them. The default is false, because logs can hold secrets.
     public var capturesLogs = false
+    /// Describes an invalid environment variable, which `Node.init` rejects.
+    var environmentProblem: String?
 
     /// Creates options for a single node on loopback.
     public init() {}
@@ -48,7 +53,8 @@ public struct NodeOptions: Sendable {
     ///
     /// The variables are `APUS_NAME`, `APUS_HTTP`, `APUS_PUBLIC_URL`, `APUS_PEER`, `APUS_ADVERTISE`, `APUS_DATA`,
     /// `APUS_REDIS` (or `APUS_REGISTRY`), `APUS_SEEDS`, `APUS_CLUSTER`, `APUS_CLUSTER_KEY`, `APUS_TRUSTED_NETWORK` (or
-    /// `APUS_OPEN`), `APUS_TOKENS`, `APUS_SLOTS`, `APUS_ZONE` and `APUS_MAX_MEMORY`.
+    /// `APUS_OPEN`), `APUS_TOKENS`, `APUS_SLOTS`, `APUS_ZONE` and `APUS_MAX_MEMORY`. Creating a node fails if one
+    /// of them is invalid.
     public static func fromEnvironment() -> NodeOptions { from(environment: ProcessInfo.processInfo.environment) }
 
     package static func from(environment: [String: String]) -> NodeOptions {
@@ -61,6 +67,12 @@ public struct NodeOptions: Sendable {
             }
         }
         var options = NodeOptions()
+        func parsedValue<Value>(named name: String, expected: String, parse: (String) -> Value?) -> Value? {
+            guard let text = apusEnvironmentValue(named: name) else { return nil }
+            let value = parse(text)
+            if value == nil { options.environmentProblem = "APUS_\(name): expected \(expected), got \"\(text)\"" }
+            return value
+        }
         options.name = apusEnvironmentValue(named: "NAME") ?? options.name
         options.http = apusEnvironmentValue(named: "HTTP") ?? options.http
         options.publicURLs = apusEnvironmentList(named: "PUBLIC_URL")
@@ -71,10 +83,17 @@ public struct NodeOptions: Sendable {
         options.seeds = apusEnvironmentList(named: "SEEDS")
         options.cluster = apusEnvironmentValue(named: "CLUSTER") ?? options.cluster
         options.clusterKey = apusEnvironmentValue(named: "CLUSTER_KEY")
-        options.isTrustedNetwork = ["yes", "true"].contains(
-            apusEnvironmentValue(named: "TRUSTED_NETWORK") ?? apusEnvironmentValue(named: "OPEN"))
-        options.requiresTokens = apusEnvironmentValue(named: "TOKENS") == "required"
-        options.slots = apusEnvironmentValue(named: "SLOTS").flatMap(Int.init)
+        let yesOrNo = SettingSyntax.yesOrNo
+        let isTrusted = ["TRUSTED_NETWORK", "OPEN"].compactMap {
+            parsedValue(named: $0, expected: yesOrNo.expected, parse: yesOrNo.parse)
+        }
+        options.isTrustedNetwork = isTrusted.first ?? false
+        let tokens = parsedValue(named: "TOKENS", expected: "auto or required") {
+            ["auto": false, "required": true][$0]
+        }
+        options.requiresTokens = tokens ?? false
+        let slots = parsedValue(named: "SLOTS", expected: "a number") { Int($0) }
+        options.slots = slots
         options.zone = apusEnvironmentValue(named: "ZONE")
         options.maxMemory = apusEnvironmentValue(named: "MAX_MEMORY")
         return options

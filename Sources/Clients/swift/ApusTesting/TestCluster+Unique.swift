@@ -24,9 +24,9 @@ struct TestUnique: Decodable {
                 guard let elements = value?.elements else { return value?[String(step)] }
                 return Int(step).flatMap { elements.indices.contains($0) ? elements[$0] : nil }
             }
-            guard let value else {
+            guard let value, value != .null else {
                 throw Refused(
-                    status: 422, detail: "/unique/key: refers to \"\(match.1)\", which does not exist in the task")
+                    status: 422, detail: "/unique/key: refers to \"\(match.1)\", which is missing or null")
             }
             return value.string ?? value.description
         }

@@ -10,7 +10,9 @@ public struct ClaimantStatus: Hashable, Sendable {
         case finished
         /// The task was cancelled, has expired, was merged into another one, or is not ready to claim the key.
         case abandoned
-        /// No ledger has the task.
+        /// The task was cancelled by its workflow. An earlier release reads this as `missing`, and so keeps the payloads too.
+        case withdrawn
+        /// No ledger has the task. Only the key's home concludes this, so it is never sent.
         case missing
     }
 

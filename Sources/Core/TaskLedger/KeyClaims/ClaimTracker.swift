@@ -26,12 +26,15 @@ struct ClaimTracker: Sendable {
     var heldRequests: [(id: UInt64, workflow: TaskID, deadline: Instant)] = []
     /// The duplicates that need a copy of a large result.
     var resultsToCopy = SortedChunks<TaskID>()  // Bound: one entry per blocked task.
+    /// The tasks whose payloads were merged into a task that has been cancelled.
+    var successorsToFind = SortedChunks<TaskID>()  // Bound: one entry per blocked task.
 
     /// The newest task of a recent restore, and until when the restored tasks must not claim their keys.
     private var restore: (newest: TaskID, until: Instant)?
 
     var isIdle: Bool {
         restore == nil && outboxes.isEmpty && open.isEmpty && heldRequests.isEmpty && resultsToCopy.isEmpty
+            && successorsToFind.isEmpty
     }
 
     func isOpen(_ id: TaskID) -> Bool { open[id] != nil }

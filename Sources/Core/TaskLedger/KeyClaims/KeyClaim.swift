@@ -66,6 +66,11 @@ extension TaskSpec {
 
     public var isReservation: Bool { hasExtendedFields && reservation != nil }
 
+    /// The task's `ordering_key`, wherever it is stored. Nil for a key that Apus has derived, as from `unique`.
+    public var userOrderingKey: String? {
+        (keyClaim?.orderingKey ?? orderingKey).flatMap { Self.isReserved(key: $0) ? nil : $0 }
+    }
+
     /// Turns the task's ordering or deduplication key, if any, into a claim, so that any ledger can store the task.
     public mutating func convertKeyToClaim() {
         guard let key = orderingKey else { return }
@@ -122,10 +127,11 @@ extension TaskRecord {
             min(UInt64(clamping: (time - now).milliseconds + 1), Limits.horizonMilliseconds)
         }
         reserved.delay = due.map(remaining) ?? 0
-        if isMergingPayload {
-            reserved.copyPayloadAndOptions(of: spec)
+        if claim.unique != nil {
+            reserved.copyOptions(of: spec)
             reserved.expiry = expires.map(remaining)
         }
+        if isMergingPayload { reserved.payload = spec.payload }
         return reserved
     }
 

@@ -44,9 +44,17 @@ extension TaskOwner {
     /// Releases the key of a task whose outcome is committed.
     mutating func releaseClaimedKey(of record: TaskRecord, inLedgerAt index: Int) {
         guard let claim = record.spec.keyClaim, record.mergedInto == nil else { return }
-        let status = ClaimantStatus(
-            task: record.id, run: record.run, phase: record.willNeverRun ? .abandoned : .finished)
+        let status = ClaimantStatus(task: record.id, run: record.run, phase: finalPhase(of: record, inLedgerAt: index))
         ledgers[index].claims.add(KeyRelease(claim: claim, status: status))
+    }
+
+    private func finalPhase(of record: TaskRecord, inLedgerAt index: Int) -> ClaimantStatus.Phase {
+        guard record.willNeverRun else { return .finished }
+        guard record.status == .cancelled, !record.isCancelRequested, record.spec.keyClaim?.unique != nil,
+            let root = record.spec.workflow.flatMap({ ledgers[index].primary.state[$0.workflow] }),
+            root.isCancelRequested || root.failedBy.map({ $0 != record.id }) == true
+        else { return .abandoned }
+        return .withdrawn
     }
 
     // MARK: Responses to submissions
@@ -188,10 +196,10 @@ extension TaskOwner {
         let phase: ClaimantStatus.Phase =
             if !isVisible(record) {
                 record.willNeverRun ? .stopping : .started
-            } else if record.willNeverRun || record.mergedInto != nil || isPremature {
+            } else if record.mergedInto != nil || isPremature {
                 .abandoned
             } else if record.status.isFinal {
-                .finished
+                finalPhase(of: record, inLedgerAt: index)
             } else {
                 record.phase(at: now)
             }

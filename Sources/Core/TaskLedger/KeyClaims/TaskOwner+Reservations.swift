@@ -109,7 +109,7 @@ extension TaskOwner {
     /// Removes a task's reservation if the status shows that its run has ended.
     private mutating func apply(_ release: KeyRelease, inLedgerAt index: Int, timestamp: Timestamp) {
         let (status, id) = (release.status, release.claim.reservationID(of: release.status.task))
-        let isAbandoned = status.phase == .abandoned || status.phase == .missing
+        let isAbandoned = [.abandoned, .withdrawn, .missing].contains(status.phase)
         if isAbandoned { ledgers[index].releasePeriod(ofKey: release.claim.orderingKey, heldBy: status.task) }
         guard let record = ledgers[index].primary.state[id], let run = record.spec.reservation?.run,
             run < status.run || run == status.run && (isAbandoned || status.phase == .finished)
@@ -117,6 +117,7 @@ extension TaskOwner {
         if status.phase == .finished, release.claim.unique?.onRepeat == .replace {
             ledgers[index].recordNewestReplacement(record, limits: settings.retention)
         }
+        if status.phase == .withdrawn { handOverMergedRequests(of: record, inLedgerAt: index) }
         appendEvent(.evicted(id), inLedgerAt: index)
         ledgers[index].reservationChecks[id] = nil
         keepCollectedPayloads(of: record, after: status.phase, inLedgerAt: index, timestamp: timestamp)

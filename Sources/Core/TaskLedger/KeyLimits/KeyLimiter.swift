@@ -49,7 +49,9 @@ struct KeyLimiter: Sendable {
 
     /// Bound: one entry per unfinished task or unreported start.
     private var states: [LimitedKey: State] = [:]
-    private var pending: [TaskID: (rank: Instant, isHeld: Bool)] = [:]  // Bound: one entry per pending task.
+    private var pending: [TaskID: (rank: Instant, enqueuedAt: Instant, isHeld: Bool)] = [:]  // Bound: one entry per pending task.
+    /// The pending tasks of each queue, ranked by their enqueue times.
+    private var pendingByAge: [String: SortedChunks<Entry>] = [:]  // Bound: one entry per pending task.
     private(set) var heldCountByQueue: [String: Int] = [:]  // Bound: one entry per configured queue.
     /// The keys of `states`, which are all reported again in each view.
     var keys = SweptSet<LimitedKey>()
@@ -59,6 +61,7 @@ struct KeyLimiter: Sendable {
     var keyCount: Int { states.count }
 
     func isHolding(_ id: TaskID) -> Bool { pending[id]?.isHeld == true }
+    func oldestEnqueueTime(inQueue queue: String) -> Instant? { pendingByAge[queue]?.first?.rank }
     func runningCount(of key: LimitedKey) -> Int { states[key]?.running.count ?? 0 }
     func credits(of key: LimitedKey) -> Int { states[key]?.credits ?? 0 }
 
@@ -79,19 +82,22 @@ struct KeyLimiter: Sendable {
 
     // MARK: Events, each of which must be followed by `TaskOwner.rebalance`
 
-    mutating func hold(_ id: TaskID, type: String, rank: Instant, under key: LimitedKey) {
+    mutating func hold(_ id: TaskID, type: String, rank: Instant, enqueuedAt: Instant, under key: LimitedKey) {
         modifyState(of: key) { state in
             let index = state.backlogs.firstIndex { $0.type == type } ?? state.backlogs.count
             if index == state.backlogs.count { state.backlogs.append(Backlog(type: type)) }
             state.backlogs[index].held.insert(Entry(rank: rank, id: id))
         }
-        pending[id] = (rank, true)
+        pending[id] = (rank, enqueuedAt, true)
+        pendingByAge[key.queue, default: SortedChunks()].insert(Entry(rank: enqueuedAt, id: id))
         adjustHeldCount(by: 1, ofQueue: key.queue)
     }
 
     /// Removes a task that is no longer pending, and returns whether it was held.
     mutating func removePendingTask(_ id: TaskID, type: String, under key: LimitedKey) -> Bool {
-        guard let (rank, isHeld) = pending.removeValue(forKey: id) else { return false }
+        guard let (rank, enqueuedAt, isHeld) = pending.removeValue(forKey: id) else { return false }
+        pendingByAge[key.queue]?.remove(Entry(rank: enqueuedAt, id: id))
+        if pendingByAge[key.queue]?.isEmpty == true { pendingByAge[key.queue] = nil }
         if isHeld { adjustHeldCount(by: -1, ofQueue: key.queue) }
         modifyState(of: key) { state in
             guard let index = state.backlogs.firstIndex(where: { $0.type == type }) else { return }

@@ -96,7 +96,7 @@ public struct LedgerState: Sendable {
         case .amended(let id, let amendment):
             applyToTask(id, event: event)
             if let binding = amendment.binding { keys.bind(binding, at: nil) }
-            if let ordinal = amendment.ordinal { moveReservationToFront(id, ordinal: ordinal) }
+            if let ordinal = amendment.ordinal { moveAheadInLane(id, ordinal: ordinal) }
         case .evicted(let id):
             guard let record = tasks.remove(id, if: { $0.status.isFinal || $0.spec.isReservation }) else { return }
             removeFromTotals(record)
@@ -167,10 +167,11 @@ public struct LedgerState: Sendable {
         lastUnblockedTask = next
     }
 
-    private mutating func moveReservationToFront(_ id: TaskID, ordinal: UInt64) {
-        guard var record = tasks[id], record.spec.isReservation, let key = record.spec.orderingKey else { return }
+    private mutating func moveAheadInLane(_ id: TaskID, ordinal: UInt64) {
+        guard var record = tasks[id], record.status == .blocked, let key = record.spec.orderingKey else { return }
         let overtaken = lanes.firstTask(forOrderingKey: key)
-        (record.ordinal, record.isBlockedByOrderingKey) = (ordinal, false)
+        record.ordinal = ordinal
+        if record.spec.isReservation { record.isBlockedByOrderingKey = false }
         insert(record)
         if let overtaken { repairOrderingKeyBlocking(of: overtaken) }
     }

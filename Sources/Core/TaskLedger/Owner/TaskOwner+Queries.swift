@@ -100,7 +100,7 @@ extension TaskOwner {
     public var ownReadyCount: Int {
         guard !settings.queues.isEmpty else { return max(0, readyCount - scheduler.ready.nonLocalCount) }
         return scheduler.ready.head == nil
-            ? 0 : min(readyCount, settings.queues.reduce(0) { $0 + (scheduler.readyCountByQueue[$1] ?? 0) })
+            ? 0 : min(readyCount, max(1, settings.queues.reduce(0) { $0 + (scheduler.readyCountByQueue[$1] ?? 0) }))
     }
 
     /// The priority of the task that would start next on this node, or nil if none is ready.

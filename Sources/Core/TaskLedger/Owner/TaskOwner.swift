@@ -24,7 +24,7 @@ public import ApusPrimitives
 /// | `slots`, `leases` | the local execution slots, and the lease state that is not in a ledger |
 /// | `parents`, `signals` | the tasks and signals that blocked tasks wait for |
 /// | `resultFiles` | the quota and the uncommitted changes of results that are stored as files |
-/// | `meters` | counters and queue statistics |
+/// | `meters` | run times and the drain rate for scheduling, and counts of evictions |
 /// | `inspector` | no state of its own: searches and statistics over all ledgers |
 ///
 /// One ready queue serves all ledgers of a node, so priorities apply across ledgers. The type is noncopyable, because
@@ -136,7 +136,6 @@ public struct TaskOwner: ~Copyable, Sendable {
             if ledgers[index].primary.state[given[0]] == nil {
                 acceptAtomically(
                     zip(given, specs).map { Acceptance(id: $0, spec: $1, at: now) }, inLedgerAt: index)
-                meters.recordArrivals(specs, at: now)
             }
             acknowledgeSteps(specs, ofWorkflow: given[0], requestID: requestID, inLedgerAt: index, at: now)
             return given
@@ -150,7 +149,6 @@ public struct TaskOwner: ~Copyable, Sendable {
             accepted.append(id)
             guard !ledgers[index].primary.state.contains(id) else { continue }
             appendEvent(.accepted(Acceptance(id: id, spec: spec, at: now)), inLedgerAt: index)
-            meters.recordArrival(inQueue: spec.queue, at: now)
         }
         ledgers[index].primary.whenCommitted(.accepted(request: requestID))
         return accepted
@@ -168,6 +166,9 @@ public struct TaskOwner: ~Copyable, Sendable {
 
     /// Updates the number of idle slots as reported by the pool, which also runs tasks of other owners.
     public mutating func setFreeSlots(_ count: Int) { slots.updateFreeCount(idleSlots: count) }
+
+    /// Changes the task types that this node's slots run.
+    public mutating func setLocalTaskTypes(_ types: NameSet) { scheduler.ready.serveLocally(types) }
 
     /// Starts the highest-ranked ready tasks while slots are free.
     ///
@@ -207,7 +208,6 @@ public struct TaskOwner: ~Copyable, Sendable {
                 || record.run > 1 && record.spec.workflow != nil || limitedKey(of: record.spec) != nil
             self.appendEvent(
                 .leased(record.id, lease), inLedgerAt: index, afterCommit: waitsForCommit ? .start(assignment) : nil)
-            meters.recordAttemptStart(of: record, attemptNumber: record.attempts + 1, at: now)
             chargeLimits(forStartOf: record, inLedgerAt: index, at: now)
             if !waitsForCommit { effects.append(.start(assignment)) }
             slots.occupySlot(isReserved: waitsForCommit)
@@ -266,13 +266,8 @@ public struct TaskOwner: ~Copyable, Sendable {
         if let start = record.startedAt, record.lease?.token == attempt.token {
             meters.durations.record(
                 .milliseconds(timestamp.milliseconds - start.milliseconds), forTaskType: record.spec.type)
-            switch report.outcome {
-            case .completed, .failed, .suspended:
-                meters.recordRunTime(of: record, from: start, at: now, timestamp: timestamp)
-            case .stopped, .released: break
-            }
         }
-        let (queue, type) = (record.spec.queue, record.spec.type)
+        let type = record.spec.type
         let settle = CommitAction.settle(attempt, executor)
         guard attempt.token.run == record.run else {
             // The report is from before the task was manually retried. That earlier run already has an outcome, so
@@ -296,14 +291,8 @@ public struct TaskOwner: ~Copyable, Sendable {
                 .completed(attempt.id, attempt.token, result: result, by: executor.name, at: end), inLedgerAt: index,
                 afterCommit: .ended(attempt.id))
             scheduler.recordAttemptResult(ofTaskType: type, hasFailed: false, at: now)
-            meters.recordCompletion(inQueue: queue, at: now)
             ledgers[index].primary.whenCommitted(settle)
             return
-        }
-        defer {
-            if ledgers[index].primary.state.status(of: attempt.id)?.isFinal == true {
-                meters.recordCompletion(inQueue: queue, at: now)
-            }
         }
         guard let lease = record.lease, lease.token == attempt.token else {
             // The report is not for the task's current lease. Acknowledge the report only if its attempt is known to be
@@ -467,7 +456,7 @@ public struct TaskOwner: ~Copyable, Sendable {
         case .processing:
             break
         case .completed, .failed, .cancelled, .expired:
-            meters.recordOutcome(of: record)
+            meters.counters.ended += 1
             if let expires = record.expires { removeTimer(at: expires, for: record.id, inLedgerAt: index) }
             ledgers[index].addOutcome(of: record)
         }
@@ -610,7 +599,8 @@ public struct TaskOwner: ~Copyable, Sendable {
         let item = readyQueueItem(for: record, in: ledgers[index].primary.id)
         if let key = limitedKey(of: record.spec) {
             ledgers[index].keyLimiter.hold(
-                record.id, type: item.type, rank: scheduler.ready.sortKey(of: item), under: key)
+                record.id, type: item.type, rank: scheduler.ready.sortKey(of: item), enqueuedAt: item.enqueuedAt,
+                under: key)
             return rebalance(key, inLedgerAt: index)
         }
         scheduler.ready.insert(item)

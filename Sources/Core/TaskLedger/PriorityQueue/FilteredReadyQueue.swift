@@ -17,10 +17,12 @@ struct FilteredReadyQueue: Sendable {
 
     private var all = ReadyQueue()
     /// The task types that this node runs. Nil means all types.
-    private let servedTypes: NameSet?
+    private var servedTypes: NameSet?
     /// The queues whose tasks this node runs. Empty means all queues.
     private let servedQueues: NameSet
-    private let localConsumer: TypeGroups.Consumer
+    private var localConsumer: TypeGroups.Consumer
+    /// The consumer of the types that this node runs in any queue. Nil if it serves all queues.
+    private var internalConsumer: TypeGroups.Consumer?
     private var arrivals = ReadyArrivals()
 
     /// Creates an empty ready queue for a node that runs the task types `types` (nil means all types) from `queues`
@@ -34,6 +36,17 @@ struct FilteredReadyQueue: Sendable {
             localConsumer = TypeGroups.consumerOfAllTypes
         }
         all.registerQueues(servedQueues, isPermanent: true)
+        guard !queues.isEmpty else { return }
+        let internalTypes = NameSet(TaskSpec.typesRunInAnyQueue.filter(servesTypeLocally))
+        internalConsumer = all.registerConsumer(ofTypes: internalTypes, isPermanent: true)
+    }
+
+    /// Changes the task types that this node runs.
+    mutating func serveLocally(_ types: NameSet) {
+        guard types != servedTypes else { return }
+        if let servedTypes { _ = all.registerConsumer(ofTypes: servedTypes, isPermanent: false) }
+        servedTypes = types
+        localConsumer = all.registerConsumer(ofTypes: types, isPermanent: true)
     }
 
     func servesLocally(queue: String) -> Bool { servedQueues.isEmpty || servedQueues.contains(queue) }
@@ -94,7 +107,12 @@ struct FilteredReadyQueue: Sendable {
 
     // MARK: Tasks for this node
 
-    private var localFilter: ReadyQueue.Filter { all.filter(of: localConsumer, inQueues: servedQueues) }
+    private var localFilter: ReadyQueue.Filter {
+        let served = all.filter(of: localConsumer, inQueues: servedQueues)
+        guard let anyQueue = internalConsumer.map({ all.filter(of: $0) }), let next = all.nextItem(matching: anyQueue)
+        else { return served }
+        return all.nextItem(matching: served).map { sortKey(of: $0) <= sortKey(of: next) } == true ? served : anyQueue
+    }
 
     var head: Item? { all.nextItem(matching: localFilter) }
 

@@ -117,8 +117,8 @@ struct ReadyQueue: Sendable {
     }
 
     /// Regroups the task types for a consumer that accepts `names`, unless it is already known. The result is valid
-    /// until the queue changes, or forever if `isPermanent` is true.
-    mutating func registerConsumer(ofTypes names: NameSet, isPermanent: Bool = false) -> TypeGroups.Consumer {
+    /// until the queue changes, or, if `isPermanent` is true, until it is registered with false.
+    mutating func registerConsumer(ofTypes names: NameSet, isPermanent: Bool? = nil) -> TypeGroups.Consumer {
         let consumer = types.register(names, isPermanent: isPermanent)
         applyMoves()
         return consumer

@@ -17,11 +17,13 @@ struct RecentNameSets: Sendable {
     func number(of names: NameSet) -> Int? { entries[names]?.number }
 
     /// Returns the number of a known set, and records that the set is in use.
-    mutating func use(_ names: NameSet) -> Int? {
+    ///
+    /// - Parameter isPermanent: Whether the set is never removed from now on. Nil leaves that unchanged.
+    mutating func use(_ names: NameSet, isPermanent: Bool? = nil) -> Int? {
         // Replace the key too. Only copies of the stored instance compare in constant time, and the caller's instance
         // is the one that will be used again.
         guard let entry = entries.removeValue(forKey: names) else { return nil }
-        insert(names, number: entry.number, isPermanent: entry.lastUse == .max)
+        insert(names, number: entry.number, isPermanent: isPermanent ?? (entry.lastUse == .max))
         return entry.number
     }
 

@@ -202,11 +202,11 @@ struct TypeGroups: Sendable {
 
     // MARK: Consumers
 
-    mutating func register(_ names: NameSet, isPermanent: Bool) -> Consumer {
-        if let consumer = typeSets.use(names) { return consumer }
+    mutating func register(_ names: NameSet, isPermanent: Bool?) -> Consumer {
+        if let consumer = typeSets.use(names, isPermanent: isPermanent) { return consumer }
         if typeSets.count >= bounds.typeSets, let oldest = typeSets.removeLeastRecentlyUsed() { forget([oldest]) }
         let consumer = consumers.insert(ConsumerState(names: names))
-        typeSets.insert(names, number: consumer, isPermanent: isPermanent)
+        typeSets.insert(names, number: consumer, isPermanent: isPermanent ?? false)
         let accepted = names.compactMap { typeIDs[$0] }
         for type in accepted { self[type].consumers.insertInAscendingOrder(consumer) }
         consumers[occupied: consumer].blockedTypeCount = accepted.count { self[$0].hasBlockedTasks }

@@ -92,6 +92,13 @@ extension TaskSpec {
     public static let forEachType = "for_each"
     /// The reserved task types that clients may submit.
     public static let submittableTypes = [waitType, nestedType]
+    /// The types of Apus's own tasks that a node runs even if it does not serve their queue.
+    public static let typesRunInAnyQueue = [deliveryType, messageMoveType, nestedType]
+    /// The built-in types. An application's handler of the same name replaces the built-in one.
+    public static let builtinTypes: Set<String> = [
+        "data", "echo", "email", "exec", "fail", forEachType, "gather", "http", "image", "noop", "process",
+        "send_email", "sleep",
+    ]
     public static let signalQueue = "signals"
     public static let fileQueue = "files"
 

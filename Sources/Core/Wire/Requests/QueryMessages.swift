@@ -66,6 +66,12 @@ public struct ListRequest: Hashable, Sendable {
     public var endedSince: Timestamp?
     /// Matches only tasks that finished before this time. Nil disables this filter.
     public var endedBefore: Timestamp?
+    /// Matches only tasks with exactly this key. Nil disables this filter.
+    public var fairnessKey: String?
+    public var orderingKey: String?
+    /// For a bulk change of dead letters, whether to only count them. It is here because these fields end that message.
+    public var isDryRun = false
+    public var orderedTasks = OrderedDeadLetters.Handling.included
 
     public init(
         statuses: UInt8, queue: String?, taskType: String?, age: Duration? = nil, error: String? = nil,

@@ -88,6 +88,10 @@ extension ByteWriter {
         writeField(10, value.retry) { $0.writeUInt64($1) }
         if let time = value.endedSince { writeField(11, isEssential: true) { $0.writeTimestamp(time) } }
         if let time = value.endedBefore { writeField(12, isEssential: true) { $0.writeTimestamp(time) } }
+        if let key = value.fairnessKey { writeField(13, isEssential: true) { $0.writeString(key) } }
+        if let key = value.orderingKey { writeField(14, isEssential: true) { $0.writeString(key) } }
+        if value.isDryRun { writeField(15, isEssential: true) { $0.writeBool(true) } }
+        writeField(16, value.orderedTasks, unlessEqualTo: .included) { $0.writeBool($1 == .only) }
     }
 
     public mutating func writeListReply(_ value: ListReply) {
@@ -160,6 +164,10 @@ extension ByteReader {
             case 10: request.retry = try reader.readUInt64()
             case 11: request.endedSince = try reader.readTimestamp()
             case 12: request.endedBefore = try reader.readTimestamp()
+            case 13: request.fairnessKey = try reader.readString(upTo: Limits.keyBytes, "fairness key")
+            case 14: request.orderingKey = try reader.readString(upTo: Limits.keyBytes, "ordering key")
+            case 15: request.isDryRun = try reader.readBool()
+            case 16: request.orderedTasks = try reader.readBool() ? .only : .deferred
             default: return false
             }
             return true

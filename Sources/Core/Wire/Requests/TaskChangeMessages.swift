@@ -63,6 +63,8 @@ public struct DeadLetterChangeReply: LedgerCoveringReply, Hashable {
     public var remaining: UInt64
     /// The number of matching dead letters that were skipped because they may not be retried or purged.
     public var rejected: UInt64 = 0
+    /// The matching dead letters that were deferred because of `ListRequest.orderedTasks`.
+    public var ordered = OrderedDeadLetters()
     /// Whether the changes are committed. If false, only some of them may have taken effect.
     public var isCommitted: Bool
     public var covered: Set<LedgerID>?
@@ -165,6 +167,7 @@ extension ByteWriter {
         writeBool(value.isCommitted)
         writeCoveredLedgers(fieldNumber: 1, value.covered)
         writeField(2, value.rejected, unlessEqualTo: 0) { $0.writeVarint($1) }
+        writeField(3, value.ordered, unlessEqualTo: OrderedDeadLetters()) { $1.write(to: &$0) }
     }
 }
 
@@ -258,6 +261,7 @@ extension ByteReader {
             switch number {
             case 1: reply.covered = try reader.readCoveredLedgers()
             case 2: reply.rejected = try reader.readVarint()
+            case 3: reply.ordered = try OrderedDeadLetters(from: &reader)
             default: return false
             }
             return true

@@ -7,6 +7,7 @@ import {
   errorSummary,
   fetchQueues,
   field,
+  filterBody,
   formatDuration,
   formatNumber,
   formatTimestamp,
@@ -71,6 +72,8 @@ export function cancel(tasks) {
 const filterTitles = {
   queue: "Queue",
   task_type: "Task type",
+  fairness_key: "Fairness key",
+  ordering_key: "Ordering key",
   error: "Error contains",
   group: "Error",
   text: "Contains",
@@ -214,12 +217,12 @@ export async function confirmDeadLetterAction(action, filter, error) {
   }
 
   async function run(body) {
-    const { id, count: done, left, missing } = await send("POST", `/api/dead-letters/${action}`, body);
+    const { id, count: done, left, missing } = await send("POST", `/api/dead-letters/${action}`, filterBody(body));
     if (id && done) bulkRetries.unshift({ id, count: done, filter });
     bulkRetries.splice(3);
     toast([
       `${isRetry ? "Retrying" : "Purged"} ${plural(done, "task")}`,
-      left ? `. Skipped ${formatNumber(left)} because the cluster or queue is full` : "",
+      left ? `. Skipped ${formatNumber(left)} because the cluster is full or busy. Repeat the action` : "",
       skippedNodes(missing),
     ]);
   }

@@ -11,3 +11,4 @@ export * from "./table.js";
 export * from "./list.js";
 export * from "./sources.js";
 export * from "./timerange.js";
+export * from "./filters.js";

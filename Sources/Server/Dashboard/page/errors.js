@@ -6,10 +6,12 @@ import {
   cardHeader,
   clientPagedSource,
   column,
+  commonFilter,
   createList,
   errorSummary,
   formatNumber,
   h,
+  keyFields,
   linkButton,
   mountListView,
   mutedText,
@@ -35,10 +37,8 @@ import { errorDetails } from "./task.js";
 import { taskListOptions, taskLookup, taskTypeColumn } from "./tasks.js";
 
 function deadLetterFilter(query) {
-  const { queue, type, error, group } = Object.fromEntries(query);
-  return Object.fromEntries(
-    Object.entries({ queue, task_type: type, error, group, ...timeRange(query) }).filter(([, value]) => value),
-  );
+  const filter = { ...commonFilter(query, ["text", "since", "until"]), text: query.get("text"), ...timeRange(query) };
+  return Object.fromEntries(Object.entries(filter).filter(([, value]) => value));
 }
 
 const hasRange = (query) => query.has("since") || query.has("until");
@@ -48,10 +48,11 @@ function activeIn({ since, until }) {
   return (error) => !(Date.parse(error.last) < Date.parse(since)) && !(Date.parse(error.first) >= Date.parse(until));
 }
 
-// Fetches the error groups. Older nodes group only dead letters, and select a group by its message pattern.
+// Fetches the error groups. /api/errors filters only by queue and type. For other filters, and on older nodes, only dead
+// letters are grouped, and a group is selected by its message pattern.
 async function fetchErrorGroups(fetchJSON, query) {
   const { error: text, group, since, until, ...rest } = deadLetterFilter(query);
-  if (supports("errors")) {
+  if (supports("errors") && Object.keys(rest).every((name) => ["queue", "task_type"].includes(name))) {
     const { errors, missing } = await fetchJSON("/api/errors", { ...rest, text: !group && text });
     return {
       missing,
@@ -87,8 +88,13 @@ function retryOutcome(retry) {
     failed,
     cancelled,
     unknown,
-    filter: { task_type: type, since, until, ...rest },
+    filter: { task_type: type, since, until, ...filter },
   } = retry;
+  const rest = Object.fromEntries(
+    Object.entries(filter).map(([name, value]) =>
+      name.startsWith("metadata.") ? ["meta", `${name.slice("metadata.".length)}=${value}`] : [name, value]
+    ),
+  );
   const parts = [[completed, "completed"], [failed, "failed again"], [open, "unfinished"], [cancelled, "cancelled"], [
     unknown,
     "no longer tracked",
@@ -176,7 +182,7 @@ export default {
       keys: { r: (e) => bulkAction("retry", e)() },
       bulkActions,
       timed,
-      fields: [["error", "Search errors"], ["queue", "Queue", "queue"], ["type", "Task type", "type"]],
+      fields: [["error", "Search errors"], ["queue", "Queue", "queue"], ["type", "Task type", "type"], ...keyFields],
       empty: () => h("h2", "No recent errors"),
       columns: [
         column(

@@ -2,6 +2,7 @@
 // while they update, and the selected row opens in a side panel.
 
 import { h, render } from "./dom.js";
+import { POSITION } from "./filters.js";
 import { capitalize, formatDuration, formatNumber, formatShortDate, plural } from "./format.js";
 import { button, chip, errorBox, field, linkButton, mutedText, routeURL, withChanges } from "./components.js";
 import { apusQueueName, queueName } from "./names.js";
@@ -9,11 +10,13 @@ import { dataTable, sidePanel } from "./table.js";
 import { live, on, onCleanup } from "./state.js";
 import { timeFilter } from "./timerange.js";
 
-const POSITION = ["cursor", "skip", "sort", "span"], RANGE = ["since", "until"];
+const RANGE = ["since", "until"];
 const slug = (column) => column.title.toLowerCase().replace(/\W+/g, "-").replace(/-$/, "");
 const filterName = (name) =>
   ({
     meta: "metadata",
+    fairness_key: "fairness key",
+    ordering_key: "ordering key",
     group: "error",
     text: "search",
     since: "start time",

@@ -4,11 +4,13 @@ import * as act from "./actions.js";
 import {
   button,
   column,
+  commonFilter,
   createList,
   curlCommand,
   fetchQueues,
   formatShortDate,
   h,
+  keyFields,
   mountListView,
   mutedText,
   nameLabel,
@@ -68,7 +70,10 @@ export const taskTypeColumn = (page) =>
       query,
     ) => [
       routeLink([page, task.id], nameLabel(taskTitle(task)), query),
-      h("span.remark", Object.entries(task.metadata).map((pair) => pair.join("=")).join("  ")),
+      h(
+        "span.remark",
+        [task.fairness_key, ...Object.entries(task.metadata).map((pair) => pair.join("="))].filter(Boolean).join("  "),
+      ),
     ],
   );
 
@@ -93,23 +98,18 @@ export const matchesFilter = (task, query) =>
   (!query.has("awaiting_approval") || awaitsApproval(task));
 
 function taskFilter(query) {
-  const { status, waiting, awaiting_approval, queue, type, schedule, workflow, group, text, meta = "" } = Object
-      .fromEntries(query),
-    [key, ...value] = meta.split("=");
-  // Older nodes only match complete task type names.
+  const { status, waiting, awaiting_approval, text } = Object.fromEntries(query),
+    common = commonFilter(query, ["status", "waiting", "awaiting_approval", "text", "in", "since", "until"]);
   return {
     status,
     waiting,
     awaiting_approval,
-    queue,
-    schedule,
-    workflow,
-    group,
+    ...common,
     ...submissionRange(query),
-    [`metadata.${key}`]: value.join("="),
+    // Older nodes only match complete task type names.
     ...supports("search")
-      ? { task_type: type, text, in: text && query.get("in") === "payload" && "payload" }
-      : { task_type: type ?? text },
+      ? { text, in: text && query.get("in") === "payload" && "payload" }
+      : { task_type: common.task_type ?? text },
   };
 }
 
@@ -206,7 +206,7 @@ export default {
         ["text", supports("search") ? "Search by ID, key or any text" : "Exact task type"],
         ["queue", "Queue", "queue"],
         ["type", "Task type", "type"],
-        ["meta", "Metadata key=value"],
+        ...keyFields,
         ...supports("past")
           ? [["in", "Search scope", [["", "Exclude payloads"], ["payload", "Include payloads"], [
             "archive",

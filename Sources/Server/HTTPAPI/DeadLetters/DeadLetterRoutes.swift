@@ -64,18 +64,14 @@ enum DeadLetterRoutes {
     ]
 
     fileprivate static let deadLetterFilters: [Operation.Parameter] =
-        [
-            .query("queue", ["type": "string"], "Only dead letters in this queue."),
-            .query("task_type", ["type": "string"], "Only dead letters of this task type."),
+        Operation.Parameter.commonFilters
+        + Operation.Parameter.timeRangeParameters(describing: "dead letters that failed") + [
             .query(
                 "age", ["type": "number", "minimum": 0, "maximum": .integer(Int64(Limits.horizonSeconds))],
                 "Only dead letters that failed at least this many seconds ago."),
-            .query(
-                "error", ["type": "string"],
-                "Only dead letters whose error has this type, contains this text, or belongs to the group with this `message`."
-            ),
-            .group, .text,
-        ] + Operation.Parameter.timeRangeParameters(describing: "dead letters that failed")
+            .query("created_after", Schemas.time, "Only dead letters submitted at or after this time."),
+            .query("created_before", Schemas.time, "Only dead letters submitted before this time."),
+        ]
 
     private static func bulkChangeRoute(
         action: String, operationID: String, summary: String,
@@ -100,9 +96,8 @@ extension API {
     /// Handles `GET /api/dead-letters`.
     func handleListDeadLetters(_ request: APIRequest) async throws -> Response {
         let parameters = try request.parseQuery(
-            allowing: DeadLetterRoutes.deadLetterFilters.map(\.name) + ["limit", "cursor"])
-        var query = try parseDeadLetterQuery(parameters)
-        try readPagination(parameters, into: &query)
+            allowing: Self.deadLetterFilters + ["limit", "cursor"], orPrefix: Self.metadataPrefix)
+        let query = try parseDeadLetterQuery(parameters)
         try await reserveMemory(forPageOf: query, request: request)
         let page = await service.tasks.tasks(matching: query)
         return jsonResponse(TaskListDocument(page), reservingBytes: 256 + 1024 * page.tasks.count)
@@ -111,7 +106,7 @@ extension API {
     /// Handles `GET /api/dead-letters/groups`.
     func handleListDeadLetterGroups(_ request: APIRequest) async throws -> Response {
         let query = try parseDeadLetterQuery(
-            try request.parseQuery(allowing: DeadLetterRoutes.deadLetterFilters.map(\.name)))
+            try request.parseQuery(allowing: Self.deadLetterFilters, orPrefix: Self.metadataPrefix))
         let document = DeadLetterGroupsDocument(await service.deadLetters.deadLetterGroups(matching: query))
         return jsonResponse(document, reservingBytes: 256 + 512 * document.groups.count)
     }
@@ -167,30 +162,45 @@ extension API {
     private func handleBulkDeadLetterChange(_ request: APIRequest, isPurge: Bool) async throws -> Response {
         _ = try request.parseQuery(allowing: [])
         _ = try BodyFormat.validate(request.headers, allowsNDJSON: false)
-        switch try DeadLetterFilterParser.parse(request.body, isPurge: isPurge) {
-        case .matching(let bulkChange):
-            return jsonResponse(await service.deadLetters.changeDeadLetters(bulkChange))
-        case .ids(let ids): return jsonResponse(await applyChange(isPurge ? .purge : .retry, toDeadLetters: ids))
+        let body = try DeadLetterSelection(request.body)
+        var change = DeadLetterChange(isPurge: isPurge)
+        change.isDryRun = body.isDryRun
+        if let ids = body.ids { return jsonResponse(await apply(change, toDeadLetters: ids)) }
+        do {
+            try rejectEmptyFilters(ofBulkAction: body.filters)
+            change.filter = try parseDeadLetterQuery(body.filters)
+        } catch {
+            throw DeadLetterSelection.problem(inBodyFrom: error)
         }
+        return jsonResponse(await service.deadLetters.changeDeadLetters(change))
     }
 
-    private func applyChange(_ change: TaskChange, toDeadLetters ids: [TaskID]) async -> DeadLetterChangeDocument {
-        var document = DeadLetterChangeDocument(isPurge: change == .purge)
+    private func apply(_ bulk: DeadLetterChange, toDeadLetters ids: [TaskID]) async -> DeadLetterChangeDocument {
+        var document = DeadLetterChangeDocument(isPurge: bulk.isPurge, isDryRun: bulk.isDryRun)
+        let change: TaskChange = bulk.isPurge ? .purge : .retry
         // Look up all tasks before retrying any of them. Retrying one step of a workflow also restarts the workflow's
         // other failed steps. A later lookup would find those steps no longer failed, and would not count them as dead
         // letters.
         var workflows: [TaskID: TaskID] = [:]
         var notDeadLetters: Set<TaskID> = []
-        for id in change == .retry ? ids : [] {
-            guard case .found(let task) = await service.tasks.task(id, wait: nil) else { continue }
+        for id in change == .retry || bulk.isDryRun ? ids : [] {
+            guard case .found(let task) = await service.tasks.task(id, wait: nil) else {
+                if bulk.isDryRun { notDeadLetters.insert(id) }
+                continue
+            }
             // Skip tasks that did not fail. The retry operation would accept a cancelled or expired task, but this
             // route is only for dead letters.
             if task.status != .failed { notDeadLetters.insert(id) }
             if let part = task.spec.workflow, part.isStep { workflows[id] = part.workflow }
         }
+        guard !bulk.isDryRun else {
+            (document.count, document.skipped) = (ids.count - notDeadLetters.count, ids.filter(notDeadLetters.contains))
+            return document
+        }
         var retried: Set<TaskID> = []
         var changed: [TaskID] = []
-        for id in ids {
+        // Oldest first, so that the tasks of an ordering key keep their order.
+        for id in ids.indexSorted() {
             // Dropped: the error from changing one task, because the response lists that task as skipped.
             switch notDeadLetters.contains(id) ? nil : try? await service.tasks.applyChange(change, to: id) {
             case .applied:
@@ -223,6 +233,17 @@ extension Schemas {
         "properties": [
             "ids": ["type": "array", "items": uuid, "maxItems": .integer(Int64(Limits.pageTasks))],
             "all": nullable(["type": "boolean", "const": true]),
+            "dry_run": described(boolean, "Count the selected dead letters without changing them."),
+            "fairness_key": described(string, "Only dead letters with exactly this fairness key."),
+            "ordering_key": described(string, "Only dead letters with exactly this ordering key."),
+            "metadata": described(
+                ["type": "object", "additionalProperties": string, "minProperties": 1],
+                "Only dead letters whose metadata has all of these entries."),
+            "schedule": described(string, "Only dead letters submitted by this schedule."),
+            "workflow": described(uuid, "Only dead letters in this workflow."),
+            "text": described(searchedText, "Only dead letters that contain this string, as in a task list."),
+            "created_after": described(time, "Only dead letters submitted at or after this time."),
+            "created_before": described(time, "Only dead letters submitted before this time."),
             "queue": nullable(["type": "string", "pattern": "^[a-z0-9][a-z0-9._-]{0,62}$"]),
             "task_type": nullable(["type": "string", "minLength": 1]),
             "age": secondsSchema(

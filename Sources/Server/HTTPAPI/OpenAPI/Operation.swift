@@ -49,7 +49,8 @@ extension Operation.Parameter {
     static let declared = Self(
         name: "Apus-Declared", location: "header", schema: ["type": "string", "examples": ["resize, load"]],
         description:
-            "Task types to accept even if no worker has registered them yet, as a comma-separated list (RFC 9651)."
+            "Task types to accept even if no worker has registered them yet, as a comma-separated list (RFC 9651). "
+            + "With the parameter `handler`, as in `send_email;handler`, no built-in handler runs the type."
     )
     static let callerLease = Self(
         name: "Apus-Caller-Lease", location: "header", schema: ["type": "string"],

@@ -5,7 +5,7 @@ import HTTPTypes
 /// Parses structured header fields (RFC 9651): a dictionary such as `host="web-3", pid=77`, or a list such as `resize,
 /// "3d view"`.
 ///
-/// Parameters such as `a;q=1` are parsed and discarded, because no header of this API uses them.
+/// Of parameters such as `a;q=1`, only the keys of a list's members are kept, because this API uses no others.
 struct StructuredField {
     indirect enum Value: Equatable {
         case number(Double)
@@ -41,12 +41,13 @@ struct StructuredField {
         return members
     }
 
-    static func parseList(header name: HTTPField.Name, in headers: HTTPFields) throws(Problem) -> [Value]? {
+    static func parseList(header name: HTTPField.Name, in headers: HTTPFields) throws(Problem) -> [(
+        value: Value, parameters: [String]
+    )]? {
         guard var field = StructuredField(name, of: headers) else { return nil }
-        var values: [Value] = []
+        var values: [(value: Value, parameters: [String])] = []
         try field.forEachCommaSeparatedMember { (field) throws(Problem) in
-            values.append(try field.parseScalarOrInnerList())
-            try field.skipParameters()
+            values.append((try field.parseScalarOrInnerList(), try field.skipParameters()))
         }
         return values
     }
@@ -105,12 +106,15 @@ struct StructuredField {
         return scanCharacters { Self.isLowercase($0) || Self.isDigit($0) || "_-.*".utf8.contains($0) }
     }
 
-    private mutating func skipParameters() throws(Problem) {
+    /// Returns the keys of the parameters.
+    @discardableResult private mutating func skipParameters() throws(Problem) -> [String] {
+        var keys: [String] = []
         while consumeIfNext(";") {
             skipCharacters(in: " ")
-            _ = try parseKey()
+            keys.append(try parseKey())
             if consumeIfNext("=") { _ = try parseScalarValue() }
         }
+        return keys
     }
 
     private mutating func parseScalarOrInnerList() throws(Problem) -> Value {

@@ -9,19 +9,23 @@ extension HTTPField.Name {
 
 extension API {
     /// Registers the task types in a header such as `Apus-Declared: resize, "3d view"`, so that the cluster accepts
-    /// them before any worker has served them.
+    /// them before any worker has served them. With the parameter `handler`, a type also replaces the built-in type of
+    /// that name. Listing it does not suffice, because released clients list the built-in types that they submit.
     ///
     /// Call this method after validating the rest of the request, so that a rejected request registers no types.
     func registerDeclaredTaskTypes(in request: APIRequest) async throws {
-        let types = try Self.declaredTaskTypes(in: request.headers)
+        let (types, handled) = try Self.declaredTaskTypes(in: request.headers)
         try requireTokenAllows(taskTypes: types)
-        guard !types.isEmpty, await !service.taskTypes.declareTaskTypes(types) else { return }
-        throw Problem.tooManyTypes
+        if !handled.isEmpty, await !service.taskTypes.replaceBuiltinHandlers(ofTypes: handled) {
+            throw Problem.tooManyTypes
+        }
+        if !types.isEmpty, await !service.taskTypes.declareTaskTypes(types) { throw Problem.tooManyTypes }
     }
 
-    private static func declaredTaskTypes(in headers: HTTPFields) throws(Problem) -> [String] {
-        var types: [String] = []
-        for value in try StructuredField.parseList(header: .apusDeclared, in: headers) ?? [] {
+    private static func declaredTaskTypes(in headers: HTTPFields) throws(Problem) -> (all: [String], handled: [String])
+    {
+        var (types, handled): ([String], [String]) = ([], [])
+        for (value, parameters) in try StructuredField.parseList(header: .apusDeclared, in: headers) ?? [] {
             guard case .text(let type) = value, (1...Limits.nameBytes).contains(type.utf8.count),
                 !type.hasPrefix(TaskSpec.reservedTypePrefix)
             else {
@@ -32,12 +36,13 @@ extension API {
                 )
             }
             types.append(type)
+            if parameters.contains("handler") { handled.append(type) }
         }
         guard types.count <= Limits.workerTypes else {
             throw .malformedHeader(
                 .apusDeclared, detail: "must list at most \(Limits.workerTypes) task types, got \(types.count)")
         }
-        return types
+        return (types, handled)
     }
 }
 

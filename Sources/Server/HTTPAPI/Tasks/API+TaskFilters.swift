@@ -5,10 +5,13 @@ import ApusTaskLedger
 /// Parses the query parameters that filter task lists.
 extension API {
     static let metadataPrefix = "metadata."
-    static let taskFilters = [
-        "status", "queue", "task_type", "schedule", "since", "until", "created_after", "created_before", "text",
-        "waiting", "workflow", "group",
+    /// The filters that every route takes which lists, cancels, retries or purges tasks, besides `metadata.KEY`.
+    static let commonFilters = [
+        "queue", "task_type", "fairness_key", "ordering_key", "schedule", "workflow", "error", "group", "text", "since",
+        "until", "created_after", "created_before",
     ]
+    static let taskFilters = ["status", "waiting"] + commonFilters
+    static let deadLetterFilters = commonFilters + ["age"]
 
     func parseTaskQuery(_ parameters: [String: String]) throws(Problem) -> TaskQuery {
         var query = TaskQuery(
@@ -35,8 +38,8 @@ extension API {
         return query
     }
 
-    /// Reads the `text`, `in`, `ids`, `waiting`, `workflow` and `group` filters into `query`.
-    func readSearchFilters(_ parameters: [String: String], into query: inout TaskQuery) throws(Problem) {
+    /// Reads the filters by text, keys, error, IDs, wait reason and workflow into `query`.
+    private func readSearchFilters(_ parameters: [String: String], into query: inout TaskQuery) throws(Problem) {
         func parseParameter<Value>(named name: String, expectedFormat: String, using parse: (String) -> Value?)
             throws(Problem)
             -> Value?
@@ -51,6 +54,16 @@ extension API {
             $0.utf8.count <= Limits.searchedTextBytes ? $0 : nil
         }
         query.text = text == "" ? nil : text
+        func parseKey(named name: String, maxBytes: Int) throws(Problem) -> String? {
+            try parseParameter(named: name, expectedFormat: "1 to \(maxBytes) bytes long") {
+                (1...maxBytes).contains($0.utf8.count) ? $0 : nil
+            }
+        }
+        query.fairnessKey = try parseKey(named: "fairness_key", maxBytes: Limits.fairnessKeyBytes)
+        query.orderingKey = try parseKey(named: "ordering_key", maxBytes: Limits.keyBytes)
+        query.error = try parseParameter(named: "error", expectedFormat: "at most \(Limits.errorFilterBytes) bytes") {
+            $0.utf8.count <= Limits.errorFilterBytes ? $0 : nil
+        }
         query.searchesPayloads =
             try parseParameter(named: "in", expectedFormat: "payload") { $0 == "payload" ? query.text != nil : nil }
             ?? false
@@ -139,12 +152,17 @@ extension API {
         return time
     }
 
-    /// Builds a dead-letter query from the `queue`, `task_type`, `age`, `since`, `until`, `error`, `group` and `text`
-    /// filters.
+    /// Throws for a filter that would match every task, as when a script's variable is unset.
+    func rejectEmptyFilters(ofBulkAction parameters: [String: String]) throws(Problem) {
+        for name in ["text", "error"] where parameters[name] == "" {
+            throw Problem.invalid(at: "?\(name)", "must not be empty; use `all` to select everything")
+        }
+    }
+
+    /// Parses the filters of a task list, except that `since` and `until` refer to the time of failure.
     func parseDeadLetterQuery(_ parameters: [String: String]) throws(Problem) -> TaskQuery {
-        var query = TaskQuery(
-            statuses: [.failed], queue: try parseNameFilter(named: "queue", in: parameters),
-            taskType: try parseNameFilter(named: "task_type", in: parameters))
+        var query = try parseTaskQuery(parameters.filter { $0.key != "since" && $0.key != "until" })
+        (query.statuses, query.scanLimit) = ([.failed], nil)
         if let age = parameters["age"] {
             guard let seconds = Double(age), (0...Double(Limits.horizonSeconds)).contains(seconds) else {
                 throw Problem.invalid(
@@ -155,13 +173,6 @@ extension API {
         let range = try parseTimeRange(parameters)
         query.endedSince = range.since
         query.endedBefore = range.until
-        if let error = parameters["error"] {
-            guard error.utf8.count <= Limits.errorFilterBytes else {
-                throw Problem.invalid(at: "?error", "must be at most \(Limits.errorFilterBytes) bytes")
-            }
-            query.error = error
-        }
-        try readSearchFilters(parameters, into: &query)
         return query
     }
 }

@@ -77,16 +77,11 @@ enum TaskQueryRoutes {
                 ],
                 "Only tasks with one of these comma-separated statuses. `ready` is an alias of `pending`, and `running` of `processing`."
             ),
-            .query("queue", ["type": "string"], "Only tasks in this queue."),
-            .query("task_type", ["type": "string"], "Only tasks of this type."),
-            .query("schedule", ["type": "string"], "Only tasks submitted by this schedule."),
-            metadataParameter, .text,
             .query(
                 "in", Schemas.stringEnum(["payload"]),
                 "Also search task payloads for the value of the `text` parameter."),
             .query("waiting", Schemas.waitReason, "Only tasks that are waiting for this reason."),
-            .query("workflow", Schemas.uuid, "Only tasks in this workflow."), .group,
-        ] + Operation.Parameter.submissionTimeParameters(describing: "tasks")
+        ] + Operation.Parameter.commonFilters + Operation.Parameter.submissionTimeParameters(describing: "tasks")
     }
 
     private static let awaitingApprovalParameter = Operation.Parameter.query(
@@ -99,12 +94,27 @@ enum TaskQueryRoutes {
         name: "at", location: "query", schema: ["type": "string", "format": "date-time"],
         description: "Return the task as it was at this time, reconstructed from its "
             + "history, with `node` set to null. Cannot be combined with `wait`.")
-    private static let metadataParameter = Operation.Parameter(
-        name: "metadata.KEY", location: "query", schema: ["type": "string"],
-        description: "Only tasks whose metadata has this value for KEY. If several keys are given, all must match.")
 }
 
 extension Operation.Parameter {
+    /// `API.commonFilters` and `metadata.KEY`, without the times.
+    static let commonFilters: [Self] = [
+        .query("queue", ["type": "string"], "Only tasks in this queue."),
+        .query("task_type", ["type": "string"], "Only tasks of this type."),
+        .query("fairness_key", ["type": "string", "minLength": 1], "Only tasks with exactly this fairness key."),
+        .query("ordering_key", ["type": "string", "minLength": 1], "Only tasks with exactly this ordering key."),
+        .query(
+            "metadata.KEY", ["type": "string"],
+            "Only tasks whose metadata has this value for KEY. If several keys are given, all must match."),
+        .query("schedule", ["type": "string"], "Only tasks submitted by this schedule."),
+        .query("workflow", Schemas.uuid, "Only tasks in this workflow."),
+        .query(
+            "error", ["type": "string"],
+            "Only tasks whose last error has this type, contains this text, or belongs to the group with this `message`."
+        ),
+        .group, .text,
+    ]
+
     static let text = query(
         "text", Schemas.searchedText,
         "Only tasks whose type, queue, ID, error, metadata, workflow, keys or submitter contain this string (case-insensitive)."
@@ -240,10 +250,7 @@ extension API {
                 "must be true to cancel all unfinished tasks; otherwise filter by \(Self.taskFilters.joined(separator: ", "))"
             )
         }
-        // An empty search string would match every task.
-        guard parameters["text"] != "" else {
-            throw Problem.invalid(at: "?text", "must not be empty; use all=true to cancel all unfinished tasks")
-        }
+        try rejectEmptyFilters(ofBulkAction: parameters)
         var query = try parseTaskQuery(parameters)
         if let status = query.statuses.first(where: \.isFinal) {
             throw Problem.invalid(

@@ -115,7 +115,7 @@ enum TopicParser {
         if let claim = spec.keyClaim {
             keys.append((claim.unique == nil ? .orderingKey : .unique, claim.unique?.key ?? claim.orderingKey))
         }
-        if let key = spec.fairnessKey, TopicMessage.isTemplate(key: key) { keys.append((.fairnessKey, key)) }
+        if let key = spec.fairnessKey, KeyTemplate(key).hasKnownPlaceholder { keys.append((.fairnessKey, key)) }
         for (field, key) in keys {
             for path in KeyTemplate(key).placeholderPaths where !TopicMessage.isPlaceholder(path) {
                 return (field, path)

@@ -1,5 +1,6 @@
 import ApusEventLoop
 import ApusPrimitives
+import ApusTaskLedger
 import ApusViews
 import Synchronization
 
@@ -38,6 +39,11 @@ final class ClusterCapabilities: Sendable {
     var taskTypesOfWorkers: Set<String> {
         get { state.withLock { $0.typesOfWorkers } }
         set { state.withLock { $0.typesOfWorkers = newValue } }
+    }
+
+    /// Returns whether this is a built-in type for which an application has its own handler.
+    func isReplaced(_ type: String) -> Bool {
+        state.withLock { $0.typesOfWorkers.contains(type) } && TaskSpec.builtinTypes.contains(type)
     }
 
     /// Returns the task types that a process has advertised, or nil if it has not advertised any yet.

@@ -17,8 +17,8 @@ final class ViewPropagation {
     /// Bound: at most one entry per member removed in the last few seconds.
     private var former: [StoreHolder: Instant] = [:]
     /// The time at which this process started, or at which it last skipped a view number. The views that this process
-    /// missed may have listed members that it does not know.
-    private var lastViewGapAt: Instant
+    /// missed may have listed members that it does not know. Nil if it has seen every view of the cluster.
+    private var lastViewGapAt: Instant?
 
     init(_ node: NodeContext) {
         self.node = node
@@ -44,7 +44,8 @@ final class ViewPropagation {
     /// start tasks expire.
     func recordDepartures(in view: View, after previousView: View?) {
         let now = node.now
-        if previousView.map({ view.number > $0.number + 1 }) ?? true { lastViewGapAt = now }
+        if view.number > (previousView?.number ?? 0) + 1 { lastViewGapAt = now }
+        if view.number == 1 { lastViewGapAt = nil }
         for member in previousView?.members ?? [] { former[member.voter] = now }
         // A data directory is locked, so a successor on the same disk proves that its predecessor has stopped.
         former = former.filter { now - $0.value < Limits.fencingDelay && view.member($0.key.name)?.voter != $0.key }
@@ -61,9 +62,10 @@ final class ViewPropagation {
     ) {
         let members = (node.views.onLoop { $0.view } ?? view).members
         let voters = members.count { informed.contains($0.id) && view.voters.contains($0.voter) }
-        let lastDepartureAt = former.values.reduce(lastViewGapAt, max)
+        let lastDepartureAt = (former.values + [lastViewGapAt].compactMap(\.self)).max()
         return (
-            members.allSatisfy { informed.contains($0.id) } && node.now - lastDepartureAt >= Limits.fencingDelay,
+            members.allSatisfy { informed.contains($0.id) }
+                && lastDepartureAt.map { node.now - $0 >= Limits.fencingDelay } ?? true,
             voters >= view.majority
         )
     }

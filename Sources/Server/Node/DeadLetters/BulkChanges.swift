@@ -8,7 +8,10 @@ final class BulkDeadLetterChange {
     private let request: DeadLetterChangeRequest
     private let reply: @Sendable (DeadLetterChangeReply) -> Void
     private let tally: CommitTally
+    private let filter: TaskFilter
     private var progress: TaskOwner.BulkChangeProgress
+    private var dryRunCount = 0
+    private var ordered = OrderedDeadLetters()
 
     private init(
         _ request: DeadLetterChangeRequest, _ tally: CommitTally,
@@ -17,7 +20,9 @@ final class BulkDeadLetterChange {
         self.request = request
         self.tally = tally
         self.reply = reply
-        progress = TaskOwner.BulkChangeProgress(readsErrors: request.filter.error != nil || request.filter.group != nil)
+        filter = TaskFilter(request.filter)
+        progress = TaskOwner.BulkChangeProgress(
+            readsErrors: request.filter.error != nil || request.filter.reading != .names)
     }
 
     /// Starts the change. `reply` is called once all of its commits have succeeded or failed.
@@ -45,10 +50,21 @@ final class BulkDeadLetterChange {
                 tally.trackCommit(ofRequestNumber: number, on: queue)
                 return number
             },
-            where: { record in
+            where: { record, workflow in
                 // Evaluate the age filter as of the time at which the bulk change started, so that tasks that fail
                 // while the change is running do not match.
-                request.filter.matches(record, at: tally.startedAt)
+                guard filter.matches(deadLetter: record, inWorkflow: workflow, at: tally.startedAt) else {
+                    return false
+                }
+                guard !request.filter.isDryRun else {
+                    dryRunCount += 1
+                    return false
+                }
+                switch request.filter.orderedTasks {
+                case .included: return true
+                case .deferred: return !ordered.addIfOrdered(record)
+                case .only: return record.spec.userOrderingKey != nil
+                }
             })
         queue.setPurging(false)
         if let retry = request.filter.retry {
@@ -59,11 +75,13 @@ final class BulkDeadLetterChange {
             return node.scheduler.executeLater { [self] in runSlice(on: queue) }
         }
         let covered = queue.ledgersStillOwned(inTerms: tally.terms)
-        tally.whenAllCommitsFinish { [progress, reply] isCommitted in
+        ordered.finish()
+        tally.whenAllCommitsFinish { [progress, dryRunCount, ordered, reply] isCommitted in
             var result = DeadLetterChangeReply(
-                changed: UInt64(progress.done), remaining: UInt64(progress.deferred), isCommitted: isCommitted,
+                changed: UInt64(progress.done + dryRunCount), remaining: UInt64(progress.deferred),
+                isCommitted: isCommitted,
                 covered: covered)
-            result.rejected = UInt64(progress.rejected)
+            (result.rejected, result.ordered) = (UInt64(progress.rejected), ordered)
             reply(result)
         }
     }

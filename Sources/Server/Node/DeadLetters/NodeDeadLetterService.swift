@@ -9,7 +9,8 @@ struct NodeDeadLetterService: DeadLetterService {
     let node: NodeContext
 
     func changeDeadLetters(_ change: DeadLetterChange) async -> DeadLetterChangeDocument {
-        if !change.isPurge, (node.settings?.featureLevel ?? 0) < Limits.waitsFeatureLevel {
+        let isRetry = !change.isPurge && !change.isDryRun
+        if isRetry, (node.settings?.featureLevel ?? 0) < Limits.waitsFeatureLevel {
             var workflows = TaskQuery()
             (workflows.listsWorkflows, workflows.limit) = (true, 1)
             // Retrying the steps of a workflow needs a higher cluster feature level, so try to raise the level if any
@@ -19,21 +20,42 @@ struct NodeDeadLetterService: DeadLetterService {
                 _ = await node.settingsService.enableWorkflowRetriesReturningProblem()
             }
         }
-        let query = TaskQuery(
-            statuses: [.failed], queue: change.queue, taskType: change.taskType, age: change.age, error: change.error)
-        var request = DeadLetterChangeRequest(isPurge: change.isPurge, filter: ListRequest(query, limit: 0))
-        request.filter.group = change.group
-        (request.filter.endedSince, request.filter.endedBefore) = (change.endedSince, change.endedBefore)
+        var request = DeadLetterChangeRequest(isPurge: change.isPurge, filter: ListRequest(change.filter, limit: 0))
+        (request.filter.isDryRun, request.filter.orderedTasks) = (change.isDryRun, isRetry ? .deferred : .included)
         // The time in microseconds serves as the retry's ID, since two retries are unlikely to start in the same
         // microsecond.
-        if !change.isPurge { request.filter.retry = UInt64(clamping: node.scheduler.microsecondsSince1970) }
+        if isRetry { request.filter.retry = UInt64(clamping: node.scheduler.microsecondsSince1970) }
+        var document = DeadLetterChangeDocument(isPurge: change.isPurge, isDryRun: change.isDryRun)
+        let filter = request.filter
+        // An earlier release accepts these filters, but ignores them in this request.
+        let isNew = filter.text != nil || filter.since != nil || filter.before != nil
         let (responses, missing) = await node.fanOut.broadcastChange(
-            .changeDeadLetters, request, requiredFeatureLevel: request.filter.requiredFeatureLevel,
+            .changeDeadLetters, request,
+            requiredFeatureLevel: isNew ? Limits.keyFiltersFeatureLevel : filter.requiredFeatureLevel,
             isCommitted: \.isCommitted)
-        var document = DeadLetterChangeDocument(
-            isPurge: change.isPurge, count: responses.reduce(0) { $0 + Int(clamping: $1.changed) },
-            left: responses.reduce(0) { $0 + Int(clamping: $1.remaining) },
-            rejected: responses.reduce(0) { $0 + Int(clamping: $1.rejected) }, missing: missing)
+        for response in responses.values { document.add(response) }
+        let owners = responses.filter { $0.value.ordered.count > 0 }.indexSorted { $0.key < $1.key }
+        let ordered = owners.map(\.value.ordered)
+        var incomplete = Set(missing)
+        if ordered.contains(where: \.hasClaims), let number = request.filter.retry {
+            let retry = await OrderedRetry(of: ordered, at: node)
+            await track(retry.restarted, inRetry: number)
+            document.count += retry.restarted.count
+            document.rejected? += retry.rejected
+            document.left += max(0, ordered.reduce(0) { $0 + $1.count } - retry.restarted.count - retry.rejected)
+        } else if !ordered.isEmpty {
+            // Each key's tasks are in one ledger, so their owners can retry them in order.
+            request.filter.orderedTasks = .only
+            let results = await concurrentMap(owners.map(\.key)) { [node, request] in
+                await node.rpc.call(.changeDeadLetters, request, at: $0, within: .seconds(8))
+            }
+            for (owner, result) in zip(owners, results) {
+                let reply = node.valueOrLogError(result, at: .request, effect: "the retry omits \(owner.key)")
+                if let reply { document.add(reply) }
+                if reply?.isCommitted != true || reply?.covered != owner.value.covered { incomplete.insert(owner.key) }
+            }
+        }
+        document.missing = incomplete.indexSorted().map(\.rawValue)
         document.id = request.filter.retry.map {
             RetryID(number: $0, count: UInt32(clamping: document.count)).description
         }
@@ -61,6 +83,11 @@ struct NodeDeadLetterService: DeadLetterService {
         let ids = Set(ids).indexSorted()
         guard !ids.isEmpty else { return nil }
         let number = UInt64(clamping: node.scheduler.microsecondsSince1970)
+        await track(ids, inRetry: number)
+        return RetryID(number: number, count: UInt32(clamping: ids.count))
+    }
+
+    private func track(_ ids: [TaskID], inRetry number: UInt64) async {
         for start in stride(from: 0, to: ids.count, by: Limits.listedIDs) {
             var request = ListRequest(TaskQuery(), limit: 0)
             (request.ids, request.retry) = (Array(ids[start...].prefix(Limits.listedIDs)), number)
@@ -69,12 +96,19 @@ struct NodeDeadLetterService: DeadLetterService {
             _ = await node.fanOut.callAllNodes(
                 .list, request, within: .seconds(2), requiredFeatureLevel: request.requiredFeatureLevel)
         }
-        return RetryID(number: number, count: UInt32(clamping: ids.count))
     }
 
     func outcome(of retry: RetryID) async -> ClusterResult<TaskCounts> {
         let (responses, missing) = await node.fanOut.callAllNodes(
             .retryCounts, retry.number, within: Limits.statusTimeout, requiredFeatureLevel: Limits.historyFeatureLevel)
         return ClusterResult(responses.values.reduce(into: TaskCounts()) { $0.add($1) }, missing: missing)
+    }
+}
+
+extension DeadLetterChangeDocument {
+    fileprivate mutating func add(_ reply: DeadLetterChangeReply) {
+        count += Int(UInt32(clamping: reply.changed))
+        left += Int(UInt32(clamping: reply.remaining))
+        rejected? += Int(UInt32(clamping: reply.rejected))
     }
 }

@@ -42,12 +42,25 @@ extension Codec {
 }
 
 extension NodeConfiguration {
-    /// The queues whose tasks this node runs: the configured queues, plus the internal queue for callback deliveries.
-    /// Empty means all queues.
+    /// The queues whose tasks this node runs: the configured queues, plus that of webhook deliveries, which it
+    /// steals from nodes that cannot sign them. Empty means all queues.
     var servedQueues: [String] { queues.isEmpty ? [] : Set(queues + [TaskSpec.deliveryQueue]).indexSorted() }
 }
 
+extension TaskKind {
+    /// Returns whether a node that has a handler for the type, and serves these queues, runs such tasks.
+    func runsOnNode(serving queues: some Collection<String>) -> Bool {
+        queues.isEmpty || queues.contains(queue) || TaskSpec.typesRunInAnyQueue.contains(type)
+    }
+}
+
 extension NodeContext {
+    func announceCapabilities(to peer: NodeID) {
+        let own = NodeCapabilities(
+            types: slots.taskTypes, queues: configuration.servedQueues, zone: .announced(configuration.zone))
+        rpc.notify(.capabilities, own, to: peer)
+    }
+
     /// The queues that at least one live node serves, or nil if all queues are served.
     var queuesServedByNodes: Set<String>? {
         guard !configuration.queues.isEmpty else { return nil }

@@ -8,8 +8,8 @@ import ApusViews
 /// `TaskOwner+KeyClaims.swift`.
 final class ClaimSender {
     private let node: NodeContext
-    /// Results are copied one at a time, because each may take many megabytes.
-    private var isCopyingResult = false
+    /// Merged tasks are served one at a time, because a result may take many megabytes.
+    private var isServingMergedTask = false
 
     init(_ node: NodeContext) { self.node = node }
 
@@ -22,9 +22,14 @@ final class ClaimSender {
                 queue.startTask { await $0.claims.send(batch, to: home, on: $0) }
             }
         }
-        guard !isCopyingResult, let task = queue.owner.takeResultToCopy() else { return }
-        isCopyingResult = true
-        queue.startTask { await $0.claims.copyResult(to: task, on: $0) }
+        guard !isServingMergedTask else { return }
+        if let task = queue.owner.takeResultToCopy() {
+            isServingMergedTask = true
+            queue.startTask { await $0.claims.copyResult(to: task, on: $0) }
+        } else if let task = queue.owner.takeTaskSeekingSuccessor() {
+            isServingMergedTask = true
+            queue.startTask { await $0.claims.followSuccessor(of: task, in: view, on: $0) }
+        }
     }
 
     private func send(_ batch: ClaimBatch, to home: NodeName, on queue: isolated OwnedQueue) async {
@@ -44,9 +49,43 @@ final class ClaimSender {
             copy = try? await node.taskService.prepareCompletion(.value(result), for: snapshot)
         }
         if copy == nil { await node.scheduler.sleep(for: Limits.parentNotFoundRetryInterval) }
-        isCopyingResult = false
+        isServingMergedTask = false
         queue.owner.finishResultCopy(copy, for: task.id, timestamp: node.timestamp)
         queue.scheduleTurn()
+    }
+
+    private func followSuccessor(of task: TaskRecord, in view: View, on queue: isolated OwnedQueue) async {
+        var exists: Bool?
+        if let other = task.mergedInto, let claim = task.spec.keyClaim,
+            await confirmRelease(of: claim, by: other, in: view, on: queue)
+        {
+            switch await node.taskFinder.findTask(TaskID(successorOf: other, run: 1), wait: .zero) {
+            case .found, .archived: exists = true
+            case .unknown, .expired: exists = false
+            case .unavailable: break
+            }
+        }
+        if exists == nil { await node.scheduler.sleep(for: Limits.parentNotFoundRetryInterval) }
+        isServingMergedTask = false
+        queue.owner.finishSuccessorSearch(for: task, hasSuccessor: exists, timestamp: node.timestamp)
+        queue.scheduleTurn()
+    }
+
+    /// Returns true once a cancelled task has its successor, if it gets one. Its own release may still be on the way.
+    private func confirmRelease(of claim: KeyClaim, by id: TaskID, in view: View, on queue: isolated OwnedQueue) async
+        -> Bool
+    {
+        let reservation = Reservation(task: id, run: 1, mayMerge: true, mayOvertake: false)
+        guard let status = await queue.reservations.lookUp([reservation], areNext: false, in: view)[id] else {
+            return false
+        }
+        guard status.phase == .withdrawn else { return true }
+        let request = ClaimRequest(
+            home: view.shards[claim.shard.rawValue], releases: [KeyRelease(claim: claim, status: status)])
+        let result = await node.rpc.call(
+            .claimKeys, request, at: view.ledger(request.home)?.primary.name ?? node.name,
+            within: Limits.claimRequestTimeout)
+        return (node.valueOrLogError(result, at: .request, effect: "the merged task keeps waiting") ?? nil) != nil
     }
 
     func handle(_ query: ClaimantQuery, on queue: isolated OwnedQueue) -> ClaimantReply {

@@ -21,8 +21,7 @@ extension NodeContext {
             else { return nil }
             return Int(member.load.freeSlots)
         }
-        let queues = configuration.servedQueues
-        if slots.hasHandler(forTaskType: kind.type), queues.isEmpty || queues.contains(kind.queue) {
+        if slots.hasHandler(forTaskType: kind.type), kind.runsOnNode(serving: configuration.servedQueues) {
             freeSlots.append(localFreeSlots)
         }
         return freeSlots.max().map { $0 > 0 ? .idle : .busy } ?? .absent

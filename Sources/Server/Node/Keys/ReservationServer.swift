@@ -52,7 +52,7 @@ struct ReservationServer: Sendable {
     }
 
     /// Asks the owners that the tasks' IDs name, and then all owners, because a restored task may be in any ledger.
-    private func lookUp(_ reservations: [Reservation], areNext: Bool, in view: View) async -> [TaskID: ClaimantStatus] {
+    func lookUp(_ reservations: [Reservation], areNext: Bool, in view: View) async -> [TaskID: ClaimantStatus] {
         var found: [TaskID: ClaimantStatus] = [:]
         var searched: Set<LedgerID> = []
         for isBroadcast in [false, true] {

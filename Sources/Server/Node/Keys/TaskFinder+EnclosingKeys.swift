@@ -17,7 +17,7 @@ extension TaskFinder {
             guard let id = next, case .found(let task) = await findTask(id, wait: .zero), !task.status.isFinal else {
                 break
             }
-            let held = task.spec.keyClaim?.orderingKey ?? task.spec.orderingKey ?? ""
+            let held = task.heldOrAwaitedKey?.orderingKey ?? ""
             if keys.contains(where: { ExactText.haveSameBytes($0, held) }) { return true }
             next = task.spec.isWorkflow ? task.spec.startingTask : task.spec.workflow?.workflow
         }

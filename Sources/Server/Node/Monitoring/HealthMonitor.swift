@@ -109,10 +109,8 @@ final class HealthMonitor {
     /// Returns a warning if tasks of built-in types are waiting in queues that no node serves, otherwise nil.
     private func unservedQueuesWarning(on queue: isolated OwnedQueue) -> String? {
         guard let served = node.queuesServedByNodes else { return nil }
-        let unserved = queue.owner.queuesWithReadyTasks(ofTypes: Set(node.slots.taskTypes)).subtracting(
-            served
-        )
-        .indexSorted()
+        let types = Set(node.slots.taskTypes).subtracting(TaskSpec.typesRunInAnyQueue)
+        let unserved = queue.owner.queuesWithReadyTasks(ofTypes: types).subtracting(served).indexSorted()
         guard let first = unserved.first else { return nil }
         return
             "no live node serves queue \"\(first)\"\(unserved.count > 1 ? " and \(MessageText.formatCount(unserved.count - 1, "other queue"))" : ""), so tasks are waiting on \(node.name); "

@@ -10,13 +10,13 @@ actor LiveStatsRecorder: NodeActor {
     nonisolated let node: NodeContext
 
     private var samples: Deque<NodeStatsSample> = []
-    private var previousCounters: TaskOwner.Counters?
+    private var previousCounters: TaskMeter.Totals?
     private var timer: (any ScheduledAction)?
 
     init(_ node: NodeContext) { self.node = node }
 
     func start() {
-        previousCounters = node.queue.onLoop { $0.owner.counters }
+        previousCounters = node.meters.onLoop.tasks.totals
         scheduleNextSample()
     }
 
@@ -32,7 +32,7 @@ actor LiveStatsRecorder: NodeActor {
     }
 
     private func recordSample() {
-        let (counters, load) = node.queue.onLoop { ($0.owner.counters, $0.loadDigestForMonitoring()) }
+        let (counters, load) = (node.meters.onLoop.tasks.totals, node.queue.onLoop { $0.loadDigestForMonitoring() })
         // Compute the Unix second that has just ended. Adding 100 ms allows for a timer that fires slightly early.
         let second = (node.timestamp.milliseconds + 100) / 1000 - 1
         defer { previousCounters = counters }
@@ -55,7 +55,7 @@ actor LiveStatsRecorder: NodeActor {
         var stats = NodeLiveStats(node: node.identity, slots: UInt32(node.configuration.slots))
         node.queue.onLoop { queue in
             stats.load = queue.loadDigestForMonitoring()
-            let counters = queue.owner.counters
+            let counters = node.meters.onLoop.tasks.totals
             (stats.accepted, stats.completed, stats.failed) = (counters.accepted, counters.completed, counters.failed)
             stats.deadLetters = UInt64(queue.owner.inspector.deadLetterSummary.count)
             stats.queues = queue.owner.queuesWithLongestWaits(upTo: Limits.liveStatsQueues, at: node.now)

@@ -9,8 +9,16 @@ struct NodeHealthService: HealthService {
     func nodeHealth() async -> HealthDocument {
         let members = await node.membership.members
         let queue = node.queue
-        let pending = await queue.currentLoadDigest()
         let others = members.filter { $0.state.isLiving && $0.id.name != node.name }
+        // Gossip counts only the tasks that can start now, so ask the nodes that have others too.
+        let ready = await concurrentMap(others) { [node] member -> UInt32 in
+            guard member.load.unfinished > member.load.ready,
+                case .success(let stats) = await node.rpc.call(
+                    .liveStats, (), at: member.id.name, within: Limits.statusTimeout)
+            else { return member.load.ready }
+            return stats.load.ready
+        }
+        let own = await queue.loadDigestForMonitoring().ready
         let unready = await notReadyReason()
         let status: HealthDocument.Status =
             await queue.isDraining
@@ -19,8 +27,8 @@ struct NodeHealthService: HealthService {
                 ? .degraded
                 : unready != nil ? .starting : members.contains { $0.state == .suspect } ? .degraded : .healthy
         return HealthDocument(
-            status: status, node: node.name, members: others.count + 1, workers: node.configuration.slots,
-            pendingTasks: others.reduce(UInt64(pending.ready)) { $0 + UInt64($1.load.ready) },
+            status: status, node: node.name, members: others.count + 1, slots: node.configuration.slots,
+            pendingTasks: ready.reduce(UInt64(own)) { $0 + UInt64($1) },
             completedTasks: await queue.completedCount, timestamp: node.timestamp)
     }
 

@@ -38,7 +38,8 @@ final class NodeMeters: Sendable {
 
     /// The counters that are accessed only on the event loop, and therefore need no lock.
     var onLoop: LoopMeters {
-        _read { yield loopMeters.value }
+        // With `_read`, a debug build reads `onLoop.tasks.totals` from freed memory, because of a compiler bug.
+        get { loopMeters.value }
         _modify { yield &loopMeters.value }
     }
     private let loopMeters: LoopBound<LoopMeters>

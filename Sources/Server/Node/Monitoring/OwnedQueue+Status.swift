@@ -19,7 +19,7 @@ extension OwnedQueue {
     func currentNodeStatus() -> NodeStatus {
         let slots = node.slots
         let running = slots.onLoop { $0.running }
-        let turns = node.platform.turns()
+        let (turns, totals) = (node.platform.turns(), node.meters.onLoop.tasks.totals)
         var status = NodeStatus(
             node: node.identity, viewNumber: view?.number ?? 0, viewDigest: view?.digest ?? 0,
             load: currentLoadDigest(),
@@ -28,7 +28,7 @@ extension OwnedQueue {
                 NodeStatus.Slot(
                     index: UInt32(run.slot), task: run.assignment.id, taskType: run.assignment.spec.type,
                     queue: run.assignment.spec.queue, ledger: run.assignment.ledger, since: run.startedAt)
-            }, taskTypes: slots.taskTypes, completed: owner.counters.completed, failed: owner.counters.failed,
+            }, taskTypes: slots.taskTypes, completed: totals.completed, failed: totals.failed,
             duplicatesDiscarded: owner.counters.duplicatesDiscarded, stolen: slots.onLoop { $0.stolenCount },
             unwrittenResults: node.registry.storesResults ? UInt64(owner.unwrittenCount) : 0,
             isRegistryConnected: node.registryActor.onLoop { $0.isConnected },
@@ -88,7 +88,7 @@ extension OwnedQueue {
             }
         }
         return owner.inspector.statusCountsByQueue().prefix(Limits.reportedQueues).map { depth in
-            var statistics = owner.statistics(ofQueue: depth.queue, at: node.now)
+            var statistics = node.meters.onLoop.tasks.recent.statistics(ofQueue: depth.queue, at: node.now)
             if let running = runningOnWorkers[depth.queue] {
                 statistics = statistics ?? QueueStatistics()
                 statistics?.workers.add(running)
@@ -118,7 +118,7 @@ extension OwnedQueue {
         owner.ownedLedgers.map { NodeStatus.Ledger(id: $0, unfinished: UInt64(owner.unfinishedCount(of: $0) ?? 0)) }
     }
 
-    var completedCount: UInt64 { owner.counters.completed }
+    var completedCount: UInt64 { node.meters.onLoop.tasks.totals.completed }
 
     private var deadLetterStats: NodeStatus.DeadLetters {
         let deadLetterStats = owner.inspector.deadLetterSummary
@@ -196,11 +196,11 @@ extension OwnedQueue {
         return row
     }
 
-    /// Returns the node's load for monitoring. Here, `oldestAge` is the longest wait of any ready task. In the load
-    /// that is sent through gossip, `oldestAge` covers only tasks that may start right now, because peers use it to
-    /// find work to steal.
+    /// Returns the node's load for monitoring. Here, `ready` and `oldestAge` cover throttled tasks too. In the load that
+    /// is sent through gossip, they cover only tasks that may start right now, because peers use it to find work to steal.
     func loadDigestForMonitoring() -> LoadDigest {
         var load = currentLoadDigest()
+        load.ready = UInt32(clamping: owner.waitingReadyCount)
         load.oldestAge = UInt32(clamping: owner.longestReadyTaskWait(at: node.now).milliseconds / 100)
         return load
     }

@@ -3,7 +3,8 @@ import ApusTaskLedger
 
 /// Counts the events of this node's tasks by queue, since the process started.
 ///
-/// Every decision of an owner becomes a journal entry, so the meter counts each entry once. Clients choose queue names,
+/// Every decision of an owner becomes a journal entry, so the meter counts each entry once, whatever the task's source. The
+/// metrics, the history, the queue statistics and the node's status all come from here. Clients choose queue names,
 /// so only `limit` queues get their own counters, and the rest share one set. A queue that has had no tasks for a day
 /// can be evicted in favor of another.
 ///
@@ -34,12 +35,22 @@ struct TaskMeter: Sendable {
         var name: String { self == .timedOut ? "timed_out" : "\(self)" }
     }
 
+    struct Totals: Sendable {
+        var accepted: UInt64 = 0
+        var completed: UInt64 = 0
+        var failed: UInt64 = 0
+    }
+
     /// The label shared by all queues without their own counters, including a queue that is actually named `other`.
     static let other = "other"
 
     /// The counters of each queue. Index 0 holds the counters shared by all queues that have none of their own.
     private(set) var queues = [Queue(name: Self.other)]
     private(set) var types = TypeMeter()
+    private(set) var recent = RecentQueueActivity()
+    private(set) var totals = Totals()
+    /// The cluster's members. Any other executor is a worker.
+    var nodes: Set<NodeName> = []  // Bound: `Limits.members`.
     /// Counted events that the history recorder has not collected yet.
     var historyEvents: [HistoryEvent] = []
     private var indexByName = [Self.other: 0]  // Bound: at most `limit` entries, plus one for `other`.
@@ -100,9 +111,12 @@ struct TaskMeter: Sendable {
 
     /// Counts the task events in journal records.
     ///
-    /// - Parameter lookUpTask: Returns a task's state after all of `records` have been applied.
+    /// - Parameters:
+    ///   - timestamp: The wall-clock time at `now`.
+    ///   - lookUpTask: Returns a task's state after all of `records` have been applied.
     mutating func countTaskEvents(
-        in records: some Sequence<JournalRecord>, at now: Instant, lookUpTask: (TaskID) -> TaskRecord?
+        in records: some Sequence<JournalRecord>, at now: Instant, timestamp: Timestamp,
+        lookUpTask: (TaskID) -> TaskRecord?
     ) {
         advance(to: now)
         // The tasks that were already counted as finished because one of their dependencies ended. Two dependencies of
@@ -117,9 +131,10 @@ struct TaskMeter: Sendable {
                     if lease.isStarted, let record = lookUpTask(id) {
                         countAttemptStart(of: record, token: lease.token, at: now)
                     }
-                case .started(let id, let token, _, let silence):
+                case .started(let id, let token, let start, let silence):
+                    // A worker's start is recorded up to its whole run time later.
                     if silence == nil, let record = lookUpTask(id) {
-                        countAttemptStart(of: record, token: token, at: now)
+                        countAttemptStart(of: record, token: token, at: now - max(.zero, timestamp - start))
                     }
                 case .completed(let id, let token, _, _, let end):
                     guard let record = lookUpTask(id) else { continue }
@@ -137,9 +152,10 @@ struct TaskMeter: Sendable {
                     }
                 case .failed(let id, let token, let failure, let executor, let end):
                     guard let record = lookUpTask(id) else { continue }
-                    countAttemptEnd(
-                        of: record, token: token, outcome: executor == nil ? .interrupted : AttemptEnd(failure), at: end
-                    )
+                    if !record.finishesWithoutAttempt {
+                        let outcome = executor == nil ? .interrupted : AttemptEnd(failure)
+                        countAttemptEnd(of: record, token: token, outcome: outcome, at: end)
+                    }
                     countFinishedTask(record, status: .failed)
                 case .interrupted(let id, let token, _, let end, _):
                     if let record = lookUpTask(id) {
@@ -177,16 +193,23 @@ struct TaskMeter: Sendable {
     private mutating func countAcceptedTask(_ acceptance: Acceptance) {
         guard !acceptance.spec.isWorkflow, !acceptance.spec.isReservation else { return }
         queues[counterIndex(ofQueue: acceptance.spec.queue)].accepted += 1
+        totals.accepted += 1
+        recent.update(queue: acceptance.spec.queue, at: now) { $0.arrivals += 1 }
         historyEvents.append(HistoryEvent(.accepted, of: acceptance.spec))
     }
 
     private mutating func countFinishedTask(_ record: TaskRecord, status: TaskStatus) {
         guard !record.spec.isWorkflow else { return }
         queues[counterIndex(ofQueue: record.spec.queue)].ended[Int(status.rawValue)] += 1
+        if status == .completed { totals.completed += 1 }
+        if status == .failed { totals.failed += 1 }
+        if record.finalToken != nil, record.attempts > 0 {
+            recent.update(queue: record.spec.queue, at: now) { $0.completions += 1 }
+        }
         historyEvents.append(HistoryEvent(.ended(status), of: record.spec))
     }
 
-    private mutating func countAttemptStart(of record: TaskRecord, token: FencingToken, at now: Instant) {
+    private mutating func countAttemptStart(of record: TaskRecord, token: FencingToken, at start: Instant) {
         let index = counterIndex(ofQueue: record.spec.queue)
         queues[index].started += 1
         // Measure the wait time only on the first attempt of a task that has no dependencies and was not modified after
@@ -194,8 +217,9 @@ struct TaskMeter: Sendable {
         guard token.run == 1, token.attempt == record.unstartedLeases + 1, record.changes == 0,
             record.spec.dependencies.isEmpty
         else { return historyEvents.append(HistoryEvent(.started(wait: nil), of: record.spec)) }
-        let wait = max(.zero, now - record.enqueuedAt - .milliseconds(Int64(record.spec.delay)))
+        let wait = max(.zero, start - record.enqueuedAt - .milliseconds(Int64(record.spec.delay)))
         queues[index].waits.add(wait)
+        recent.update(queue: record.spec.queue, at: now) { $0.waits.add(wait) }
         historyEvents.append(HistoryEvent(.started(wait: wait), of: record.spec))
         types.countFirstStart(taskType: record.spec.type, waitTime: wait)
     }
@@ -203,7 +227,7 @@ struct TaskMeter: Sendable {
     private mutating func countAttemptEnd(
         of record: TaskRecord, token: FencingToken, outcome end: AttemptEnd, at time: Timestamp
     ) {
-        let begin = Self.attemptStartTime(token: token, in: record)
+        let (begin, executor) = Self.startAndExecutor(of: token, in: record)
         // Do not count an attempt if the lease was interrupted before the handler started.
         if begin == nil, end == .interrupted { return }
         let index = counterIndex(ofQueue: record.spec.queue)
@@ -219,14 +243,20 @@ struct TaskMeter: Sendable {
         }
         guard let run else { return }
         queues[index].runs.add(run)
+        let ranOnWorker = executor.map(nodes.contains) == false
+        recent.update(queue: record.spec.queue, at: now) {
+            $0.runs.add(run)
+            if ranOnWorker { $0.workers.runs.add(run) }
+        }
         types.countAttemptEnd(taskType: record.spec.type, hasFailed: end != .completed, runTime: run)
     }
 
-    /// Returns the attempt's start time, or nil if the owner does not know that it started.
-    private static func attemptStartTime(token: FencingToken, in record: TaskRecord) -> Timestamp? {
-        if token.run == record.run, token.attempt == record.attempts { return record.startedAt }
-        // The requested attempt is not the task's latest one, so its start time is in the task's attempt history.
-        return record.history.entries.last { $0.token == token }?.startedAt
+    /// Returns the attempt's start time, which is nil if the owner does not know that it started, and its executor.
+    private static func startAndExecutor(of token: FencingToken, in record: TaskRecord) -> (Timestamp?, NodeName?) {
+        if token.run == record.run, token.attempt == record.attempts { return (record.startedAt, record.worker) }
+        // The requested attempt is not the task's latest one, so it is in the task's attempt history.
+        let entry = record.history.entries.last { $0.token == token }
+        return (entry?.startedAt, entry?.node)
     }
 }
 

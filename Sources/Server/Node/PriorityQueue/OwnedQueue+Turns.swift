@@ -154,7 +154,9 @@ extension OwnedQueue {
     private func takeUnwrittenRecords() -> [JournalRecord] {
         let records = owner.takeUnwrittenJournalRecords()
         for record in records {
-            node.meters.onLoop.tasks.countTaskEvents(in: CollectionOfOne(record), at: node.now) { owner.task($0) }
+            node.meters.onLoop.tasks.countTaskEvents(
+                in: CollectionOfOne(record), at: node.now, timestamp: node.timestamp
+            ) { owner.task($0) }
             let events = exchange(&node.meters.onLoop.tasks.historyEvents, with: [])
             node.history.bufferUntilCommitted(record, events: events) { owner.task($0) }
         }

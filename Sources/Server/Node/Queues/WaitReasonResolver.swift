@@ -21,7 +21,7 @@ struct WaitReasonResolver: Sendable {
     func unservedKinds(among kinds: Set<TaskKind>) async -> Set<TaskKind> {
         let servedQueues = node.configuration.servedQueues
         let others = kinds.filter {
-            !node.slots.hasHandler(forTaskType: $0.type) || !servedQueues.includesQueue($0.queue)
+            !node.slots.hasHandler(forTaskType: $0.type) || !$0.runsOnNode(serving: servedQueues)
         }
         return others.isEmpty ? [] : unservedKinds(among: others, from: await node.fanOut.collectStatuses())
     }
@@ -34,7 +34,7 @@ struct WaitReasonResolver: Sendable {
         // The consumers of an SQS queue are anonymous, so their absence cannot be detected.
         return kinds.filter { kind in
             statuses.view?.settings.isSQSTaskType(kind.type) != true
-                && !nodes.contains { $0.types.contains(kind.type) && $0.queues.includesQueue(kind.queue) }
+                && !nodes.contains { $0.types.contains(kind.type) && kind.runsOnNode(serving: $0.queues) }
                 && !workers.contains { $0.serves(kind) }
         }
     }
@@ -48,7 +48,7 @@ struct WaitReasonResolver: Sendable {
             guard let rows = status.waiting else { return nil }
             for row in rows {
                 guard let kind = row.kind,
-                    nodes.contains(where: { $0.types.contains(kind.type) && $0.queues.includesQueue(kind.queue) })
+                    nodes.contains(where: { $0.types.contains(kind.type) && kind.runsOnNode(serving: $0.queues) })
                 else { continue }
                 counts[kind.queue, default: 0] &+= row.count
             }
@@ -129,11 +129,6 @@ extension [WaitingTasks] {
     }
 
     var countsByReason: [WaitReason: UInt64] { reduce(into: [:]) { $0[$1.reason, default: 0] &+= $1.count } }
-}
-
-extension [String] {
-    /// Returns whether this list of served queues includes `queue`. An empty list means all queues.
-    fileprivate func includesQueue(_ queue: String) -> Bool { isEmpty || contains(queue) }
 }
 
 extension TaskSnapshot {

@@ -71,12 +71,12 @@ struct ClusterFanOut: Sendable {
     /// - Returns: the responses, and the nodes whose tasks may have been skipped.
     func broadcastChange<Request, Reply: LedgerCoveringReply>(
         _ call: Call<Request, Reply>, _ request: Request, requiredFeatureLevel: UInt64, isCommitted: (Reply) -> Bool
-    ) async -> (responses: [Reply], missing: [NodeName]) {
+    ) async -> (responses: [NodeName: Reply], missing: [NodeName]) {
         let (responses, missing) = await callAllNodes(
             call, request, within: .seconds(10), requiredFeatureLevel: requiredFeatureLevel)
         let moved = await ownersOfLedgersMissing(from: responses)
         let unsettled = responses.filter { !isCommitted($0.value) }.map(\.key)
-        return (Array(responses.values), Set(missing + moved + unsettled).indexSorted())
+        return (responses, Set(missing + moved + unsettled).indexSorted())
     }
 
     func collectStatuses(within timeout: Duration = Limits.statusTimeout) async -> NodeStatuses {

@@ -96,12 +96,7 @@ final class RPCDispatcher: PeerDelegate {
         node.platform.suspects?.updateInvestigations { $0.removeInvestigation(of: peer) }
         // Send this node's task types and queues first, because the peer needs them to decide which tasks this node may
         // run.
-        node.rpc.notify(
-            .capabilities,
-            NodeCapabilities(
-                types: node.slots.taskTypes, queues: node.configuration.servedQueues,
-                zone: .announced(node.configuration.zone)),
-            to: peer)
+        node.announceCapabilities(to: peer)
         node.workerRequests.onLoop { $0.sendTypes(to: peer) }
         node.permitManager.onLoop { $0.requestPermitIfInvalid() }
         node.views.onLoop { $0.handleLinkOpened() }

@@ -54,7 +54,7 @@ extension ClusterSettings {
         }
         let subscribed = subscriptions.map(\.task).filter { json in
             let task = TaskJSON(json)
-            let isKeyTemplate = task.string("fairness_key").map(TopicMessage.isTemplate(key:)) == true
+            let isKeyTemplate = task.string("fairness_key").map { KeyTemplate($0).hasKnownPlaceholder } == true
             return isKeyTemplate || task.withNestedTasks.contains { needsKeyClaimsLevel($0) }
         }
         return Set(scheduled + subscribed)

@@ -35,7 +35,10 @@ extension NodeSettingsService {
         // Declare the app's task types, so that clients can submit tasks before any worker has started. Declaring fails
         // if the cluster has reached its limit on task types. That failure is ignored here, because later submissions
         // of those types report it.
-        if case .applied = outcome, !isDryRun { _ = await node.typeService.declareTaskTypes(declaredTypes) }
+        if case .applied = outcome, !isDryRun {
+            _ = await node.typeService.replaceBuiltinHandlers(ofTypes: declaredTypes)
+            _ = await node.typeService.declareTaskTypes(declaredTypes)
+        }
         return outcome
     }
 

@@ -223,7 +223,7 @@ extension TaskSnapshot {
 }
 
 extension KeyClaim {
-    fileprivate var displayName: String {
+    var displayName: String {
         unique.map { "deduplication key \"\($0.key)\"" } ?? "ordering key \"\(orderingKey)\""
     }
 

@@ -5,6 +5,7 @@ import ApusWire
 extension ListRequest {
     /// The feature level that a node needs to understand all of the request's filters.
     var requiredFeatureLevel: UInt64 {
+        if fairnessKey != nil || orderingKey != nil || isDryRun { return Limits.keyFiltersFeatureLevel }
         if endedSince != nil || endedBefore != nil { return Limits.alertsFeatureLevel }
         let isNew =
             text != nil || !ids.isEmpty || waiting != nil || workflow != nil || group != nil || listsMessages != nil
@@ -28,6 +29,7 @@ extension ListRequest {
         group = query.group
         endedSince = query.endedSince
         endedBefore = query.endedBefore
+        (fairnessKey, orderingKey) = (query.fairnessKey, query.orderingKey)
         listsMessages = query.listsMessages
         budget = query.scanLimit.map { UInt32(clamping: $0) }
     }

@@ -40,8 +40,22 @@ extension NodeTaskService {
     }
 
     func applyChange(_ change: TaskChange, to id: TaskID) async throws(TaskLookupError) -> TaskChangeOutcome {
-        try await node.taskFinder.retryWhileMoving { () async throws(TaskLookupError) in
+        let outcome = try await node.taskFinder.retryWhileMoving { () async throws(TaskLookupError) in
             try await applyAtOwner(change, to: id)
+        }
+        if change.newPayloads != nil, case .applied(let task?) = outcome { await waitForPlaceInOrder(of: task) }
+        return outcome
+    }
+
+    /// Waits until a retried task's claim has reached its key's home, so that the caller's next retry cannot overtake it.
+    private func waitForPlaceInOrder(of task: TaskSnapshot) async {
+        guard let claim = task.awaitedClaim, claim.unique == nil, let owner = task.owner else { return }
+        let (deadline, reservation) = (node.now + Limits.retryPlacementTimeout, claim.reservationID(of: task.id))
+        while node.now < deadline, let view = node.view, let home = view.ledger(view.shards[claim.shard.rawValue]),
+            await node.taskFinder.inspectTask(reservation, at: home.primary.name) == nil,
+            await node.taskFinder.inspectTask(task.id, at: owner)?.record.isClaimingKey == true
+        {
+            await node.scheduler.sleep(for: .milliseconds(2))
         }
     }
 
@@ -113,12 +127,12 @@ extension NodeTaskService {
         let (responses, missing) = await node.fanOut.broadcastChange(
             .cancelAll, request, requiredFeatureLevel: filter.requiredFeatureLevel, isCommitted: \.isCommitted)
         return CancelledDocument(
-            isDryRun: isDryRun, cancelled: responses.reduce(0) { $0 + Int(clamping: $1.cancelled) },
-            stopping: responses.reduce(0) { $0 + Int(clamping: $1.requested) },
+            isDryRun: isDryRun, cancelled: responses.values.reduce(0) { $0 + Int(clamping: $1.cancelled) },
+            stopping: responses.values.reduce(0) { $0 + Int(clamping: $1.requested) },
             // Each owner may stop scanning at a different task. Return the newest of these cursors, so that the next
             // request skips no task. That request may rescan tasks that are already cancelled, but does not count them
             // again.
-            nextCursor: responses.compactMap(\.stoppedAt).max(), missing: missing)
+            nextCursor: responses.values.compactMap(\.stoppedAt).max(), missing: missing)
     }
 }
 
@@ -131,4 +145,9 @@ extension TaskChange {
         case .change, .purge, .completeExternally: nil
         }
     }
+}
+
+extension Limits {
+    /// How long the response to a retry waits for the home of the task's ordering key.
+    fileprivate static let retryPlacementTimeout = Duration.seconds(2)
 }

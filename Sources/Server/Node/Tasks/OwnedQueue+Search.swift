@@ -21,9 +21,7 @@ extension OwnedQueue {
                 ).truncatedToFit)
         }
         guard request.ids.isEmpty else {
-            let ids = request.ids.filter { id in
-                request.before.map { id < $0 } ?? true && request.since.map { id.createdAt >= $0 } ?? true
-            }
+            let ids = request.ids.filter(request.includesCreationTime)
             return runSearchSlices(with: filter) { [self] isPreview in
                 if isPreview {
                     for id in ids { _ = owner.task(id).flatMap(visibleRecordIfMatching) }

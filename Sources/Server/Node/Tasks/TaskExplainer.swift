@@ -110,7 +110,7 @@ struct TaskExplainer: Sendable {
                 availabilityText: await describeWorkerAvailability(for: task),
                 tasksAhead: await tasksAhead(of: task, owner: owner))
         }
-        if node.queuesServedByNodes?.contains(queue) == false {
+        if node.queuesServedByNodes?.contains(queue) == false, !TaskSpec.typesRunInAnyQueue.contains(type) {
             return Explanation(
                 reason: .noHandler, detail: "No live node serves queue \"\(queue)\". Add it to a node's --queues.")
         }

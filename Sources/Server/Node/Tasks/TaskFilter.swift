@@ -62,10 +62,18 @@ final class TaskFilter {
             if payloadMatches[reference] == nil { unsearchedPayloads.append(reference) }
         }
         guard let workflow = record.spec.workflow?.workflow else { return false }
-        if lastWorkflow?.workflow != workflow {
-            lastWorkflow = (workflow, text.matches(queue.owner.task(workflow)?.spec.labels[WorkflowDraft.nameLabel]))
-        }
+        if lastWorkflow?.workflow != workflow { lastWorkflow = (workflow, hasMatchingName(queue.owner.task(workflow))) }
         return lastWorkflow?.isMatch == true
+    }
+
+    /// Like `matches`, for the filters that apply to dead letters. It may be called during a mutation of the owner.
+    func matches(deadLetter record: TaskRecord, inWorkflow root: TaskRecord?, at now: Timestamp) -> Bool {
+        request.matches(record, at: now) && request.includesCreationTime(of: record.id)
+            && (text?.matches(record) != false || hasMatchingName(root))
+    }
+
+    private func hasMatchingName(_ workflow: TaskRecord?) -> Bool {
+        text?.matches(workflow?.spec.labels[WorkflowDraft.nameLabel]) == true
     }
 
     /// Returns whether a workflow represents a message that was published to a topic. No flag records this, so the
@@ -82,6 +90,14 @@ final class TaskFilter {
 
 extension ListRequest {
     var reading: TaskSearch.Scope { readsPayloads ? .payloads : text != nil || group != nil ? .texts : .names }
+
+    func includesCreationTime(of id: TaskID) -> Bool {
+        before.map { id < $0 } ?? true && since.map { id.createdAt >= $0 } ?? true
+    }
+
+    private static func key(_ key: String?, matches wanted: String?) -> Bool {
+        wanted.map { ExactText.haveSameBytes($0, key ?? "") } ?? true
+    }
 
     /// Returns whether the task passes the filters that depend only on its record.
     func matches(_ record: TaskRecord, at now: Timestamp) -> Bool {
@@ -100,7 +116,9 @@ extension ListRequest {
                 endedBefore.map({ end < $0 }) ?? true
             else { return false }
         }
-        guard labels.allSatisfy(record.spec.metadata.contains) else { return false }
+        guard labels.allSatisfy(record.spec.metadata.contains), Self.key(record.spec.fairnessKey, matches: fairnessKey),
+            orderingKey == nil || Self.key(record.spec.displayedOrderingKey, matches: orderingKey)
+        else { return false }
         guard error != nil || group != nil else { return true }
         guard let failure = record.failure else { return false }
         if let group, ErrorCause(of: failure).errorGroupID(forTaskType: record.spec.type) != group { return false }

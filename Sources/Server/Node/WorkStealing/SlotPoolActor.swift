@@ -64,11 +64,16 @@ actor SlotPool: NodeActor {
         isolableTypes = Set(handlers.lazy.filter { $0.subprocessHandler != nil }.map(\.taskType))
     }
 
-    nonisolated var taskTypes: [String] { handlers.keys.indexSorted() }
+    /// The task types that this node runs.
+    nonisolated var taskTypes: [String] { handlers.keys.filter(hasHandler).indexSorted() }
     /// The task types that can run in a subprocess.
     nonisolated let isolableTypes: Set<String>
-    nonisolated func hasHandler(forTaskType type: String) -> Bool { handlers[type] != nil }
-    nonisolated func runsInline(_ spec: TaskSpec) -> Bool { handlers[spec.type]?.runsInline(spec) ?? false }
+    nonisolated func hasHandler(forTaskType type: String) -> Bool {
+        handlers[type] != nil && !(node.configuration.hasBuiltinHandlers && node.capabilities.isReplaced(type))
+    }
+    nonisolated func runsInline(_ spec: TaskSpec) -> Bool {
+        handlers[spec.type]?.runsInline(spec) == true && hasHandler(forTaskType: spec.type)
+    }
     var freeSlots: Int { isDraining ? 0 : holder.freeSlots }
     var running: [LeaseHolder.RunningAttempt] { holder.running.compactMap { $0 } }
     var isIdle: Bool { holder.isIdle }
@@ -155,6 +160,7 @@ actor SlotPool: NodeActor {
         self.view = view
         isImpaired = view.member(node.identity)?.isImpaired == true
         let members = Set(view.members.map(\.id.name))
+        node.meters.onLoop.tasks.nodes = members
         tasksRunByOwner = tasksRunByOwner.filter { members.contains($0.key) }
         pausedQueues = Set(view.settings.queues.lazy.filter(\.isPaused).map(\.name))
         if !pausedQueues.isEmpty {
@@ -303,7 +309,7 @@ actor SlotPool: NodeActor {
     private func startAttempt(_ assignment: Assignment) {
         guard assignment.spec.hasUsablePayload else { return loadPayloadAndStartAttempt(assignment) }
         let attempt = assignment.attempt
-        guard let handler = handlers[assignment.spec.type] else {
+        guard let handler = handlers[assignment.spec.type], hasHandler(forTaskType: assignment.spec.type) else {
             // This node has no handler for the task's type, which the owner did not know, so return the task to the
             // owner. Do so asynchronously, because `LeaseHolder` is still in the middle of assigning slots.
             return node.scheduler.execute { [self] in onLoop { $0.releaseAttempt(attempt) } }

@@ -7,7 +7,7 @@ import ApusWorkStealing
 final class StealRequestServer {
     private let node: NodeContext
     /// The task types that this node's slots can run.
-    private let ownTypes: NameSet
+    var ownTypes: NameSet
     private var parked = StealRequestQueue()
 
     init(_ node: NodeContext, ownTypes: Set<String>) {

@@ -46,6 +46,11 @@ struct NodeTaskTypeService: TaskTypeService {
         return unknown.isEmpty ? true : await node.workerRequests.declareTypes(unknown)
     }
 
+    func replaceBuiltinHandlers(ofTypes types: [String]) async -> Bool {
+        let new = types.filter { TaskSpec.builtinTypes.contains($0) && !node.capabilities.isReplaced($0) }
+        return new.isEmpty ? true : await node.workerRequests.declareTypes(new)
+    }
+
     func deleteTaskType(_ name: String) async -> Bool { await node.workerRequests.deleteType(name) }
 
     func taskTypeReports() async -> [TaskTypeReport] {

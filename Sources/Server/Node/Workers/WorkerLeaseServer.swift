@@ -213,7 +213,8 @@ final class WorkerLeaseServer {
     private func verdict(for report: AttemptReport, on queue: isolated OwnedQueue) -> WorkerVerdict {
         let record = queue.owner.task(report.attempt.id)
         return WorkerVerdict(
-            isRecorded: report.outcome == .released || report.outcome.isSharedCrash || queue.owner.hasRecordedOutcome(report.attempt),
+            isRecorded: report.outcome == .released || report.outcome.isSharedCrash
+                || queue.owner.hasRecordedOutcome(report.attempt),
             status: record?.status,
             due: record?.due)
     }

@@ -1,5 +1,6 @@
 import ApusPrimitives
 import ApusService
+import ApusTaskLedger
 
 /// Tracks the task types that workers serve.
 extension WorkerRequests {
@@ -61,12 +62,23 @@ extension WorkerRequests {
         guard !updates.isEmpty else { return }
         for names in registeredTypeLists.unexpiredKeys(at: node.now) { registeredTypeLists.remove(names) }
         node.capabilities.taskTypesOfWorkers = types.served
+        if updates.contains(where: { TaskSpec.builtinTypes.contains($0.name) }) { applyReplacedBuiltinTypes() }
         node.platform.volume.replace(Self.typesFileName, with: types.fileBytes) { [node] result in
             guard case .failure(let error) = result else { return }
             node.logger.warning(
                 "cannot save the list of task types", metadata: ["error": "\(error)"])
         }
         for id in node.links.peers.values.indexSorted() { node.rpc.notify(.workerTypes, updates, to: id) }
+    }
+
+    /// Keeps the node's slots from running, or stealing, the tasks of built-in types that applications handle themselves.
+    func applyReplacedBuiltinTypes() {
+        node.queue.onLoop { [types = NameSet(node.slots.taskTypes)] in
+            $0.owner.setLocalTaskTypes(types)
+            $0.thieves.ownTypes = types
+            $0.scheduleTurn()
+        }
+        for peer in node.links.peers.values.indexSorted() { node.announceCapabilities(to: peer) }
     }
 
     func sendTypes(to peer: NodeID) {
@@ -90,7 +102,10 @@ extension WorkerRequests {
     /// Deletes the types that no worker has served for a long time, unless they are still in use anywhere in the
     /// cluster. A deleted type is restored when a worker serves it again.
     private func startDeletingIdleTypes() {
-        let idle = types.typesIdle(longerThan: node.configuration.typeRetention, at: node.timestamp)
+        // A built-in handler must not silently take over from an application that is rarely used.
+        let idle = types.typesIdle(longerThan: node.configuration.typeRetention, at: node.timestamp).filter {
+            !TaskSpec.builtinTypes.contains($0)
+        }
         guard !idle.isEmpty, !isCheckingTypeUsage else { return }
         isCheckingTypeUsage = true
         let service = node.typeService

@@ -77,7 +77,10 @@ actor WorkerRequests: NodeActor {
         node.capabilities.taskTypesOfWorkers = types.served
     }
 
-    func start() { runMaintenance() }
+    func start() {
+        if !types.served.isDisjoint(with: TaskSpec.builtinTypes) { applyReplacedBuiltinTypes() }
+        runMaintenance()
+    }
 
     func stop() {
         isStopped = true

@@ -181,6 +181,10 @@ struct DependencyResolver: Sendable {
         if let violation = suspension.limitViolation {
             return .failed(TaskFailure(type: "cannot_wait", message: violation, isRetryable: false))
         }
+        var finder = WaitDeadlockFinder(node)
+        if let reason = await finder.deadlock(of: suspension, by: task) {
+            return .failed(TaskFailure(type: "cannot_wait", message: reason, isRetryable: false))
+        }
         guard await hasMemory(forCheckpointOf: suspension, of: task) else { return nil }
         switch await node.settingsService.raiseFeatureLevel() {
         case nil: break

@@ -116,6 +116,12 @@ private struct MoveRound {
         guard let destination = SQSQueue(named: name, in: settings) else {
             throw Self.failure("the destination queue \(name) does not exist; create it, or set another DestinationArn")
         }
+        // Anyone who may submit to the source can write an origin, but must not reach other queues through a move.
+        guard move.destination != nil || destination.redrivePolicy?.targetName == move.source else {
+            throw Self.failure(
+                "message \(task.lease.attempt.id) names \(name) as its origin, whose dead-letter queue is not \(move.source), "
+                    + "so the move needs a DestinationArn")
+        }
         content.origin = nil
         var copy = Redrive.copy(of: task, with: content, in: destination, purpose: "move")
         // The copy replaces its original, so a full backlog must not hold it back.

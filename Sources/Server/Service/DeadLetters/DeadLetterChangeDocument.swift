@@ -3,10 +3,12 @@ public import ApusPrimitives
 /// The response body of `POST /api/dead-letters/retry` and `POST /api/dead-letters/purge`.
 public struct DeadLetterChangeDocument: ResponseDocument {
     @Field("action", schema: Schemas.stringEnum(["retried", "purged"])) public var action: String
+    @Field("dry_run", "Whether the dead letters were only counted.", whenNil: .olderNode) public var isDryRun: Bool?
     @Field("count") public var count: Int
     @Field(
         "left",
-        "Matching dead letters that were not processed because the cluster lacks capacity. Repeat the request later.")
+        "Matching dead letters that were not processed because the cluster lacks capacity or time ran out. Repeat the request."
+    )
     public var left: Int
     @Field(
         "rejected",
@@ -29,8 +31,12 @@ public struct DeadLetterChangeDocument: ResponseDocument {
 
     public init() {}
 
-    public init(isPurge: Bool, count: Int = 0, left: Int = 0, rejected: Int = 0, missing: [NodeName] = []) {
+    public init(
+        isPurge: Bool, isDryRun: Bool = false, count: Int = 0, left: Int = 0, rejected: Int = 0,
+        missing: [NodeName] = []
+    ) {
         action = isPurge ? "purged" : "retried"
+        self.isDryRun = isDryRun
         self.count = count
         self.left = left
         self.rejected = rejected

@@ -15,8 +15,9 @@ public struct HealthDocument: ResponseDocument {
     @Field("node") public var node: String
     /// The number of live cluster members that this node knows of.
     @Field("members") public var members: Int
-    @Field("workers") public var workers: Int
-    /// The number of ready tasks in the whole cluster, according to gossip.
+    @Field("slots", "The number of this node's own slots.", whenNil: .olderNode) public var slots: Int?
+    @Field("workers", "The former name of `slots`. /api/workers lists the workers.") public var workers: Int
+    /// The number of ready tasks in the whole cluster, including those that are paused or throttled.
     @Field("pending_tasks") public var pendingTasks: UInt64
     /// The number of completed tasks that this node has recorded since it started.
     @Field("completed_tasks") public var completedTasks: UInt64
@@ -25,13 +26,14 @@ public struct HealthDocument: ResponseDocument {
     public init() {}
 
     public init(
-        status: Status, node: NodeName, members: Int, workers: Int, pendingTasks: UInt64, completedTasks: UInt64,
+        status: Status, node: NodeName, members: Int, slots: Int, pendingTasks: UInt64, completedTasks: UInt64,
         timestamp: Timestamp
     ) {
         self.status = status.rawValue
         self.node = node.rawValue
         self.members = members
-        self.workers = workers
+        self.slots = slots
+        workers = slots
         self.pendingTasks = pendingTasks
         self.completedTasks = completedTasks
         self.timestamp = timestamp

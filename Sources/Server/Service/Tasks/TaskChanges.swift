@@ -12,26 +12,15 @@ public enum TaskChangeOutcome: Sendable, Hashable {
 /// A request to retry or purge all dead letters that match a filter.
 public struct DeadLetterChange: Sendable, Hashable {
     public var isPurge: Bool
-    public var queue: String?
-    public var taskType: String?
-    /// If set, matches only tasks that failed at least this long ago.
-    public var age: Duration?
-    /// If set, matches only tasks whose last error has this type or contains this text in its message.
-    public var error: String?
-    public var group: ErrorGroupID?
-    /// If set, matches only tasks that finished at or after this time.
-    public var endedSince: Timestamp?
-    /// If set, matches only tasks that finished before this time.
-    public var endedBefore: Timestamp?
+    /// Whether to only count the matching dead letters.
+    public var isDryRun = false
+    public var filter: TaskQuery
 
     public init(
         isPurge: Bool, queue: String? = nil, taskType: String? = nil, age: Duration? = nil, error: String? = nil
     ) {
         self.isPurge = isPurge
-        self.queue = queue
-        self.taskType = taskType
-        self.age = age
-        self.error = error
+        filter = TaskQuery(statuses: [.failed], queue: queue, taskType: taskType, age: age, error: error)
     }
 }
 

@@ -44,6 +44,9 @@ public struct TaskQuery: Sendable, Hashable {
     public var endedSince: Timestamp?
     /// If set, matches only tasks that finished before this time.
     public var endedBefore: Timestamp?
+    /// If set, matches only tasks with exactly this key.
+    public var fairnessKey: String?
+    public var orderingKey: String?
 
     public init(
         statuses: Set<TaskStatus> = [], queue: String? = nil, taskType: String? = nil, age: Duration? = nil,

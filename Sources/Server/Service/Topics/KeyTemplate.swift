@@ -21,13 +21,20 @@ public struct KeyTemplate: Sendable {
 
     public var placeholderPaths: [String] { template?.placeholderPaths ?? [] }
 
+    /// Whether the key refers to a payload or a topic. Any other ordering or fairness key is literal text, even if it has
+    /// braces.
+    public var hasKnownPlaceholder: Bool { placeholderPaths.contains(where: TopicMessage.isPlaceholder) }
+
     /// Returns the key with its placeholders replaced. `topic` is nil unless `payload` is that of a message.
-    public func rendered(payload: [UInt8], topic: String? = nil, maxBytes: Int) throws(Failure) -> String {
+    func rendered(payload: [UInt8], topic: String? = nil, maxBytes: Int) throws(Failure) -> String {
         guard let template else { return key }
         // The limit leaves room for JSON escapes.
         let json = try template.rendered(maxBytes: 8 * maxBytes) {
             (path: String) throws(Failure) -> ArraySlice<UInt8>? in
-            guard let value = PayloadTemplate.value(atPath: path, payload: payload, topic: topic) else {
+            // With null as a value, all requests that lack one would share a key.
+            guard let value = PayloadTemplate.value(atPath: path, payload: payload, topic: topic),
+                !value.elementsEqual("null".utf8)
+            else {
                 throw Failure.missingValue(path: path)
             }
             return value

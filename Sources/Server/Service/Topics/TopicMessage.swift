@@ -32,7 +32,7 @@ public enum PublishOutcome: Sendable, Hashable {
     /// The rendered payload of this subscription exceeds the payload size limit.
     case payloadTooLarge(subscription: String)
     /// The message does not yield a valid key for the task of this subscription.
-    case invalidKey(subscription: String, TopicMessage.InvalidKey)
+    case invalidKey(subscription: String, InvalidKey)
     /// The message's tasks together exceed the size limit of a workflow.
     case tooLarge(tasks: Int, bytes: Int)
     case rejected(SubmissionRejection)
@@ -67,7 +67,7 @@ extension ClusterService {
             guard var spec = decodeSubscriptionTask(subscription, settings) else {
                 return .unreadable(subscription: subscription.name)
             }
-            do throws(TopicMessage.InvalidKey) { try message.renderKeys(of: &spec) } catch {
+            do throws(InvalidKey) { try spec.renderKeys(payload: message.payload, topic: message.topic) } catch {
                 return await unlessRepeated(.invalidKey(subscription: subscription.name, error))
             }
             guard let step = message.makeWorkflowStep(for: subscription, taskTemplate: spec) else {
@@ -93,13 +93,6 @@ extension ClusterService {
 }
 
 extension TopicMessage {
-    /// A key of a subscription's task that cannot be rendered for a message.
-    public struct InvalidKey: Error, Hashable, Sendable {
-        /// The key's field name in the API.
-        public let field: String
-        public let failure: KeyTemplate.Failure
-    }
-
     /// The metadata key under which a message's tasks record their topic.
     public static let topicLabel = TaskSpec.topicLabel
     public static let subscriptionLabel = TaskSpec.subscriptionLabel
@@ -119,39 +112,6 @@ extension TopicMessage {
     /// Returns whether a message can have a value for a placeholder's path.
     public static func isPlaceholder(_ path: String) -> Bool {
         path == "topic" || path.split(separator: ".").first == "payload"
-    }
-
-    /// Returns whether a subscription's key refers to the message. Any other key is literal text, even if it has braces,
-    /// which Apus 1.3 allows in a fairness key.
-    public static func isTemplate(key: String) -> Bool {
-        KeyTemplate(key).placeholderPaths.contains(where: isPlaceholder)
-    }
-
-    private func renderedKey(_ key: String, field: String, maxBytes: Int) throws(InvalidKey) -> String {
-        do throws(KeyTemplate.Failure) {
-            return try KeyTemplate(key).rendered(payload: payload, topic: topic, maxBytes: maxBytes)
-        } catch {
-            throw InvalidKey(field: field, failure: error)
-        }
-    }
-
-    /// Replaces the placeholders in the keys of a subscription's task.
-    fileprivate func renderKeys(of spec: inout TaskSpec) throws(InvalidKey) {
-        if let key = spec.fairnessKey, Self.isTemplate(key: key) {
-            spec.fairnessKey = try renderedKey(key, field: "fairness_key", maxBytes: Limits.fairnessKeyBytes)
-        }
-        guard var claim = spec.keyClaim, Self.isTemplate(key: claim.unique?.key ?? claim.orderingKey) else { return }
-        if let template = claim.unique?.key {
-            let key = try renderedKey(template, field: "unique", maxBytes: Limits.keyBytes)
-            claim.unique?.key = key
-            claim.orderingKey = spec.derivedOrderingKey(forUniqueKey: key)
-        } else {
-            claim.orderingKey = try renderedKey(claim.orderingKey, field: "ordering_key", maxBytes: Limits.keyBytes)
-            if TaskSpec.isReserved(key: claim.orderingKey) {
-                throw InvalidKey(field: "ordering_key", failure: .reserved)
-            }
-        }
-        spec.keyClaim = claim
     }
 
     /// Returns the message's workflow step for one subscription, or nil if the payload exceeds the size limit.

@@ -11,6 +11,11 @@ public protocol TaskTypeService: Sendable {
     /// - Returns: false if the limit on task types does not allow all of them.
     func declareTaskTypes(_ types: [String]) async -> Bool
 
+    /// Records that an application has handlers for these types, so that no built-in handler runs them.
+    ///
+    /// - Returns: false if the limit on task types does not allow all of them.
+    @discardableResult func replaceBuiltinHandlers(ofTypes types: [String]) async -> Bool
+
     /// Deletes a task type that workers have served. The cluster rejects tasks of that type until a worker serves it
     /// again.
     ///

@@ -209,9 +209,9 @@ final class ResponseChecker: @unchecked Sendable {
         else { return nil }
         for id in submissions.deadLetters {
             guard let known = submissions[id], !known.isRetryRequested, !isExemptFromChecks(id),
-                bulkChange.queue == nil || bulkChange.queue == known.task.spec.queue,
+                bulkChange.filter.queue == nil || bulkChange.filter.queue == known.task.spec.queue,
                 let (reported, at) = known.reportedOutcomes[1], at < requestedAt,
-                reported.status == .failed, reported.failure == bulkChange.error
+                reported.status == .failed, reported.failure == bulkChange.filter.error
             else { continue }
             submissions.recordPurge(id, at: world.now)
         }

@@ -216,10 +216,10 @@ final class Submissions: @unchecked Sendable {
     func recordBulkChangeRequest(_ bulkChange: DeadLetterChange, at now: Instant) {
         lastChangeRequest = now
         if bulkChange.isPurge {
-            bulkChangedQueues.purged.insert(bulkChange.queue)
+            bulkChangedQueues.purged.insert(bulkChange.filter.queue)
         } else {
             lastBulkRetry = now
-            bulkChangedQueues.retried.insert(bulkChange.queue)
+            bulkChangedQueues.retried.insert(bulkChange.filter.queue)
         }
     }
 

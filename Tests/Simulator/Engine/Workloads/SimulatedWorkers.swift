@@ -18,6 +18,8 @@ final class SimulatedWorkers: @unchecked Sendable {
         let script: HandlerScript
         /// Whether the attempt has finished. The task's owner may not know the outcome yet.
         var isFinished = false
+        /// Whether the attempt was told to stop, and is still cleaning up.
+        var isStopping = false
     }
 
     private struct Worker {
@@ -184,11 +186,12 @@ final class SimulatedWorkers: @unchecked Sendable {
             return switchToNextNode(workerIndex: workerIndex)
         }
         guard case .tasks(let tasks, let stopped) = response else { return switchToNextNode(workerIndex: workerIndex) }
+        let hasNewStop = stopped.contains { workers[workerIndex].held[$0.lease]?.isStopping != true }
         for stopped in stopped { cancelTask(stopped, onWorkerAt: workerIndex) }
         for task in tasks where !task.isPrefetched { startTask(task, onWorkerAt: workerIndex, leasedFrom: node) }
         if tasks.last?.isPrefetched == true {
             holdPrefetched(tasks.filter(\.isPrefetched), workerIndex: workerIndex, from: node)
-        } else if tasks.isEmpty, stopped.isEmpty {
+        } else if tasks.isEmpty, !hasNewStop {
             let request = workers[workerIndex].requestNumber
             world.schedule(after: .milliseconds(20)) { [self] in
                 if workers[workerIndex].requestNumber == request { requestTasks(forWorkerAt: workerIndex) }
@@ -317,7 +320,19 @@ final class SimulatedWorkers: @unchecked Sendable {
         }
     }
 
+    /// Stops an attempt. Half of those that have timed out first clean up, which no other task of their key may overlap.
     private func cancelTask(_ stopped: StoppedLease, onWorkerAt workerIndex: Int) {
+        guard workers[workerIndex].held[stopped.lease]?.isStopping == false else { return }
+        guard stopped.reason == .timeout, random.drawBool(percent: 50) else {
+            return endStoppedTask(stopped, onWorkerAt: workerIndex)
+        }
+        workers[workerIndex].held[stopped.lease]?.isStopping = true
+        world.schedule(after: .milliseconds(Int64(random.drawLogUniform(in: 10...1500)))) { [self] in
+            endStoppedTask(stopped, onWorkerAt: workerIndex)
+        }
+    }
+
+    private func endStoppedTask(_ stopped: StoppedLease, onWorkerAt workerIndex: Int) {
         let lease = stopped.lease
         guard let held = workers[workerIndex].held[lease], !held.isFinished else { return }
         world.observations.recordRunEnd(held.run, .cancelled)

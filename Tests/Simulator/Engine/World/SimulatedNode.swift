@@ -219,6 +219,7 @@ package final class SimulatedNode: @unchecked Sendable {
         configuration.queues = settings.queues[index] ?? []
         configuration.scrubInterval = settings.scrubInterval
         configuration.signsCallbacks = true
+        configuration.hasBuiltinHandlers = true
         configuration.keys = keys
         configuration.tasksPerSlice = settings.tasksPerSlice
         configuration.verifiesEncoding = settings.verifiesEncoding
@@ -272,7 +273,7 @@ package final class SimulatedNode: @unchecked Sendable {
         let receiver = SimulatedCallbackHandler(
             process: process, observations: world.observations, node: index, start: startCount)
         let (nested, moves) = (NestedWorkflowHandler(), MessageMoveHandler())
-        handlers += [receiver, nested, moves, RunNumberHandler()]
+        handlers += [receiver, nested, moves, RunNumberHandler(), RunNumberHandler(taskType: "noop")]
         let core = world.timeline.runInProcess(process, isOnLoop: true) {
             NodeCore(configuration, on: platform, stored: stored, handlers: handlers, logger: logger)
         }

@@ -27,8 +27,8 @@ import Testing
             harness.owner.retryOrPurgeDeadLetters(
                 progress: &progress, isPurge: isPurge, at: harness.now, timestamp: Sample.timestamp,
                 makeRequestID: { 4 }
-            ) {
-                type == nil || $0.spec.type == type
+            ) { record, _ in
+                type == nil || record.spec.type == type
             }
         }
         return (progress.done, progress.deferred)

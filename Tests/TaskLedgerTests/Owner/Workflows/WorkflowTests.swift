@@ -99,7 +99,6 @@ struct WorkflowTests {
         _ = harness.runUntilIdle()
         #expect(harness.status == .completed)
         #expect(harness.node.owner.firstInvariantViolation() == nil)
-        #expect(harness.node.owner.counters.completed == 5)
     }
 
     /// The steps have a result TTL of one day, and the workflow has a result TTL of one week.

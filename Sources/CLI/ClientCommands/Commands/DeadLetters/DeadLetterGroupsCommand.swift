@@ -62,6 +62,8 @@ extension DeadLettersCommand {
                     TextTable.Cell(truncateText(group.taskType, to: 20)), TextTable.Cell(truncateText(error, to: 400)),
                 ]
             }
+            let versions = groups.prefix(table.rows.count).map { $0.versions.joined(separator: ", ") }
+            table.insertColumn("version", at: 5, ifAnyOf: versions.map { $0.isEmpty ? nil : $0 })
             var lines = table.renderLines(width: terminal.columns, terminal: terminal)
             if groups.count > table.rows.count {
                 lines.append("More groups match. Raise --limit or narrow the filter.")

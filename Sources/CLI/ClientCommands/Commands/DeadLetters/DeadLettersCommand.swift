@@ -18,17 +18,7 @@ struct DeadLettersCommand: AsyncParsableCommand {
 
 /// Selects dead letters. A dead letter must match every option that is given.
 struct DeadLetterFilter: ParsableArguments {
-    @Option(help: "Filter by queue.")
-    var queue: String?
-
-    @Option(help: "Filter by task type.")
-    var type: String?
-
-    @Option(help: "Filter by error type, or by text in the error message.")
-    var error: String?
-
-    @Option(help: "Filter by error group, as shown by `apus dlq`.")
-    var group: String?
+    @OptionGroup var common: CommonFilterOptions
 
     @Option(
         help: .durationHelp("Match tasks that failed at least this long ago."),
@@ -48,10 +38,9 @@ struct DeadLetterFilter: ParsableArguments {
 
     var isEmpty: Bool { query.isEmpty }
 
-    /// Returns the filter with an SQS queue name replaced by its name in the API.
-    func resolved(using client: ClusterClient) async -> Self {
+    func resolved(using client: ClusterClient) async throws -> Self {
         var filter = self
-        if let queue { filter.queue = await client.resolveQueueName(queue) }
+        try await filter.common.resolveNames(using: client)
         return filter
     }
 
@@ -59,20 +48,18 @@ struct DeadLetterFilter: ParsableArguments {
     /// filters.
     var appliesToGroups: Bool { query.allSatisfy { $0.name == "queue" || $0.name == "task_type" } }
 
-    var query: [URLQueryItem] { queryItems(stringParameters + [("age", age.map { String($0) })]) }
+    var query: [URLQueryItem] { common.query + queryItems(timeRange + [("age", age.map { String($0) })]) }
 
-    var body: [UInt8] {
-        var fields = JSONFields("age", age)
-        for (name, value) in stringParameters { fields.add(name, value) }
-        return fields.bytes
+    /// The same filter as the body of a bulk retry or purge.
+    var fields: JSONFields {
+        var (fields, metadata) = (JSONFields("age", age), JSONFields())
+        for (name, value) in common.parameters + timeRange { fields.add(name, value) }
+        for (key, value) in common.metadata { metadata.add(key, value) }
+        fields.add("metadata", metadata.nilIfEmpty)
+        return fields
     }
 
-    private var stringParameters: [(name: String, value: String?)] {
-        [
-            ("queue", queue), ("task_type", type), ("error", error), ("group", group), ("since", since?.rfc3339),
-            ("until", until?.rfc3339),
-        ]
-    }
+    private var timeRange: [(name: String, value: String?)] { [("since", since?.rfc3339), ("until", until?.rfc3339)] }
 }
 
 extension DeadLettersCommand {
@@ -123,6 +110,7 @@ extension DeadLettersCommand {
                     TextTable.Cell(terminal.columns == nil ? truncateText(error, to: 60) : error),
                 ]
             }
+            table.insertColumn("fairness key", at: 3, ifAnyOf: page.tasks.map(\.fairnessKey))
             return table.renderLines(width: terminal.columns, terminal: terminal)
                 + page.footerLines(pluralNoun: "dead letters")
         }
@@ -153,6 +141,10 @@ extension DeadLettersCommand {
 
         @Flag(help: "Wait until the tasks finish, and print how they ended. Exits with 1 unless all of them complete.")
         var wait = false
+
+        func validate() throws {
+            if wait, bulk.dryRun { throw ValidationError("--wait cannot be combined with --dry-run") }
+        }
 
         func run() async throws {
             let client = try bulk.options.cluster.makeClient()
@@ -229,6 +221,9 @@ extension DeadLettersCommand {
         @Flag(help: "Select all dead letters.")
         var all = false
 
+        @Flag(help: "Count the matching dead letters without changing them.")
+        var dryRun = false
+
         @OptionGroup var options: CommonOptions
 
         func validate() throws {
@@ -242,12 +237,18 @@ extension DeadLettersCommand {
         /// hexadecimal digits can be a short task ID or the ID of an error group, so this method searches the dead
         /// letters to find out which.
         func resolveSelection(using client: ClusterClient) async throws -> Selection {
-            guard let id else { return .matching(await filter.resolved(using: client)) }
+            let selection = try await findSelection(using: client)
+            guard dryRun, case .task = selection else { return selection }
+            throw ValidationError("--dry-run requires an error group, a filter or --all, not a task ID")
+        }
+
+        private func findSelection(using client: ClusterClient) async throws -> Selection {
+            guard let id else { return .matching(try await filter.resolved(using: client)) }
             guard id.count == 8, id.allSatisfy(\.isHexDigit), let short = ShortID(id) else {
                 return .task(try await client.resolveTaskID(fullOrShort: id))
             }
             var group = filter
-            group.group = id
+            group.common.group = id
             var matches = try await client.findTasks(withIDEndingIn: short, listPath: "/api/dead-letters")
             guard let task = matches.candidates.first else { return .matching(group) }
             let members = try await client.fetchAndMergePages(
@@ -281,10 +282,13 @@ extension DeadLettersCommand {
         func retryOrPurgeTasks(
             matching filter: DeadLetterFilter, action: String, client: ClusterClient, isSilent: Bool
         ) async throws -> String? {
+            var body = filter.fields
+            body.add("dry_run", dryRun ? true : nil)
             let (change, response) = try await client.request(
-                .post, "/api/dead-letters/\(action)", body: filter.body, timeout: .seconds(20),
+                .post, "/api/dead-letters/\(action)", body: body.bytes, timeout: .seconds(20),
                 as: DeadLetterChangeDocument.self)
-            var lines = ["\(action == "retry" ? "Retried" : "Purged") \(pluralize(change.count, "dead letter"))."]
+            let verb = dryRun ? "Would \(action)" : action == "retry" ? "Retried" : "Purged"
+            var lines = ["\(verb) \(pluralize(change.count, "dead letter"))."]
             if let id, change.count + change.left + (change.rejected ?? 0) == 0, change.missing.isEmpty {
                 lines.append("No dead letter matches \(id), either as an error group or as a short task ID.")
             }

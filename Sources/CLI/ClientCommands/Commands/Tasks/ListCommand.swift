@@ -45,6 +45,7 @@ struct ListCommand: AsyncParsableCommand {
                 TextTable.Cell(reason ?? truncateText(task.error?.summaryLine ?? "", to: 24)),
             ]
         }
+        table.insertColumn("fairness key", at: 4, ifAnyOf: page.tasks.map(\.fairnessKey))
         let rows = table.renderLines(width: Terminal.output.columns ?? 140, terminal: .output)
         printOutput((page.tasks.isEmpty ? ["No tasks found."] : rows) + page.footerLines(pluralNoun: "tasks"))
     }

@@ -3,19 +3,24 @@ import ApusTaskLedger
 import ArgumentParser
 import Foundation
 
-/// Selects tasks. A task must match every option that is given.
-struct TaskFilterOptions: ParsableArguments {
-    @Option(
-        help:
-            "Filter by status: scheduled, blocked, ready, running, completed, failed, cancelled or expired. Separate several with commas."
-    )
-    var status: String?
-
+/// The filters of every command that lists, cancels, retries or purges tasks. A task must match all that are given.
+struct CommonFilterOptions: ParsableArguments {
     @Option(help: "Filter by queue.")
     var queue: String?
 
     @Option(help: "Filter by task type.")
     var type: String?
+
+    @Option(help: ArgumentHelp("Filter by exactly this fairness key, such as a customer.", valueName: "key"))
+    var fairnessKey: String?
+
+    @Option(help: ArgumentHelp("Filter by exactly this ordering key.", valueName: "key"))
+    var orderingKey: String?
+
+    @Option(
+        help: ArgumentHelp("Filter by a metadata entry. Can be repeated.", valueName: "key=value"),
+        transform: OptionValue.parseKeyValue)
+    var metadata: [(key: String, value: String)] = []
 
     @Option(help: "Filter by the schedule that submitted the task.")
     var schedule: String?
@@ -23,13 +28,48 @@ struct TaskFilterOptions: ParsableArguments {
     @Option(help: ArgumentHelp("Filter by the workflow that the task belongs to.", valueName: "id"))
     var workflow: String?
 
-    @Option(
-        help: ArgumentHelp("Filter by a metadata entry. Can be repeated.", valueName: "key=value"),
-        transform: OptionValue.parseKeyValue)
-    var metadata: [(key: String, value: String)] = []
+    @Option(help: "Filter by error type, or by text in the error message.")
+    var error: String?
+
+    @Option(help: "Filter by error group, as shown by `apus dlq`.")
+    var group: String?
 
     @Option(help: "Search for text in the type, queue, ID, error, metadata, workflow and keys.")
     var text: String?
+
+    func validate() throws {
+        guard Set(metadata.map(\.key)).count < metadata.count else { return }
+        throw ValidationError("--metadata takes each key once, because a task must match all filters")
+    }
+
+    /// The filters other than `metadata`, by their names in the API.
+    var parameters: [(name: String, value: String?)] {
+        [
+            ("queue", queue), ("task_type", type), ("fairness_key", fairnessKey), ("ordering_key", orderingKey),
+            ("schedule", schedule), ("workflow", workflow), ("error", error), ("group", group), ("text", text),
+        ]
+    }
+
+    var query: [URLQueryItem] {
+        queryItems(parameters) + metadata.map { URLQueryItem(name: "metadata.\($0.key)", value: $0.value) }
+    }
+
+    /// Replaces a short workflow ID and an SQS queue name with what the API takes, which needs a request each.
+    mutating func resolveNames(using client: ClusterClient) async throws {
+        if let name = queue { queue = await client.resolveQueueName(name) }
+        if let id = workflow { workflow = try await client.resolveWorkflowID(fullOrShort: id).description }
+    }
+}
+
+/// Selects tasks of any status.
+struct TaskFilterOptions: ParsableArguments {
+    @Option(
+        help:
+            "Filter by status: scheduled, blocked, ready, running, completed, failed, cancelled or expired. Separate several with commas."
+    )
+    var status: String?
+
+    @OptionGroup var common: CommonFilterOptions
 
     @Option(
         help: ArgumentHelp(
@@ -48,30 +88,25 @@ struct TaskFilterOptions: ParsableArguments {
 
     func validate() throws { try validateTimeRange(since: since, until: until) }
 
-    var isEmpty: Bool { query.isEmpty && workflow == nil }
+    var isEmpty: Bool { query.isEmpty }
 
-    /// The query parameters for `/api/tasks`, without the workflow filter. Their names and values are ones that nodes
-    /// of version 1.2 also accept.
+    /// The query parameters for `/api/tasks`. The statuses and times have names that nodes of version 1.2 also accept.
     var query: [URLQueryItem] {
         let statuses = status?.components(separatedBy: ",").map { name in
             TaskStatus.allCases.first { $0.displayName == name }?.name ?? name
         }
         let waiting = WaitReason.allCases.first { $0.displayName == self.waiting }?.name ?? self.waiting
-        return queryItems([
-            ("status", statuses?.joined(separator: ",")), ("queue", queue), ("task_type", type),
-            ("schedule", schedule), ("text", text), ("waiting", waiting), ("created_after", since?.rfc3339),
-            ("created_before", until?.rfc3339),
-        ]) + metadata.map { URLQueryItem(name: "metadata.\($0.key)", value: $0.value) }
+        return common.query
+            + queryItems([
+                ("status", statuses?.joined(separator: ",")), ("waiting", waiting), ("created_after", since?.rfc3339),
+                ("created_before", until?.rfc3339),
+            ])
     }
 
-    /// Returns all query parameters. A short workflow ID or an SQS queue name takes a request to resolve.
     func resolvedQuery(using client: ClusterClient) async throws -> [URLQueryItem] {
         var filter = self
-        if let queue { filter.queue = await client.resolveQueueName(queue) }
-        let query = filter.query
-        guard let workflow else { return query }
-        let id = try await client.resolveWorkflowID(fullOrShort: workflow)
-        return query + [URLQueryItem(name: "workflow", value: id.description)]
+        try await filter.common.resolveNames(using: client)
+        return filter.query
     }
 }
 

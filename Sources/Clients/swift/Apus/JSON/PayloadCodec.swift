@@ -65,11 +65,13 @@ public struct PayloadCodec: Sendable {
         guard let members = body.members else { return try body.mapChildren { try encodingTasks(in: $1) } }
         // Nodes accept several names for the type and the payload.
         let type = (members["task_type"] ?? members["type"] ?? members["name"])?.string ?? ""
-        if let unique = members["unique"], let key = (unique["key"] ?? unique).string, key.contains("{{"), covers(type)
-        {
+        for field in ["unique", "ordering_key", "fairness_key"] {
+            guard let value = members[field], let key = (value["key"] ?? value).string,
+                key.contains("{{"), key.contains("payload"), covers(type)
+            else { continue }
             throw Refused(
                 status: 0,
-                detail: "unique: nodes cannot expand \"\(key)\", because the payload is encoded; pass a literal key")
+                detail: "\(field): nodes cannot expand \"\(key)\", because the payload is encoded; pass a literal key")
         }
         return try body.mapChildren { name, value in
             if name == "payload" || name == "data" { return try encoded(value, forType: type) }

@@ -22,8 +22,10 @@ extension AttemptState {
             return result
         }
         try checkAttemptContinues()
-        if attempt.stopFlag.isSet, attempt.task.isRepeatable, steps?.running.isEmpty == true {
-            // Moving to another worker now is safe, while being killed inside the step would repeat it.
+        if attempt.stopFlag.isSet, attempt.task.isRepeatable, step.enclosing.isEmpty {
+            // Moving to another worker between steps is safe, while being killed inside a step would repeat it.
+            await waitForRunningSteps()
+            if steps?.running.isEmpty == false { throw CancellationError() }
             throw suspend(Later(.zero), isBinding: true)
         }
         steps?.running.insert(step.name)
@@ -92,12 +94,17 @@ extension AttemptState {
         steps?.sleepEnds.append(end)
         await letSiblingsReachTheirSteps()
         // A sleep inside a step would wait for that step.
-        while steps?.running.isEmpty == false, step.enclosing.isEmpty, !Task.isCancelled {
-            await Task.sleepUnlessCancelled(for: Self.catchUpInterval)
-        }
+        if step.enclosing.isEmpty { await waitForRunningSteps() }
         // Of several concurrent sleeps, the one that ends first wakes the task.
         let now = await attempt.client.cluster.unixMilliseconds
         throw suspend(Later(min(.milliseconds((steps?.sleepEnds.min() ?? end) - now), Self.maxSleep)), isBinding: true)
+    }
+
+    /// Lets the steps of other child tasks finish before the task is suspended, which would interrupt them.
+    private func waitForRunningSteps() async {
+        while steps?.running.isEmpty == false, !Task.isCancelled {
+            await Task.sleepUnlessCancelled(for: Self.catchUpInterval)
+        }
     }
 
     /// Decides which failures the next attempt replays.

@@ -82,6 +82,8 @@ private actor ChunkCollector<Parameters: TaskParameters> {
     private var flushTimer: Task<Void, Never>?
     /// The continuation of each task that is waiting for its result, keyed by `Member.id`.
     private var continuations: [Int: CheckedContinuation<Parameters.Output, any Error>] = [:]
+    /// The tasks of running chunks that were cancelled. Their attempts end only with the call, which still works on them.
+    private var cancelled: Set<Int> = []
     /// The running handler calls, each keyed by the `Member.id` of the first task in its chunk.
     private var running: [Int: (members: [Int], work: Task<Void, Never>)] = [:]
 
@@ -116,16 +118,17 @@ private actor ChunkCollector<Parameters: TaskParameters> {
         }
     }
 
-    /// Removes a cancelled task from its chunk. A running handler call is cancelled once every task in its chunk has
-    /// been cancelled.
+    /// Removes a cancelled task from its chunk, unless that is running. A running handler call is cancelled once every task
+    /// in its chunk has been cancelled.
     private func cancelChunkMember(withID id: Int) {
-        waiting.removeAll { $0.id == id }
-        if waiting.isEmpty { flushTimer?.cancel() }
-        continuations.removeValue(forKey: id)?.resume(throwing: CancellationError())
-        for (members, work) in running.values
-        where members.contains(id) && !members.contains(where: continuations.keys.contains) {
-            work.cancel()
+        guard let (members, work) = running.values.first(where: { $0.members.contains(id) }) else {
+            waiting.removeAll { $0.id == id }
+            if waiting.isEmpty { flushTimer?.cancel() }
+            continuations.removeValue(forKey: id)?.resume(throwing: CancellationError())
+            return
         }
+        cancelled.insert(id)
+        if members.allSatisfy(cancelled.contains) { work.cancel() }
     }
 
     private func runWaitingTasksUnlessCancelled() {
@@ -165,7 +168,9 @@ private actor ChunkCollector<Parameters: TaskParameters> {
     private func deliverResults(to members: [Member], results: [Result<Parameters.Output, any Error>]) {
         if let first = members.first { running[first.id] = nil }
         for (member, result) in zip(members, results) {
-            continuations.removeValue(forKey: member.id)?.resume(with: result)
+            let isCancelled = cancelled.remove(member.id) != nil
+            continuations.removeValue(forKey: member.id)?.resume(
+                with: isCancelled ? .failure(CancellationError()) : result)
         }
     }
 }

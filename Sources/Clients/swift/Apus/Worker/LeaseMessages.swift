@@ -44,7 +44,9 @@ struct LeaseResponseBody {
             do {
                 let task = try ReceivedTask(members["task"]?.members ?? [])
                 leases.append(
-                    GrantedLease(lease: lease, task: task, isPrefetched: members["prefetched"]?.description == "true"))
+                    GrantedLease(
+                        lease: lease, task: task, isPrefetched: members["prefetched"]?.description == "true",
+                        maxRunning: members["max_running"].flatMap { Int($0.description) }))
             } catch let error as DecodingError {
                 let message = "the worker cannot read this task: \(error.description(root: "task"))"
                 unreadable.append(
@@ -58,6 +60,8 @@ struct GrantedLease: Sendable {
     let lease: String
     let task: ReceivedTask
     let isPrefetched: Bool
+    /// Nil unless the task is suspected of crashing workers. See `RunLimit`.
+    var maxRunning: Int?
 }
 
 /// A task as a worker receives it. The values of users remain JSON text until a handler needs them.

@@ -89,7 +89,8 @@ public struct Worker: Sendable {
 
     private func makeSessions() -> [WorkerSession] {
         let client = Client(cluster: nodes, codec: codec)
-        return workersByChunkSize.map { WorkerSession(of: $0, client: client) }
+        let limit = RunLimit()
+        return workersByChunkSize.map { WorkerSession(of: $0, client: client, runLimit: limit) }
     }
 
     /// Copies of this worker that divide its handlers among them. One copy has the ordinary handlers. The handlers that

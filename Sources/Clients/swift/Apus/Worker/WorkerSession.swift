@@ -19,7 +19,7 @@ actor WorkerSession {
         /// The time at which the attempt times out or, if the attempt was stopped, the time of the stop. The handler
         /// may keep running after this time.
         var deadline: ContinuousClock.Instant
-        /// True if the lease was lost or timed out. The handler still occupies a slot.
+        /// True if the lease was lost, or its time to stop after a timeout is over. The handler still occupies a slot.
         var isLost = false
         var hasReturned = false
         var isReportedStuck = false
@@ -39,6 +39,7 @@ actor WorkerSession {
     private let nodes: HTTPTransport
     private let runner: AttemptRunner
     private let executor: HandlerExecutor
+    private let runLimit: RunLimit
     private var logger: Logger { worker.logger }
     /// The maximum number of outcomes in one request. This limit and `maxBytesPerRequest` are below the node's limits,
     /// so that one large result does not delay other outcomes.
@@ -55,6 +56,9 @@ actor WorkerSession {
     /// How long the next lease request waits for attempts that have just started, once a slot is free.
     private static let lingerTime = Duration.milliseconds(2)
 
+    /// How often a session checks the `RunLimit`, which other sessions change too.
+    private static let runLimitInterval = Duration.milliseconds(10)
+
     /// The range of seconds that a node has to respond once the `wait` of a lease request is over.
     private static let responseTimes = 3.0...10.0
     /// The range of seconds that a node has to record outcomes. The time doubles after each failure.
@@ -65,7 +69,13 @@ actor WorkerSession {
     private static let endPollInterval = Duration.milliseconds(250)
 
     /// The attempts of this worker, keyed by lease. A finished attempt stays until a node has acknowledged its outcome.
-    private var running: [String: RunningAttempt] = [:]
+    private var running: [String: RunningAttempt] = [:] {
+        didSet { runLimit.setAttemptCount(running.count - lostCount, of: ObjectIdentifier(self)) }
+    }
+    /// The number of attempts in `running` that are lost.
+    private var lostCount = 0
+    /// The tasks with `max_running` that wait for room.
+    private var suspects: [GrantedLease] = []
     private var outcomes: [PendingOutcome] = []
     private var isReporting = false
     private var prefetcher: Prefetcher
@@ -89,8 +99,9 @@ actor WorkerSession {
     nonisolated var unownedExecutor: UnownedSerialExecutor { LibraryExecutor.shared.asUnownedSerialExecutor() }
 
     /// - Parameter client: The client for handlers.
-    init(of worker: Worker, client: Client) {
+    init(of worker: Worker, client: Client, runLimit: RunLimit) {
         self.worker = worker
+        self.runLimit = runLimit
         nodes = worker.nodes.withOwnConnections()
         executor = HandlerExecutor(slots: worker.slots)
         runner = AttemptRunner(
@@ -109,6 +120,7 @@ actor WorkerSession {
         shutdownDeadline = end
         linger?.timer?.cancel()
         releasePrefetchedTasks()
+        releaseSuspects { _ in true }
         stopHoldingOutcomes()
         runner.stopFlag.set()
         Task.onLibraryThread { await self.cancelRequests(after: end) }
@@ -156,17 +168,16 @@ actor WorkerSession {
             if let shutdownDeadline, holding.isEmpty || .now >= shutdownDeadline {
                 return await releaseLeasesAndStop(heldLeases: holding)
             }
+            // A request for no tasks and without leases would deregister the worker.
+            if holding.isEmpty, suspects.isEmpty, runLimit.isActive {
+                startReporting()
+                await Task.sleepUnlessCancelled(for: Self.runLimitInterval)
+                continue
+            }
             do {
                 guard let response = try await requestLeases(heldLeases: holding) else { continue }
                 backoff = .milliseconds(50)
-                for stopped in response.stop {
-                    guard var attempt = running[stopped.lease] else { continue }
-                    if stopped.reason == "timeout" { attempt.timeoutFlag?.set() }
-                    attempt.work.cancel()
-                    attempt.deadline = min(attempt.deadline, .now)
-                    attempt.isLost = attempt.isLost || stopped.reason != "cancelled"
-                    running[stopped.lease] = attempt
-                }
+                for stopped in response.stop { stopAttempt(stopped) }
                 for (lease, outcome) in response.unreadable { enqueueOutcome(forLease: lease, outcome) }
                 startAttempts(response.leases)
                 newest = response.leases
@@ -185,18 +196,41 @@ actor WorkerSession {
         }
     }
 
+    /// Cancels a handler. Its lease stays listed until it has returned, because the next task of its key waits for that.
+    private func stopAttempt(_ stopped: LeaseResponseBody.StoppedLease) {
+        releaseSuspects { $0 == stopped.lease }
+        guard var attempt = running[stopped.lease], !attempt.isLost else { return }
+        if stopped.reason == "timeout" { attempt.timeoutFlag?.set() }
+        attempt.work.cancel()
+        attempt.deadline = min(attempt.deadline, .now)
+        attempt.isLost =
+            stopped.reason == "timeout"
+            ? attempt.deadline + Self.stuckHandlerThreshold < .now : stopped.reason != "cancelled"
+        if attempt.isLost {
+            lostCount += 1
+            runLimit.remove(stopped.lease)
+        }
+        running[stopped.lease] = attempt
+    }
+
+    private func forgetAttempt(_ lease: String) {
+        if running[lease]?.isLost == true { lostCount -= 1 }
+        running[lease] = nil
+        runLimit.remove(lease)
+    }
+
     private func requestLeases(heldLeases: [String]) async throws -> LeaseResponseBody? {
         let batch = isReporting || shutdownDeadline != nil ? [] : nextOutcomeBatch(maxCount: Self.maxOutcomesPerRequest)
         outcomes.removeFirst(batch.count)
         startReporting()
         let reported = Set(batch.map(\.lease))
         let holding = heldLeases.filter { !reported.contains($0) }
-        let lostCount = running.count { $0.value.isLost && !reported.contains($0.key) }
-        let capacity = shutdownDeadline == nil ? max(0, worker.slots - lostCount) : 0
+        let lostSlots = running.count { $0.value.isLost && !reported.contains($0.key) }
+        let capacity = shutdownDeadline == nil && !runLimit.isActive ? max(0, worker.slots - lostSlots) : 0
         var acknowledged: Set<String> = []
         defer {
             (leaseRequest, isPrefetchingAhead) = (nil, false)
-            for lease in acknowledged { running[lease] = nil }
+            for lease in acknowledged { forgetAttempt(lease) }
             outcomes += batch.filter { !acknowledged.contains($0.lease) }
             if acknowledged.count < batch.count || !isConnected { startReporting() }
         }
@@ -208,19 +242,22 @@ actor WorkerSession {
         let freeSlots = capacity > 0 ? max(0, worker.slots - busySlots) : 0
         // A handler that takes chunks already receives many tasks at once.
         let isChunked = worker.handlers.registrations.values.contains { $0.chunkSize > 1 }
-        let unstarted = prefetcher.waitingLeases
+        let (prefetched, waiting) = (prefetcher.waitingLeases, suspects.map(\.lease))
+        let unstarted = prefetched + waiting
         let room = Self.maxLeases - max(capacity, holding.count + unstarted.count)
-        let prefetch = (freeSlots > 0 || !unstarted.isEmpty) && !isChunked ? min(prefetcher.nextCount(), room) : 0
+        let prefetch =
+            (freeSlots > 0 || !prefetched.isEmpty) && capacity > 0 && !isChunked ? min(prefetcher.nextCount(), room) : 0
         let sentAt = ContinuousClock.now
         let request = try startLeaseRequest(
             heldLeases: unstarted + holding, unstartedCount: unstarted.count, capacity: capacity, prefetch: prefetch,
             outcomes: batch,
-            longPollSeconds: unstarted.isEmpty ? wait : 0)
+            longPollSeconds: prefetched.isEmpty && waiting.allSatisfy(runLimit.isReported) ? wait : 0)
         isConnected = false
-        (leaseRequest, mayBeGrantedTasks, isPrefetchingAhead) = (request, capacity > 0, !unstarted.isEmpty)
+        (leaseRequest, mayBeGrantedTasks, isPrefetchingAhead) = (request, capacity > 0, !prefetched.isEmpty)
         do {
             let response = try LeaseResponseBody(try await request.value)
             isConnected = true
+            waiting.forEach(runLimit.markReported)
             prefetcher.recordResponse(
                 response.leases, free: freeSlots, prefetch: prefetch, roundTripTime: .now - sentAt)
             acknowledged = Set((response.outcomes ?? []).filter { $0.error == nil }.map(\.lease))
@@ -278,15 +315,51 @@ actor WorkerSession {
 
     private func startAttempts(_ leases: [GrantedLease]) {
         guard !leases.isEmpty else { return }
-        guard shutdownDeadline == nil else {
+        let hadSuspects = !suspects.isEmpty
+        for leased in leases where shutdownDeadline == nil {
+            guard let most = leased.maxRunning else { continue }
+            runLimit.add(leased.lease, maxRunning: most)
+            suspects.append(leased)
+        }
+        if !hadSuspects, !suspects.isEmpty { Task.onLibraryThread { await self.startSuspectsWhenThereIsRoom() } }
+        guard shutdownDeadline == nil, !runLimit.isActive else {
+            releasePrefetchedTasks()
             // These leases stay out of `running`, because a request that lists a lease reports its start.
-            for leased in leases { enqueueOutcome(forLease: leased.lease, .released) }
+            for leased in leases where leased.maxRunning == nil || shutdownDeadline != nil {
+                enqueueOutcome(forLease: leased.lease, .released)
+            }
             return
         }
         prefetcher.hold(leases.filter(\.isPrefetched))
         for leased in leases where !leased.isPrefetched { startAttempt(leased) }
         startPrefetchedAttempts()
         startHoldTimer()
+    }
+
+    private func startSuspectsWhenThereIsRoom() async {
+        while !suspects.isEmpty {
+            if runLimit.hasRoom, hasFreeSlot {
+                startAttempt(suspects.removeFirst())
+            } else {
+                await Task.sleepUnlessCancelled(for: Self.runLimitInterval)
+            }
+        }
+    }
+
+    private func releaseSuspects(where isReleased: (_ lease: String) -> Bool) {
+        for lease in suspects.map(\.lease) where isReleased(lease) {
+            runLimit.remove(lease)
+            enqueueOutcome(forLease: lease, .released)
+        }
+        suspects.removeAll { isReleased($0.lease) }
+    }
+
+    /// Tells the cluster that a suspect starts, so that a crash is counted against it however soon it happens.
+    private func reportStart(ofSuspect lease: String) async {
+        let body = Data(#"{"lease_seconds":\#(worker.leaseDuration.seconds)}"#.utf8)
+        let request = ClusterRequest("POST", "/api/leases/\(lease)/extend", body)
+        // If this fails, the next lease request reports the start.
+        _ = await start(request, timeoutSeconds: Self.responseTimes.upperBound).result
     }
 
     private func startHoldTimer() {
@@ -324,7 +397,8 @@ actor WorkerSession {
         linger = Linger(leases: Set(leases.map(\.lease)))
         defer { linger = nil }
         let deadline = ContinuousClock.now + (prefetcher.hasShortTasks && !leases.isEmpty ? Prefetcher.holdTime : .zero)
-        while !isRequestDue, shutdownDeadline == nil, .now < deadline || prefetcher.nextExpiry != nil {
+        while !isRequestDue, shutdownDeadline == nil, suspects.isEmpty, .now < deadline || prefetcher.nextExpiry != nil
+        {
             await sleepWhileLingering(for: Self.urgentOutcomeDelay)
             guard !isRequestDue, linger?.hasUrgentOutcome == true else { continue }
             linger?.hasUrgentOutcome = false
@@ -346,7 +420,9 @@ actor WorkerSession {
     }
 
     private func startPrefetchedAttempts() {
-        while hasFreeSlot, shutdownDeadline == nil, let next = prefetcher.takeNext() { startAttempt(next) }
+        while hasFreeSlot, shutdownDeadline == nil, !runLimit.isActive, let next = prefetcher.takeNext() {
+            startAttempt(next)
+        }
     }
 
     private func startAttempt(_ leased: GrantedLease) {
@@ -357,6 +433,7 @@ actor WorkerSession {
         running[leased.lease] = RunningAttempt(
             task: leased.task.id, interruption: .interruption(of: leased), timeoutFlag: timeoutFlag,
             work: Task(executorPreference: executor) { @Sendable [runner, executor] in
+                if leased.maxRunning != nil { await self.reportStart(ofSuspect: leased.lease) }
                 let start = ContinuousClock.now
                 let outcome = await runner.run(leased).encodedJSON(lease: leased.lease)
                 let duration = ContinuousClock.now - start
@@ -446,7 +523,7 @@ actor WorkerSession {
                 ).outcomes
                 let acknowledged = Set(acknowledgments.filter { $0.error == nil }.map(\.lease))
                 outcomes.removeAll { acknowledged.contains($0.lease) }
-                for lease in acknowledged { running[lease] = nil }
+                for lease in acknowledged { forgetAttempt(lease) }
                 (backoff, timeoutSeconds) = (.milliseconds(50), Self.reportTimes.lowerBound)
                 if acknowledged.count == batch.count { continue }
             } catch let error as Refused {
@@ -470,8 +547,7 @@ actor WorkerSession {
     private func replaceRejectedOutcome(_ outcome: PendingOutcome, rejection error: Refused) {
         outcomes.removeFirst()
         guard let replacement = outcome.replacement(after: error) else {
-            running[outcome.lease] = nil
-            return
+            return forgetAttempt(outcome.lease)
         }
         outcomes.insert(replacement, at: 0)
     }

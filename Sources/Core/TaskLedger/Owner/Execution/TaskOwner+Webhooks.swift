@@ -41,7 +41,6 @@ extension TaskOwner {
                 let delivery = record.makeWebhookTask(at: now)
             else { continue }
             recordWebhookTask(delivery, forFinishedTask: id, inLedgerAt: index)
-            meters.recordArrival(inQueue: delivery.spec.queue, at: now)
         }
         pendingCallbacks.removeAll()
     }

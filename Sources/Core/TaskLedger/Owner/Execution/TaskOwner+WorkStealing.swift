@@ -112,9 +112,6 @@ extension TaskOwner {
     public mutating func recordAttemptsStarted(_ attempts: [AttemptID], at now: Instant, timestamp: Timestamp) {
         for attempt in attempts where lease(of: attempt)?.isStarted == false {
             if let index = ledgerIndex(of: attempt.ledger) {
-                if let record = task(attempt.id) {
-                    meters.recordAttemptStart(of: record, attemptNumber: record.attempts, at: now)
-                }
                 appendEvent(.started(attempt.id, attempt.token, at: timestamp), inLedgerAt: index)
             }
         }

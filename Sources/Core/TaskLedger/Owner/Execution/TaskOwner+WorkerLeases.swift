@@ -52,7 +52,6 @@ extension TaskOwner {
             if leaseRequest.isFixed {
                 lease.deadline = now + .milliseconds(Int64(leaseRequest.leaseMilliseconds))
                 assignment.firstLeasedAt = record.firstLeasedAt ?? timestamp
-                meters.recordAttemptStart(of: record, attemptNumber: record.attempts + 1, at: now)
             }
             assignment.maxRunning = record.maxRunningOnWorker
             // Further tasks would only wait in the worker, while other workers could run them.

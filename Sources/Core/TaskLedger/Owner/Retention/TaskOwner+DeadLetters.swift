@@ -82,7 +82,7 @@ extension TaskOwner {
     public mutating func retryOrPurgeDeadLetters(
         progress: inout BulkChangeProgress, isPurge: Bool, at now: Instant, timestamp: Timestamp,
         makeRequestID: () -> UInt64,
-        where matches: (TaskRecord) -> Bool
+        where matches: (TaskRecord, _ workflow: TaskRecord?) -> Bool
     ) {
         var remaining =
             progress.readsErrors ? min(settings.tasksPerSlice, Limits.deadLettersPerSlice) : settings.tasksPerSlice
@@ -101,7 +101,9 @@ extension TaskOwner {
                 guard deadLetter <= end else { break }
                 remaining -= 1
                 progress.last = deadLetter
-                guard let record = ledgers[index].primary.state[deadLetter.id], matches(record) else { continue }
+                guard let record = ledgers[index].primary.state[deadLetter.id],
+                    matches(record, record.spec.workflow.flatMap { ledgers[index].primary.state[$0.workflow] })
+                else { continue }
                 guard !isPurge else {
                     progress.incrementCount(
                         for: ledgers[index].primary.isCongested ? .full : purgeDeadLetter(record, inLedgerAt: index))

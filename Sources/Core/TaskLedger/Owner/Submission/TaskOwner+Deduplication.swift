@@ -82,6 +82,11 @@ extension TaskOwner {
             }
         guard let kept else { return nil }
         var change = Amendment(binding: makeKeyBinding(of: spec, to: kept, at: now))
+        // The first plain request leaves its payload in a reservation, in case the step's workflow withdraws the step.
+        let reservation = ledgers[index].primary.state[spec.reservedClaim.reservationID(of: kept)]
+        if let reservation, reservation.spec.isReservation, reservation.spec.unique?.count == 1, !spec.isReservation {
+            amendTask(reservation.id, Amendment(payload: .replaced(spec.payload)), inLedgerAt: index)
+        }
         if spec.isSignal, let unfinished {
             markSignalAwaited(kept)
             // Extend the signal's expiry, because the signal must exist for as long as any task waits for it.

@@ -127,7 +127,6 @@ extension TaskOwner {
         // whichever nodes generated them. A resent message is still recognized, by its idempotency key.
         let id = spec.isFIFOMessage ? ledgers[index].primary.state.tasks.newest.map(id.advanced) ?? id : id
         acceptKeyedTask(Acceptance(id: id, spec: spec, at: now), inLedgerAt: index)
-        meters.recordArrival(inQueue: spec.queue, at: now)
         return .accepted(id)
     }
 
@@ -151,7 +150,6 @@ extension TaskOwner {
         if let shortage = capacityRejection(for: specs, inLedgerAt: index, at: now) { throw shortage }
         guard firstQueueWithoutCapacity(for: specs) == nil else { return .queueFull(ids[0]) }
         acceptAtomically(zip(ids, specs).map { Acceptance(id: $0, spec: $1, at: now) }, inLedgerAt: index)
-        meters.recordArrivals(specs, at: now)
         return .accepted(ids[0])
     }
 

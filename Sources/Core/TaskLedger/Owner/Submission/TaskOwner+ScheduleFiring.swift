@@ -174,7 +174,6 @@ extension TaskOwner {
             }
         }
         appendEvent(.accepted(Acceptance(id: taskID, spec: spec, at: now)), inLedgerAt: index)
-        meters.recordArrival(inQueue: spec.queue, at: now)
         ledgers[index].primary.whenCommitted(.accepted(request: requestID))
         return .decided(.fired(taskID))
     }

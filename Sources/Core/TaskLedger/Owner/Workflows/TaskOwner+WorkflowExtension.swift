@@ -77,7 +77,6 @@ extension TaskOwner {
             // If a new step waits for a step group, evaluate the workflow again, because that group may already have
             // finished.
             if specs.contains(where: { $0.join != nil }) { dirtyWorkflows.insert(workflowID) }
-            meters.recordArrivals(specs, at: now)
         }
         if let gate {
             let token = FencingToken(run: gate.run, term: Term(0), attempt: 1)

@@ -70,8 +70,6 @@ extension SubmissionParser {
     /// derived from the task's queue, type and deduplication key.
     mutating func applyUniqueFields(_ fields: UniqueFields) {
         var unique = fields.value
-        guard let key = expandPlaceholders(in: unique.key) else { return }
-        unique.key = key
         if let align = fields.align {
             if hasNonNullValue(.delay) || hasNonNullValue(.runAt) {
                 reader.reportError(
@@ -97,17 +95,14 @@ extension SubmissionParser {
             spec.wrapPayloadInArray()
         }
         spec.unique = unique
-        spec.orderingKey = spec.derivedOrderingKey(forUniqueKey: key)
+        spec.orderingKey = spec.derivedOrderingKey(forUniqueKey: unique.key)
     }
 
-    /// Returns the key with its placeholders replaced by payload values. Nil if an error was reported.
-    private mutating func expandPlaceholders(in key: String) -> String? {
-        guard !keyContext.isInSubscription else { return key }
-        do throws(KeyTemplate.Failure) {
-            return try KeyTemplate(key).rendered(payload: spec.payload, maxBytes: Limits.keyBytes)
-        } catch {
-            reader.reportError(at: "/unique/key", error.detail)
-            return nil
+    /// Replaces the placeholders in the task's keys. Those of a subscription refer to a message, which is not known yet.
+    mutating func renderKeys(payload: [UInt8]) {
+        guard !keyContext.isInSubscription else { return }
+        do throws(InvalidKey) { try spec.renderKeys(payload: payload) } catch {
+            reader.reportError(at: error.field == "unique" ? "/unique/key" : "/\(error.field)", error.failure.detail)
         }
     }
 }
@@ -116,7 +111,7 @@ extension KeyTemplate.Failure {
     /// The error message, whose subject is the key.
     var detail: String {
         switch self {
-        case .missingValue(let path): "refers to \(quoted(path)), which is not a field of the payload"
+        case .missingValue(let path): "refers to \(quoted(path)), which is not a field of the payload, or is null"
         case .invalidLength(let maxBytes): "must be 1 to \(maxBytes) bytes long after payload values are substituted"
         case .reserved: "must not start with U+0000, which is reserved for internal keys"
         }

@@ -97,7 +97,7 @@ struct SubmissionParser {
         while let key = try reader.parser.readNextKey(isFirst: &isFirst) { try readField(named: key) }
         applyDefaults()
         validateFieldCombinations()
-        if unique != nil || spec.orderingKey != nil { applyKeys() }
+        if unique != nil || spec.orderingKey != nil || spec.fairnessKey != nil { applyKeys() }
         if spec.type.hasPrefix(TaskSpec.reservedTypePrefix) { validateReservedType() }
         applyIdempotencyFields()
         return reader.errors.isEmpty ? .spec(spec) : .invalid(reader.errors)
@@ -140,7 +140,7 @@ struct SubmissionParser {
         if reader.parser.bytes[reader.parser.position - 1] != UInt8(ascii: "l") { setFields.append(field) }
     }
 
-    /// Validates and applies `ordering_key` and `unique`.
+    /// Validates and applies `ordering_key`, `fairness_key` and `unique`.
     private mutating func applyKeys() {
         keyContext.hasDependencies = !spec.dependencies.isEmpty
         if let conflict = keyContext.conflict(
@@ -148,7 +148,9 @@ struct SubmissionParser {
         {
             return reader.reportError(at: conflict.pointer, conflict.detail)
         }
+        let submittedPayload = spec.payload
         if let unique { applyUniqueFields(unique) }
+        renderKeys(payload: submittedPayload)
         // Only a plain submission can be stored at its key's home. It would be merged on arrival there, which is too
         // early if it has dependencies.
         let isPlain = keyContext.source == .submission && !keyContext.isInSubscription

@@ -8,7 +8,7 @@ struct KeyModel: Hashable {
 
     private(set) var tasks: [KeyModelTask] = []
     var tenantConcurrency: Int?
-    var cancelledWorkflows: Set<Int> = []  // Bound: one entry per workflow of a test run.
+    private(set) var cancelledWorkflows: Set<Int> = []  // Bound: one entry per workflow of a test run.
     /// Each key's unfinished tasks, in the order in which they run.
     private var queues: [Key: [Int]] = [:]  // Bound: one entry per key.
     private var periodHolders: [Key: Int] = [:]  // Bound: one entry per key.
@@ -19,7 +19,7 @@ struct KeyModel: Hashable {
 
     func isReady(_ index: Int) -> Bool {
         let task = tasks[index]
-        return task.isWaiting && !task.awaitsParent && !task.request.isDelayed
+        return task.isWaiting && !task.awaitsParent && !task.request.isDelayed && task.keyState != .promised
             && task.key.map { task.claimsKey ? task.keyState == .granted : queues[$0]?.first == index } ?? true
     }
 
@@ -32,8 +32,11 @@ struct KeyModel: Hashable {
     /// Returns whether a retry of a plain `replace` task must be refused, because it would undo a newer task's work.
     func isSuperseded(_ index: Int) -> Bool {
         tasks[index].key == .replace && tasks[index].source == .plain
-            && tasks[(index + 1)...].contains {
-                $0.key == .replace && $0.mergedInto == nil
+            && tasks.indices.filter { tasks[$0].predecessor ?? $0 > tasks[index].predecessor ?? index }.map {
+                tasks[$0]
+            }
+            .contains {
+                $0.key == .replace && $0.exists && $0.mergedInto == nil
                     && (!$0.status.isFinal || ($0.claimsKey ? $0.hadOwnOutcome : $0.hasStarted))
             }
     }
@@ -70,6 +73,30 @@ struct KeyModel: Hashable {
         }
     }
 
+    /// Also adds a possible successor for each step, so that all states number their tasks alike.
+    mutating func cancelWorkflow(_ workflow: Int) {
+        cancelledWorkflows.insert(workflow)
+        for step in steps(of: workflow) where !tasks[step].status.isFinal && tasks[step].key?.isUnique == true {
+            var task = KeyModelTask(source: .plain, request: KeyModelTask.Request(payloads: []))
+            (task.key, task.tenant, task.keyState, task.predecessor) = (
+                tasks[step].key, tasks[step].tenant, .absent, step
+            )
+            tasks[step].successor = tasks.count
+            tasks.append(task)
+        }
+    }
+
+    /// Cancels a step of a cancelled workflow. The requests that were merged into it take its place.
+    private mutating func withdraw(_ step: Int) {
+        if let successor = tasks[step].successor, let key = tasks[step].key, !tasks[step].otherPayloads.isEmpty {
+            tasks[successor].request = tasks[step].request
+            (tasks[successor].request.payloads, tasks[successor].keyState) = (tasks[step].otherPayloads, .promised)
+            queues[key] = queues[key]?.map { $0 == step ? successor : $0 }
+            if periodHolders[key] == step { periodHolders[key] = successor }
+        }
+        cancel(step)
+    }
+
     /// Retries a task or, if it is a step, all unsuccessful steps of its workflow.
     mutating func retry(_ retried: Int) {
         for index in tasks[retried].retriedWorkflow.map({ steps(of: $0) }) ?? [retried]
@@ -78,7 +105,7 @@ struct KeyModel: Hashable {
             task.request = KeyModelTask.Request(payloads: task.request.payloads)
             (task.status, task.keyState, task.awaitsParent) = (.waiting, .unclaimed, task.parent != nil)
             (task.isManualRetry, task.hasUsedAutomaticRetry, task.isCancelRequested) = (true, false, false)
-            task.outcomeSource = nil
+            (task.outcomeSource, task.otherPayloads) = (nil, [])
             tasks[index] = task
             if !task.claimsKey { joinQueue(index) }
         }
@@ -116,7 +143,10 @@ struct KeyModel: Hashable {
         }
         let request = tasks[index].request
         tasks[index].keyState = .merged(into: other)
-        if key == .replace { tasks[other].request = request }
+        if key == .replace { (tasks[other].request, tasks[other].otherPayloads) = (request, request.payloads) }
+        if key == .append || !tasks[index].claimsKey && tasks[other].otherPayloads.isEmpty {
+            tasks[other].otherPayloads += request.payloads
+        }
         if key == .append {
             tasks[other].request.payloads += request.payloads
             if request.expiry == .unset { tasks[other].request.expiry = .unset }
@@ -126,7 +156,7 @@ struct KeyModel: Hashable {
     private func taskAcceptingDuplicates(of key: Key) -> Int? {
         if key.hasPeriod { return periodHolders[key] }
         guard key.isUnique, let index = queues[key]?.last, case let last = tasks[index], !last.isCancelRequested,
-            last.request.expiry != .elapsed
+            last.request.expiry != .elapsed, last.keyState != .promised
         else { return nil }
         return key == .untilEnd || last.isUnstarted && !(key.mergesPayloads && last.keyState == .granted) ? index : nil
     }
@@ -196,8 +226,9 @@ struct KeyModel: Hashable {
             if firingTimers, task.request.isDelayed { allow { $0.tasks[index].request.isDelayed = false } }
             if firingTimers, task.request.expiry == .running { allow { $0.tasks[index].request.expiry = .elapsed } }
             guard task.isWaiting else { continue }
+            if task.keyState == .promised { allow { $0.tasks[index].keyState = .queued } }
             if task.request.expiry == .elapsed, !task.isMergingPayload { allow { $0.finish(index, as: .expired) } }
-            if let workflow = task.workflow, cancelledWorkflows.contains(workflow) { allow { $0.cancel(index) } }
+            if let workflow = task.workflow, cancelledWorkflows.contains(workflow) { allow { $0.withdraw(index) } }
             if task.awaitsParent, let parent = task.parent {
                 if tasks[parent].status == .completed { allow { $0.tasks[index].awaitsParent = false } }
                 if tasks[parent].status.isUnsuccessful { allow { $0.cancel(index) } }
@@ -215,7 +246,11 @@ struct KeyModel: Hashable {
     private mutating func passOutcome(of other: Int, toDuplicate index: Int) {
         switch (tasks[other].status, tasks[index].key?.mergesPayloads == true) {
         case (.completed, _), (.failed, false): finish(index, as: tasks[other].status, outcomeSource: other)
-        case (_, true): finish(index, as: .cancelled)
+        case (_, true):
+            guard let successor = tasks[other].successor, tasks[successor].exists else {
+                return finish(index, as: .cancelled)
+            }
+            tasks[index].keyState = .merged(into: successor)
         case (_, false): tasks[index].keyState = .unclaimed
         }
     }

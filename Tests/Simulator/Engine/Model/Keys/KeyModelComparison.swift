@@ -18,6 +18,8 @@ final class KeyModelComparison {
     private(set) var leases: [Int: WorkerLease] = [:]  // Bound: one entry per task of a test run.
     /// The IDs that plain submissions returned.
     var returnedIDs: [Int: String] = [:]  // Bound: one entry per task of a test run.
+    /// A successor has the metadata of its withdrawn step, so only its ID identifies it.
+    private var successors: [TaskID: Int] = [:]  // Bound: one entry per task of a test run.
     private var outcomeSources: [Int: (run: UInt32, source: Int?)] = [:]  // Bound: one entry per task of a test run.
 
     init(_ cluster: APICluster) { self.cluster = cluster }
@@ -60,6 +62,7 @@ final class KeyModelComparison {
 
     private static func predictObservations(in state: KeyModel) -> [Observation] {
         state.tasks.enumerated().map { index, task -> Observation in
+            if task.keyState == .absent { return .missing }
             if task.status.isFinal { return .finished(status: task.status.rawValue, outcomeSource: task.outcomeSource) }
             if task.status == .running { return .running }
             if let other = task.mergedInto { return .merged(into: other) }
@@ -70,9 +73,13 @@ final class KeyModelComparison {
     private func observeTasks() throws -> [Observation] {
         var query = TaskQuery(limit: Limits.pageTasks)
         query.queue = KeyModelTask.queue
+        for (index, task) in states[0].tasks.enumerated() {
+            guard let step = task.predecessor.flatMap({ snapshots[$0] }) else { continue }
+            successors[TaskID(successorOf: step.id, run: step.run)] = index
+        }
         snapshots = [:]
         for task in try cluster.callService({ [query] in await $0.tasks.tasks(matching: query) }).tasks {
-            guard let index = Self.index(of: task.spec), snapshots.updateValue(task, forKey: index) == nil else {
+            guard let index = index(of: task.id, task.spec), snapshots.updateValue(task, forKey: index) == nil else {
                 throw APICluster.Failure("the list has the extra task \(task.id) with \(task.spec.labels)")
             }
         }
@@ -106,7 +113,9 @@ final class KeyModelComparison {
 
     private func index(ofTask id: TaskID) -> Int? { snapshots.first { $0.value.id == id }?.key }
 
-    private static func index(of spec: TaskSpec) -> Int? { spec.labels["index"].flatMap { Int($0) } }
+    private func index(of id: TaskID, _ spec: TaskSpec) -> Int? {
+        successors[id] ?? spec.labels["index"].flatMap { Int($0) }
+    }
 
     // MARK: Leases
 
@@ -123,7 +132,7 @@ final class KeyModelComparison {
     }
 
     private func verifyAndRecordLease(_ task: LeasedTask) throws -> Int {
-        guard let index = Self.index(of: task.spec), states[0].mayLease(index) else {
+        guard let index = index(of: task.lease.attempt.id, task.spec), states[0].mayLease(index) else {
             throw APICluster.Failure("t\(task.spec.labels["index"] ?? "?") was leased, but must not run now")
         }
         let (payload, expected) = (

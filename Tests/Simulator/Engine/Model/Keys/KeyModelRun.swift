@@ -11,7 +11,7 @@ package final class KeyModelRun {
     }
 
     private static let weights: [(Action, Int)] = [
-        (.submit, 36), (.complete, 18), (.fail, 12), (.cancelTask, 7), (.cancelWorkflow, 2), (.retry, 12),
+        (.submit, 36), (.complete, 18), (.fail, 12), (.cancelTask, 7), (.cancelWorkflow, 5), (.retry, 12),
         (.changeLimit, 6),
         (.advanceTime, 3), (.failover, 2), (.gracefulRestart, 1), (.restore, 2),
     ]
@@ -117,7 +117,7 @@ package final class KeyModelRun {
         case .cancelWorkflow:
             guard let workflow = pickRunningWorkflow() else { return false }
             try send("DELETE", "/api/workflows/\(workflowID(workflow))", note: "cancel the workflow of t\(workflow)")
-            comparison.applyToModel { _ = $0.cancelledWorkflows.insert(workflow) }
+            comparison.applyToModel { $0.cancelWorkflow(workflow) }
         case .retry: return try retryIfPossible()
         case .changeLimit: try changeLimit()
         case .advanceTime:

@@ -24,6 +24,8 @@ struct KeyModelTask: Hashable {
     enum KeyState: Hashable {
         case unclaimed, queued, granted
         case merged(into: Int)
+        /// A possible successor that does not exist, and one that has its place but has not been created yet.
+        case absent, promised
     }
 
     let source: Source
@@ -45,6 +47,11 @@ struct KeyModelTask: Hashable {
     var isCancelRequested = false
     /// The task whose attempt produced this task's result or error.
     var outcomeSource: Int?
+    /// The payloads of other requests that would run if the task's workflow withdrew it.
+    var otherPayloads: [Int] = []
+    /// The task that would have those payloads, and for that task, the withdrawn one.
+    var successor: Int?
+    var predecessor: Int?
 
     /// Whether the task joins its key's queue only after its dependencies, and keeps its ID if it is a duplicate.
     var claimsKey: Bool { source == .dependent ? key?.isUnique == true : source != .plain && key != nil }
@@ -52,7 +59,7 @@ struct KeyModelTask: Hashable {
     var retriedWorkflow: Int? { source == .subscription ? nil : workflow }
     var mergedInto: Int? { if case .merged(let other) = keyState { other } else { nil } }
     /// False for a plain submission that was merged, because it has no task of its own.
-    var exists: Bool { claimsKey || mergedInto == nil }
+    var exists: Bool { claimsKey || mergedInto == nil && keyState != .absent }
     var isWaiting: Bool { status == .waiting && exists }
     var isUnstarted: Bool { !hasStarted && !isManualRetry }
     /// Whether the task's request may still change, or has become part of another task's request.

@@ -1,26 +1,30 @@
-import ApusClientCommands
 import ApusEventLoop
+import ApusNodeCore
 import ApusPrimitives
+import ApusRegistry
 import Glibc
+import Logging
 
 /// Detects the address at which other nodes reach this node, for `--advertise auto`.
 ///
 /// The result is the local address that routes to the registry or the seeds, which all nodes share. A container in two
 /// networks has two addresses, and only one of them leads to its peers.
-enum AdvertiseAddress {
-    static let automatic = "auto"
+package enum AdvertiseAddress {
+    struct Ambiguous: Error, CustomStringConvertible {
+        let description: String
+    }
+
+    package static let automatic = "auto"
 
     private static let detectionTimeout = Duration.seconds(30)
-    private static let retryInterval = Duration.milliseconds(500)
+    private static let retryMicroseconds: UInt32 = 500_000
 
-    /// Returns the address to advertise. Throws if it is still ambiguous after `detectionTimeout`.
+    /// Returns the address to advertise. Blocks the thread, and throws if it is still ambiguous after `detectionTimeout`.
     ///
     /// - Parameters:
     ///   - sharedEndpoints: The addresses of the registry and the seeds.
     ///   - isIPv4Only: True if this node listens only on IPv4.
-    static func detectLocalAddress(routingTo sharedEndpoints: [Address], ipv4Only isIPv4Only: Bool) async throws
-        -> String
-    {
+    static func detectLocalAddress(routingTo sharedEndpoints: [Address], ipv4Only isIPv4Only: Bool) throws -> String {
         let deadline = ContinuousClock.now + detectionTimeout
         while true {
             let candidates = localInterfaceAddresses().filter {
@@ -40,11 +44,12 @@ enum AdvertiseAddress {
             if sharedEndpoints.isEmpty || candidates.isEmpty { return candidates.first ?? "127.0.0.1" }
             // Retry, because a container's name resolves only once that container is running.
             guard .now < deadline else {
-                throw CommandFailure(
-                    "--advertise auto: cannot choose among the addresses \(candidates.joined(separator: ", ")), because neither the "
+                throw Ambiguous(
+                    description:
+                        "--advertise auto: cannot choose among the addresses \(candidates.joined(separator: ", ")), because neither the "
                         + "Redis host nor a seed can be resolved and routed to; pass --advertise IP")
             }
-            try await Task.sleep(for: retryInterval)
+            usleep(retryMicroseconds)
         }
     }
 
@@ -83,5 +88,16 @@ enum AdvertiseAddress {
             if isFound { found.append(host) }
         }
         return found
+    }
+}
+
+extension NodeConfiguration {
+    mutating func resolveAdvertisedHost(redis: RedisURL?, logger: Logger) throws {
+        guard advertise == AdvertiseAddress.automatic else { return }
+        guard peer.isWildcard else { return advertise = peer.host }
+        let sharedEndpoints = (redis.map { [Address(host: $0.host, port: $0.port)] } ?? []) + seeds.map(\.name)
+        advertise = try AdvertiseAddress.detectLocalAddress(
+            routingTo: sharedEndpoints, ipv4Only: peer.host == "0.0.0.0")
+        logger.info("detected the address to advertise", metadata: ["host": "\(advertise)"])
     }
 }

@@ -1,4 +1,4 @@
-import ApusClientCommands
+import ApusEventLoop
 import ApusNodeCore
 import ApusPrimitives
 import Dispatch

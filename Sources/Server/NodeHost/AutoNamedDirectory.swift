@@ -1,6 +1,6 @@
-import ApusEventLoop
+package import ApusEventLoop
 import ApusJournal
-import ApusNodeCore
+package import ApusNodeCore
 import ApusPrimitives
 import Foundation
 
@@ -14,7 +14,7 @@ import Foundation
 /// Subdirectories with an older configuration belong to removed nodes and cannot bootstrap a cluster. If all
 /// subdirectories are locked, the node creates a new one with a random name. The name is random because the node cannot
 /// know yet which names are in use.
-struct AutoNamedDirectory {
+package struct AutoNamedDirectory {
     /// The value of `--name` that requests a generated name.
     static let automatic = "auto"
 
@@ -61,7 +61,7 @@ struct AutoNamedDirectory {
         return AutoNamedDirectory(name: name, path: path, lock: try DirectoryLock(path))
     }
 
-    static func containsNodeData(_ directory: String) -> Bool {
+    package static func containsNodeData(_ directory: String) -> Bool {
         // Dropped: the error, because no node can use a path that is not a readable directory.
         DataDirectoryRepair.isDataDirectory(containing: (try? DiskVolume(directory).listFileNames()) ?? [])
     }
@@ -79,7 +79,7 @@ struct AutoNamedDirectory {
 extension NodeConfiguration {
     /// Determines the final name and data directory. Returns the directory lock for `--name auto`, and nil for a node
     /// with an explicit name.
-    mutating func resolveNameAndDirectory(warnings: inout [String]) throws -> DirectoryLock? {
+    package mutating func resolveNameAndDirectory(warnings: inout [String]) throws -> DirectoryLock? {
         guard name.rawValue == AutoNamedDirectory.automatic else {
             // If the data directory has a subdirectory with this node's name and data, use that subdirectory. This
             // happens when a node first ran with `--name auto` and is now started with the generated name.

@@ -6,26 +6,32 @@ import Glibc
 ///
 /// Changes are detected by comparing contents, because orchestrators swap symbolic links and preserve modification
 /// times.
-struct WatchedFiles: Sendable {
+package struct WatchedFiles: Sendable {
     /// The bytes of each file, in the order of `paths`.
-    typealias Contents = [[UInt8]]
+    package typealias Contents = [[UInt8]]
     private typealias Reads = AsyncStream<Result<Contents, Unreadable>>
 
-    struct Unreadable: Error, Equatable, CustomStringConvertible {
-        let description: String
+    package struct Unreadable: Error, Equatable, CustomStringConvertible {
+        package let description: String
     }
 
     static let maxFileBytes = SettingFile.maxBytes
 
     /// Accessing this property makes the process ignore SIGHUP. It is a static constant so that `signal` is called only
     /// once. A later call would remove the SIGHUP handler that Dispatch installs for its signal sources.
-    static let ignoreHangUp: Void = { signal(SIGHUP, SIG_IGN) }()
+    package static let ignoreHangUp: Void = { signal(SIGHUP, SIG_IGN) }()
 
     let paths: [String]
+    let reloadsOnHangUp: Bool
     var interval = Duration.seconds(10)
 
+    package init(paths: [String], reloadsOnHangUp: Bool = true) {
+        self.paths = paths
+        self.reloadsOnHangUp = reloadsOnHangUp
+    }
+
     /// Reads the files synchronously on the caller's thread, as needed at startup.
-    func read() throws(Unreadable) -> Contents {
+    package func read() throws(Unreadable) -> Contents {
         var contents = Contents()
         for path in paths {
             guard Self.fileType(of: path) != S_IFDIR else { throw Unreadable(description: "`\(path)` is a directory") }
@@ -43,14 +49,16 @@ struct WatchedFiles: Sendable {
 
     /// Calls `apply` whenever the contents differ from those last applied, until the task is cancelled.
     ///
-    /// After this call, SIGHUP no longer terminates the process. A pipe can be read only once, so it is not watched.
+    /// If SIGHUP reloads the files, it no longer terminates the process. A pipe can be read only once, so it is not watched.
     ///
     /// - Parameters:
     ///   - initialContents: The contents that were applied at startup.
     ///   - apply: Returns whether it accepted the contents. If not, it is called again after the next read even without
     ///     a change, because a certificate can become valid over time.
-    func watchForChanges(from initialContents: Contents, apply: (Result<Contents, Unreadable>) async -> Bool) async {
-        _ = Self.ignoreHangUp
+    package func watchForChanges(from initialContents: Contents, apply: (Result<Contents, Unreadable>) async -> Bool)
+        async
+    {
+        if reloadsOnHangUp { _ = Self.ignoreHangUp }
         guard !paths.contains(where: { Self.fileType(of: $0) == S_IFIFO }) else { return }
         var applied: Contents? = initialContents
         let (reads, continuation) = Reads.makeStream(bufferingPolicy: .bufferingNewest(1))
@@ -71,9 +79,8 @@ struct WatchedFiles: Sendable {
         let timer = DispatchSource.makeTimerSource(queue: queue)
         // Do the first read immediately, because a SIGHUP that arrived during startup was ignored.
         timer.schedule(deadline: .now(), repeating: period)
-        let sources: [any DispatchSourceProtocol] = [
-            timer, DispatchSource.makeSignalSource(signal: SIGHUP, queue: queue),
-        ]
+        let sources: [any DispatchSourceProtocol] =
+            [timer] + (reloadsOnHangUp ? [DispatchSource.makeSignalSource(signal: SIGHUP, queue: queue)] : [])
         for source in sources {
             source.setEventHandler { reads.yield(Result { () throws(Unreadable) in try read() }) }
             source.resume()
