@@ -14,6 +14,8 @@ import Testing
     init() throws {
         cluster = try APICluster(nodes: 3)
         try #require(try setLimits(#"{"concurrency": 2}"#).status == 200)
+        // After a change of settings, no task of a limited key starts until every node has reported its running tasks.
+        cluster.world.run(for: .milliseconds(30))
     }
 
     private func setLimits(_ json: String) throws -> APICluster.Response {
@@ -80,9 +82,10 @@ import Testing
     @Test func successorCountsInheritedLeases() throws {
         let ids = try submit(4, key: "a")
         let running = try cluster.leaseReadyTasks()
+        try #require(running.count == 2)
         try cluster.killOwner(of: ids[0])
         try submit(2, key: "a")
-        #expect(try running.count == 2 && leaseIDs().isEmpty)
+        #expect(try leaseIDs().isEmpty)
         try cluster.reportOutcome(running[0].lease, .completed([0x31]))
         #expect(try leaseIDs() == [ids[2]])
     }

@@ -49,7 +49,8 @@ struct KeyLimiter: Sendable {
 
     /// Bound: one entry per unfinished task or unreported start.
     private var states: [LimitedKey: State] = [:]
-    private var pending: [TaskID: (rank: Instant, enqueuedAt: Instant, isHeld: Bool)] = [:]  // Bound: one entry per pending task.
+    /// Bound: one entry per pending task.
+    private var pending: [TaskID: (rank: Instant, enqueuedAt: Instant, isHeld: Bool)] = [:]
     /// The pending tasks of each queue, ranked by their enqueue times.
     private var pendingByAge: [String: SortedChunks<Entry>] = [:]  // Bound: one entry per pending task.
     private(set) var heldCountByQueue: [String: Int] = [:]  // Bound: one entry per configured queue.
