@@ -57,6 +57,8 @@ package final class KeyModelRun {
         settings.verifiesEncoding = false
         settings.drawDiskPayloads()
         cluster = try APICluster(settings)
+        // A node that has just joined confirms a new schedule only after this delay, in which it would fire twice.
+        cluster.world.run(for: Limits.fencingDelay)
         if seed % 8 == 3 { try cluster.age(rounds: 4) }
         comparison = KeyModelComparison(cluster)
         restoredNodeCount = seed % 5 == 0 ? 3 : 1
