@@ -58,6 +58,23 @@ import Testing
         try cluster.wait(for: other, toBe: "completed")
     }
 
+    @Test func successorOfARetriedStepKeepsItsPeriod() throws {
+        let cluster = try APICluster(nodes: 3)
+        let key = #""unique": {"key": "u", "until": 60}"#
+        let workflow = try cluster.submitWorkflow(["step": key])
+        #expect(try cluster.runReadyTasks(failing: ["step"]) == ["step"])
+        try cluster.wait(for: workflow, toBe: "failed")
+        try cluster.post("/api/workflows/\(workflow)/retry")
+        cluster.world.run(for: .seconds(1))
+        try cluster.submit(key + #", "payload": 2"#)
+        _ = try cluster.request("DELETE", "/api/workflows/\(workflow)")
+        cluster.world.run(for: .seconds(1))
+        #expect(try cluster.runReadyTasks() == ["2"])
+        #expect(try cluster.get(cluster.submit(key))["status"] == "completed")
+        cluster.world.run(for: .seconds(60))
+        #expect(try cluster.get(cluster.submit(key))["status"] == "pending")
+    }
+
     @Test func cancellingTheStepDiscardsThePayloads() throws {
         let cluster = try APICluster(nodes: 3)
         let step = try cluster.collectPayloads(#""unique": {"key": "u", "on_repeat": "append"}"#)

@@ -56,10 +56,14 @@ extension TaskOwner {
     mutating func handOverMergedRequests(of reservation: TaskRecord, inLedgerAt index: Int) {
         guard var task = reservation.successor, let key = task.spec.orderingKey, ledgers[index].isUnknownTask(task.id)
         else { return }
-        // The period of a later task must stay in force.
-        if let period = task.periodBinding,
-            ledgers[index].primary.state.keys[period.name]?.task != reservation.visibleID
-        {
+        // The successor takes over exactly the period that the withdrawn task holds.
+        let held = ledgers[index].primary.state.keys[Uniqueness.uniqueKeyHolderBindingName(forOrderingKey: key)]
+        if let held, held.task == reservation.visibleID {
+            // The reservation of a retry has no period of its own.
+            let rest = min(
+                UInt64(clamping: (held.expiresAt - task.enqueuedAt).milliseconds), Limits.horizonMilliseconds)
+            if task.periodBinding == nil, rest > 0 { task.spec.unique?.until = .period(rest) }
+        } else if task.periodBinding != nil {
             task.spec.unique?.until = .end
         }
         let isLast = ledgers[index].primary.state.lastTask(withOrderingKey: key) == reservation.id
