@@ -14,6 +14,11 @@ import Testing
     /// The restore cancels a task, whose duplicate must not pass the tasks that are restored after it.
     @Test func claimDuringARestoreKeepsTheOrder() { #expect(KeyModelRun.runAndDescribeFailure(seed: 82) == nil) }
 
+    /// Two homes refuse a node's key reports at different times, because they are still in the previous view.
+    @Test func eachRefusedKeyReportIsResentPromptly() {
+        #expect(QueueModelRun.runAndDescribeFailure(seed: 902_045) == nil)
+    }
+
     @Test func outcomeReachesOtherNodesPromptlyAfterAHandover() {
         #expect(KeyModelRun.runAndDescribeFailure(seed: 1803) == nil)
     }

@@ -56,6 +56,7 @@ final class KeyCreditExchange {
             if channels[index].isConfirmed { prepareReport(onChannelAt: index, on: queue) }
             if !channels[index].isConfirmed { sendReport(onChannelAt: index, on: queue) }
         }
+        setAlarmForNextRetry(on: queue)
         for name in queue.owner.ownersWithKeyGrants {
             guard notifiedAt[name].map({ now - $0 >= Limits.maintenanceInterval }) ?? true,
                 let owner = node.nodeID(named: name)
@@ -71,6 +72,13 @@ final class KeyCreditExchange {
         guard let index = channels.firstIndex(where: { $0.home == home }) else { return }
         channels[index].hasGrants = true
         queue.scheduleTurn()
+    }
+
+    /// All channels share one alarm, so it must be set again after it has fired for one of them.
+    private func setAlarmForNextRetry(on queue: isolated OwnedQueue) {
+        let now = node.now
+        let due = channels.reduce(Instant.distantFuture) { $1.blockedUntil > now ? min($0, $1.blockedUntil) : $0 }
+        if due != .distantFuture { alarm.set(for: due, after: due - now) { queue.scheduleTurn() } }
     }
 
     private func prepareReport(onChannelAt index: Int, on queue: isolated OwnedQueue) {
@@ -96,7 +104,7 @@ final class KeyCreditExchange {
                 // Nodes install a view at nearly the same time, and no limited key gets a credit until they all report.
                 let delay = reply == nil ? Limits.maintenanceInterval : Limits.viewMismatchRetryDelay
                 channels[index].blockedUntil = node.now + delay
-                return alarm.set(for: node.now + delay, after: delay) { queue.scheduleTurn() }
+                return setAlarmForNextRetry(on: queue)
             }
             (channels[index].isConfirmed, channels[index].blockedUntil) = (true, .zero)
             queue.owner.applyKeyGrants(grants)
