@@ -56,10 +56,10 @@ extension TaskOwner {
     mutating func handOverMergedRequests(of reservation: TaskRecord, inLedgerAt index: Int) {
         guard var task = reservation.successor, let key = task.spec.orderingKey, ledgers[index].isUnknownTask(task.id)
         else { return }
-        // The successor takes over exactly the period that the withdrawn task holds.
+        // The successor inherits the deduplication period only if the withdrawn task, and not a later one, holds it.
         let held = ledgers[index].primary.state.keys[Uniqueness.uniqueKeyHolderBindingName(forOrderingKey: key)]
         if let held, held.task == reservation.visibleID {
-            // The reservation of a retry has no period of its own.
+            // The reservation of a retried step does not state the period, so use the time that remains of it.
             let rest = min(
                 UInt64(clamping: (held.expiresAt - task.enqueuedAt).milliseconds), Limits.horizonMilliseconds)
             if task.periodBinding == nil, rest > 0 { task.spec.unique?.until = .period(rest) }

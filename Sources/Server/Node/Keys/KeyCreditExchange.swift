@@ -56,7 +56,7 @@ final class KeyCreditExchange {
             if channels[index].isConfirmed { prepareReport(onChannelAt: index, on: queue) }
             if !channels[index].isConfirmed { sendReport(onChannelAt: index, on: queue) }
         }
-        setAlarmForNextRetry(on: queue)
+        setAlarmForNextRetry(after: now, on: queue)
         for name in queue.owner.ownersWithKeyGrants {
             guard notifiedAt[name].map({ now - $0 >= Limits.maintenanceInterval }) ?? true,
                 let owner = node.nodeID(named: name)
@@ -75,8 +75,9 @@ final class KeyCreditExchange {
     }
 
     /// All channels share one alarm, so it must be set again after it has fired for one of them.
-    private func setAlarmForNextRetry(on queue: isolated OwnedQueue) {
-        let now = node.now
+    ///
+    /// - Parameter now: The caller's reading of the clock. A later reading could skip a retry that became due meanwhile.
+    private func setAlarmForNextRetry(after now: Instant, on queue: isolated OwnedQueue) {
         let due = channels.reduce(Instant.distantFuture) { $1.blockedUntil > now ? min($0, $1.blockedUntil) : $0 }
         if due != .distantFuture { alarm.set(for: due, after: due - now) { queue.scheduleTurn() } }
     }
@@ -103,8 +104,9 @@ final class KeyCreditExchange {
             guard let grants = reply ?? nil else {
                 // Nodes install a view at nearly the same time, and no limited key gets a credit until they all report.
                 let delay = reply == nil ? Limits.maintenanceInterval : Limits.viewMismatchRetryDelay
-                channels[index].blockedUntil = node.now + delay
-                return setAlarmForNextRetry(on: queue)
+                let now = node.now
+                channels[index].blockedUntil = now + delay
+                return setAlarmForNextRetry(after: now, on: queue)
             }
             (channels[index].isConfirmed, channels[index].blockedUntil) = (true, .zero)
             queue.owner.applyKeyGrants(grants)
