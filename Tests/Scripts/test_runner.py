@@ -2,6 +2,7 @@
 
 import os
 import pathlib
+import signal
 import subprocess
 import sys
 
@@ -11,6 +12,7 @@ sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[2] / "scripts/te
 
 import report
 import skips
+from deadlines import until
 from machine import SAMPLE_SECONDS, CPUHeadroom
 from runner import CORES, NOT_RUN, PORTS_PER_JOB, Load, Runner, Step
 
@@ -166,17 +168,31 @@ def test_only_field_tests_are_skipped_without_root(tmp_path):
     assert reasons == {"test_clocks": "needs root, because machines are network namespaces", "test_runner": None}
 
 
-def test_a_stopped_pytest_step_ends_its_fixtures(tmp_path):
+@pytest.mark.parametrize("processes", ["0", "1"])
+def test_a_stopped_pytest_step_ends_its_fixtures_and_names_its_test(tmp_path, processes):
     (tmp_path / "test_stopped.py").write_text(
-        "import pathlib, signal\n"
+        "import os, pathlib, signal, time\n"
+        "def test_children_use_the_default_handler():\n"
+        "    if not (child := os.fork()):\n"
+        "        os._exit(signal.getsignal(signal.SIGTERM) != signal.SIG_DFL)\n"
+        "    assert os.waitpid(child, 0)[1] == 0\n"
         "def test_stopped(request):\n"
         "    request.addfinalizer(pathlib.Path('cleaned').touch)\n"
-        "    signal.raise_signal(signal.SIGTERM)\n"
+        "    pathlib.Path('started').touch()\n"
+        "    time.sleep(120)\n"
     )
     configuration = pathlib.Path(__file__).resolve().parents[2] / ".pytest.ini"
-    command = [sys.executable, "-m", "pytest", "-c", configuration, "--rootdir=.", "--confcutdir=.", "test_stopped.py"]
-    assert subprocess.run(command, cwd=tmp_path, timeout=120, check=False).returncode == pytest.ExitCode.INTERRUPTED
+    command = [sys.executable, "-m", "pytest", "-c", configuration, "--rootdir=.", "--confcutdir=.", "-v", "-n", processes, "test_stopped.py"]
+    log = tmp_path / "log"
+    with log.open("w") as output, subprocess.Popen(command, cwd=tmp_path, stdout=output, start_new_session=True) as process:
+        try:
+            until(lambda: (tmp_path / "started").exists() and "::test_stopped" in log.read_text(), "the test has started", 120)
+        finally:
+            os.killpg(process.pid, signal.SIGTERM)
+        assert process.wait(120) == pytest.ExitCode.INTERRUPTED
     assert (tmp_path / "cleaned").exists()
+    *_, name, _, _, _, summary = log.read_text().splitlines()
+    assert name == "interrupted: test_stopped.py::test_stopped" and " 1 passed " in summary, log.read_text()
 
 
 @pytest.mark.parametrize(("directory", "is_own"), [("Sources", True), (".build/checkouts/other/Sources", False)])

@@ -2,8 +2,8 @@
 
 import argparse
 import collections
-import functools
-import multiprocessing
+import contextlib
+import multiprocessing.connection
 import pathlib
 import shutil
 import signal
@@ -29,23 +29,47 @@ def exit_on_sigterm():
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(143))
 
 
-def run_seed(parent, plan):
+def run_seed(parent, plan, results):
     """Keeps the directory only if the seed fails."""
-    exit_on_sigterm()
     directory = pathlib.Path(tempfile.mkdtemp(prefix=f"apus-seed-{plan.seed}-", dir=parent)).resolve()
     history, failure = run_plan(plan, directory)
     if failure:
         (directory / "report").write_text(failure + "\n")
     else:
         shutil.rmtree(directory)
-    return plan, failure, history.now(), collections.Counter(operation.outcome.value for operation in history.operations)
+    results.send((plan, failure, history.now(), collections.Counter(operation.outcome.value for operation in history.operations)))
+
+
+def run_in_processes(plans, jobs, parent):
+    """Yields each seed's result. Each seed has its own process, which holds the seed's ports until it exits.
+
+    A `Pool` would stop its idle processes with SIGTERM, and then wait forever for one that lost the signal because it had just been forked.
+    """
+    context, waiting, running = multiprocessing.get_context("fork"), collections.deque(plans), {}
+    try:
+        while waiting or running:
+            while waiting and len(running) < jobs:
+                receiver, sender = context.Pipe(duplex=False)
+                with sender:
+                    process = context.Process(target=run_seed, args=(parent, waiting.popleft(), sender))
+                    process.start()
+                    running[receiver] = process
+            for receiver in multiprocessing.connection.wait(running):
+                with receiver:
+                    # Raises `EOFError` if the process has crashed.
+                    yield receiver.recv()
+                running.pop(receiver).join()
+    finally:
+        for process in running.values():
+            process.terminate()
+        for process in running.values():
+            process.join()
 
 
 def run_all(plans, jobs, parent):
     failed, outcomes = [], collections.Counter()
-    # Each seed has its own process, which holds the seed's ports until it exits.
-    with multiprocessing.get_context("fork").Pool(jobs, maxtasksperchild=1) as pool:
-        for plan, failure, seconds, counts in pool.imap_unordered(functools.partial(run_seed, parent), plans):
+    with contextlib.closing(run_in_processes(plans, jobs, parent)) as results:
+        for plan, failure, seconds, counts in results:
             print(f"FAILED in {seconds:.0f} s, {failure}\n" if failure else f"passed in {seconds:.0f} s, {plan}", flush=True)
             outcomes += counts
             failed += [plan.seed] if failure else []
