@@ -1,4 +1,4 @@
-"""A pytest plugin for the steps of `scripts/test`: it gives each pytest-xdist worker a port range, and cleans up and reports when the step is stopped."""
+"""A pytest plugin for the steps of `scripts/test`: it gives each pytest-xdist worker a port range, and handles the stopping of the step."""
 
 import os
 import signal
