@@ -33,7 +33,7 @@ def test_the_chosen_seeds_cover_every_episode():
     assert {plan.node_count for plan in plans} == {1, 2, 3, 4, 5}
 
 
-#: Runs the command 50 times, with seeds that end at once.
+#: Runs the command 50 times, with seeds that end at once. The process of seed 9 crashes.
 EMPTY_SEEDS = """
     import os, sys
     sys.path.insert(0, sys.argv[1])

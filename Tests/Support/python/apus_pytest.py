@@ -1,4 +1,4 @@
-"""A pytest plugin for the steps of `scripts/test`: it gives each pytest-xdist worker a port range, and handles the stopping of the step."""
+"""A pytest plugin for the steps of `scripts/test`: it gives each pytest-xdist worker a port range, and ends a stopped step cleanly."""
 
 import os
 import signal
