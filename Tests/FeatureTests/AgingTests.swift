@@ -48,7 +48,7 @@ import Testing
         let cluster = try APICluster(nodes: 3) { $0.shardMoveDelay = .seconds(5) }
         try submitBatch(1200, in: cluster) { #""delay": 86400, "unique": "o\#($0)""# }
         try submitBatch(400, in: cluster) { #""delay": 86400, "idempotency_key": "k\#($0)""# }
-        #expect(try cluster.newestView.settings.featureLevel < Limits.separateShardsFeatureLevel)
+        #expect(try cluster.newestView.settings.featureLevel < Limits.featureLevel)
         let added = cluster.world.addNode()
         added.start()
         try cluster.wait(for: "the new node's share") {

@@ -337,13 +337,6 @@ import Testing
         try expectTasksToRunInPairs(count: 6)
     }
 
-    @Test func removingAbsentLimitsKeepsTheFeatureLevel() throws {
-        let fresh = try APICluster()
-        #expect(try fresh.request("PATCH", "/api/queues/q", #"{"per_key": null}"#).status == 200)
-        #expect(
-            fresh.world.nodes[0].inspect { $0.view?.settings.featureLevel ?? .max < Limits.sqsFeatureLevel } == true)
-    }
-
     @Test func heldTasksAreNoDemandForSlots() throws {
         try submit(200, key: "a")
         let running = try cluster.leaseReadyTasks()

@@ -271,13 +271,9 @@ import Testing
         #expect(await api(.post, "/api/cluster/recover", as: root).status == 200)
     }
 
-    @Test func requiringTokensNeedsAnAdminTokenAndUpgradedMembers() async throws {
+    @Test func requiringTokensNeedsAnAdminToken() async throws {
         let api = AuthenticatedRouteHarness(isRequired: false, hasRoot: false)
         #expect(try await api(.post, "/api/access/require", as: nil).problem().detail.contains("--scopes admin"))
-        api.service.update { $0.upgradeBlocker = .memberTooOld(Samples.node(2)) }
-        let rejected = try await api(.post, "/api/tokens/a", as: nil, body: #"{"scopes":["admin"]}"#).problem()
-        #expect(rejected.status == 409 && rejected.detail.hasPrefix("node-2 runs an older version"))
-        api.service.update { $0.upgradeBlocker = nil }
         _ = try await api.createToken("operator", "admin")
         #expect(
             try await api(.get, "/api/access", as: nil).decoded(as: AccessDocument.self).withoutToken == ["10.0.0.9"])

@@ -78,10 +78,8 @@ def every_feature(cluster: PayloadNodes, has_earlier_release: bool = False) -> c
         config=botocore.config.Config(proxies={}),
     )
     features = Features(cluster, sqs, None if has_earlier_release else cluster.disk_reads)
-    # Release 1.3 cannot move messages back.
-    supported = [scenario for scenario in SCENARIOS if not (has_earlier_release and scenario is Features.sqs_redrive)]
     with contextlib.ExitStack() as stack:
-        scenarios = [stack.enter_context(contextlib.closing(scenario(features))) for scenario in supported]
+        scenarios = [stack.enter_context(contextlib.closing(scenario(features))) for scenario in SCENARIOS]
         for scenario in scenarios:
             next(scenario)
         cluster.displace_payloads()

@@ -241,25 +241,11 @@ def test_capture_is_off_by_default(node, tmp_path, way: str) -> None:
         assert "logs" not in app.error(app.submit("plain", "raise")) and b"said " not in app.sent
 
 
-def assert_failures_arrive_without_lines(app: Deployment) -> None:
-    errors = list(map(app.error, [app.submit("plain", action) for action in ["raise", "return"] * 5]))
-    assert [error and (error["type"], "logs" in error) for error in errors] == [("KeyError", False), None] * 5
-    assert b'"logs"' in app.sent and "rejected" not in app.program.output
-
-
 def test_a_failure_is_sent_again_without_lines_that_the_node_rejects(node, tmp_path) -> None:
     def invalidate(body: bytes) -> bytes:
         return re.sub(rb'"logs":\[.*?\]', lambda found: b'"logs":7'.ljust(len(found[0])), body)
 
     with deploy(node, tmp_path, "threads", rewrite=invalidate) as app:
-        assert_failures_arrive_without_lines(app)
-
-
-@pytest.mark.thorough
-def test_a_node_of_the_previous_release_gets_failures_without_lines(earlier_binary: str, tmp_path) -> None:
-    node = Node(tmp_path, earlier_binary)
-    try:
-        with deploy(node, tmp_path, "processes") as app:
-            assert_failures_arrive_without_lines(app)
-    finally:
-        node.stop()
+        errors = list(map(app.error, [app.submit("plain", action) for action in ["raise", "return"] * 5]))
+        assert [error and (error["type"], "logs" in error) for error in errors] == [("KeyError", False), None] * 5
+        assert b'"logs"' in app.sent and "rejected" not in app.program.output

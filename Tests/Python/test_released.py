@@ -14,7 +14,7 @@ pytestmark = [pytest.mark.second_tier, pytest.mark.portable]
 
 PROGRAM = pathlib.Path(__file__).with_name("released.py").read_text()
 #: The commits of the releases whose libraries must work with current nodes. The releases have no tags.
-RELEASES = dict([("1.1", "1f272f2"), (PROJECT / "Tests/Support/previous-release").read_text().split()])
+RELEASES = dict([("1.1", "1f272f2"), ("1.3", "894fbe90"), (PROJECT / "Tests/Support/previous-release").read_text().split()])
 
 
 @pytest.fixture(scope="module")

@@ -1,4 +1,4 @@
-"""A task with steps that moves between workers of the previous release and of this one."""
+"""A task with steps that moves between workers of an earlier release and of this one."""
 
 # ruff: noqa: F811  Imported fixtures are shadowed by the parameters that request them.
 
@@ -9,7 +9,7 @@ import pytest
 from harness import LIBRARY, until
 from test_released import RELEASES, library  # noqa: F401
 
-pytestmark = [pytest.mark.second_tier, pytest.mark.parametrize("library", [list(RELEASES)[-1]], indirect=True)]
+pytestmark = [pytest.mark.second_tier, pytest.mark.parametrize("library", list(RELEASES)[-2:], indirect=True)]
 
 WORKER = """
     import pathlib, sys

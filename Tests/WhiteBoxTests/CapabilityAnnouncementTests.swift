@@ -26,7 +26,7 @@ import Testing
         let cluster = try APICluster(nodes: 2) { $0.network.topology = Topology(.zones, domains: [0, 1]) }
         let replaced = NodeID(name: cluster.world.nodes[1].name, generation: Generation(1))
         cluster.world.nodes[0].inspect {
-            $0.context.capabilities.recordCapabilities(taskTypes: [], queues: [], zone: .announced("old"), of: replaced)
+            $0.context.capabilities.record(NodeCapabilities(types: [], queues: [], zone: "old"), of: replaced)
         }
         #expect(try cluster.request("GET", "/api/cluster", at: 0)["zones.names"] == #"["zone-0","zone-1"]"#)
     }

@@ -4,7 +4,7 @@ import ApusViews
 import ApusWire
 
 extension GoldenSamples {
-    /// The values that need `Limits.keyClaimsFeatureLevel`.
+    /// The values of keys that apply across ledgers.
     static var keyClaimSamples: [GoldenSample] {
         let claim = KeyClaim(orderingKey: "o", unique: Uniqueness(key: "u", onRepeat: .append, size: 3))
         var (claiming, reserved) = (TaskSpec(type: "t"), TaskSpec(type: "t", orderingKey: "o"))

@@ -4,7 +4,7 @@ import ApusViews
 import ApusWire
 
 extension GoldenSamples {
-    /// The values that need `Limits.sqsFeatureLevel`.
+    /// The values of SQS queues, access keys and limits per key.
     static var sqsSamples: [GoldenSample] {
         var sqs = SQSQueueSettings(name: "Q.fifo", generation: 300, createdAt: at)
         (sqs.attributes, sqs.tags) = (["DelaySeconds": "1"], ["b": "2", "a": ""])
@@ -14,7 +14,7 @@ extension GoldenSamples {
         key.accessKeySalt = Array(repeating: 2, count: 32)
         (key.queues, key.types) = (["q"], ["t*"])
         var settings = ClusterSettings(queues: [queue])
-        (settings.tokens, settings.featureLevel) = ([key], Limits.sqsFeatureLevel)
+        (settings.tokens, settings.featureLevel) = ([key], 7)
 
         var lease = Lease(token: token, holder: node, at: at, isStarted: true)
         (lease.workerLeaseMilliseconds, lease.deadline) = (300, Instant(nanoseconds: 4))

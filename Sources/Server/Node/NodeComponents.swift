@@ -16,7 +16,6 @@ final class NodeComponents: Sendable {
     let workerRequests: WorkerRequests
     let liveStats: LiveStatsRecorder
     let history: HistoryRecorder
-    let featureLevels: PeerFeatureLevels
     let core: NodeCore
 
     init(core: NodeCore, stored: StoredNode, handlers: [any TaskHandler]) {
@@ -36,7 +35,6 @@ final class NodeComponents: Sendable {
         workerRequests = WorkerRequests(context, types: stored.workerTypes)
         liveStats = LiveStatsRecorder(context)
         history = HistoryRecorder(context, on: context.platform.history, recovered: stored.ledgers)
-        featureLevels = PeerFeatureLevels(context)
         self.core = core
     }
 }
@@ -55,6 +53,5 @@ extension NodeContext {
     var workerRequests: WorkerRequests { components.workerRequests }
     var liveStats: LiveStatsRecorder { components.liveStats }
     var history: HistoryRecorder { components.history }
-    var featureLevels: PeerFeatureLevels { components.featureLevels }
     var core: NodeCore { components.core }
 }

@@ -3,6 +3,7 @@ public import ApusPrimitives
 public import ApusSecurity
 public import ApusService
 public import ApusTaskLedger
+import ApusWire
 
 /// The validated startup settings of a node.
 ///
@@ -87,6 +88,8 @@ public struct NodeConfiguration: Sendable {
     public var maxKeyBytes: Int?
     /// How long a ledger keeps its key shards after its node has left, in case the node returns or is replaced.
     public var shardMoveDelay = Limits.shardMoveDelay
+    /// The feature level of a cluster that this node creates. Tests lower it to get the cluster of an earlier release.
+    public var initialFeatureLevel = Limits.baseFeatureLevel
     /// The limits on the finished tasks that a ledger retains.
     public var retention = Retention()
     /// The age at which images and emails are deleted from the work directory. Nil keeps them forever.

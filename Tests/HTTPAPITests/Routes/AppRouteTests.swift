@@ -79,11 +79,4 @@ import Testing
             ])
         #expect(api.service.settings.lastSeen?.apps.isEmpty == true)
     }
-
-    @Test func declaringAnAppRequiresOldNodesToBeUpgraded() async throws {
-        api.service.update { $0.appOutcome = .memberTooOld(Samples.node(3)) }
-        let problem = try await put(Self.shopApp).problem()
-        #expect(problem.status == 409 && problem.detail.contains("node-3 runs an older version"))
-        #expect(problem.detail.contains("upgrade it first"))
-    }
 }

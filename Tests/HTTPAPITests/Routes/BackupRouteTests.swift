@@ -6,7 +6,7 @@ import Testing
     @Test func backupFailuresMapToHTTPStatuses() async throws {
         let api = RouteHarness()
         let failures: [(BackupFailure, Int)] = [
-            (.invalid("line 1", "is wrong"), 422), (.memberTooOld(Samples.cluster.respondingNode), 409),
+            (.invalid("line 1", "is wrong"), 422),
             (.rejected(.tooManySchedules), 409), (.full("no room"), 503), (.unavailable("away"), 503),
         ]
         for (failure, status) in failures {

@@ -62,7 +62,6 @@ final class FakeService: ClusterService, SubmissionService, TaskService, DeadLet
         var schedules: [String: ScheduleReport] = [:]
         var settingsOutcome: SettingsOutcome?
         var hasLatestSettings = true
-        var upgradeBlocker: UpgradeBlocker?
         var unauthenticatedHosts: Set<String> = []
         var appOutcome: AppOutcome?
         var signsCallbacks = true
@@ -169,7 +168,7 @@ final class FakeService: ClusterService, SubmissionService, TaskService, DeadLet
 
     func recordDisconnect(after request: LeaseRequest, holding leases: [WorkerLease]) {}
 
-    func createFile(_ spec: TaskSpec, for lease: WorkerLease) async -> TaskFileOutcome { .unsupported }
+    func createFile(_ spec: TaskSpec, for lease: WorkerLease) async -> TaskFileDecision? { nil }
 
     func extendLeases(_ leases: [WorkerLease], by leaseDuration: Duration) async -> [StoppedLease]? {
         update { state in
@@ -331,7 +330,6 @@ final class FakeService: ClusterService, SubmissionService, TaskService, DeadLet
         .finished(.completed, isRecorded: true)
     }
 
-    func raiseFeatureLevel() async -> SubmissionRejection? { nil }
     func idsOfGroupedSteps(named refs: [String], inWorkflow workflow: TaskID) async throws(TaskLookupError) -> [String:
         TaskID]
     { [:] }
@@ -391,7 +389,6 @@ final class FakeService: ClusterService, SubmissionService, TaskService, DeadLet
     }
     var tokenRules: TokenRules? { update { $0.settings.map { TokenRules($0) } } }
     var hasLatestSettings: Bool { update { $0.hasLatestSettings } }
-    func upgradeBlockerForTokens() async -> UpgradeBlocker? { update { $0.upgradeBlocker } }
     func recordUnauthenticatedRequest(from host: String) { update { _ = $0.unauthenticatedHosts.insert(host) } }
     func unauthenticatedClients() async -> ClusterResult<[String]> {
         update { ClusterResult($0.unauthenticatedHosts.sorted(), missing: []) }

@@ -71,12 +71,10 @@ extension ProcessTests {
                         try await cluster.awaitHealthy(within: .seconds(20))
                         submitted += try await node.submit(Self.tasksWithSubmitter(step)).map { ($0, step) }
                         guard case .previousRelease = version else { continue }
-                        // An empty queue can get limits per key at any time, but an ordered step needs all nodes.
                         let limits = #"{"per_key": {"concurrency": 1}}"#
                         #expect(try await node.send(.patch, "/api/queues/q\(step)", body: limits).status == 200)
                         let workflow = #"{"chain": [{"task_type": "echo", "ordering_key": "o"}]}"#
-                        let status = try await node.send(.post, "/api/workflows", body: workflow).status
-                        #expect(status == (step == cluster.nodes.count - 1 ? 202 : 409))
+                        #expect(try await node.send(.post, "/api/workflows", body: workflow).status == 202)
                     }
                 }
                 reportMeasurement("rolling upgrade from \(version) under load: \(load.summary)")

@@ -82,7 +82,7 @@ struct MutationRun {
         "resumed-early": ["scenarios=40"],
         "joined-early": ["scenarios=40"],
         "compensated-steps-not-rerun": ["scenarios=40"],
-        "feature-level-not-raised": ["scenarios=40"],
+        "feature-level-not-raised": ["old-cluster=1"],
         "key-credits-before-reports": ["tenants=20", "key-bytes=0", "latency=20000"],
         "other-ledgers-not-counted": ["tenants=12", "key-bytes=0"],
         "claim-granted-out-of-turn": ["tenants=12", "key-bytes=0"],

@@ -23,7 +23,7 @@ import Testing
             .milliseconds(50)
         }
         for name in [me] + others {
-            book.applyPollResult(offers[name] ?? Offers(), hasResponded: true, fromOwner: name, at: Sample.instant(now))
+            book.applyPollResult(offers[name] ?? Offers(), fromOwner: name, at: Sample.instant(now))
         }
         return book
     }
@@ -46,7 +46,7 @@ import Testing
                 c: [Sample.task(21)], Self.me: [Sample.task(1)],
             ])
         // A selected task is not selected again, even if its owner still offers it.
-        book.applyPollResult(Offers(tasks: [Self.makeOffer(21, at: 1000)]), hasResponded: true, fromOwner: c, at: now)
+        book.applyPollResult(Offers(tasks: [Self.makeOffer(21, at: 1000)]), fromOwner: c, at: now)
         #expect(Self.taskIDsByOwner(book.selectTasks(count: 100, at: now))[c] == nil)
     }
 
@@ -90,7 +90,7 @@ import Testing
             .milliseconds(50)
         }
         #expect(polls.polled == [c] && polls.awaited == [c])
-        book.applyPollResult(Offers(tasks: [Self.makeOffer(4, at: 1000)]), hasResponded: true, fromOwner: c, at: now)
+        book.applyPollResult(Offers(tasks: [Self.makeOffer(4, at: 1000)]), fromOwner: c, at: now)
         #expect(Self.taskIDsByOwner(book.selectTasks(count: 1, at: now)) == [c: [Sample.task(4)]])
     }
 
@@ -107,16 +107,16 @@ import Testing
         }
         #expect(awaitedOwners(at: 10_100).contains(c))
         book.applyPollResult(
-            Offers(tasks: [Self.makeOffer(9, at: 5000)]), hasResponded: true, fromOwner: Self.me,
+            Offers(tasks: [Self.makeOffer(9, at: 5000)]), fromOwner: Self.me,
             at: Sample.instant(10_100))
-        book.applyPollResult(Offers(), hasResponded: true, fromOwner: Self.others[0], at: Sample.instant(10_100))
+        book.applyPollResult(Offers(), fromOwner: Self.others[0], at: Sample.instant(10_100))
         #expect(awaitedOwners(at: 10_140) == [c])
         #expect(awaitedOwners(at: 10_150).isEmpty)
         // The offers from c are too old to use.
         #expect(
             Self.taskIDsByOwner(book.selectTasks(count: 1, at: Sample.instant(10_150))) == [Self.me: [Sample.task(9)]])
         book.applyPollResult(
-            Offers(tasks: [Self.makeOffer(1, at: 0)]), hasResponded: true, fromOwner: c, at: Sample.instant(10_200))
+            Offers(tasks: [Self.makeOffer(1, at: 0)]), fromOwner: c, at: Sample.instant(10_200))
         #expect(Self.taskIDsByOwner(book.selectTasks(count: 1, at: Sample.instant(10_200))) == [c: [Sample.task(1)]])
     }
 
@@ -173,23 +173,6 @@ import Testing
         let selections = book.selectTasks(count: 1, prefetch: 50, at: Sample.instant(10_001))
         #expect(Self.taskIDsByOwner(selections) == [Self.me: (1...4).map(Sample.task)])
         #expect(selections.first?.wanted == 1 && selections.first?.prefetch == 3)
-    }
-
-    /// A node of an earlier release responds to the poll, but does not support offers.
-    @Test func ownerWithoutOfferSupportIsNotPolled() {
-        let c = Self.others[1]
-        var book = Self.makeBook([Self.me: Offers(tasks: [Self.makeOffer(1, at: 5000)])])
-        book.applyPollResult(nil, hasResponded: true, fromOwner: c, at: Sample.instant(10_000))
-        #expect(book.ownersWithoutOfferSupport == [c])
-        #expect(
-            !book.startPollingOwners(wantedTaskCount: 1, at: Sample.instant(20_000)) {
-                _ in .zero
-            }.polled
-                .contains(c))
-        // The node has been upgraded.
-        let selection = OfferBook.Selection(owner: c, wanted: 1, offerLimit: 64)
-        book.applyLeaseResponse(for: selection, leasedCount: 0, newOffers: Offers(), at: Sample.instant(20_000))
-        #expect(book.ownersWithoutOfferSupport.isEmpty)
     }
 
     /// A task that an owner leases instead of a selected task must not rank below the offers of other owners.

@@ -71,7 +71,7 @@ import Testing
                                     model.now + Self.normalLatency,
                                     {
                                         $0.books[book].applyPollResult(
-                                            offers, hasResponded: true, fromOwner: name, at: $0.time)
+                                            offers, fromOwner: name, at: $0.time)
                                     }
                                 ))
                         }

@@ -56,16 +56,16 @@ import Testing
             nodes: zip("abcdefghi", zones).map { letter, zone in
                 var node = observedNode(member(String(letter)))
                 node.zone =
-                    zone == "?" ? .pending : zone == "!" ? .unsupported : .announced(zone == "-" ? nil : String(zone))
+                    zone == "?" ? .pending : .announced(zone == "-" ? nil : String(zone))
                 return node
             })
     }
 
-    /// Columns: the zones, where `?` is not announced yet and `!` is an older release, and the voters before and after.
+    /// Columns: the zones, where `?` is not announced yet, and the voters before and after.
     @Test(arguments: [
         ("xxyz", "abc", "acd"), ("xxyyzz", "abc", "abcde"), ("xxxyz", "abcde", "ade"), ("xxxyyz", "abcde", "abdef"),
         ("xxxyy", "abc", "abcde"), ("xxy-", "abc", "acd"), ("----", "bcd", "bcd"), ("xxxyyyzzz", "abcdefg", "abcdegh"),
-        ("xx?yz", "ade", "ade"), ("xx!yz", "ade", "abcde"),
+        ("xx?yz", "ade", "ade"),
     ])
     func votersAreSpreadOverZones(zones: String, before: String, after: String) throws {
         let view = makeView(String("abcdefghi".prefix(zones.count)), voters: before, ledgers: [])

@@ -8,7 +8,7 @@ extension TaskOwner {
     /// Starts a new view. Call this before the view's settings and ledgers are installed.
     ///
     /// - Parameters:
-    ///   - homesByShard: The home of each key shard, or no homes if this node must count its own tasks alone.
+    ///   - homesByShard: The home of each key shard.
     ///   - reportingLedgers: The ledgers that must report before this node grants credits.
     ///   - unconfirmed: The usages that were sent in the previous view without a reply. Their starts are reported again.
     public mutating func installKeyHomes(

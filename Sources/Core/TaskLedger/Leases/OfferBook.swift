@@ -10,7 +10,6 @@ public import ApusPrimitives
 /// | has no tasks, and will announce its next one (this node is *subscribed*) | does not poll it |
 /// | has announced new tasks or has more, and no other owner has any | sends it a lease request immediately, and needs only one offer |
 /// | does not respond in time | stops waiting for it, and discards its earlier offers |
-/// | responds without an offer list, because it runs an older release | sends it lease requests last |
 public struct OfferBook: Sendable {
     /// The tasks that a node will request from one owner on behalf of a worker.
     public struct Selection: Hashable, Sendable {
@@ -53,7 +52,6 @@ public struct OfferBook: Sendable {
         /// Whether that request is overdue. Further workers then poll the owner first, which has a far shorter timeout.
         var isSlow = false
         var hasNewTasks = false
-        var lacksOfferSupport = false
         /// Until when this node can rely on the owner to announce its next task. An announcement ends the subscription.
         var subscribedUntil: Instant?
         /// The number of notifications from the owner. A notification can overtake the response to an earlier request,
@@ -191,7 +189,7 @@ public struct OfferBook: Sendable {
         let soleNotifyingOwner = soleNotifyingOwner
         let limit = refreshInterval
         var (due, old): (Set<NodeName>, [NodeName]) = ([], [])
-        for (name, owner) in owners where !owner.lacksOfferSupport && name != soleNotifyingOwner {
+        for (name, owner) in owners where name != soleNotifyingOwner {
             if owner.items.isEmpty, !owner.isTruncated, !owner.hasNewTasks, owner.isSubscribed(at: now) { continue }
             let age = owner.updatedAt.map { now - $0 } ?? limit
             if age >= limit || owner.needsRefill || owner.hasNewTasks { due.insert(name) }
@@ -229,16 +227,10 @@ public struct OfferBook: Sendable {
 
     /// Stores the ready tasks (offers) that a polled owner has advertised.
     ///
-    /// - Parameters:
-    ///   - offers: The owner's offers, or nil if it did not respond or does not support offers.
-    ///   - hasResponded: Whether the owner responded.
+    /// - Parameter offers: The owner's offers, or nil if it did not respond.
     /// - Returns: Whether the owner has tasks now and had none before.
     @discardableResult
-    public mutating func applyPollResult(
-        _ offers: Offers?, hasResponded: Bool, fromOwner name: NodeName, at now: Instant
-    )
-        -> Bool
-    {
+    public mutating func applyPollResult(_ offers: Offers?, fromOwner name: NodeName, at now: Instant) -> Bool {
         owners[name]?.polledAt = nil
         let wasEmpty = owners[name]?.items.isEmpty ?? true
         if let offers {
@@ -247,13 +239,7 @@ public struct OfferBook: Sendable {
         }
         discardOffers(ofOwner: name)
         owners[name]?.updatedAt = nil
-        owners[name]?.lacksOfferSupport = hasResponded
         return false
-    }
-
-    /// The owners that run an older release that cannot advertise its ready tasks, in this node's order of preference.
-    public var ownersWithoutOfferSupport: [NodeName] {
-        owners.filter(\.value.lacksOfferSupport).keys.indexSorted { ranks[$0] ?? 0 < ranks[$1] ?? 0 }
     }
 
     /// - Parameter noticeCount: The number of notifications from the owner before the offers were requested.
@@ -275,7 +261,7 @@ public struct OfferBook: Sendable {
             owner.hasNewTasks = false
             if offers.isSubscribed { owner.subscribedUntil = now + Limits.subscriptionValidity }
         }
-        (owner.lacksOfferSupport, owner.unansweredSince, owner.isSlow) = (false, nil, false)
+        (owner.unansweredSince, owner.isSlow) = (nil, false)
         owner.updatedAt = now
         owners[name] = owner
     }

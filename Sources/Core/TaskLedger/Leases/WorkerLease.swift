@@ -163,8 +163,7 @@ public struct WorkerGrant: Hashable, Sendable {
     public var holder: NodeID
     public var assignments: [Assignment]
     public var stopped: [StoppedLease]
-    /// The ready tasks that the owner would lease next. Nil if the worker's request did not require this list, or if
-    /// the owner runs an older release that cannot provide it.
+    /// The ready tasks that the owner would lease next. Nil if the worker's request did not require this list.
     public var offers: Offers?
     /// Whether some of the listed leases were not renewed, because the node does not serve their ledger.
     public var hasUnknownLeases: Bool

@@ -66,9 +66,6 @@ public struct TaskOwner: ~Copyable, Sendable {
     /// The finished parents whose results this node's tasks still have to fetch.
     var resultsToFetch = ParentTracker()
     var signals = SignalTracker()
-    /// Whether the cluster's feature level guarantees that all members can read `Amendment` entries, which a workflow
-    /// retry writes, for example.
-    public var mayWriteAmendments = true
     /// The workflows whose tasks have changed, so that the owner must decide their next actions again.
     var dirtyWorkflows: Set<TaskID> = []  // Bound: one entry per workflow.
     /// Finished tasks whose webhook delivery is not created yet. See `TaskOwner+Webhooks.swift`.

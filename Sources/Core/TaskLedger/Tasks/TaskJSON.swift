@@ -24,39 +24,31 @@ extension TaskSpec {
 /// A task definition that the submission parser has already validated, and that is stored as JSON.
 package struct TaskJSON {
     let json: [UInt8]
-    /// Whether the task is a compensation or a workflow's callback task.
-    package let isFollowUp: Bool
 
-    package init(_ json: [UInt8], isFollowUp: Bool = false) { (self.json, self.isFollowUp) = (json, isFollowUp) }
+    package init(_ json: [UInt8]) { self.json = json }
 
     static func tasks(inWorkflow json: [UInt8]) -> [TaskJSON] {
         let workflow = TaskJSON(json)
         let callbacks = ["on_success", "on_failure", "always"].compactMap(workflow.member)
         let steps = ["tasks", "chain"].compactMap(workflow.member).flatMap(jsonElements)
         let gather = ["gather"].compactMap(workflow.member)
-        let tasks: [TaskJSON] = (steps + gather).map { TaskJSON($0) } + callbacks.map { TaskJSON($0, isFollowUp: true) }
-        return tasks.flatMap(\.withNestedTasks)
+        return (steps + gather + callbacks).flatMap { TaskJSON($0).withNestedTasks }
     }
 
     package var type: String { TaskSpec.typeFieldNames.lazy.compactMap(string).first ?? "" }
 
     /// This task, the tasks of its nested workflow, and its compensation.
-    package var withNestedTasks: [TaskJSON] {
+    private var withNestedTasks: [TaskJSON] {
         let type = type
         guard !type.isEmpty else { return [] }
         return [self]
             + (type == TaskSpec.nestedType ? Self.tasks(inWorkflow: member("payload") ?? member("data") ?? []) : [])
-            + (member("compensate").map { TaskJSON($0, isFollowUp: true).withNestedTasks } ?? [])
+            + (member("compensate").map { TaskJSON($0).withNestedTasks } ?? [])
     }
 
     package func string(_ name: String) -> String? {
         var parser = JSONPullParser(member(name) ?? [])
         return try? parser.readString()  // Dropped: the error for a missing value or null.
-    }
-
-    /// Returns whether the field has a value other than null or false.
-    package func isSet(_ name: String) -> Bool {
-        member(name).map { !$0.elementsEqual("null".utf8) && !$0.elementsEqual("false".utf8) } ?? false
     }
 
     /// The entries of `depends_on` that are task IDs, as opposed to refs and signals.

@@ -59,11 +59,6 @@ extension TaskSpec {
     /// Whether any field of `ExtendedFields` is set.
     public var hasExtendedFields: Bool { extendedFields != nil }
 
-    /// Whether the task requires every member to run a release newer than Apus 1.1.
-    public var needsNewFeatureLevel: Bool {
-        hasExtendedFields || isExternalWait || type == Self.nestedType || plan?.pausesOnFailure == true
-    }
-
     /// Whether the task is accepted as `blocked` even without dependencies.
     public var startsBlocked: Bool {
         isExternalWait || isWorkflow || hasExtendedFields && (join?.group != nil || keyClaim != nil || isReservation)

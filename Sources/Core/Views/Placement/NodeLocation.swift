@@ -24,13 +24,10 @@ struct Overlap: Comparable {
     static func + (a: Overlap, b: Overlap) -> Overlap { Overlap(zone: a.zone + b.zone, machine: a.machine + b.machine) }
 }
 
-/// What a process has announced about its zone. Nodes announce it on each connection, because Apus 1.3 would drop it
-/// from the views and the gossip that it relays.
+/// What a process has announced about its zone. Nodes announce it on each connection; it is in neither views nor gossip.
 public enum ZoneAnnouncement: Hashable, Sendable {
     /// The announcement has not arrived.
     case pending
-    /// The node runs a release that knows neither zones nor rebalancing.
-    case unsupported
     /// The zone, or nil if the node has none.
     case announced(String?)
 

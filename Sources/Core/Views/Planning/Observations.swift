@@ -125,7 +125,7 @@ public struct ObservedNode: Hashable, Sendable {
 
     public init(
         id: NodeID, profile: MemberProfile, condition: Condition, isDraining: Bool = false, isExitProven: Bool = false,
-        isLinked: Bool = true, zone: ZoneAnnouncement = .unsupported
+        isLinked: Bool = true, zone: ZoneAnnouncement = .announced(nil)
     ) {
         self.id = id
         self.profile = profile

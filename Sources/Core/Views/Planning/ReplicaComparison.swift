@@ -5,7 +5,7 @@ import ApusPrimitives
 /// Being listed is not enough. A disk can lose data while its node is down, and no local check detects a missing end or
 /// an older copy of the directory. A replica is therefore *complete* only in these cases:
 /// - It reports that it is verified: its process has kept running, or has caught up with the primary since its start.
-/// - Its log is longer than that of a verified replica. This matters because Apus 1.3 reports every replica as verified.
+/// - Its log is longer than that of a verified replica.
 /// - No replica is verified, all have reported their positions, and none has a longer log. Silence is never taken for an
 ///   empty log.
 /// - It is the only listed replica whose data still exists.

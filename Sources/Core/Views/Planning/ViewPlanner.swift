@@ -135,9 +135,11 @@ struct PlannedMembers {
         }
         let previous = Dictionary(view.members.map { ($0.id.name, $0) }, uniquingKeysWith: { first, _ in first })
         // Admit a new node only if this node has a direct connection to it. A node known only through gossip may
-        // already have left, and the ledger created for it would then have no primary.
-        let joining = nodes.values.filter { $0.condition == .alive && $0.isLinked && previous[$0.id.name] == nil }
-            .indexSorted { $0.id < $1.id }.prefix(max(0, Limits.members - members.count))
+        // already have left, and the ledger created for it would then have no primary. Also wait for its
+        // announcement, which shows whether its release may join.
+        let joining = nodes.values.filter {
+            $0.condition == .alive && $0.isLinked && $0.zone.isAnnounced && previous[$0.id.name] == nil
+        }.indexSorted { $0.id < $1.id }.prefix(max(0, Limits.members - members.count))
         members += joining.map { Member(id: $0.id, profile: $0.profile, isDraining: $0.isDraining) }
         members.sort { $0.id.name < $1.id.name }
 

@@ -31,7 +31,7 @@ enum VoterPlan {
         let count = voterCount(forCandidateCount: chosen.count)
         let currentCount = chosen.count { present.contains($0.id.name) }
         let zones = plannedMembers.members.map { plannedMembers.zone(of: $0.id.name) }
-        guard count >= 3, !zones.contains(.unsupported) else { return chosen.prefix(count).map(\.voter).indexSorted() }
+        guard count >= 3 else { return chosen.prefix(count).map(\.voter).indexSorted() }
         guard !zones.contains(.pending), chosen.allSatisfy({ plannedMembers.isAlive($0.id.name) }) else {
             // A planner that knows more may have chosen fewer voters on purpose.
             let keepsVoters = currentCount == view.voters.count && currentCount >= 3

@@ -87,29 +87,7 @@ extension ClusterSettings {
     }
 }
 
-extension SettingsOperation {
-    /// Whether only nodes that support `Limits.sqsFeatureLevel` can read the operation.
-    public var needsSQSFeatureLevel: Bool {
-        let fields: [QueueField] =
-            switch self {
-            case .queue(_, let fields): fields
-            case .app(let app): app.queues.flatMap(\.fields)
-            default: []
-            }
-        if case .addToken(let token) = self { return token.accessKeySalt != nil }
-        return fields.contains {
-            switch $0 {
-            case .keyConcurrency, .keyRate, .sqs: true
-            default: false
-            }
-        }
-    }
-}
-
 extension Limits {
-    /// The feature level that adds SQS queues, access keys, fixed leases and limits per key. The first settings change
-    /// that uses one of them raises the cluster's level.
-    public static let sqsFeatureLevel: UInt64 = 7
     /// The maximum size of one queue's SQS name, attributes and tags.
     public static let sqsQueueBytes = 8 << 10
     /// The maximum total size of all SQS settings. The size is limited because every view contains them.

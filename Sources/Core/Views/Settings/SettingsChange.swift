@@ -29,8 +29,7 @@ public enum SettingsOperation: Hashable, Sendable {
     case requireClusterKey(Bool)
     /// Raises the cluster's feature level to at least this value.
     case featureLevel(UInt64)
-    /// Records that the limits per key of these queues are about to be added or removed. Needs
-    /// `Limits.keyClaimsFeatureLevel`.
+    /// Records that the limits per key of these queues are about to be added or removed.
     case idempotencyScopeChange(queues: [String], at: Timestamp)
 }
 
@@ -144,7 +143,6 @@ extension ClusterSettings {
         case .featureLevel(let number): next.featureLevel = max(featureLevel, number)
         case .idempotencyScopeChange(let names, let time): next.recordIdempotencyScopeChange(ofQueues: names, at: time)
         }
-        if operation.needsSQSFeatureLevel { next.featureLevel = max(featureLevel, Limits.sqsFeatureLevel) }
         do throws(ViewError) {
             try next.validate()
         } catch {

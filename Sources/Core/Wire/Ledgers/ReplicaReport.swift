@@ -20,9 +20,8 @@ public struct ReplicaReport: Hashable, Sendable {
         }
     }
 
-    /// Apus 1.3 omits the ledgers that it owns or lacks, and its positions all count as verified.
+    /// One position for each ledger of the query.
     public var positions: [ReplicaPosition]
-    /// Nil if the node runs Apus 1.3.
     public var primaries: [Primary]?
 
     public init(positions: [ReplicaPosition], primaries: [Primary]?) {

@@ -5,7 +5,7 @@ public import ApusPrimitives
 /// A ledger can change owners while a request goes to all nodes, so that neither the old nor the new owner searches it.
 /// The caller detects such a gap by comparing the covered ledgers with the view.
 public protocol LedgerCoveringReply: Sendable {
-    /// The ledgers that the node owned for the whole search. Nil if the node runs a release that does not report them.
+    /// The ledgers that the node owned for the whole search.
     var covered: Set<LedgerID>? { get }
 }
 

@@ -37,7 +37,7 @@ enum AppRoutes {
                 ],
                 problems: [
                     .malformedJSON, .contentTooLarge, .unsupportedMediaType, .invalidInput, .unknownTaskType,
-                    .tooManyApps, .wrongState, .olderMember, .unavailable,
+                    .tooManyApps, .wrongState, .unavailable,
                 ]),
             handler: { try await $0.handleDeclareApp($1) }),
         Route(
@@ -115,17 +115,12 @@ extension API {
         case .unknownTimeZone(let reason, let schedule):
             throw Problem.invalid(at: "/schedules/\(schedule)/time_zone", reason)
         case .callbackUnsigned: throw Problem.callbackUnsigned
-        case .memberTooOld(let node):
-            throw Problem(
-                .olderMember,
-                "\(node) runs an older version that does not support apps; upgrade it first; nothing was changed")
         case .rejected(.tooManyApps):
             throw Problem(
                 .tooManyApps,
                 "the cluster allows \(Limits.apps) apps with a total size of "
                     + "\(Limits.appsBytes) bytes; delete an app first; nothing was changed")
         case .rejected(let rejection): throw Problem.settingsRejected(rejection)
-        case .conflict(let conflict): throw Problem.settingsConflict(conflict)
         case .unavailable(let reason): throw Problem.changeNotApplied(reason)
         case .unconfirmed(let reason): throw Problem.changeUnconfirmed(reason)
         }

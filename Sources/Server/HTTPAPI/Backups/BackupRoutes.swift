@@ -24,7 +24,7 @@ enum BackupRoutes {
                             "One JSON object per line. The last line's `kind` is `more` if another page follows, and `end` otherwise.",
                         schema: nil, mediaType: API.ndjsonMediaType)
                 ],
-                problems: [.invalidInput, .olderMember, .unavailable]),
+                problems: [.invalidInput, .unavailable]),
             handler: { try await $0.handleExportBackup($1) }),
         Route(
             method: .post, path: "/api/import", scope: .admin,
@@ -43,7 +43,7 @@ enum BackupRoutes {
                 ],
                 body: "BackupLine", isBodyOptional: true, acceptsNDJSON: true,
                 responses: [.init(status: 200, description: "A summary of the import.", schema: "Restored")],
-                problems: [.contentTooLarge, .unsupportedMediaType, .invalidInput, .olderMember, .unavailable]),
+                problems: [.contentTooLarge, .unsupportedMediaType, .invalidInput, .unavailable]),
             handler: { try await $0.handleImportBackup($1) }),
     ]
 
@@ -92,8 +92,6 @@ extension Problem {
     fileprivate init(_ failure: BackupFailure) {
         switch failure {
         case .invalid(let location, let reason): self = .invalid(at: location, reason)
-        case .memberTooOld(let node):
-            self.init(.olderMember, "\(node) runs an older version that does not support backups; upgrade it first")
         case .rejected(.tooManySchedules), .rejected(.schedulesTooLarge):
             self.init(
                 .tooManySchedules,
@@ -101,7 +99,6 @@ extension Problem {
         case .rejected(.tooManyApps):
             self.init(.tooManyApps, "the backup's apps would exceed the cluster's limit; delete other apps first")
         case .rejected(let rejection): self = .settingsRejected(rejection)
-        case .conflict(let conflict): self = .settingsConflict(conflict)
         case .full(let reason):
             self.init(
                 .full, "\(reason); send the same lines again when capacity is available", headers: [.retryAfter: "5"])

@@ -40,7 +40,7 @@ enum ExternalCompletionAndSignalRoutes {
                         schema: "Answer")
                 ],
                 problems: [
-                    .malformedJSON, .contentTooLarge, .unsupportedMediaType, .invalidInput, .olderMember, .full,
+                    .malformedJSON, .contentTooLarge, .unsupportedMediaType, .invalidInput, .full,
                     .unavailable, .diskFull,
                 ]),
             handler: { try await $0.handleSendSignal($1) }),
@@ -177,12 +177,6 @@ extension API {
                 "the signal or file was not stored, because the write was cancelled; try again"
             )
         case .rejected(let rejection): throw submissionProblem(for: rejection, taskType: TaskSpec.waitType)
-        }
-    }
-
-    func raiseClusterFeatureLevel() async throws(Problem) {
-        if let rejection = await service.settings.raiseFeatureLevel() {
-            throw submissionProblem(for: rejection, taskType: "")
         }
     }
 }

@@ -29,7 +29,7 @@ enum FileRoutes {
                         schema: "File")
                 ],
                 problems: [
-                    .contentTooLarge, .unsupportedMediaType, .invalidInput, .olderMember, .full, .unavailable,
+                    .contentTooLarge, .unsupportedMediaType, .invalidInput, .full, .unavailable,
                     .diskFull, .malformedHeader, .leaseLost,
                 ]),
             handler: { try await $0.handleUploadFile($1) }),
@@ -88,12 +88,11 @@ extension API {
         }
         let spec = file.taskSpec(retentionMilliseconds: lifetime, submittedBy: caller?.token.name)
         switch await service.workers.createFile(spec, for: lease) {
-        case .decided(.created(let id)): return (id, lease.attempt.id)
-        case .decided(.stop(let reason)): throw .leaseNoLongerValid(lease, reason: reason)
-        case .decided(.full):
+        case .created(let id): return (id, lease.attempt.id)
+        case .stop(let reason): throw .leaseNoLongerValid(lease, reason: reason)
+        case .full:
             throw .unavailable("the owner of task \(lease.attempt.id) has no capacity for a file; try again")
-        case .unavailable: throw .unavailable("the owner of task \(lease.attempt.id) is unreachable; try again")
-        case .unsupported: return nil
+        case nil: throw .unavailable("the owner of task \(lease.attempt.id) is unreachable; try again")
         }
     }
 

@@ -40,7 +40,7 @@ enum QueueRoutes {
                 ],
                 problems: [
                     .malformedJSON, .contentTooLarge, .unsupportedMediaType, .invalidInput, .tooManyQueues, .wrongState,
-                    .olderMember, .unavailable,
+                    .unavailable,
                 ]),
             handler: { try await $0.handleChangeQueue($1) }),
         Route(
@@ -51,7 +51,7 @@ enum QueueRoutes {
                 parameters: [queueParameter],
                 responses: [.init(status: 202, description: "The move has started.", schema: "MessageMove")],
                 problems: [
-                    .invalidInput, .wrongState, .unavailable, .unconfirmed, .diskFull, .keyPending, .olderMember,
+                    .invalidInput, .wrongState, .unavailable, .unconfirmed, .diskFull, .keyPending,
                 ]),
             handler: { try await $0.handleRedriveQueue($1) }),
     ]

@@ -24,7 +24,6 @@ extension API {
         switch outcome {
         case .applied(let settings): return settings
         case .rejected(let rejection): throw .settingsRejected(rejection)
-        case .conflict(let conflict): throw .settingsConflict(conflict)
         case .unavailable(let reason): throw .changeNotApplied(reason)
         case .unconfirmed(let reason): throw .changeUnconfirmed(reason)
         }
@@ -36,10 +35,6 @@ extension Problem {
 
     static func changeUnconfirmed(_ reason: String) -> Problem {
         .unavailable("\(reason); the change may still take effect", retryAfterSeconds: 2)
-    }
-
-    static func settingsConflict(_ conflict: SettingsConflict) -> Problem {
-        Problem(.olderMember, "\(conflict.message); nothing was changed")
     }
 
     static func settingsRejected(_ rejection: SettingsRejection) -> Problem {

@@ -37,7 +37,6 @@ struct Problem: Error {
         case tooManySchedules = "too-many-schedules"
         case tooManyTaskTypes = "too-many-task-types"
         case tooManyApps = "too-many-apps"
-        case olderMember = "older-member"
         case leaseLost = "lease-lost"
         case crossOrigin = "foreign-page"
         case readOnly = "read-only"
@@ -57,7 +56,7 @@ struct Problem: Error {
             case .methodNotAllowed: .methodNotAllowed
             case .requestTimeout: .requestTimeout
             case .alreadyFinished, .notNeeded, .wrongState, .keyPending, .tooManyQueues, .tooManySubscriptions,
-                .tooManySchedules, .tooManyTaskTypes, .tooManyApps, .olderMember, .notPossible, .tooManyTokens,
+                .tooManySchedules, .tooManyTaskTypes, .tooManyApps, .notPossible, .tooManyTokens,
                 .tokenExists:
                 .conflict
             case .resultExpired, .leaseLost: .gone
@@ -109,7 +108,6 @@ struct Problem: Error {
             case .tooManySchedules: "Too many schedules"
             case .tooManyTaskTypes: "Too many task types"
             case .tooManyApps: "Too many apps"
-            case .olderMember: "Node upgrade required"
             case .leaseLost: "Lease lost"
             case .crossOrigin: "Cross-origin request rejected"
             case .readOnly: "Read-only address"

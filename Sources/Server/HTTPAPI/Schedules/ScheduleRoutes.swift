@@ -36,7 +36,7 @@ enum ScheduleRoutes {
                 ],
                 problems: [
                     .malformedJSON, .contentTooLarge, .unsupportedMediaType, .invalidInput, .tooManySchedules,
-                    .malformedHeader, .tooManyTaskTypes, .olderMember, .unavailable,
+                    .malformedHeader, .tooManyTaskTypes, .unavailable,
                 ]),
             handler: { try await $0.handlePutSchedule($1) }),
         Route(
@@ -85,7 +85,6 @@ extension API {
         let now = clock()
         let draft = try ScheduleParser.parse(request.body, name: name, now: now, settings: service.settings.lastSeen)
         try await registerDeclaredTaskTypes(in: request)
-        if draft.task.needsNewFeatureLevel { try await raiseClusterFeatureLevel() }
         switch await service.schedules.setSchedule(draft) {
         case .created(let report):
             return jsonResponse(
@@ -99,7 +98,6 @@ extension API {
         case .unknownTaskType(let nearest):
             throw Problem.unknownTaskType(draft.task.type, closestMatch: nearest, at: "/task/task_type")
         case .rejected(let rejection): throw scheduleProblem(for: rejection, request: request)
-        case .conflict(let conflict): throw Problem.settingsConflict(conflict)
         case .unavailable(let reason): throw Problem.changeNotApplied(reason)
         case .unconfirmed(let reason): throw Problem.changeUnconfirmed(reason)
         }
@@ -112,7 +110,6 @@ extension API {
         switch await service.settings.changeSettings(.deleteSchedule(request.pathParameter)) {
         case .applied: return Response(status: .noContent)
         case .rejected(let rejection): throw scheduleProblem(for: rejection, request: request)
-        case .conflict(let conflict): throw Problem.settingsConflict(conflict)
         case .unavailable(let reason): throw Problem.changeNotApplied(reason)
         case .unconfirmed(let reason):
             throw Problem.unavailable(

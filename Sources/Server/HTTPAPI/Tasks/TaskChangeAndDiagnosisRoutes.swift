@@ -34,7 +34,7 @@ enum TaskChangeAndDiagnosisRoutes {
                 ],
                 problems: [
                     .notFound, .wrongState, .alreadyFinished, .invalidInput, .full, .unavailable, .unconfirmed,
-                    .malformedJSON, .contentTooLarge, .unsupportedMediaType, .olderMember,
+                    .malformedJSON, .contentTooLarge, .unsupportedMediaType,
                 ]),
             handler: { try await $0.handleRetryTask($1) }),
         Route(
@@ -78,7 +78,6 @@ extension API {
         try await requireTokenAllowsWorkflow(containing: id)
         guard let payload else { return try await applyChange(.retry, toTask: id) }
         try await requireReplaceablePayload(of: id)
-        try await raiseClusterFeatureLevel()
         return try await applyChange(.retryWithPayloads([NewPayload(ref: "", payload: payload)]), toTask: id)
     }
 

@@ -29,7 +29,7 @@ enum TokenRoutes {
                 problems: [
                     .malformedJSON, .contentTooLarge, .unsupportedMediaType, .invalidInput, .tooManyTokens,
                     .tokenExists,
-                    .olderMember, .unavailable,
+                    .unavailable,
                 ]),
             handler: { try await $0.handleCreateToken($1) }),
         Route(
@@ -53,7 +53,7 @@ enum TokenRoutes {
                 id: "requireTokens",
                 summary: "Require an API token on every node that listens on a non-loopback address.",
                 responses: [.init(status: 200, description: "Tokens are now required.", schema: "Tokens")],
-                problems: [.invalidInput, .notPossible, .olderMember, .unavailable]),
+                problems: [.invalidInput, .notPossible, .unavailable]),
             handler: { try await $0.setTokensRequired(true, for: $1) }),
         Route(
             method: .post, path: "/api/access/relax", scope: .admin,
@@ -97,7 +97,6 @@ extension API {
             let id = AccessKey.makeID(randomBytes: Secret.randomBytes())
             (accessKeyID, secret, token.digest) = (id, AccessKey.secret(forID: id, salt: salt), Caller.digest(of: id))
         }
-        try await requireClusterTokenSupport()
         _ = try await changeSettings(.addToken(token))
         return jsonResponse(NewTokenDocument(secret, token, accessKeyID: accessKeyID), status: .created)
     }
@@ -141,7 +140,6 @@ extension API {
     func handleListUnauthenticatedClients(_ request: APIRequest) async throws -> Response {
         _ = try request.parseQuery(allowing: [])
         let isRequired = try await currentSettings().requiresTokens
-        try await requireClusterTokenSupport()
         let report = await service.security.unauthenticatedClients()
         return jsonResponse(
             AccessDocument(required: isRequired, withoutToken: report.value, missing: report.missing.map(\.rawValue)))
@@ -169,24 +167,9 @@ extension API {
             : .unlessLockingOut(change, at: clock(), areTokensAlwaysRequired: authenticator?.isAlwaysRequired == true)
         let lockout = Problem(.notPossible, "\(lockoutMessage); nothing was changed")
         do throws(SettingsRejection) { _ = try current.applying(operation, forViewNumber: 0) } catch { throw lockout }
-        try await requireClusterTokenSupport()
         let outcome = await service.settings.changeSettings(operation)
         if case .rejected(.invalid) = outcome { throw lockout }
         return try Self.settings(from: outcome)
-    }
-
-    /// Throws unless all cluster members support API tokens. An older member would accept requests without a token, and
-    /// could not decode a cluster configuration that contains tokens.
-    private func requireClusterTokenSupport() async throws(Problem) {
-        switch await service.security.upgradeBlockerForTokens() {
-        case nil: break
-        case .memberTooOld(let node):
-            throw Problem(
-                .olderMember,
-                "\(node) runs an older version that does not support API tokens; upgrade it first; nothing was changed")
-        case .unresponsive(let node):
-            throw .changeNotApplied("cannot check whether \(node) supports API tokens, because it is not responding")
-        }
     }
 }
 

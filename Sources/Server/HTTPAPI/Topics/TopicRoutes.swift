@@ -61,7 +61,7 @@ enum TopicRoutes {
                 ],
                 problems: [
                     .malformedJSON, .malformedHeader, .contentTooLarge, .unsupportedMediaType, .invalidInput,
-                    .tooManySubscriptions, .tooManyTaskTypes, .olderMember, .unavailable,
+                    .tooManySubscriptions, .tooManyTaskTypes, .unavailable,
                 ]),
             handler: { try await $0.handleSubscribe($1) }),
         Route(
@@ -219,7 +219,6 @@ extension API {
                 at: type == task.type ? "/task/task_type" : "/task/payload")
         }
         guard task.callbackURL == nil || service.submission.signsCallbacks else { throw Problem.callbackUnsigned }
-        if task.needsNewFeatureLevel { try await raiseClusterFeatureLevel() }
         let isNew = try await !currentSettings().subscriptions.contains { $0.name == name }
         _ = try await changeSettings(.subscribe(subscription))
         return jsonResponse(

@@ -17,7 +17,7 @@ enum WorkflowRetryRoutes {
                 responses: [.init(status: 202, description: "The workflow has resumed.", schema: "WorkflowState")],
                 problems: [
                     .malformedJSON, .contentTooLarge, .unsupportedMediaType, .invalidInput, .notFound, .wrongState,
-                    .alreadyFinished, .resultExpired, .olderMember, .full, .unavailable, .unconfirmed,
+                    .alreadyFinished, .resultExpired, .full, .unavailable, .unconfirmed,
                 ]),
             handler: { try await $0.handleRetryWorkflow($1) }),
         Route(
@@ -66,7 +66,6 @@ extension API {
         let outcome = try await mapLookupErrors(forWorkflow: id, ifNoLongerStored: gone) {
             // Verify that `id` is a workflow. The lookup throws for an ordinary task, which this route must not retry.
             _ = try await service.workflows.workflow(id)
-            try await raiseClusterFeatureLevel()
             return try await service.tasks.applyChange(.retryWithPayloads(payloads), to: id)
         }
         if case .rejected(let decision, let root) = outcome {

@@ -27,7 +27,6 @@ enum WorkflowRoutes {
                 problems: [
                     .malformedJSON, .malformedHeader, .contentTooLarge, .unsupportedMediaType, .invalidInput,
                     .unavailable, .unconfirmed, .diskFull, .keyConflict, .keyPending, .resultExpired, .tooManyTaskTypes,
-                    .olderMember,
                 ]),
             handler: { try await $0.handleSubmitWorkflow($1) }),
         Route(
@@ -73,7 +72,6 @@ enum WorkflowRoutes {
                 problems: [
                     .malformedJSON, .malformedHeader, .contentTooLarge, .unsupportedMediaType, .invalidInput, .notFound,
                     .wrongState, .alreadyFinished, .unavailable, .unconfirmed, .diskFull, .tooManyTaskTypes,
-                    .olderMember,
                 ]),
             handler: { try await $0.handleExtendWorkflow($1) }),
         Route(
@@ -213,19 +211,6 @@ extension API {
             throw Problem(.wrongState, "a concurrent request added a step with one of these refs; try again", id: id)
         case .tooLarge: throw Problem.invalid(at: "/tasks", "\(WorkflowDraft.sizeLimitMessage); nothing was added")
         case .cycle: throw Problem.invalid(at: "/tasks", "\(WorkflowDraft.cycleMessage); nothing was added")
-        }
-        // A workflow that is submitted in parts has an internal step named `(more)`, which keeps the workflow from
-        // finishing until the last part arrives. Complete that step here, because an owner node that runs Apus 1.2 does
-        // not complete it itself. Such a node may also have cancelled the step in the meantime.
-        if parser.isLast, let gate = known[TaskSpec.gateRef] {
-            let outcome = try await mapLookupErrors(forWorkflow: id, ifNoLongerStored: gone) {
-                do {
-                    return try await service.tasks.completeExternally(gate, with: .value(Array("null".utf8)))
-                } catch TaskLookupError.expired {
-                    return .finished(.completed, isRecorded: false)
-                }
-            }
-            guard case .finished(.completed, _) = outcome else { throw finishingProblem }
         }
         return jsonResponse(
             ExtendedWorkflowDocument(id: id, refs: all), status: .accepted, reservingBytes: 128 * (all.count + 1))

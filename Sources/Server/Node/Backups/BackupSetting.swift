@@ -41,13 +41,9 @@ struct BackupSetting: Sendable {
             var fields: [QueueField] = [
                 .isPaused(queue.isPaused), .maxLength(queue.maxLength), .maxBytes(queue.maxBytes),
                 .maxRetries(queue.maxRetries), .retry(queue.retry), .timeout(queue.timeout), .weight(queue.weight),
-                .rate(queue.rate), .concurrency(queue.concurrency),
+                .rate(queue.rate), .concurrency(queue.concurrency), .keyConcurrency(queue.perKey.concurrency),
+                .keyRate(queue.perKey.rate),
             ]
-            // These settings are listed only if they are used, so that earlier releases can restore other backups.
-            let declared = settings.apps.flatMap(\.queues).filter { $0.name == name }.flatMap(\.fields)
-            if !queue.perKey.isEmpty || SettingsOperation.queue(name, declared).needsSQSFeatureLevel {
-                fields += [.keyConcurrency(queue.perKey.concurrency), .keyRate(queue.perKey.rate)]
-            }
             if let sqs = queue.sqs { fields.append(.sqs(.replace(sqs))) }
             operations.append(.queue(name, fields))
         }
@@ -99,8 +95,6 @@ struct BackupSetting: Sendable {
         if case .queue = operation { return [name] }
         return scheduledTasks.map(\.queue)
     }
-
-    var needsNewFeatureLevel: Bool { scheduledTasks.contains(where: \.needsNewFeatureLevel) }
 
     var resumesQueue: Bool {
         if case .queue(_, let fields) = operation { fields.contains(.isPaused(false)) } else { false }

@@ -30,7 +30,6 @@ extension NodeBackupService {
         try await withLatestViewRetrying { (view) async throws(BackupFailure) in
             var newest = TaskID(high: 0, low: 0)
             if !onlySettings {
-                try await requireBackupSupport(in: view)
                 let endPosition = BackupPosition.afterTask(TaskID(high: .max, low: .max))
                 for ledger in view.ledgers {
                     let request = ExportRequest(

@@ -16,18 +16,6 @@ extension NodeBackupService {
         let lines = try BackupLines(bytes, unixEpoch: epoch)
         let settings = options.keepsSettings ? [] : lines.settings
         var report = ImportSummaryDocument.empty
-        // Require backup support on all members even if only settings are restored, because older members cannot read
-        // the newer kinds of settings.
-        if !settings.isEmpty || !lines.items.isEmpty {
-            try await withLatestViewRetrying { (view) async throws(BackupFailure) in
-                try await requireBackupSupport(in: view)
-            }
-        }
-        // Raise the cluster's feature level first, which succeeds only if no member is too old. A restored task is
-        // recorded in a `restored` ledger entry, which nodes that run Apus 1.1 cannot read.
-        if !lines.items.isEmpty || settings.contains(where: \.needsNewFeatureLevel) {
-            try await raiseFeatureLevel(for: lines.items)
-        }
         if options.pausesQueues {
             report.paused = Set(settings.flatMap(\.queues) + lines.items.flatMap(\.entry.queues)).indexSorted()
             _ = try await applySettingsChanges(report.paused.map { .queue($0, [.isPaused(true)]) })
@@ -52,8 +40,6 @@ extension NodeBackupService {
             changed += try await applySettingsChanges([operationToRestore(setting)])
         }
         changed += try await applySettingsChanges(settings.filter { $0.kind != "app" }.map(operationToRestore))
-        // The restored settings may have put the tasks under limits per key.
-        if !changed.isEmpty, !lines.items.isEmpty { try await raiseFeatureLevel(for: lines.items) }
         try await recordIdempotencyScopeChanges(for: lines.items, at: now)
         report.settings = changed.count
         report.changed = changed.compactMap { BackupSetting($0) }.map { "\($0.kind) \($0.name)" }
@@ -72,15 +58,6 @@ extension NodeBackupService {
         return report
     }
 
-    private func raiseFeatureLevel(for items: [BackupLines.Item]) async throws(BackupFailure) {
-        let level = items.map { $0.entry.requiredFeatureLevel(at: node) }.max() ?? Limits.waitsFeatureLevel
-        switch await node.settingsService.raiseFeatureLevel(to: level) {
-        case nil: break
-        case .olderMember(let name)?: throw .memberTooOld(name)
-        case .some: throw .unavailable("not all nodes have confirmed that they support restoring a backup; try again")
-        }
-    }
-
     /// Lets submissions find restored idempotency keys that were bound under another `per_key` setting than the current
     /// one. See `IdempotencyScopes.swift`.
     private func recordIdempotencyScopeChanges(for items: [BackupLines.Item], at now: Timestamp)
@@ -90,19 +67,13 @@ extension NodeBackupService {
         let limited = settings.queuesWithKeyLimits
         let scopes = items.compactMap(\.entry.idempotencyKeyName).map(\.orderingKey)
         var queues = Set(scopes.compactMap { $0.flatMap(LimitedKey.queue(ofHomeKey:)) }).subtracting(limited)
-        // A cluster-wide key does not name its queue, so it is no reason to raise the feature level.
-        if scopes.contains(nil), settings.featureLevel >= Limits.keyClaimsFeatureLevel { queues.formUnion(limited) }
+        // A cluster-wide key does not name its queue.
+        if scopes.contains(nil) { queues.formUnion(limited) }
         // A recent change covers this one, so a long restore does not change the view for every request.
         queues = queues.filter { !settings.hasIdempotencyScopeChanged(ofQueue: $0, since: now) }
         guard !queues.isEmpty else { return }
-        switch await node.settingsService.raiseFeatureLevel(to: Limits.keyClaimsFeatureLevel) {
-        case nil:
-            let names = Array(queues.indexSorted().prefix(Limits.configuredQueues))
-            _ = try await applySettingsChanges([.idempotencyScopeChange(queues: names, at: now)])
-        // Apus 1.3 searches only the current scope.
-        case .olderMember?: break
-        case .some: throw .unavailable("not all nodes have confirmed their version; try again")
-        }
+        let names = Array(queues.indexSorted().prefix(Limits.configuredQueues))
+        _ = try await applySettingsChanges([.idempotencyScopeChange(queues: names, at: now)])
     }
 
     /// Applies changes to the cluster settings, skipping those that would have no effect. The changes are sent
@@ -131,7 +102,6 @@ extension NodeBackupService {
                 switch outcome {
                 case .applied: break
                 case .rejected(let rejection): throw .rejected(rejection)
-                case .conflict(let conflict): throw .conflict(conflict)
                 case .unavailable(let reason), .unconfirmed(let reason): throw .unavailable(reason)
                 }
             }
@@ -258,19 +228,6 @@ extension BackupEntry {
     fileprivate var restoredID: TaskID? { if case .workflowTrailer = self { nil } else { record?.id } }
 
     fileprivate var idempotencyKeyName: KeyName? { if case .key(let binding) = self { binding.name } else { nil } }
-
-    fileprivate func requiredFeatureLevel(at node: NodeContext) -> UInt64 {
-        if case .key(let binding) = self, binding.name.orderingKey.map(TaskSpec.isFIFOKey) == true {
-            return Limits.sqsFeatureLevel
-        }
-        guard let record else { return Limits.waitsFeatureLevel }
-        var spec = record.spec
-        // Like Apus 1.3, ignore limits per key for a finished task, unless it is a dead letter.
-        if record.status.isFinal, record.status != .failed { spec.fairnessKey = nil }
-        if node.requiredFeatureLevel(for: spec) == Limits.keyClaimsFeatureLevel { return Limits.keyClaimsFeatureLevel }
-        if spec.owningTask != nil { return Limits.taskFilesFeatureLevel }
-        return spec.isFIFOMessage || spec.isRoutedByFairnessKey ? Limits.sqsFeatureLevel : Limits.waitsFeatureLevel
-    }
 
     /// The queues in which restoring this entry may start tasks.
     fileprivate var queues: [String] {

@@ -30,16 +30,6 @@ struct NodeBackupService: BackupService {
         }
     }
 
-    /// Throws unless all members support backups. An older member would never respond to backup requests, and could not
-    /// read the entries that a restore writes.
-    func requireBackupSupport(in view: View) async throws(BackupFailure) {
-        switch await node.settingsService.upgradeBlocker(for: Limits.waitsFeatureLevel, in: view) {
-        case nil: break
-        case .memberTooOld(let name): throw .memberTooOld(name)
-        case .unresponsive(let name): throw .unavailable("\(name) is not responding")
-        }
-    }
-
     /// Calls the primary of a ledger and returns its reply. Throws if the reply is nil, which means that the ledger is
     /// moving to another node.
     func callPrimaryRequiringReply<Request, Reply>(

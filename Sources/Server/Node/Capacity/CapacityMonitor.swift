@@ -70,10 +70,6 @@ final class CapacityMonitor {
         measure(on: queue)
         refused = refused.filter { node.now < $0.value.until && usedBytes >= $0.value.retryBelowBytes }
         if reported != nil { sendReports() }
-        if allowance.isCritical, !queue.owner.mayWriteAmendments {
-            // Owners shorten histories with amendments. Dropped: the failure, because this is repeated.
-            queue.startTask { [node] _ in _ = await node.settingsService.raiseFeatureLevel() }
-        }
     }
 
     private func measure(on queue: isolated OwnedQueue) {
@@ -114,13 +110,7 @@ final class CapacityMonitor {
     private func sendReports() {
         reported = allowance
         guard node.view?.member(node.name) != nil else { return }
-        for peer in node.links.peers.values.indexSorted() {
-            node.featureLevels.onLoop { [node, allowance] levels in
-                levels.queryWhetherPeer(peer.name, supportsFeatureLevel: Limits.taskFilesFeatureLevel) {
-                    if $0 { node.rpc.notify(.storageAllowance, allowance, to: peer) }
-                }
-            }
-        }
+        for peer in node.links.peers.values.indexSorted() { node.rpc.notify(.storageAllowance, allowance, to: peer) }
     }
 
     fileprivate func handleReport(_ allowance: StorageAllowance, from peer: NodeID, on queue: isolated OwnedQueue) {

@@ -4,9 +4,16 @@ import ApusTaskLedger
 import ApusViews
 import Synchronization
 
-/// The zones of other nodes, and the task types and queues that they and workers serve. Callable from any thread.
+/// The zones and feature levels of other nodes, and the task types and queues that they and workers serve. Callable from
+/// any thread.
 final class ClusterCapabilities: Sendable {
-    private typealias Announcement = (process: NodeID, types: NameSet, queues: NameSet, zone: ZoneAnnouncement)
+    private struct Announcement {
+        var process: NodeID
+        var types: NameSet
+        var queues: NameSet
+        var zone: String?
+        var featureLevel: UInt64
+    }
 
     /// The number of processes of one name whose announcements are kept. A replaced process can connect after its
     /// successor, which announces itself only once per connection.
@@ -47,36 +54,35 @@ final class ClusterCapabilities: Sendable {
     }
 
     /// Returns the task types that a process has advertised, or nil if it has not advertised any yet.
-    func taskTypes(of peer: NodeID) -> NameSet? {
-        state.withLock { [now = clock.now] state in
-            state.peers.value(of: peer.name, at: now)?.last { $0.process == peer }?.types
-        }
-    }
+    func taskTypes(of peer: NodeID) -> NameSet? { announcement(of: peer)?.types }
 
     /// Returns the queues that a process has advertised. Empty means all queues.
-    func queues(of peer: NodeID) -> NameSet {
-        state.withLock { [now = clock.now] state in
-            state.peers.value(of: peer.name, at: now)?.last { $0.process == peer }?.queues ?? []
-        }
-    }
+    func queues(of peer: NodeID) -> NameSet { announcement(of: peer)?.queues ?? [] }
+
+    func featureLevel(of peer: NodeID) -> UInt64? { announcement(of: peer)?.featureLevel }
 
     func zoneAnnouncement(of peer: NodeID) -> ZoneAnnouncement {
-        state.withLock { [now = clock.now] state in
-            state.peers.value(of: peer.name, at: now)?.last { $0.process == peer }?.zone ?? .pending
-        }
+        announcement(of: peer).map { .announced($0.zone) } ?? .pending
+    }
+
+    private func announcement(of peer: NodeID) -> Announcement? {
+        state.withLock { [now = clock.now] in $0.peers.value(of: peer.name, at: now)?.last { $0.process == peer } }
     }
 
     func lastZone(of name: NodeName) -> String? {
-        state.withLock { [now = clock.now] in $0.peers.value(of: name, at: now)?.last?.zone.zone }
+        state.withLock { [now = clock.now] in $0.peers.value(of: name, at: now)?.last?.zone }
     }
 
     /// A counter that increases with every announcement.
     var announcementCount: Int { state.withLock { $0.announcementCount } }
 
-    func recordCapabilities(taskTypes types: Set<String>, queues: [String], zone: ZoneAnnouncement, of peer: NodeID) {
+    func record(_ announced: NodeCapabilities, of peer: NodeID) {
+        let announcement = Announcement(
+            process: peer, types: NameSet(Set(announced.types)), queues: NameSet(announced.queues),
+            zone: announced.zone == "" ? nil : announced.zone, featureLevel: announced.featureLevel)
         state.withLock { [now = clock.now] state in
             var announcements = state.peers.value(of: peer.name, at: now)?.filter { $0.process != peer } ?? []
-            announcements.append((peer, NameSet(types), NameSet(queues), zone))
+            announcements.append(announcement)
             state.peers.set(peer.name, to: announcements.suffix(Self.processesPerName), at: now)
             state.announcementCount += 1
             state.recomputePeerTaskTypes(at: now)

@@ -62,6 +62,7 @@ extension ViewDriver {
         propagation.notifyWaiters(ofInstalledView: view)
         // The requests of impaired members have just expired. Other effects of the same event may still be pending.
         node.scheduler.executeLater { [self] in if !isStopped { updateVoterLiveness() } }
+        node.scheduler.executeLater { [self] in requireBaseFeatureLevel() }
         planNextViewIfNeeded()
     }
 

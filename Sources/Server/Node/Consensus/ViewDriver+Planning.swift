@@ -69,6 +69,7 @@ extension ViewDriver {
         observed.nodes = members.map { record in
             let condition: ObservedNode.Condition =
                 switch record.state {
+                case _ where node.isTooOld(record.id): .gone
                 case .alive: .alive
                 case .suspect: .suspect
                 case .dead: .gone

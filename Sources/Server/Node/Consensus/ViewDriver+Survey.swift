@@ -30,28 +30,19 @@ extension ViewDriver {
 
     private func requestPositions(of ledgers: [LedgerID], from member: ObservedNode) {
         guard member.id != node.identity else {
-            return record(node.replicas.onLoop { $0.report(on: ledgers, for: node.name) }, about: ledgers, from: member)
+            return record(node.replicas.onLoop { $0.report(on: ledgers, for: node.name) }, from: member)
         }
         node.rpc.call(.replicaReport, ledgers, at: member.id, within: Limits.positionQueryTimeout) { [self] result in
             // Dropped: the RPC error. A starting node rejects queries until it has a current view, and they are repeated.
             guard case .success(let report) = result else { return }
-            record(report, about: ledgers, from: member)
+            record(report, from: member)
             planNextViewIfNeeded()
             continueForcedRecovery()
         }
     }
 
-    private func record(_ report: ReplicaReport, about ledgers: [LedgerID], from member: ObservedNode) {
-        let replica = StoreHolder(name: member.id.name, store: member.profile.store)
-        for ledger in ledgers {
-            // Apus 1.3 reports nothing about a ledger that it serves or does not have. Only the first is verified.
-            let position =
-                report.positions.first { $0.ledger == ledger }
-                ?? ReplicaPosition(
-                    ledger: ledger, replica: replica, term: Term(0), sequence: 0,
-                    isVerified: view?.member(member.id) != nil && view?.ledger(ledger)?.primary == replica)
-            positionSurvey.record(position, from: member.id)
-        }
+    private func record(_ report: ReplicaReport, from member: ObservedNode) {
+        for position in report.positions { positionSurvey.record(position, from: member.id) }
     }
 }
 

@@ -2,13 +2,15 @@ import ApusMembership
 import ApusPrimitives
 import ApusTaskLedger
 import ApusViews
+import ApusWire
 
 /// Drives the `ViewAgreement` state machine, which chooses the view that defines the cluster's members and primaries
 /// (rule R1).
 ///
 /// The extensions plan the next view (`+Planning`), install views in the other components (`+Installation`), force a view
-/// for an operator (`+Recovery`) and change settings (`+Settings`). The driver also bootstraps a cluster if the registry
-/// or the seed list selects this node, and rejoins under a new generation after this node is removed.
+/// for an operator (`+Recovery`), change settings (`+Settings`) and raise the feature level (`+FeatureLevel`). The driver
+/// also bootstraps a cluster if the registry or the seed list selects this node, and rejoins under a new generation after
+/// this node is removed.
 ///
 /// The planner runs when one of its inputs changes. One alarm covers the deadlines of the state machines, and a slow
 /// periodic check catches missed events.
@@ -73,8 +75,12 @@ actor ViewDriver: NodeActor {
 
     /// The installed view, or nil if this node has not joined a cluster.
     var view: View? { agreement.installed }
-    /// Whether a majority has confirmed that this node's view is current, and that view lists this process.
-    var isConfirmed: Bool { agreement.isConfirmed && view?.members.contains { $0.id == node.identity } == true }
+    /// Whether a majority has confirmed that this node's view is current, and that view lets this process serve: it lists
+    /// the process, and has at least the base feature level.
+    var isConfirmed: Bool {
+        guard agreement.isConfirmed, let view else { return false }
+        return view.member(node.identity) != nil && view.settings.featureLevel >= Limits.baseFeatureLevel
+    }
 
     /// Whether enough voters are alive, according to gossip, to choose a new view.
     var canDecide: Bool {
@@ -155,6 +161,7 @@ actor ViewDriver: NodeActor {
             tieBreaker.pollRegistryConnectionState()
             positionSurvey.startNextRound()
             fetchMissedView()
+            requireBaseFeatureLevel()
             node.retireOldKeysAndRenewLinks()
         }
         if positionSurvey.hasTimedOut(at: node.now) {
@@ -267,6 +274,7 @@ actor ViewDriver: NodeActor {
 
     func bootstrapCluster(_ cluster: ClusterID) {
         var settings = ClusterSettings(copies: node.configuration.copies)
+        settings.featureLevel = node.configuration.initialFeatureLevel
         settings.requiresClusterKey = node.configuration.keys != nil
         settings.requiresTokens = settings.requiresClusterKey
         // The journal holds ledgers only if an operator has reset the file `view`.

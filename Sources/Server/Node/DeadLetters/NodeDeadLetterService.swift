@@ -10,16 +10,6 @@ struct NodeDeadLetterService: DeadLetterService {
 
     func changeDeadLetters(_ change: DeadLetterChange) async -> DeadLetterChangeDocument {
         let isRetry = !change.isPurge && !change.isDryRun
-        if isRetry, (node.settings?.featureLevel ?? 0) < Limits.waitsFeatureLevel {
-            var workflows = TaskQuery()
-            (workflows.listsWorkflows, workflows.limit) = (true, 1)
-            // Retrying the steps of a workflow needs a higher cluster feature level, so try to raise the level if any
-            // workflow exists. If that fails, workflow steps are not retried, and the response counts them as
-            // `left`.
-            if await !node.taskService.tasks(matching: workflows).tasks.isEmpty {
-                _ = await node.settingsService.enableWorkflowRetriesReturningProblem()
-            }
-        }
         var request = DeadLetterChangeRequest(isPurge: change.isPurge, filter: ListRequest(change.filter, limit: 0))
         (request.filter.isDryRun, request.filter.orderedTasks) = (change.isDryRun, isRetry ? .deferred : .included)
         // The time in microseconds serves as the retry's ID, since two retries are unlikely to start in the same
@@ -27,11 +17,11 @@ struct NodeDeadLetterService: DeadLetterService {
         if isRetry { request.filter.retry = UInt64(clamping: node.scheduler.microsecondsSince1970) }
         var document = DeadLetterChangeDocument(isPurge: change.isPurge, isDryRun: change.isDryRun)
         let filter = request.filter
-        // An earlier release accepts these filters, but ignores them in this request.
+        // Apus 1.4 accepts these filters, but ignores them in this request.
         let isNew = filter.text != nil || filter.since != nil || filter.before != nil
         let (responses, missing) = await node.fanOut.broadcastChange(
             .changeDeadLetters, request,
-            requiredFeatureLevel: isNew ? Limits.keyFiltersFeatureLevel : filter.requiredFeatureLevel,
+            requiredFeatureLevel: isNew ? Limits.featureLevel : filter.requiredFeatureLevel,
             isCommitted: \.isCommitted)
         for response in responses.values { document.add(response) }
         let owners = responses.filter { $0.value.ordered.count > 0 }.indexSorted { $0.key < $1.key }
@@ -72,9 +62,7 @@ struct NodeDeadLetterService: DeadLetterService {
 
     func errorGroups(matching query: TaskQuery) async -> ClusterResult<ErrorGroups> {
         let (responses, missing) = await node.fanOut.queryAllLedgers(
-            .errors, ListRequest(query, limit: 0), within: Limits.errorGroupingTime + .milliseconds(500),
-            requiredFeatureLevel: Limits.historyFeatureLevel
-        )
+            .errors, ListRequest(query, limit: 0), within: Limits.errorGroupingTime + .milliseconds(500))
         let groups = responses.indexSorted { $0.key < $1.key }.reduce(into: ErrorGroups()) { $0.add($1.value.groups) }
         return ClusterResult(groups, missing: missing)
     }
@@ -93,14 +81,13 @@ struct NodeDeadLetterService: DeadLetterService {
             (request.ids, request.retry) = (Array(ids[start...].prefix(Limits.listedIDs)), number)
             // Register the task IDs for tracking on all nodes. The responses are ignored: if a node misses this
             // request, the retry's progress report later counts its tasks as unknown.
-            _ = await node.fanOut.callAllNodes(
-                .list, request, within: .seconds(2), requiredFeatureLevel: request.requiredFeatureLevel)
+            _ = await node.fanOut.callAllNodes(.list, request, within: .seconds(2))
         }
     }
 
     func outcome(of retry: RetryID) async -> ClusterResult<TaskCounts> {
         let (responses, missing) = await node.fanOut.callAllNodes(
-            .retryCounts, retry.number, within: Limits.statusTimeout, requiredFeatureLevel: Limits.historyFeatureLevel)
+            .retryCounts, retry.number, within: Limits.statusTimeout)
         return ClusterResult(responses.values.reduce(into: TaskCounts()) { $0.add($1) }, missing: missing)
     }
 }

@@ -1,15 +1,20 @@
 import ApusPrimitives
 import ApusService
 import ApusTaskLedger
-import ApusViews
 import ApusWire
 
-/// The task types and queues whose tasks a node executes. The node still accepts, owns and replicates all other tasks.
+/// What a node announces about itself as the first message on every link.
 struct NodeCapabilities: Hashable, Sendable {
+    /// The task types that the node executes. It still accepts, owns and replicates all other tasks.
     var types: [String]
     /// The queues that the node serves. Empty means all queues.
     var queues: [String]
-    var zone = ZoneAnnouncement.unsupported
+    /// Empty if the node has no zone. Nil if its release is older than Apus 1.4.
+    var zone: String?
+    /// Nil if the node runs Apus 1.4 or earlier.
+    var announcedLevel: UInt64?
+
+    var featureLevel: UInt64 { announcedLevel ?? (zone == nil ? 0 : Limits.baseFeatureLevel) }
 }
 
 extension Codec {
@@ -19,7 +24,8 @@ extension Codec {
             { writer, capabilities in
                 types.write(&writer, capabilities.types)
                 writer.writeTrailingNames(capabilities.queues)
-                if case .announced(let zone) = capabilities.zone { writer.writeField(2) { $0.writeString(zone ?? "") } }
+                writer.writeField(2, capabilities.zone) { $0.writeString($1) }
+                writer.writeField(3, capabilities.announcedLevel) { $0.writeVarint($1) }
             },
             { reader in
                 var capabilities = NodeCapabilities(types: try types.read(&reader), queues: [])
@@ -29,9 +35,8 @@ extension Codec {
                         capabilities.queues = try reader.readArray(upTo: Limits.queuesPerWorker + 1, "queues") {
                             (reader) throws(WireError) in try reader.readString(upTo: Limits.nameBytes, "queues")
                         }
-                    case 2:
-                        let zone = try reader.readString(upTo: Limits.nameBytes, "zone")
-                        capabilities.zone = .announced(zone.isEmpty ? nil : zone)
+                    case 2: capabilities.zone = try reader.readString(upTo: Limits.nameBytes, "zone")
+                    case 3: capabilities.announcedLevel = try reader.readVarint()
                     default: return false
                     }
                     return true
@@ -57,7 +62,8 @@ extension TaskKind {
 extension NodeContext {
     func announceCapabilities(to peer: NodeID) {
         let own = NodeCapabilities(
-            types: slots.taskTypes, queues: configuration.servedQueues, zone: .announced(configuration.zone))
+            types: slots.taskTypes, queues: configuration.servedQueues, zone: configuration.zone ?? "",
+            announcedLevel: Limits.featureLevel)
         rpc.notify(.capabilities, own, to: peer)
     }
 

@@ -27,7 +27,6 @@ extension HistoryRecorder {
             replication.isDue = false
             let members = Set(node.view?.members.map(\.id) ?? []).subtracting([node.identity])
             replication.contacted.formIntersection(members)
-            node.featureLevels.onLoop { $0.removeProcesses(notIn: members) }
             let shared = node.view?.ledgers.filter { $0.hasReplica(on: node.name) } ?? []
             let peersToQuery = members.filter { member in
                 !replication.contacted.contains(member) || shared.contains { $0.hasReplica(on: member.name) }
@@ -43,13 +42,7 @@ extension HistoryRecorder {
             if replication.isDue { scheduleReplication() }
             return
         }
-        let completion: () -> Void = { [self] in replicateHistory(from: peers.dropFirst()) }
-        let fetch = node.scheduler.bind { [self] (isSupported: Bool) in
-            if isSupported { fetchMissingSegments(from: peer, then: completion) } else { completion() }
-        }
-        node.featureLevels.onLoop {
-            $0.queryWhetherPeer(peer.name, supportsFeatureLevel: Limits.historyFeatureLevel, completion: fetch)
-        }
+        fetchMissingSegments(from: peer) { [self] in replicateHistory(from: peers.dropFirst()) }
     }
 
     private func fetchMissingSegments(from peer: NodeID, then completion: @escaping () -> Void) {
@@ -107,17 +100,11 @@ extension HistoryRecorder {
     /// message is harmless, because an archive search omits a task if at least one node hides it.
     func broadcastPurge(_ purgedRuns: HiddenRuns) {
         for peer in node.links.peers.values.indexSorted() {
-            node.featureLevels.onLoop {
-                $0.queryWhetherPeer(peer.name, supportsFeatureLevel: Limits.historyFeatureLevel) {
-                    [node] isSupported in
-                    guard isSupported else { return }
-                    node.rpc.call(
-                        .hiddenRuns, HiddenRunsRequest(runs: purgedRuns, isPurge: true), at: peer,
-                        within: Limits.historyRequestTimeout
-                    ) { _ in
-                        // Dropped: any RPC error. This node hides the purged tasks itself, which is enough for queries.
-                    }
-                }
+            node.rpc.call(
+                .hiddenRuns, HiddenRunsRequest(runs: purgedRuns, isPurge: true), at: peer,
+                within: Limits.historyRequestTimeout
+            ) { _ in
+                // Dropped: any RPC error. This node hides the purged tasks itself, which is enough for queries.
             }
         }
     }

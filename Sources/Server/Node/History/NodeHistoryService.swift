@@ -58,7 +58,6 @@ struct NodeHistoryService: HistoryService {
         await withTaskGroup(of: (NodeName, Reply)?.self) { [node] group in
             for (name, request) in requests {
                 group.addTask {
-                    guard await node.rpc.peerSupports(name) else { return nil }
                     let response = await node.rpc.call(call, request, at: name, within: Limits.historyRequestTimeout)
                     let reply = node.valueOrLogError(
                         response, at: .request, effect: "a history query omits \(name)")

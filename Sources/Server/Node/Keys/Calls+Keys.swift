@@ -3,7 +3,7 @@ import ApusTaskLedger
 import ApusViews
 import ApusWire
 
-// RPCs between the owners of tasks and the homes of their keys. All need `Limits.keyClaimsFeatureLevel`.
+// RPCs between the owners of tasks and the homes of their keys.
 extension Call {
     /// Returns the committed decisions, or nil if the receiver cannot decide now.
     static var claimKeys: Call<ClaimRequest, [ClaimDecision]?> {

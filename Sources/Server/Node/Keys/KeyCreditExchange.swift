@@ -38,10 +38,8 @@ final class KeyCreditExchange {
     func install(_ view: View, on queue: isolated OwnedQueue) {
         guard view.number != viewNumber else { return }
         viewNumber = view.number
-        // Apus 1.3 sends no reports. While it may be a member, all tasks of a limited key are stored in one ledger.
-        let isShared = view.settings.featureLevel >= Limits.keyClaimsFeatureLevel
-        let homes = isShared ? view.shards.map { view.ledger($0)?.primary.name ?? node.name } : []
-        let reporting = view.ledgers.filter { view.isAvailable($0) && (isShared || $0.primary.name == node.name) }
+        let homes = view.shards.map { view.ledger($0)?.primary.name ?? node.name }
+        let reporting = view.ledgers.filter(view.isAvailable)
         queue.owner.installKeyHomes(
             homes, reportingLedgers: Set(reporting.map(\.id)),
             unconfirmed: channels.filter { !$0.isConfirmed }.flatMap(\.lastReport.usages))

@@ -3,7 +3,7 @@ import ApusTaskLedger
 import ApusViews
 import ApusWire
 
-/// Raises the cluster to `Limits.separateShardsFeatureLevel` if pinned shards would otherwise leave a node without its
+/// Raises the cluster to `Limits.featureLevel` if pinned shards would otherwise leave a node without its
 /// share of the idempotency keys. The level prevents a rollback, so a few pinned shards are no reason to raise it.
 final class PinnedShardMonitor {
     private let node: NodeContext
@@ -16,10 +16,7 @@ final class PinnedShardMonitor {
         guard queue.owner.hasShardsPinnedByTwins, queue.view?.hasTooFewLedgersWithKeys == true else { return due = nil }
         if let due {
             guard node.now >= due else { return }
-            // Dropped: the failure, because this is repeated.
-            queue.startTask { [node] _ in
-                _ = await node.settingsService.raiseFeatureLevel(to: Limits.separateShardsFeatureLevel)
-            }
+            node.views.onLoop { $0.raiseFeatureLevel(to: Limits.featureLevel) }
         }
         due = node.now + Limits.pinnedShardCheckInterval
     }

@@ -18,8 +18,7 @@ struct ClusterWarningBuilder: Sendable {
         let registryWarning = await node.registryActor.warning
         let foreignNodes = await warningsAboutNodesOfOtherClusters()
         // Deduplicate warnings that several nodes report.
-        let nodeWarnings = Set(statuses.responses.values.flatMap(\.warnings)).filter { !Self.isApplicationProblem($0) }
-            .indexSorted()
+        let nodeWarnings = Set(statuses.responses.values.flatMap(\.warnings)).indexSorted()
         return nodeWarnings + quorumWarnings(for: members, in: view).filter { !nodeWarnings.contains($0) }
             + impairmentWarnings(in: view, statuses: statuses)
             + view.ledgers.compactMap { $0.unavailabilityWarning(in: view) }
@@ -30,12 +29,6 @@ struct ClusterWarningBuilder: Sendable {
             + members.filter { $0.state == .suspect }.map {
                 "\($0.name) is not responding; it may be down or overloaded"
             }
-    }
-
-    /// Returns whether a node's warning is about a task type or queue without a worker. Nodes up to version 1.2 report
-    /// these application problems as warnings, which can be recognized only by their first words.
-    private static func isApplicationProblem(_ warning: String) -> Bool {
-        warning.hasPrefix("tasks of the type \"") || warning.hasPrefix("tasks of the queue \"")
     }
 
     /// Returns a warning for each node that does not accept tasks. If the cluster has no quorum, returns a single

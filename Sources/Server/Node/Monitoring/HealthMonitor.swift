@@ -37,8 +37,8 @@ final class HealthMonitor {
             (.rejectedReplica, queue.replication.rejectionWarnings),
             (.fullTable, TableReport(of: queue).warnings(for: node.name)),
             (.missedSchedule, queue.schedules.warnings),
-            (.missingLink, node.linkWarnings), (.clusterKey, node.keyWarnings), (.fullResults, results.full),
-            (.underReplicatedResults, results.short),
+            (.missingLink, node.linkWarnings), (.oldRelease, node.oldReleaseWarnings), (.clusterKey, node.keyWarnings),
+            (.fullResults, results.full), (.underReplicatedResults, results.short),
             (.workFiles, [node.platform.workFiles?.diskUsageWarning(for: node.name)]),
             (
                 .certificate,

@@ -12,6 +12,7 @@ struct HealthWarning: Equatable, Sendable {
         case fullTable = "full_table"
         case missedSchedule = "missed_schedule"
         case missingLink = "missing_link"
+        case oldRelease = "old_release"
         case clusterKey = "cluster_key"
         case fullResults = "full_results"
         case underReplicatedResults = "short_results"

@@ -64,8 +64,7 @@ final class NodeMeters: Sendable {
         case .diskFull: reason = .diskFull
         case .unavailable, .keyPending: reason = .unavailable
         case .unknownTaskType, .unknownNestedType, .unknownParents, .keyConflict, .late, .keyDeadlock,
-            .callbackUnsigned,
-            .olderMember:
+            .callbackUnsigned:
             reason = .invalid
         // A submission whose commit is unconfirmed may still have been accepted, so it does not count as rejected.
         case .unconfirmed: return

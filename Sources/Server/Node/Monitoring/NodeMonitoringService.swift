@@ -65,16 +65,13 @@ struct NodeMonitoringService: MonitoringService {
         return ClusterResult(evaluator.alerts, missing: statuses.missing)
     }
 
-    /// Fetches the ordering keys whose first task has blocked later tasks for a long time. Queries only the nodes that
-    /// support the request and have blocked tasks, or may have the reservations of another node's blocked tasks.
+    /// Fetches the ordering keys whose first task has blocked later tasks for a long time. If any node has blocked tasks,
+    /// all nodes are queried, because the reservations of these tasks may be anywhere.
     private func fetchStalledOrderingKeys(from statuses: NodeStatuses) async -> StalledKeys {
-        let blocked = statuses.responses.filter { _, status in (status.waiting ?? []).contains { $0.reason == .others }
+        guard statuses.responses.values.contains(where: { ($0.waiting ?? []).contains { $0.reason == .others } }) else {
+            return StalledKeys()
         }
-        guard !blocked.isEmpty else { return StalledKeys() }
-        let owners = statuses.responses.filter { name, status in
-            status.featureLevel >= (blocked[name] == nil ? Limits.keyClaimsFeatureLevel : Limits.alertsFeatureLevel)
-        }
-        let replies: [StalledKeys?] = await concurrentMap(owners.keys.indexSorted()) { [self] owner in
+        let replies: [StalledKeys?] = await concurrentMap(statuses.responses.keys.indexSorted()) { [self] owner in
             let reply = await node.rpc.call(.stalledKeys, (), at: owner, within: .seconds(2))
             return node.valueOrLogError(
                 reply, at: .request, effect: "alerts may omit blocked ordering keys on \(owner)")

@@ -2,7 +2,7 @@ import ApusPrimitives
 import ApusViews
 import ApusWire
 
-// RPCs for rebalancing and for finding impaired nodes. Send them only to nodes that have announced a zone or its absence.
+// RPCs for rebalancing and for finding impaired nodes.
 extension Call {
     static var placementReport: Call<Void, PlacementReport> {
         .init(
@@ -44,16 +44,11 @@ extension NodeContext {
         return capabilities.lastZone(of: name)
     }
 
-    /// Returns whether a member runs a release that can neither move ledgers nor take a node out of service.
-    func hasMemberWithoutPlacement(in view: View) -> Bool {
-        view.members.contains { zoneAnnouncement(of: $0.id) == .unsupported }
-    }
-
     /// Returns the reports of those processes that respond in time.
     func placementReports(of processes: [NodeID]) async -> [NodeName: PlacementReport] {
         let reports = await concurrentMap(processes) { [self] process -> (NodeName, PlacementReport)? in
             // Dropped: the error. The callers repeat their surveys, and gossip reports unreachable nodes.
-            guard zoneAnnouncement(of: process).isAnnounced,
+            guard
                 case .success(let report) = await rpc.call(.placementReport, (), at: process.name, within: .seconds(1))
             else { return nil }
             return (process.name, report)

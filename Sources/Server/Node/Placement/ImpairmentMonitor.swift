@@ -43,7 +43,7 @@ final class ImpairmentMonitor {
         guard node.now >= nextRequest else { return }
         if isImpaired, policy.shouldReturn(at: node.now) {
             request(isImpaired: false, in: view)
-        } else if !isImpaired, isFailing, view.members.count > 1, !node.hasMemberWithoutPlacement(in: view) {
+        } else if !isImpaired, isFailing, view.members.count > 1 {
             nextRequest = .distantFuture
             queue.startTask { queue in
                 await queue.impairment.considerHandover(in: view, on: queue)

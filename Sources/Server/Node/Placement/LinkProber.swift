@@ -34,8 +34,7 @@ final class LinkProber {
     init(_ node: NodeContext) { self.node = node }
 
     func suspectLink(to name: NodeName) {
-        guard let peer = node.links.peers[name], suspects[peer] == nil, node.zoneAnnouncement(of: peer).isAnnounced
-        else { return }
+        guard let peer = node.links.peers[name], suspects[peer] == nil else { return }
         suspects[peer] = Suspect(nextProbe: node.now)
     }
 
@@ -50,8 +49,7 @@ final class LinkProber {
     /// After `Limits.isolationDoubtPeriod`, returns false in any case.
     func mayBeIsolated(on queue: isolated OwnedQueue) -> Bool {
         let (now, peers) = (node.now, node.links.peers)
-        guard peers.count > 1, let view = queue.view, !node.hasMemberWithoutPlacement(in: view),
-            lastSuccess.map({ now - $0 > Limits.replicaTimeout }) ?? true
+        guard peers.count > 1, let view = queue.view, lastSuccess.map({ now - $0 > Limits.replicaTimeout }) ?? true
         else { return false }
         let since = doubt.flatMap { now - $0.latest < Limits.isolationDoubtPeriod ? $0.since : nil } ?? now
         doubt = (since, now)

@@ -18,8 +18,7 @@ final class Rebalancer {
 
     func startRoundIfDue(on queue: isolated OwnedQueue) {
         guard plan.isDue(at: node.now), node.now >= nextRound, let view = queue.view,
-            view.voters.first?.name == node.name,
-            queue.isAuthoritative, !node.hasMemberWithoutPlacement(in: view)
+            view.voters.first?.name == node.name, queue.isAuthoritative
         else { return }
         nextRound = .distantFuture
         queue.startTask { queue in await queue.rebalancer.runRound(in: view, on: queue) }

@@ -74,6 +74,9 @@ extension OwnedQueue {
                 + (blocker.map { "; \($0)" } ?? "")
         }
         if voters.available.count < voters.needed { return noQuorumMessage(for: voters) }
+        if node.views.onLoop({ $0.agreement.isConfirmed }), view?.settings.featureLevel ?? 0 < Limits.baseFeatureLevel {
+            return "\(node.name) is checking that all members run Apus 1.4 or later; it then starts automatically"
+        }
         return node.views.onLoop { $0.isConfirmed }
             ? "\(node.name) has had no contact with a quorum (or its process was frozen) for "
                 + "\(Limits.permitLifetime.components.seconds)s; it accepts and starts tasks again once a majority of voters responds"

@@ -139,7 +139,6 @@ actor OwnedQueue: NodeActor {
         mover.install(view)
         failovers.recordHandovers(in: view, after: previousView)
         failovers.recordLostLedgers(in: view, after: previousView)
-        owner.mayWriteAmendments = view.settings.featureLevel >= Limits.waitsFeatureLevel
         installSettings(of: view)
         let me = StoreHolder(name: node.name, store: node.profile.store)
         let isListed = view.member(node.identity) != nil
@@ -159,7 +158,7 @@ actor OwnedQueue: NodeActor {
                     // A ledger that is about to be a home again keeps its shards.
                     moves: placement.successors[ledger.id] == nil ? view.shardMoves(from: ledger.id) : [],
                     shardMoveDelay: view.awaitsFounder(of: ledger) ? node.configuration.shardMoveDelay : .zero,
-                    movesShardsInPairs: view.settings.featureLevel < Limits.separateShardsFeatureLevel,
+                    movesShardsInPairs: view.settings.featureLevel < Limits.featureLevel,
                     incomingShards: view.shards(movingTo: ledger.id),
                     // Other nodes keep unlisted replicas only while a ledger has too few. A cluster that has only ever
                     // had one ledger has only ever had one node.

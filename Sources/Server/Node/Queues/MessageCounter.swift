@@ -37,23 +37,8 @@ struct MessageCounter: Sendable {
     }
 
     private func part(of owner: NodeName, queue: String) async -> Part? {
-        let effect = "the messages of a queue are counted again"
-        if owner != node.name, await !node.rpc.peerSupports(owner, featureLevel: Limits.taskFilesFeatureLevel) {
-            // An earlier release reports only the queue's tasks by status.
-            let response = await node.rpc.call(.status, (), at: owner, within: Limits.statusTimeout)
-            guard let status = node.valueOrLogError(response, at: .request, effect: effect),
-                status.featureLevel < Limits.taskFilesFeatureLevel
-            else { return nil }
-            let tasks = Dictionary(
-                uniqueKeysWithValues: zip(TaskStatus.allCases, status.queues.first { $0.name == queue }?.counts ?? []))
-            var counts = MessageCounts()
-            counts.visible = Int(clamping: tasks[.pending, default: 0] &+ tasks[.blocked, default: 0])
-            counts.inFlight = Int(clamping: tasks[.processing, default: 0])
-            counts.delayed = Int(clamping: tasks[.scheduled, default: 0])
-            return Part(counts: counts, ledgers: status.ledgers.map(\.id))
-        }
         let response = await node.rpc.call(.countMessages, queue, at: owner, within: Limits.statusTimeout)
-        return node.valueOrLogError(response, at: .request, effect: effect)
+        return node.valueOrLogError(response, at: .request, effect: "the messages of a queue are counted again")
     }
 }
 

@@ -23,7 +23,7 @@ enum SenderPolicy: Sendable {
 /// because building a call allocates its closures.
 struct Call<Request: Sendable, Reply: Sendable>: Sendable {
     /// A callback that receives the handler's reply. Nil means that the outcome is unknown, which the caller sees as an
-    /// immediate timeout. A caller that runs Apus 1.3 gets no reply. Must be called on the event loop.
+    /// immediate timeout. Must be called on the event loop.
     typealias Completion = @Sendable (Reply?) -> Void
 
     let tag: MessageTag

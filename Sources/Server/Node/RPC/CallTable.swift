@@ -1,6 +1,5 @@
 import ApusPeers
 import ApusPrimitives
-import ApusViews
 import ApusWire
 
 /// The table of all RPCs between nodes, which maps each message tag to its handler.
@@ -23,11 +22,9 @@ enum CallTable {
                 }
                 let request = try call.request.decode(frame, at: node.now)
                 call.handler(node, request, peer) { response in
-                    if let response {
-                        reply?(node.rpc.encodeFrame(call.reply, call.tag, response))
-                    } else if node.zoneAnnouncement(of: peer).isAnnounced {
-                        reply?(RemoteError.unconfirmed.frame)
-                    }
+                    reply?(
+                        response.map { node.rpc.encodeFrame(call.reply, call.tag, $0) } ?? RemoteError.unconfirmed.frame
+                    )
                 }
             }
         }

@@ -29,7 +29,7 @@ struct ClusterFanOut: Sendable {
     /// - Returns: The responses, and the nodes whose tasks may be missing from them: nodes that did not respond, and
     ///   the primaries of ledgers that are unavailable or still moving.
     func queryAllLedgers<Request, Reply: LedgerCoveringReply>(
-        _ call: Call<Request, Reply>, _ request: Request, within timeout: Duration, requiredFeatureLevel: UInt64
+        _ call: Call<Request, Reply>, _ request: Request, within timeout: Duration, requiredFeatureLevel: UInt64 = 0
     ) async -> (responses: [NodeName: Reply], missing: [NodeName]) {
         let startedAt = node.now
         while true {
@@ -54,11 +54,7 @@ struct ClusterFanOut: Sendable {
         // result as incomplete.
         guard let view = node.view else { return [node.name] }
         let covered = responses.values.reduce(into: Set<LedgerID>()) { $0.formUnion($1.covered ?? []) }
-        let owners = view.ledgers.filter { ledger in
-            // Nodes of older versions do not report which ledgers their response covers. Assume that such a response
-            // covers all ledgers of its sender.
-            !covered.contains(ledger.id) && responses[ledger.primary.name].map { $0.covered != nil } ?? true
-        }.map(\.primary.name)
+        let owners = view.ledgers.filter { !covered.contains($0.id) }.map(\.primary.name)
         guard owners.isEmpty else { return owners }
         // All ledgers in this node's view are covered, but the view may be outdated, and unknown nodes may own ledgers
         // by now. Unless a majority has recently confirmed the view, return this node's name to mark the result as

@@ -51,8 +51,7 @@ struct RPCClient: Sendable {
         return await withTaskGroup(of: (NodeName, Reply?).self) { group in
             for (name, peer) in node.links.peers.indexSorted(by: { $0.key < $1.key }) {
                 group.addTask { [self] in
-                    guard reachable.contains(peer) else { return (name, nil) }
-                    if requiredFeatureLevel > 0, await !peerSupports(name, featureLevel: requiredFeatureLevel) {
+                    guard reachable.contains(peer), node.featureLevel(of: peer) ?? 0 >= requiredFeatureLevel else {
                         return (name, nil)
                     }
                     let response = await self.call(call, request, of: peer, within: timeout)
@@ -65,16 +64,6 @@ struct RPCClient: Sendable {
                 if let reply { responses[name] = reply } else { missing.append(name) }
             }
             return (responses, missing.indexSorted())
-        }
-    }
-
-    /// Returns whether a node understands the requests of `featureLevel`. An older version never responds to a request
-    /// that it does not know, so the caller would wait until its timeout.
-    func peerSupports(_ name: NodeName, featureLevel: UInt64 = Limits.historyFeatureLevel) async -> Bool {
-        await node.awaitCallbackOnLoop { [node] done in
-            node.featureLevels.onLoop {
-                $0.queryWhetherPeer(name, supportsFeatureLevel: featureLevel, completion: done)
-            }
         }
     }
 

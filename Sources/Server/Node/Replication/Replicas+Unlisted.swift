@@ -41,12 +41,8 @@ extension Replicas {
         guard let view, let ledger = view.ledger(id), isUnneeded(ledger, in: view),
             let followedTerm = replicas[id]?.followedTerm
         else { return }
-        guard let primaries = report.primaries else {
-            // Apus 1.3 does not report its followers, and may rely on any replica that has followed its term.
-            if followedTerm < ledger.term { dropReplica(id) }
-            return
-        }
-        guard let primary = primaries.first(where: { $0.ledger == id }), primary.term >= max(ledger.term, followedTerm),
+        guard let primary = report.primaries?.first(where: { $0.ledger == id }),
+            primary.term >= max(ledger.term, followedTerm),
             !startRecoveryIfEntriesAreMissing(of: id, at: primary.gaps, inTerm: primary.term), !primary.isCallerFollower
         else { return }
         dropReplica(id)

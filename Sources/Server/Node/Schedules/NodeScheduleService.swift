@@ -34,7 +34,6 @@ struct NodeScheduleService: ScheduleService {
             let report = scheduleReport(for: saved, timeZoneCache: &zones)
             return isNew ? .created(report) : .changed(report)
         case .rejected(let rejection): return .rejected(rejection)
-        case .conflict(let conflict): return .conflict(conflict)
         case .unavailable(let reason): return .unavailable(reason)
         case .unconfirmed(let reason): return .unconfirmed(reason)
         }

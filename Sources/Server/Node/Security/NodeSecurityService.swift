@@ -13,11 +13,6 @@ struct NodeSecurityService: SecurityService {
 
     var hasLatestSettings: Bool { node.permitWindow.isOpen(for: node.permitWindow.pass, at: node.scheduler.boottime) }
 
-    func upgradeBlockerForTokens() async -> UpgradeBlocker? {
-        guard let view = node.view, !view.settings.usesTokens else { return nil }
-        return await node.settingsService.upgradeBlocker(for: Limits.tokensFeatureLevel, in: view)
-    }
-
     func recordUnauthenticatedRequest(from host: String) { node.tokenless.recordRequest(fromHost: host, at: node.now) }
 
     func unauthenticatedClients() async -> ClusterResult<[String]> {

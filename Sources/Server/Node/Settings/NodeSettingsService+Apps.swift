@@ -53,26 +53,17 @@ extension NodeSettingsService {
             return .unavailable(
                 await node.healthService.notReadyReason() ?? "\(node.name) has not joined a cluster yet")
         }
-        switch view.settings.apps.isEmpty ? await upgradeBlocker(for: Limits.appsFeatureLevel, in: view) : nil {
-        case nil: break
-        case .memberTooOld(let name): return .memberTooOld(name)
-        case .unresponsive(let name):
-            return .unavailable(
-                "cannot check whether \(name) supports app declarations, because it is not responding; try again")
-        }
-        switch isDryRun ? await preview(operation, in: view) : await changeSettings(operation) {
+        switch isDryRun ? preview(operation, in: view) : await changeSettings(operation) {
         case .applied(let settings):
             return .applied(AppReportDocument(app, from: view.settings, to: settings, isDryRun: isDryRun))
         case .rejected(let rejection): return .rejected(rejection)
-        case .conflict(let conflict): return .conflict(conflict)
         case .unavailable(let reason): return .unavailable(reason)
         case .unconfirmed(let reason): return .unconfirmed(reason)
         }
     }
 
     /// Returns the outcome that a settings change would have, without making it.
-    private func preview(_ operation: SettingsOperation, in view: View) async -> SettingsOutcome {
-        if case .failed(let failure) = await SettingsConflictFinder(node: node).check(operation) { return failure }
+    private func preview(_ operation: SettingsOperation, in view: View) -> SettingsOutcome {
         do { return .applied(try view.settings.applying(operation, forViewNumber: view.number &+ 1)) } catch {
             return .rejected(error)
         }

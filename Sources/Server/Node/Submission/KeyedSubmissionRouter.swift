@@ -184,7 +184,7 @@ struct KeyedSubmissionRouter: Sendable {
         case .keyConflict, .keyPending, .unconfirmed: return outcome
         case .full, .keysFull, .queueFull, .diskFull, .unavailable, .unknownTaskType, .unknownNestedType,
             .unknownParents,
-            .callbackUnsigned, .late, .keyDeadlock, .olderMember:
+            .callbackUnsigned, .late, .keyDeadlock:
             guard pendingSubmission.spec.idempotency == nil, let id = pendingSubmission.sent?.ids.first else {
                 return .rejected(.keyPending)
             }

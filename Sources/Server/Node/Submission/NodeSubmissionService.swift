@@ -147,10 +147,6 @@ struct NodeSubmissionService: SubmissionService {
 
     private func validateAndSubmit(_ specs: [TaskSpec]) async -> [SubmissionOutcome] {
         if specs.allSatisfy(canAcceptWithoutLookup) { return specs.isEmpty ? [] : await acceptOrForward(specs) }
-        let levels = specs.map { node.requiredFeatureLevel(for: $0) }
-        if let level = levels.max(), let rejection = await node.settingsService.raiseFeatureLevel(to: level) {
-            return await validateAndSubmit(specs, except: levels.map { $0 == level ? .rejected(rejection) : nil })
-        }
         var specs = specs
         let required = specs.map(\.requiredTypes)
         // Only the SQS endpoint can pass a message move to this method, because the submission parser refuses its type.
@@ -180,7 +176,6 @@ struct NodeSubmissionService: SubmissionService {
             && (node.slots.hasHandler(forTaskType: spec.type)
                 || node.capabilities.taskTypesOfWorkers.contains(spec.type)
                 || node.settings?.isSQSTaskType(spec.type) == true)
-            && (!node.hasKeyLimits(spec) || spec.isStoredAtHomeOfLimitedKey)
     }
 
     /// Merges two lists of outcomes back into the order in which the tasks were submitted. `takingFromFirstWhere` has
@@ -269,9 +264,6 @@ struct NodeSubmissionService: SubmissionService {
             return .unknownTaskTypes(unknown, nearest: nearestName(to: first, among: known))
         }
         if workflow.hasCallbacks, !node.configuration.signsCallbacks { return .rejected(.callbackUnsigned, step: nil) }
-        if let rejection = await node.settingsService.raiseFeatureLevel(to: node.requiredFeatureLevel(for: workflow)) {
-            return .rejected(rejection, step: nil)
-        }
         if await node.taskFinder.isKeyOfStepsHeld(workflow, within: workflow.idempotency?.startingTask) {
             return .rejected(.keyDeadlock, step: nil)
         }
@@ -325,8 +317,7 @@ extension SubmissionOutcome {
     fileprivate var isValidationFailure: Bool {
         switch self {
         case .rejected(.unknownTaskType), .rejected(.unknownNestedType), .rejected(.unknownParents),
-            .rejected(.callbackUnsigned),
-            .rejected(.olderMember):
+            .rejected(.callbackUnsigned):
             true
         case .accepted, .rejected: false
         }

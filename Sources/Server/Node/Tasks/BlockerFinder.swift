@@ -26,9 +26,7 @@ struct BlockerFinder: Sendable {
         if let firing = spec.firing { scope = "of schedule \"\(firing.schedule)\"" }
         let start = "Waiting for \(MessageText.formatCount(count, "earlier task")) \(scope)"
         var explanation = Explanation(reason: .order, detail: start + ".")
-        var headID = inspection.head
-        if headID == nil { headID = await findFirstTaskOfOrderingKey(of: spec, at: owner) }
-        if let headID {
+        if let headID = inspection.head {
             var head = Blocker(.task, id: headID)
             if let (found, headOwner) = await node.taskFinder.inspectTask(headID) {
                 let task = makeSnapshot(of: found.record, owner: headOwner)
@@ -65,34 +63,6 @@ struct BlockerFinder: Sendable {
             }
         }
         return Explanation(reason: .order, detail: "Waiting for \(home) to grant \(claim.displayName).")
-    }
-
-    /// Searches the owner's task list for the first unfinished task with the ordering key of `spec`, because an owner
-    /// that runs Apus 1.2 does not report that task. Returns nil if the search fails.
-    private func findFirstTaskOfOrderingKey(of spec: TaskSpec, at owner: NodeName) async -> TaskID? {
-        guard await node.rpc.peerSupports(owner) else { return nil }
-        // Search the tasks that are not blocked first. The first task of an ordering key is usually among them, whereas
-        // the key's later tasks are all blocked and can form a long list.
-        let passes: [Set<TaskStatus>] = [[.scheduled, .pending, .processing], [.blocked]]
-        for statuses in passes {
-            var request = ListRequest(TaskQuery(statuses: statuses), limit: Limits.pageTasks)
-            request.text = spec.orderingKey
-            for _ in 0..<Limits.headSearchPages {
-                let reply = await node.rpc.call(.list, request, at: owner, within: .seconds(2))
-                guard let page = node.valueOrLogError(reply, at: .request, effect: TaskExplainer.incompleteExplanation)
-                else {
-                    return nil
-                }
-                let head = page.tasks.first { task in
-                    !task.isBlockedByOrderingKey
-                        && ExactText(task.spec.orderingKey ?? "") == ExactText(spec.orderingKey ?? "")
-                }
-                if let head { return head.id }
-                guard page.stoppedAt != nil || page.tasks.count == Limits.pageTasks else { break }
-                request.before = page.stoppedAt ?? page.tasks.last?.id
-            }
-        }
-        return nil
     }
 
     func explainDependencies(of record: TaskRecord, snapshot task: TaskSnapshot) async -> Explanation {
@@ -260,8 +230,4 @@ extension TaskRecord {
         guard spec.isExternalWait else { return "other tasks" }
         return spec.unique.map { "signal \"\($0.key)\"" } ?? "approval"
     }
-}
-
-extension Limits {
-    fileprivate static let headSearchPages = 5
 }

@@ -5,11 +5,7 @@ import ApusWire
 extension ListRequest {
     /// The feature level that a node needs to understand all of the request's filters.
     var requiredFeatureLevel: UInt64 {
-        if fairnessKey != nil || orderingKey != nil || isDryRun { return Limits.keyFiltersFeatureLevel }
-        if endedSince != nil || endedBefore != nil { return Limits.alertsFeatureLevel }
-        let isNew =
-            text != nil || !ids.isEmpty || waiting != nil || workflow != nil || group != nil || listsMessages != nil
-        return isNew ? Limits.historyFeatureLevel : 0
+        fairnessKey != nil || orderingKey != nil || isDryRun ? Limits.featureLevel : 0
     }
 
     init(_ query: TaskQuery, limit: Int) {

@@ -60,27 +60,8 @@ extension NodeTaskService {
     }
 
     private func applyAtOwner(_ change: TaskChange, to id: TaskID) async throws(TaskLookupError) -> TaskChangeOutcome {
-        if case .retryWithPayloads = change, await node.settingsService.raiseFeatureLevel() != nil {
-            throw .unavailable("not all nodes have confirmed that they can retry workflows; try again")
-        }
         let task = try await node.taskFinder.findTask(id, wait: .zero).requireSnapshot()
         let owner = task.owner ?? node.name
-        if let payloads = change.newPayloads, let part = task.spec.workflow, part.isStep, !task.spec.isSubscriptionTask,
-            task.status.isFinal, task.status != .completed
-        {
-            if let reason = await node.settingsService.enableWorkflowRetriesReturningProblem() {
-                throw .unavailable(reason)
-            }
-            // An owner that runs Apus 1.2 would retry only this step, without the rest of its workflow. For such an
-            // owner, first request a retry of the whole workflow.
-            if await node.settingsService.hasLowerFeatureLevel(owner, than: Limits.retryRulesFeatureLevel),
-                case .applied = try await applyChange(
-                    .retryWithPayloads(payloads.map { NewPayload(ref: part.ref, payload: $0.payload) }),
-                    to: part.workflow)
-            {
-                return .applied(try await node.taskFinder.findTask(id, wait: .zero).requireSnapshot())
-            }
-        }
         switch await node.rpc.call(
             .changeTask, TaskChangeRequest(task: id, change: change), at: owner, within: .seconds(5))
         {

@@ -149,7 +149,7 @@ struct TaskExplainer: Sendable {
         var book = OfferBook(at: node.name)
         book.setOwners(owners, queueWeights: await node.workerRequests.queueWeights)
         for (owner, offers) in responses {
-            book.applyPollResult(offers, hasResponded: true, fromOwner: owner, at: node.now)
+            book.applyPollResult(offers, fromOwner: owner, at: node.now)
         }
         return book.tasksAhead(of: task.id, ownedBy: owner)
     }

@@ -14,8 +14,7 @@ extension Call {
     /// Announces the task types and queues that the sender runs.
     static var capabilities: Call<NodeCapabilities, Void> {
         .init(.serves, from: .anyNode, .capabilities, .none, by: \.queue) { queue, capabilities, executor in
-            queue.node.capabilities.recordCapabilities(
-                taskTypes: Set(capabilities.types), queues: capabilities.queues, zone: capabilities.zone, of: executor)
+            queue.node.capabilities.record(capabilities, of: executor)
             queue.node.views.onLoop { $0.planNextViewIfNeeded() }
             queue.scheduleTurn()
         }

@@ -42,8 +42,7 @@ final class StealRequestServer {
                 unserved.append(request)
                 continue
             }
-            // A thief that has not advertised its task types runs an older release, which is assumed to have the same
-            // types as this node.
+            // Until the thief's announcement arrives, assume that it has the same types as this node.
             let types = node.capabilities.taskTypes(of: request.thief) ?? ownTypes
             let count = queue.owner.grantTasks(
                 to: request.thief, thiefSlotCount: Int(member.profile.slots), maxTasks: limit,

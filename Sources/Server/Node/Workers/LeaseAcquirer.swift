@@ -131,13 +131,6 @@ struct LeaseAcquirer: Sendable {
                 && round.mayLeaseMore(upTo: wantedCount, at: node.now) && requests < Limits.leaseRounds
                 && !Task.isCancelled
         }
-        // Owners that run an older version do not list their ready tasks, so request leases from them one at a time.
-        for owner in await node.workerRequests.ownersWithoutOffers(for: interest)
-        where round.mayLeaseMore(upTo: wantedCount, at: node.now) {
-            let selection = OfferBook.Selection(
-                owner: owner, wanted: wantedCount - round.tasks.count, offerLimit: Limits.offers.lowerBound)
-            await requestLeases([selection], for: interest, renewingAtOwners: [], into: &round)
-        }
         return (round.tasks + round.prefetched, round.stopped, round.isRenewalIncomplete)
     }
 

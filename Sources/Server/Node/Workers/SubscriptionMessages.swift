@@ -2,24 +2,18 @@ import ApusPrimitives
 
 /// Subscribes a node to an owner's next ready tasks, on behalf of its waiting workers.
 struct WorkerInterest: Hashable, Sendable {
-    /// The task types that the workers wait for. An owner that runs Apus 1.3 subscribes the node to them, in all queues.
-    var taskTypes: NameSet
+    /// Unused since Apus 1.4, but part of the encoding.
+    var taskTypes: NameSet = []
     /// The total number of tasks that the node's waiting workers would take.
     var wanted: UInt32
-    /// The types and queues of each group of workers. Empty if the sender runs Apus 1.3.
+    /// The types and queues of each group of workers.
     var interests: [OfferInterest] = []
 }
 
 extension WorkerInterest {
     /// Returns the messages that subscribe to these interests. There are several only if the lists of names are huge.
     static func messages(for interests: [OfferInterest], wanted: Int) -> [WorkerInterest] {
-        interests.splitIntoMessages().map { part in
-            let typeLists = Set(part.map(\.types))
-            let types =
-                typeLists.count == 1
-                ? part[0].types : NameSet(Set(typeLists.joined()).indexSorted().prefix(Limits.workerTypes))
-            return WorkerInterest(taskTypes: types, wanted: UInt32(clamping: wanted), interests: part)
-        }
+        interests.splitIntoMessages().map { WorkerInterest(wanted: UInt32(clamping: wanted), interests: $0) }
     }
 }
 
@@ -28,12 +22,11 @@ extension WorkerInterest {
 struct WorkerWakeup: Hashable, Sendable {
     /// The workers to wake because one of their leases has changed.
     var workers: [NodeName] = []
-    /// Task types that have ready tasks.
+    /// Unused since Apus 1.4, but part of the encoding.
     var taskTypes: NameSet = []
     /// The workers that are shutting down, whose polls must end.
     var stopping: [NodeName] = []
-    /// The subscriptions for which tasks are ready, and which have therefore ended. An owner that runs Apus 1.3 sends only
-    /// `taskTypes`, and ends all of the node's subscriptions.
+    /// The subscriptions for which tasks are ready, and which have therefore ended.
     var interests: [OfferInterest] = []
 }
 

@@ -5,10 +5,7 @@ import ApusWire
 
 /// Creates the files that belong to a worker's task. See `TaskOwner+TaskFiles.swift`.
 extension NodeWorkerService {
-    func createFile(_ spec: TaskSpec, for lease: WorkerLease) async -> TaskFileOutcome {
-        guard await node.settingsService.raiseFeatureLevel(to: Limits.taskFilesFeatureLevel) == nil else {
-            return .unsupported
-        }
+    func createFile(_ spec: TaskSpec, for lease: WorkerLease) async -> TaskFileDecision? {
         var decision: TaskFileDecision?
         // A repeated request can leave an empty file's task behind, which expires like an abandoned upload.
         await retryDuringOwnerChange {
@@ -23,7 +20,7 @@ extension NodeWorkerService {
             }
             return decision != nil
         }
-        return decision.map { .decided($0) } ?? .unavailable
+        return decision
     }
 }
 

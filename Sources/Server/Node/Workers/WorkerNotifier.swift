@@ -38,9 +38,7 @@ final class WorkerNotifier {
     /// Subscribes a node that has announced waiting workers.
     func subscribe(_ workerNode: NodeID, to demand: WorkerInterest, on queue: isolated OwnedQueue) {
         guard demand.wanted > 0 else { return subscribers.remove(workerNode) }
-        let interests =
-            demand.interests.isEmpty ? [OfferInterest(types: demand.taskTypes, queues: [])] : demand.interests
-        for interest in interests {
+        for interest in demand.interests {
             subscribers.subscribe(workerNode, to: interest, at: node.now) { _ in Int(demand.wanted) }
             if queue.owner.usesKeyLimits { recentInterests.set(interest, to: (), at: node.now) }
             watch(interest)
@@ -142,7 +140,7 @@ final class WorkerNotifier {
         }
         guard !nodes.isEmpty else { return nextRound = nil }
         if round.at <= now {
-            for (workerNode, interests) in nodes { notify(workerNode, of: interests, on: queue) }
+            for (workerNode, interests) in nodes { notify(workerNode, of: interests) }
             nextRound = (now + Limits.notificationInterval, min(2 * round.nodesPerTask, Limits.members))
         }
         if let nextRound { scheduleTurn(at: nextRound.at, on: queue) }
@@ -178,12 +176,10 @@ final class WorkerNotifier {
         alarm.set(for: time, after: time - node.now) { queue.scheduleTurn() }
     }
 
-    private func notify(_ workerNode: NodeID, of interests: [OfferInterest], on queue: isolated OwnedQueue) {
+    private func notify(_ workerNode: NodeID, of interests: [OfferInterest]) {
         subscribers.endSubscriptions(of: workerNode, to: interests)
         for part in interests.splitIntoMessages() {
-            let types = part.compactMap { queue.owner.nextReadyType(among: $0.types, inQueues: $0.queues) }
-            let wakeup = WorkerWakeup(taskTypes: NameSet(types.prefix(Limits.workerTypes)), interests: part)
-            node.rpc.notify(.wakeWorkers, wakeup, to: workerNode)
+            node.rpc.notify(.wakeWorkers, WorkerWakeup(interests: part), to: workerNode)
         }
     }
 }

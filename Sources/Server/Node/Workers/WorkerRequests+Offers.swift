@@ -63,12 +63,6 @@ extension WorkerRequests {
         if hasOffers, grant?.assignments.isEmpty == false { wakeNextWorker(for: interest) }
     }
 
-    /// Returns the owners that run an older version and cannot list their ready tasks. Leases must be requested from
-    /// them one owner at a time.
-    func ownersWithoutOffers(for interest: OfferInterest) -> [NodeName] {
-        offerBooks.value(of: interest, at: node.now)?.ownersWithoutOfferSupport ?? []
-    }
-
     // MARK: Owners
 
     private func createOrRenewOfferBook(for interest: OfferInterest) {
@@ -153,7 +147,7 @@ extension WorkerRequests {
         let grant = try? response.get()
         var hasNewOffers = false
         offerBooks.modifyValue(of: interest) {
-            hasNewOffers = $0.applyPollResult(grant?.offers, hasResponded: grant != nil, fromOwner: owner, at: node.now)
+            hasNewOffers = $0.applyPollResult(grant?.offers, fromOwner: owner, at: node.now)
         }
         var isAwaited = false
         for number in offerWaits.keys.indexSorted() where offerWaits[number]?.interest == interest {

@@ -47,21 +47,9 @@ extension WorkerRequests {
     func handleWakeup(_ wakeup: WorkerWakeup, from owner: NodeID) {
         for worker in wakeup.workers { wakeWorker(worker, needsOwnerContact: true) }
         for worker in wakeup.stopping { endCurrentPoll(of: worker) }
-        guard !wakeup.interests.isEmpty else { return handleNotice(ofTypes: wakeup.taskTypes, from: owner) }
         for interest in wakeup.interests {
             offerBooks.modifyValue(of: interest) { $0.recordNotice(from: owner.name, hasNewTasks: true) }
             wakeNextWorker(for: interest)
         }
-    }
-
-    /// Handles the notification of an owner that runs Apus 1.3.
-    private func handleNotice(ofTypes types: NameSet, from owner: NodeID) {
-        guard !types.isEmpty else { return }
-        let matches = { (interest: OfferInterest) in types.contains(where: interest.types.contains) }
-        modifyOfferBooks { interest, book in book.recordNotice(from: owner.name, hasNewTasks: matches(interest)) }
-        let interests = waiting.interests
-        for interest in interests where matches(interest) { wakeNextWorker(for: interest) }
-        // The notification also ended the subscriptions of the workers that wait for other types.
-        subscribeToOwners(for: interests.filter { !matches($0) })
     }
 }

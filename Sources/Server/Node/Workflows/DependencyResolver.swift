@@ -175,8 +175,8 @@ struct DependencyResolver: Sendable {
     /// Converts a handler's request to suspend its task into the attempt outcome that is reported to the task's owner.
     /// First creates a task to represent each signal that the handler waits for.
     ///
-    /// - Returns: nil if the suspension cannot be reported now, because the cluster's feature level cannot be raised,
-    ///   the signal tasks cannot be created, or there is no memory for the checkpoint.
+    /// - Returns: nil if the suspension cannot be reported now, because the signal tasks cannot be created, or
+    ///   there is no memory for the checkpoint.
     func attemptOutcome(for suspension: Suspension, of task: TaskID) async -> AttemptOutcome? {
         if let violation = suspension.limitViolation {
             return .failed(TaskFailure(type: "cannot_wait", message: violation, isRetryable: false))
@@ -186,13 +186,6 @@ struct DependencyResolver: Sendable {
             return .failed(TaskFailure(type: "cannot_wait", message: reason, isRetryable: false))
         }
         guard await hasMemory(forCheckpointOf: suspension, of: task) else { return nil }
-        switch await node.settingsService.raiseFeatureLevel() {
-        case nil: break
-        case .olderMember(let name):
-            let message = "\(name) runs an older version that cannot suspend tasks; upgrade it"
-            return .failed(TaskFailure(type: "older_member", message: message, isRetryable: true))
-        default: return nil
-        }
         var suspension = suspension
         let named = suspension.awaited.enumerated().compactMap { index, awaited in awaited.signal.map { (index, $0) } }
         let signals = named.map { [delay = suspension.delay] in

@@ -20,11 +20,6 @@ struct NodeWorkflowService: WorkflowService {
         if additionalSteps.hasCallbacks, !node.configuration.signsCallbacks {
             return .rejected(.callbackUnsigned, step: nil)
         }
-        if let rejection = await node.settingsService.raiseFeatureLevel(
-            to: node.requiredFeatureLevel(for: additionalSteps))
-        {
-            return .rejected(rejection, step: nil)
-        }
         if await node.taskFinder.isKeyOfStepsHeld(additionalSteps, within: id) {
             return .rejected(.keyDeadlock, step: nil)
         }
@@ -120,9 +115,7 @@ struct NodeWorkflowService: WorkflowService {
 
     func parents(of task: TaskID, after cursor: TaskID?) async throws(TaskLookupError) -> ParentPage {
         let snapshot = try await node.taskFinder.findTask(task, wait: .zero).requireSnapshot()
-        guard snapshot.spec.hasPagedParents, let root = snapshot.spec.workflow?.workflow,
-            await !node.settingsService.hasLowerFeatureLevel(snapshot.owner, than: Limits.waitsFeatureLevel)
-        else {
+        guard snapshot.spec.hasPagedParents, let root = snapshot.spec.workflow?.workflow else {
             let parents = zip(snapshot.spec.dependencies.parents, snapshot.parents)
             return ParentPage(parents: parents.map { PagedParent(id: $0, ref: "", outcome: $1) }, next: nil)
         }
@@ -169,7 +162,6 @@ struct NodeWorkflowService: WorkflowService {
 
     /// Fetches the progress of workflows from one owner in batches, and stops at the first batch that fails.
     private func fetchWorkflowProgress(from owner: NodeName, for ids: [TaskID]) async -> [WorkflowProgress] {
-        guard await node.rpc.peerSupports(owner) else { return [] }
         var progress: [WorkflowProgress] = []
         for start in stride(from: 0, to: ids.count, by: Limits.workflowsPerProgressRequest) {
             let part = Array(ids[start...].prefix(Limits.workflowsPerProgressRequest))

@@ -15,8 +15,8 @@ extension OwnedQueue {
 
     /// Cancels the nested workflow that a finished task was still waiting for.
     ///
-    /// A nested workflow normally detects by itself that its parent task has finished. This function covers two
-    /// exceptions: the workflow's owner runs Apus 1.2, or a client has retried the workflow directly.
+    /// A nested workflow normally detects by itself that its parent task has finished. The exception is a workflow that
+    /// a client has retried directly.
     func cancelNestedWorkflow(awaitedBy task: TaskRecord) {
         if let inner = task.awaited.last, inner.isOpen { cancelWorkflow(inner.id, retryingFor: Limits.requestTimeout) }
     }

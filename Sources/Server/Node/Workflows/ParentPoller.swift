@@ -49,9 +49,8 @@ final class ParentPoller {
             !parents.isEmpty
         else { return }
         Task.detached(executorPreference: node.handlerExecutor) { [node] in
-            let lacking = await node.rpc.callPeers(
-                .keepResults, parents, within: Limits.statusTimeout, requiredFeatureLevel: Limits.taskFilesFeatureLevel
-            ).responses.values.map(Set.init)
+            let lacking = await node.rpc.callPeers(.keepResults, parents, within: Limits.statusTimeout)
+                .responses.values.map(Set.init)
             let evicted = parents.filter { id in lacking.allSatisfy { $0.contains(id) } }
             node.scheduler.execute {
                 for id in evicted where node.registry.storesResults && node.registry.isConnected {

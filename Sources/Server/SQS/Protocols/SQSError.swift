@@ -88,7 +88,7 @@ extension SQSError {
         case .unconfirmed, .keyPending:
             self = .unavailable("the message may have been accepted, but this is not confirmed; send it again")
         case .unknownTaskType: self = .queueDoesNotExist
-        case .unknownNestedType, .unknownParents, .keyConflict, .late, .keyDeadlock, .callbackUnsigned, .olderMember:
+        case .unknownNestedType, .unknownParents, .keyConflict, .late, .keyDeadlock, .callbackUnsigned:
             self.init("InternalError", status: .internalServerError, "the message was rejected unexpectedly")
         }
     }

@@ -120,7 +120,6 @@ enum QueueChanges {
                 "OverLimit",
                 "Attributes and tags are limited to \(Limits.sqsQueueBytes) bytes per queue and \(Limits.sqsBytes) bytes in total."
             )
-        case .conflict(let conflict): throw .unsupported(conflict.message)
         case .unavailable(let reason), .unconfirmed(let reason): throw .unavailable(reason)
         }
     }

@@ -53,10 +53,7 @@ package protocol BackupDecoder: SendableMetatype {
 public enum BackupFailure: Error, Sendable, Hashable {
     /// The request is invalid (HTTP 422). The values are the name of the invalid part and a description of the problem.
     case invalid(String, String)
-    /// This member runs a version that does not support backups (HTTP 409).
-    case memberTooOld(NodeName)
     case rejected(SettingsRejection)
-    case conflict(SettingsConflict)
     case full(String)
     case unavailable(String)
 }

@@ -48,7 +48,6 @@ public enum ScheduleOutcome: Hashable, Sendable {
     /// most similar known type, if any.
     case unknownNestedType(String, nearest: String?)
     case rejected(SettingsRejection)
-    case conflict(SettingsConflict)
     /// Nothing was changed, for the given reason (HTTP 503).
     case unavailable(String)
     /// The change is not confirmed, for the given reason, but may still take effect (HTTP 503).

@@ -8,10 +8,6 @@ public protocol SecurityService: Sendable {
     /// from a quorum of voters.
     var hasLatestSettings: Bool { get }
 
-    /// Returns a member that prevents the use of API tokens, or nil if all members can read a view that contains
-    /// tokens.
-    func upgradeBlockerForTokens() async -> UpgradeBlocker?
-
     /// Records that `host` sent a request without an API token. The record expires after one hour.
     func recordUnauthenticatedRequest(from host: String)
 

@@ -1,4 +1,3 @@
-public import ApusPrimitives
 public import ApusViews
 
 /// The API tokens of one view, indexed for authenticating requests.
@@ -17,13 +16,4 @@ public final class TokenRules: Sendable {
     /// Returns the token whose secret has this hash, or nil if there is none. The lookup compares only hashes, so its
     /// timing reveals nothing about any secret.
     public func token(withDigest digest: [UInt8]) -> APITokenSettings? { indexByDigest[digest].map { tokens[$0] } }
-}
-
-/// A member that prevents a new kind of setting from being added to the view, because it might be unable to read the
-/// setting.
-public enum UpgradeBlocker: Sendable, Hashable {
-    /// The member runs a version that does not support the setting.
-    case memberTooOld(NodeName)
-    /// The member did not respond, so its version is unknown.
-    case unresponsive(NodeName)
 }

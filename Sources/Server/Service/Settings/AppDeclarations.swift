@@ -1,4 +1,4 @@
-public import ApusPrimitives
+import ApusPrimitives
 public import ApusViews
 
 /// The task types, queues and schedules that an app declares in its code. See `AppSettings`.
@@ -19,10 +19,7 @@ public enum AppOutcome: Sendable, Hashable {
     case unknownTaskType(String, schedule: String, nearest: String?)
     case unknownTimeZone(String, schedule: String)
     case callbackUnsigned
-    /// This member runs a version that cannot read app declarations (HTTP 409).
-    case memberTooOld(NodeName)
     case rejected(SettingsRejection)
-    case conflict(SettingsConflict)
     case unavailable(String)
     case unconfirmed(String)
 }

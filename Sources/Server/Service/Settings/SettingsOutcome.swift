@@ -1,4 +1,3 @@
-public import ApusPrimitives
 public import ApusViews
 
 /// The outcome of a change to the cluster's settings.
@@ -8,23 +7,8 @@ public enum SettingsOutcome: Sendable, Hashable {
     case applied(ClusterSettings)
     /// The change is not allowed (HTTP 409).
     case rejected(SettingsRejection)
-    /// The change is not possible in the current state of the cluster (HTTP 409).
-    case conflict(SettingsConflict)
     /// Nothing was changed, for the given reason (HTTP 503).
     case unavailable(String)
     /// The change is not confirmed on all nodes, for the given reason, but may still take effect (HTTP 503).
     case unconfirmed(String)
-}
-
-/// A state of the cluster that prevents a valid settings change.
-public enum SettingsConflict: Sendable, Hashable {
-    /// This member runs a version that does not support the change.
-    case memberTooOld(NodeName)
-
-    public var message: String {
-        switch self {
-        case .memberTooOld(let node):
-            "\(node) runs an older version that does not support this setting; upgrade it first"
-        }
-    }
 }

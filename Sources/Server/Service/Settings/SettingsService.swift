@@ -1,13 +1,7 @@
 public import ApusViews
 
-/// Reads and changes the cluster-wide settings, which include app declarations and the feature level.
+/// Reads and changes the cluster-wide settings, which include app declarations.
 public protocol SettingsService: Sendable {
-    /// Raises the cluster's feature level, which allows nodes to write data that Apus 1.1 cannot read. All members must
-    /// support the new level. Returns immediately if the level is already raised.
-    ///
-    /// - Returns: the reason why the level cannot be raised now, or nil on success.
-    func raiseFeatureLevel() async -> SubmissionRejection?
-
     /// The cluster-wide settings as last seen by this node. Nil if the node is not a member of a cluster.
     var lastSeen: ClusterSettings? { get }
 

@@ -45,9 +45,6 @@ public enum SubmissionRejection: Sendable, Hashable {
     /// An earlier request with the same idempotency key may have been accepted, but this cannot be confirmed yet (HTTP
     /// 409). The request is safe to repeat.
     case keyPending
-    /// The task uses a feature that the named member cannot support, because that member runs an older version (HTTP
-    /// 409).
-    case olderMember(NodeName)
 }
 
 extension SubmissionRejection {
@@ -64,8 +61,7 @@ extension SubmissionRejection {
         case (.full(let mine), .full(let other)): .full(retryAfter: min(mine, other))
         case (.full, .diskFull), (.unknownTaskType, _), (.unknownNestedType, _), (.unknownParents, _),
             (.unconfirmed, _), (.keyConflict, _),
-            (.keyPending, _), (.queueFull, _), (.keysFull, _), (.callbackUnsigned, _), (.late, _), (.keyDeadlock, _),
-            (.olderMember, _):
+            (.keyPending, _), (.queueFull, _), (.keysFull, _), (.callbackUnsigned, _), (.late, _), (.keyDeadlock, _):
             self
         case (.diskFull, _), (.full, _), (.unavailable, _): other
         }

@@ -27,7 +27,7 @@ public struct LeaseRequest: Sendable, Hashable {
     public var isForEndpoints = false
     /// Whether the request comes from an anonymous consumer, such as an SQS client. Its leases end exactly
     /// `leaseDuration` after they were granted or extended. It is not listed as a worker, and requests with the same
-    /// `worker` name do not end each other. The cluster must have `Limits.sqsFeatureLevel`.
+    /// `worker` name do not end each other.
     public var isFixed = false
 
     public init(

@@ -37,13 +37,6 @@ public protocol WorkerService: Sendable {
     func reportProgress(_ update: AttemptUpdate, for lease: WorkerLease) async -> AttemptUpdate.Response?
 
     /// Creates the task of a file that belongs to the leased task. The caller then completes it with the file's content.
-    func createFile(_ spec: TaskSpec, for lease: WorkerLease) async -> TaskFileOutcome
-}
-
-public enum TaskFileOutcome: Sendable, Hashable {
-    case decided(TaskFileDecision)
-    /// Not every member is known to support files that belong to a task.
-    case unsupported
-    /// The task's owner is unreachable.
-    case unavailable
+    /// Returns nil if the task's owner is unreachable.
+    func createFile(_ spec: TaskSpec, for lease: WorkerLease) async -> TaskFileDecision?
 }

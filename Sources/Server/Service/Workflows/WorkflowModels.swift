@@ -106,12 +106,6 @@ public struct WorkflowDraft: Sendable, Hashable {
     /// Whether the workflow or any of its steps has a callback URL.
     public var hasCallbacks: Bool { callbackURL != nil || steps.contains { $0.spec.callbackURL != nil } }
 
-    /// Whether the workflow uses a feature that requires every member to be newer than Apus 1.1.
-    public var needsNewFeatureLevel: Bool {
-        plan.pausesOnFailure || steps.contains(where: \.spec.needsNewFeatureLevel)
-            || taskTypes.contains(TaskSpec.nestedType)
-    }
-
     /// All task types that the workflow uses.
     public var taskTypes: Set<String> {
         let followUps = steps.compactMap(\.compensation) + plan.callbacks.map(\.followUp)

@@ -77,9 +77,7 @@ public final class BackupHandler: TaskHandler {
             } catch {
                 switch error {
                 case .unavailable(let reason): if ContinuousClock.now > deadline { throw Self.backupError(reason) }
-                case .memberTooOld(let node):
-                    throw Self.backupError("\(node) runs a version of Apus that does not support backups; upgrade it")
-                case .invalid, .rejected, .conflict, .full: throw Self.backupError("\(error)")
+                case .invalid, .rejected, .full: throw Self.backupError("\(error)")
                 }
             }
             try await Task.sleep(for: .milliseconds(500))

@@ -214,10 +214,8 @@ final class ClusterInspector: @unchecked Sendable {
             history.reset()
         }
         if let problem = history.appendCommittedEntries(of: served, onNode: node) { return problem }
-        // Check that no entry in a newer format was committed before a view raised the cluster's feature level to allow
-        // that format.
-        guard let place = history.firstExtendedEntry, featureLevel < Limits.waitsFeatureLevel else { return nil }
-        return (.unreadable, "\(id) committed \(place) before any view raised the feature level")
+        guard !history.tasks.isEmpty, featureLevel < Limits.baseFeatureLevel else { return nil }
+        return (.unreadable, "\(id) committed a task before any view raised the feature level")
     }
 
     private var appliedExemptions: [LedgerID: Instant] = [:]

@@ -92,8 +92,6 @@ struct LedgerHistory {
     let id: LedgerID
     /// The committed entries for the tasks of `ScenarioClients`, which `ScenarioChecker` checks at the end of the run.
     private(set) var scenarioEntries: [ScenarioEntry] = []
-    /// The position of the first entry that Apus 1.1 cannot read, or nil if there is no such entry.
-    private(set) var firstExtendedEntry: LogPosition?
     /// The committed entries in order, starting at `firstSequence`.
     private var entries: [Entry] = []
     private var firstSequence: UInt64 = 1
@@ -250,9 +248,6 @@ struct LedgerHistory {
             if history.isScenarioTask {
                 scenarioEntries.append(ScenarioEntry(event: entry.event, end: history.end?.kind))
             }
-        }
-        if firstExtendedEntry == nil, Self.needsExtendedFormat(entry.event, taskHistory: history) {
-            firstExtendedEntry = entry.position
         }
         switch entry.event {
         case .accepted(let acceptance):
@@ -476,15 +471,6 @@ struct LedgerHistory {
             return (.falseWorkflow, "\(id) was added to \(root), which already has a step \(part.ref)")
         }
         return nil
-    }
-
-    private static func needsExtendedFormat(_ event: LedgerEvent, taskHistory history: History) -> Bool {
-        switch event {
-        case .amended, .suspended, .released, .restored: true
-        case .accepted(let acceptance): acceptance.spec.needsNewFeatureLevel
-        case .retried: history.isWorkflow
-        default: false
-        }
     }
 
     private static func describe(_ token: FencingToken?) -> String { token.map { "\($0)" } ?? "none" }

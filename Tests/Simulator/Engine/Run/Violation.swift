@@ -144,7 +144,7 @@ package enum Invariant: String, CaseIterable, Sendable {
         case .payloadLost: "a request with a unique key is in no task or in two, or its task started without it"
         case .falseSignal: "a task that awaits external completion started, or has the wrong outcome"
         case .retryUsed: "a task failed with retries left, because a suspension was counted as an attempt"
-        case .unreadable: "an entry that Apus 1.1 cannot read was committed before a view raised the feature level"
+        case .unreadable: "a task was committed before a view raised the cluster to the base feature level"
         case .firedTwice: "one firing of a schedule has two tasks"
         case .notFired: "a schedule did not fire in a healthy cluster"
         case .noResponse: "a client request never received a response"

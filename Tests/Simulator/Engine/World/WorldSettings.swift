@@ -27,6 +27,8 @@ package struct WorldSettings: Sendable {
     package var retention = Retention()
     /// How long a ledger keeps its key shards after its node has left.
     package var shardMoveDelay = Limits.shardMoveDelay
+    /// Whether the first view has feature level 0, like that of a cluster that an earlier release created.
+    package var startsAsOldCluster = false
     /// The number of tasks that a node processes in one slice. The default is very small, so that a failover
     /// takes many slices, as it would with a million tasks.
     package var tasksPerSlice = 5

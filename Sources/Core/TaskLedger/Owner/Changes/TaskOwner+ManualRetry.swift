@@ -24,7 +24,6 @@ extension TaskOwner {
             return retryWorkflow(record, with: payloads, inLedgerAt: index, at: now, timestamp: timestamp)
         }
         if let root = ledgers[index].workflowToRetry(for: record) {
-            guard mayWriteAmendments else { return .unsettled }
             let named = payloads.map { NewPayload(ref: record.spec.workflow?.ref ?? "", payload: $0.payload) }
             let decision = retry(root, with: named, inLedgerAt: index, at: now, timestamp: timestamp)
             guard decision == .notRetryable || decision == .notEnded else { return decision }

@@ -66,7 +66,7 @@ extension TaskOwner {
 
     /// Keeps a task that is attempted again and again from growing while memory is critical.
     mutating func shortenHistoryIfNeeded(of record: TaskRecord, inLedgerAt index: Int) {
-        guard storage.allowance.isCritical, mayWriteAmendments, record.lease == nil, !record.status.isFinal,
+        guard storage.allowance.isCritical, record.lease == nil, !record.status.isFinal,
             record.history.entries.count > Limits.shortHistoryEntries
         else { return }
         var change = Amendment()

@@ -9,7 +9,7 @@ public enum TaskFileDecision: Hashable, Sendable {
     case full
 }
 
-/// Files that belong to a task, such as the saved results of its durable steps. They need `Limits.taskFilesFeatureLevel`.
+/// Files that belong to a task, such as the saved results of its durable steps.
 ///
 /// Such a file is stored in its task's ledger. It is kept as long as the task's record, and evicted with it. A backup lists
 /// it next to the task, so the backup has every file that the exported checkpoint names, however new the file is.

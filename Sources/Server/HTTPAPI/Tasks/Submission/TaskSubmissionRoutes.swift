@@ -25,7 +25,7 @@ enum TaskSubmissionRoutes {
             ],
             problems: [
                 .malformedJSON, .malformedHeader, .contentTooLarge, .unsupportedMediaType, .invalidInput,
-                .unavailable, .unconfirmed, .diskFull, .keyConflict, .keyPending, .tooManyTaskTypes, .olderMember,
+                .unavailable, .unconfirmed, .diskFull, .keyConflict, .keyPending, .tooManyTaskTypes,
             ]),
         handler: { try await $0.handleSubmitTask($1) })
 
@@ -207,11 +207,6 @@ extension API {
                     + "(task \(id)); use a new key for a new task; nothing was accepted", id: id,
                 headers: [.location: "/api/tasks/\(id)"])
         case .callbackUnsigned: .callbackUnsigned
-        case .olderMember(let node):
-            Problem(
-                .olderMember,
-                "\(node) runs an older version that does not support this request; upgrade it first; nothing was changed"
-            )
         case .keyDeadlock:
             .invalid(
                 at: "/tasks",

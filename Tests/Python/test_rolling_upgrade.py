@@ -1,7 +1,7 @@
 """A rolling upgrade from the previous release, and a rolling rollback to it, under load.
 
-A mixed cluster accepts the features of the previous release, and none of them prevents the rollback. Keys that apply across
-ledgers need every node to be upgraded.
+The previous release raises a cluster's feature level only when a feature needs it, so its clusters are at various levels. A mixed cluster
+accepts all of that release's features, and none of them prevents the rollback.
 """
 
 import concurrent.futures
@@ -14,30 +14,25 @@ from clusters import Nodes
 from harness import BINARY, until
 
 pytestmark = pytest.mark.thorough
-#: Each of these raises the cluster's feature level.
-FEATURE_REQUESTS = [
-    ("/api/tasks", {"task_type": "echo", "unique": "k"}),
-    ("/api/tasks", {"task_type": "apus.wait"}),
-    ("/api/signals/paid", 1),
-    ("/api/tasks", {"task_type": "echo", "depends_on": [{"signal": "paid"}]}),
-    ("/api/files", b"content"),
-    ("/api/tasks", {"task_type": "apus.workflow", "payload": {"chain": [{"task_type": "echo"}]}}),
-    ("/api/workflows", {"tasks": [{"ref": "a", "task_type": "echo", "group": "g"}]}),
-    ("/api/workflows", {"chain": [{"task_type": "echo"}], "on_task_failure": "pause"}),
-]
 LIMIT = {"per_key": {"concurrency": 1}}
 LIMITED = {"task_type": "echo", "queue": "crawl", "fairness_key": "k"}
-ORDERED = {"task_type": "echo", "ordering_key": "o"}
-#: The previous release supports none of these, if `crawl` has limits per key and `busy` has tasks.
-KEY_REQUESTS = [
-    ("POST", "/api/workflows", {"chain": [LIMITED]}),
-    ("POST", "/api/workflows", {"chain": [ORDERED]}),
-    ("POST", "/api/tasks", LIMITED | ORDERED),
+UNIQUE = ("POST", "/api/tasks", {"task_type": "echo", "unique": "k"})
+ORDERED_STEP = ("POST", "/api/workflows", {"chain": [{"task_type": "echo", "ordering_key": "o"}]})
+#: The requests that bring a new cluster of the previous release to a feature level.
+REQUESTS_BY_LEVEL = {0: [], 4: [UNIQUE], 9: [ORDERED_STEP]}
+#: Each of these needs a level above 0.
+FEATURE_REQUESTS = [
+    UNIQUE,
+    ORDERED_STEP,
+    ("POST", "/api/signals/paid", 1),
+    ("POST", "/api/tasks", {"task_type": "echo", "depends_on": [{"signal": "paid"}]}),
+    ("POST", "/api/files", b"content"),
+    ("POST", "/api/workflows", {"tasks": [{"ref": "a", "task_type": "echo", "group": "g"}], "on_task_failure": "pause"}),
+    ("PATCH", "/api/queues/crawl", LIMIT),
+    ("POST", "/api/tasks", LIMITED | {"ordering_key": "o"}),
     ("POST", "/api/tasks", {"task_type": "apus.workflow", "payload": {"chain": [LIMITED]}}),
     ("PUT", "/api/schedules/s", {"interval": 600, "task": LIMITED}),
     ("PUT", "/api/subscriptions/s", {"topic": "t", "task": LIMITED}),
-    ("PATCH", "/api/queues/busy", LIMIT),
-    ("PATCH", "/api/queues/callbacks", LIMIT),
 ]
 
 
@@ -55,8 +50,12 @@ def replace_node(nodes, name, **options):
     nodes.wait_until_healthy()
 
 
-def test_a_rolling_upgrade_and_rollback_under_load_lose_no_tasks(nodes, earlier_binary):
+@pytest.mark.parametrize("is_node_down", [False, True])
+@pytest.mark.parametrize("level", REQUESTS_BY_LEVEL)
+def test_a_rolling_upgrade_and_rollback_under_load_lose_no_tasks(nodes, earlier_binary, level, is_node_down):
     nodes.wait_until_healthy()
+    for request in REQUESTS_BY_LEVEL[level]:
+        nodes.call(*request)
     client, ids, is_done = apus.Client(*nodes.urls, timeout=60), [], threading.Event()
 
     def load():
@@ -79,15 +78,20 @@ def test_a_rolling_upgrade_and_rollback_under_load_lose_no_tasks(nodes, earlier_
     with concurrent.futures.ThreadPoolExecutor() as executor:
         loading = executor.submit(load)
         try:
+            if is_node_down:
+                nodes.kill("c")
+                nodes.wait_until_healthy()
             replace_under_load("a")
+            for name in "ab":
+                for method, path, body in FEATURE_REQUESTS:
+                    response = nodes.call(method, path, body, at=name)
+                    if path in ("/api/tasks", "/api/workflows"):
+                        assert nodes.wait_for_task(response["id"])["status"] == "completed", (name, body)
             replace_under_load("b")
-            for path, body in FEATURE_REQUESTS:
-                nodes.call("POST", path, body, at="a")
-            nodes.call("PATCH", "/api/queues/crawl", LIMIT, at="a")
+            if is_node_down:
+                nodes.start("c", binary=earlier_binary)
+                nodes.wait_until_healthy()
             replace_under_load("c")
-            # Declaring the same limits again, and using them, must leave the rollback possible.
-            nodes.call("PUT", "/api/apps/shop", {"queues": {"crawl": LIMIT}})
-            nodes.call("POST", "/api/tasks", LIMITED)
             for name in nodes.names:
                 replace_under_load(name, binary=earlier_binary)
         finally:
@@ -103,21 +107,15 @@ def test_a_rolling_upgrade_and_rollback_under_load_lose_no_tasks(nodes, earlier_
         check()
 
 
-def test_keys_apply_across_ledgers_once_all_nodes_are_upgraded(nodes):
-    nodes.wait_until_healthy()
-    replace_node(nodes, "a")
-    replace_node(nodes, "b")
-    nodes.call("PATCH", "/api/queues/crawl", LIMIT, at="a")
-    nodes.submit("echo", queue="busy", delay=600)
-    assert nodes.wait_for_task(nodes.call("POST", "/api/tasks", LIMITED, at="a")["id"])["status"] == "completed"
-    for request in KEY_REQUESTS:
-        status, problem, _ = nodes.send(*request, at="a")
-        assert status == 409 and "older-member" in problem["type"], (request, problem)
-    replace_node(nodes, "c")
-    for method, path, body in KEY_REQUESTS:
-        response = nodes.call(method, path, body)
-        if method == "POST":
-            assert nodes.wait_for_task(response["id"])["status"] == "completed"
+def test_the_previous_release_can_join_a_new_cluster(tmp_path, earlier_binary):
+    nodes = Nodes(tmp_path, ["a", "b", "c"])
+    try:
+        nodes.start(*nodes.names)
+        nodes.wait_until_healthy()
+        replace_node(nodes, "c", binary=earlier_binary)
+        assert nodes.wait_for_task(nodes.call(*ORDERED_STEP, at="c")["id"])["status"] == "completed"
+    finally:
+        nodes.kill(*nodes.processes)
 
 
 def test_numbered_checkpoints_pass_between_releases_and_survive_a_rollback(nodes, earlier_binary):

@@ -1,0 +1,71 @@
+import ApusMutator
+import ApusPrimitives
+import ApusViews
+import ApusWire
+import Testing
+
+@testable import ApusNodeCore
+@testable import ApusSimulator
+
+/// When the cluster's feature level is raised, and what happens to nodes below it.
+@Suite(.secondTier) struct FeatureLevelTests {
+    private static let apus13 = NodeCapabilities(types: [], queues: [])
+    private static let apus14 = NodeCapabilities(types: [], queues: [], zone: "")
+
+    /// Makes the other nodes see the last node as one of an earlier release.
+    private func announce(_ capabilities: NodeCapabilities, forLastNodeOf world: World) {
+        guard let process = world.nodes.last?.inspect({ $0.identity }) else { return }
+        for node in world.nodes.dropLast() {
+            node.inspect { $0.context.capabilities.record(capabilities, of: process) }
+        }
+    }
+
+    private func requestLevel(_ level: UInt64, in cluster: APICluster) {
+        cluster.world.nodes[0].inspect { $0.context.views.onLoop { $0.raiseFeatureLevel(to: level) } }
+        cluster.world.run(for: .seconds(1))
+    }
+
+    @Test(arguments: [false, true])
+    func theFirstUniqueTaskIsAcceptedRightAfterANodeIsKilled(isOldCluster: Bool) throws {
+        let cluster = try APICluster(nodes: 3) { $0.startsAsOldCluster = isOldCluster }
+        #expect(try cluster.newestView.settings.featureLevel == Limits.baseFeatureLevel)
+        cluster.world.nodes[2].kill()
+        let response = try cluster.request("POST", "/api/tasks", #"{"task_type": "work", "unique": "k"}"#, at: 0)
+        #expect(response.status == 202, "\(response.text)")
+    }
+
+    @Test func aMemberOfThePreviousReleaseKeepsTheLevelAndIsMissingFromNewFilters() throws {
+        let cluster = try APICluster(nodes: 3)
+        announce(Self.apus14, forLastNodeOf: cluster.world)
+        requestLevel(Limits.featureLevel, in: cluster)
+        #expect(try cluster.newestView.settings.featureLevel == Limits.baseFeatureLevel)
+        #expect(try cluster.newestView.members.count == 3)
+        #expect(try cluster.request("GET", "/api/tasks?queue=q", at: 0)["missing"] == "[]")
+        let name = cluster.world.nodes[2].name
+        #expect(try cluster.request("GET", "/api/tasks?ordering_key=k", at: 0)["missing"] == #"["\#(name)"]"#)
+    }
+
+    @Test(arguments: [false, true])
+    func aNodeBelowTheClustersLevelIsKeptOutWithAWarning(usesNewLevel: Bool) throws {
+        let cluster = try APICluster(nodes: 3)
+        if usesNewLevel { requestLevel(Limits.featureLevel, in: cluster) }
+        announce(usesNewLevel ? Self.apus14 : Self.apus13, forLastNodeOf: cluster.world)
+        let old = cluster.world.nodes[2].name
+        let warning = try #require(cluster.world.nodes[0].inspect { $0.context.oldReleaseWarnings.first } ?? nil)
+        #expect(warning.hasPrefix("\(old) cannot join") && warning.contains("start it with the version that"))
+        try cluster.wait(for: "the removal") { (try? cluster.newestView.member(old)) == nil }
+    }
+
+    @Test func aNewNodeExitsIfItsClusterStillHasAnUnsupportedMember() throws {
+        let cluster = try APICluster(nodes: 2)
+        announce(Self.apus13, forLastNodeOf: cluster.world)
+        let reason = cluster.world.nodes[0].inspect { node in
+            node.context.views.onLoop { views in
+                views.lastInstalled?.settings.featureLevel = 8
+                views.requireBaseFeatureLevel()
+            }
+            return node.stopReason
+        }
+        #expect(reason??.contains("upgrade all nodes to 1.4 first") == true)
+    }
+}
