@@ -20,6 +20,10 @@ import Testing
         }
     }
 
+    private func view(of cluster: APICluster) throws -> View {
+        try #require(cluster.world.nodes[0].inspect(\.view) ?? nil)
+    }
+
     private func requestLevel(_ level: UInt64, in cluster: APICluster) {
         cluster.world.nodes[0].inspect { $0.context.views.onLoop { $0.raiseFeatureLevel(to: level) } }
         cluster.world.run(for: .seconds(1))
@@ -28,8 +32,8 @@ import Testing
     @Test(arguments: [false, true])
     func theFirstUniqueTaskIsAcceptedRightAfterANodeIsKilled(isOldCluster: Bool) throws {
         let cluster = try APICluster(nodes: 3) { $0.startsAsOldCluster = isOldCluster }
-        #expect(try cluster.newestView.settings.featureLevel == Limits.baseFeatureLevel)
-        cluster.world.nodes[2].kill()
+        #expect(try view(of: cluster).settings.featureLevel == Limits.baseFeatureLevel)
+        cluster.world.nodes[2].crash(.kill)
         let response = try cluster.request("POST", "/api/tasks", #"{"task_type": "work", "unique": "k"}"#, at: 0)
         #expect(response.status == 202, "\(response.text)")
     }
@@ -38,8 +42,8 @@ import Testing
         let cluster = try APICluster(nodes: 3)
         announce(Self.apus14, forLastNodeOf: cluster.world)
         requestLevel(Limits.featureLevel, in: cluster)
-        #expect(try cluster.newestView.settings.featureLevel == Limits.baseFeatureLevel)
-        #expect(try cluster.newestView.members.count == 3)
+        #expect(try view(of: cluster).settings.featureLevel == Limits.baseFeatureLevel)
+        #expect(try view(of: cluster).members.count == 3)
         #expect(try cluster.request("GET", "/api/tasks?queue=q", at: 0)["missing"] == "[]")
         let name = cluster.world.nodes[2].name
         #expect(try cluster.request("GET", "/api/tasks?ordering_key=k", at: 0)["missing"] == #"["\#(name)"]"#)
@@ -50,10 +54,10 @@ import Testing
         let cluster = try APICluster(nodes: 3)
         if usesNewLevel { requestLevel(Limits.featureLevel, in: cluster) }
         announce(usesNewLevel ? Self.apus14 : Self.apus13, forLastNodeOf: cluster.world)
-        let old = cluster.world.nodes[2].name
+        let old = try #require(cluster.world.nodes[2].inspect(\.identity))
         let warning = try #require(cluster.world.nodes[0].inspect { $0.context.oldReleaseWarnings.first } ?? nil)
-        #expect(warning.hasPrefix("\(old) cannot join") && warning.contains("start it with the version that"))
-        try cluster.wait(for: "the removal") { (try? cluster.newestView.member(old)) == nil }
+        #expect(warning.hasPrefix("\(old.name) cannot join") && warning.contains("start it with the version that"))
+        try cluster.wait(for: "the removal") { (try? view(of: cluster).member(old)) == nil }
     }
 
     @Test func aNewNodeExitsIfItsClusterStillHasAnUnsupportedMember() throws {

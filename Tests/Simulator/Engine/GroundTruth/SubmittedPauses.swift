@@ -37,7 +37,7 @@ final class SubmittedPauses: @unchecked Sendable {
         case .applied:
             requests[queue]?[index].isSettled = true
             requests[queue]?[index].isDone = true
-        case .rejected, .conflict, .unavailable: requests[queue]?[index].isSettled = true
+        case .rejected, .unavailable: requests[queue]?[index].isSettled = true
         case .unconfirmed, nil: break
         }
         if outcome != nil, requests[queue]?[index].isPaused == true,

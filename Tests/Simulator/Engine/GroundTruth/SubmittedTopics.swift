@@ -77,7 +77,7 @@ final class SubmittedTopics: @unchecked Sendable {
     func recordSubscriptionResponse(name: String, outcome: SettingsOutcome?, at now: Instant) {
         guard var all = changes[name], var last = all.popLast() else { return }
         switch outcome {
-        case .rejected, .conflict, .unavailable: break
+        case .rejected, .unavailable: break
         case .applied:
             last.isCertain = true
             fallthrough

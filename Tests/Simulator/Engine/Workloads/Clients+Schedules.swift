@@ -25,7 +25,7 @@ extension Clients {
                     world.now,
                     "node \(operation.node) sets \(name): version \(report.version), \(draft.timing), \(draft.overlap), "
                         + "\(draft.catchUp)\(draft.isPaused ? ", paused" : "")")
-            case .unknownTimeZone, .unknownTaskType, .unknownNestedType, .callbackUnsigned, .rejected, .conflict,
+            case .unknownTimeZone, .unknownTaskType, .unknownNestedType, .callbackUnsigned, .rejected,
                 .unavailable,
                 .unconfirmed, nil:
                 break
@@ -65,7 +65,7 @@ extension Clients {
             // Trust "unknown schedule" only if the newest view also lacks the schedule, because the responding node may
             // have an older view.
             case .rejected(.unknownSchedule) where groundTruth.view?.settings.schedule(named: name) == nil: break
-            case .rejected, .conflict, .unavailable, .unconfirmed, nil: retry()
+            case .rejected, .unavailable, .unconfirmed, nil: retry()
             }
         }
     }
