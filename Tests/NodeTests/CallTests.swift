@@ -18,8 +18,8 @@ import Testing
         func tags(_ policy: SenderPolicy) -> Set<MessageTag> {
             Set(CallTable.rows.filter { $0.senderPolicy == policy }.map(\.tag))
         }
-        #expect(tags(.anyNode) == [.pushPull, .view, .permit, .serves])
-        #expect(tags(.knownPeers) == [.status, .types])
+        #expect(tags(.anyNode) == [.pushPull, .view, .permit, .capabilities])
+        #expect(tags(.knownPeers) == [.status, .workerTypes])
     }
 
     @Test func frameWithUnknownTagIsRejected() {
@@ -37,7 +37,7 @@ import Testing
     /// Checks that `value` encodes to `bytes` and decodes from them, and that truncated input and trailing bytes are
     /// rejected.
     private func expectEncoding<Value: Equatable>(_ codec: Codec<Value>, _ value: Value, _ bytes: [UInt8]) throws {
-        let frame = codec.encode(.append, value, at: .zero)
+        let frame = codec.encode(.appendEntries, value, at: .zero)
         #expect(frame.body == bytes)
         #expect(try codec.decode(frame, at: .zero) == value)
         for length in bytes.indices {
@@ -76,22 +76,21 @@ import Testing
         let position = ReplicaPosition(ledger: LedgerID(3), replica: holder, term: Term(5), sequence: 6)
         let positionBytes = [1, 3] + holderBytes + [0, 0, 0, 0, 0, 0, 0, 5, 0, 0, 0, 0, 0, 0, 0, 6]
         var report = ReplicaReport(positions: [position], primaries: nil)
-        #expect(Codec<ReplicaReport>.replicaReport.encode(.positions, report, at: .zero).body == positionBytes)
+        #expect(Codec<ReplicaReport>.replicaReport.encode(.replicaReport, report, at: .zero).body == positionBytes)
         #expect(
-            try Codec<ReplicaReport>.replicaReport.decode(Frame(1, positionBytes), at: .zero) == report,
-            "as Apus 1.3 sends it")
+            try Codec<ReplicaReport>.replicaReport.decode(Frame(1, positionBytes), at: .zero) == report)
         report.positions[0].isVerified = false
         let gap = LedgerGap(lastSequence: 8, milliseconds: 9)
         report.primaries = [.init(ledger: LedgerID(4), term: Term(7), isCallerFollower: true, gaps: [gap])]
-        let frame = Codec<ReplicaReport>.replicaReport.encode(.positions, report, at: .zero)
+        let frame = Codec<ReplicaReport>.replicaReport.encode(.replicaReport, report, at: .zero)
         #expect(frame.body == positionBytes + [2, 2, 1, 3] + [4, 7, 1, 4, 7, 1, 1, 8, 9])
         #expect(try Codec<ReplicaReport>.replicaReport.decode(frame, at: .zero) == report)
         try expectEncoding(
             .resultNeedsRequest, ResultNeedsRequest(holder: holder, ids: [ResultID(task: task, token: attempt.token)]),
             holderBytes + [1] + taskBytes + [4, 5, 6])
         try expectEncoding(.resultID, ResultID(task: task, token: attempt.token), taskBytes + [4, 5, 6])
-        try expectEncoding(.resultPart, [8, 9], [1, 2, 8, 9])
-        try expectEncoding(.resultPart, nil, [0])
+        try expectEncoding(.resultPart.optional, [8, 9], [1, 2, 8, 9])
+        try expectEncoding(.resultPart.optional, nil, [0])
     }
 
     @Test func eachForwardedTaskNeedsAnID() {

@@ -11,14 +11,14 @@ import Testing
 
     @Test func creditRequestAndGrantMatchGoldenBytes() throws {
         var writer = ByteWriter()
-        writer.writeCreditRequest(Self.request)
+        writer.write(Self.request, as: .creditRequest)
         #expect(writer.bytes == Self.requestBytes)
         var reader = ByteReader(Self.requestBytes)
-        #expect(try reader.readCreditRequest() == Self.request)
+        #expect(try reader.read(.creditRequest) == Self.request)
         for length in 0..<Self.requestBytes.count {
             #expect(throws: WireError.self) {
                 var reader = ByteReader(Array(Self.requestBytes[..<length]))
-                _ = try reader.readCreditRequest()
+                _ = try reader.read(.creditRequest)
             }
         }
         for (grant, golden) in [
@@ -26,10 +26,10 @@ import Testing
             (CreditGrant(number: 1, credits: 0, shortage: .learning), [1, 0, 3]),
         ] as [(CreditGrant, [UInt8])] {
             var writer = ByteWriter()
-            writer.writeCreditGrant(grant)
+            writer.write(grant, as: .creditGrant)
             #expect(writer.bytes == golden)
             var reader = ByteReader(golden)
-            #expect(try reader.readCreditGrant() == grant)
+            #expect(try reader.read(.creditGrant) == grant)
         }
     }
 
@@ -38,12 +38,12 @@ import Testing
         bytes[1] = 0x20
         #expect(throws: WireError.self) {
             var reader = ByteReader(bytes)
-            _ = try reader.readCreditRequest()
+            _ = try reader.read(.creditRequest)
         }
         for bad in [[1, 0, 9], [1, 0x91, 0x4E, 0]] as [[UInt8]] {
             #expect(throws: WireError.self) {
                 var reader = ByteReader(bad)
-                _ = try reader.readCreditGrant()
+                _ = try reader.read(.creditGrant)
             }
         }
     }

@@ -363,7 +363,8 @@ enum GoldenSamples {
             GoldenSample(
                 "letter-groups",
                 DeadLetterGroups([deadLetterGroup("e", "no *"), deadLetterGroup(nil, nil)], searched: 300),
-                { $0.writeDeadLetterGroups($1) }, { reader throws(WireError) in try reader.readDeadLetterGroups() }),
+                { $0.write($1, as: .deadLetterGroups) },
+                { reader throws(WireError) in try reader.read(.deadLetterGroups) }),
             adminRequestSample("drain", .drain), adminRequestSample("leave", .leave),
             adminRequestSample("log", .log("info", for: .nanoseconds(258))),
             adminRequestSample("dismiss", .dismiss(node)),
@@ -427,11 +428,11 @@ enum GoldenSamples {
             second: 1, accepted: 2, completed: 300, failed: 4, ready: 5, running: 6, oldestAge: 7)
         return [
             GoldenSample(
-                "pulse", liveStats, { $0.writeNodeLiveStats($1) },
-                { reader throws(WireError) in try reader.readNodeLiveStats() }),
+                "pulse", liveStats, { $0.write($1, as: .nodeLiveStats) },
+                { reader throws(WireError) in try reader.read(.nodeLiveStats) }),
             GoldenSample(
-                "moment", sample, { $0.writeNodeStatsSample($1) },
-                { reader throws(WireError) in try reader.readNodeStatsSample() }),
+                "moment", sample, { $0.write($1, as: .nodeStatsSample) },
+                { reader throws(WireError) in try reader.read(.nodeStatsSample) }),
         ]
     }
 

@@ -10,20 +10,27 @@ import Testing
     /// The tag numbers are part of the protocol, so changing one would break rolling upgrades.
     @Test func tagsNeverChange() {
         let expected: [MessageTag: UInt16] = [
-            .append: 1, .copy: 2, .offer: 3, .grant: 4, .holds: 5, .lookup: 6, .list: 7, .cancel: 8, .status: 9,
-            .forward: 10, .positions: 11, .pushPull: 12, .permit: 13, .claim: 30, .schedules: 31, .inspect: 14,
-            .changeTask: 15, .changeDeadLetters: 16, .groups: 19, .order: 20, .cancelAll: 21, .liveStats: 62,
-            .statsSamples: 63,
-            .view: 32, .evidence: 33, .steal: 34, .began: 35, .report: 36, .settled: 37, .stop: 38, .noted: 39,
-            .serves: 40, .parents: 24, .workflow: 25, .extend: 26, .workflowProgress: 77, .groupedSteps: 85,
+            .appendEntries: 1, .copyLedger: 2, .offerEntries: 3, .grant: 4, .confirmGrants: 5, .lookup: 6, .list: 7,
+            .cancel: 8, .status: 9,
+            .forward: 10, .replicaReport: 11, .pushPull: 12, .permit: 13, .requestCredits: 30, .schedules: 31,
+            .inspect: 14,
+            .changeTask: 15, .changeDeadLetters: 16, .deadLetterGroups: 19, .adminRequest: 20, .cancelAll: 21,
+            .liveStats: 62,
+            .samples: 63,
+            .view: 32, .evidence: 33, .steal: 34, .attemptsStarted: 35, .reportOutcomes: 36, .outcomesCommitted: 37,
+            .stopAttempts: 38, .outcomesReceived: 39,
+            .capabilities: 40, .parentStates: 24, .workflow: 25, .extendWorkflow: 26, .workflowProgress: 77,
+            .groupedSteps: 85,
             .pagedParents: 86,
-            .parentsEnded: 44, .keyed: 17, .ship: 18, .export: 81, .recognize: 82, .restore: 83,
-            .keep: 48, .read: 49, .needed: 50, .scrub: 51, .doubt: 52, .installed: 53,
-            .historyInventory: 73, .historyAggregate: 74, .searchArchive: 75, .hidden: 76, .historyChunk: 69,
-            .acquireLeases: 54, .finish: 55, .note: 59, .expect: 56, .ready: 57, .types: 58, .suspects: 64,
+            .parentsFinished: 44, .submitKeyed: 17, .transferKeys: 18, .export: 81, .recognize: 82, .restore: 83,
+            .storeResult: 48, .readResult: 49, .resultNeeds: 50, .scrubResult: 51, .reportBadReplica: 52,
+            .awaitView: 53,
+            .historySegments: 73, .historySums: 74, .archivedTasks: 75, .hiddenRuns: 76, .historySegmentPart: 69,
+            .acquireLeases: 54, .workerOutcomes: 55, .reportProgress: 59, .workerDemand: 56, .wakeWorkers: 57,
+            .workerTypes: 58, .suspects: 64,
             .placementReport: 95, .moveLedger: 96, .echo: 97, .fetchPayload: 100, .storageAllowance: 101,
-            .relay: 65, .tokenless: 70, .keys: 71, .underReplicatedResults: 72,
-            .errors: 79, .retried: 80, .stalledKeys: 87, .keepResults: 88, .createTaskFile: 89, .countMessages: 90,
+            .relay: 65, .unauthenticatedHosts: 70, .keys: 71, .repairStatus: 72,
+            .errors: 79, .retryCounts: 80, .stalledKeys: 87, .keepResults: 88, .createTaskFile: 89, .countMessages: 90,
             .claimKeys: 102, .claimantStatuses: 103, .keyReport: 104, .keyShortage: 105, .keyGrantsReady: 106,
         ]
         for tag in MessageTag.allCases { #expect(expected[tag] == tag.rawValue, "\(tag)") }
@@ -104,7 +111,9 @@ import Testing
         #expect(encode { $0.writeForwardReply(.unavailable) } == [3])
         let request = ListRequest(statuses: 6, queue: "q", taskType: nil, before: id, limit: 50)
         #expect(
-            encode { $0.writeListRequest(request) } == [6, 1, 1, 0x71, 0, 0, 0, 1] + idBytes + [0, 0, 0, 50, 0, 0])
+            encode { $0.write(request, as: .listRequest) } == [6, 1, 1, 0x71, 0, 0, 0, 1] + idBytes + [
+                0, 0, 0, 50, 0, 0,
+            ])
         #expect(encode { $0.writeForwardReply(.queueFull(fitting: 7)) } == [5, 0, 0, 0, 7])
         let full = ForwardReply.diskFull(directory: "/a")
         #expect(encode { $0.writeForwardReply(full) } == [4, 2, 0x2F, 0x61])
@@ -114,8 +123,8 @@ import Testing
             }
             #expect(decoded == reply)
         }
-        let decoded = try decode(encode { $0.writeListRequest(request) }) { reader throws(WireError) in
-            try reader.readListRequest()
+        let decoded = try decode(encode { $0.write(request, as: .listRequest) }) { reader throws(WireError) in
+            try reader.read(.listRequest)
         }
         #expect(decoded == request)
     }
@@ -124,19 +133,19 @@ import Testing
     /// task matched.
     @Test func newSearchFiltersAreEssentialFields() throws {
         var request = ListRequest(statuses: 0, queue: nil, taskType: nil, before: nil, limit: 2)
-        let first = encode { $0.writeListRequest(request) }
+        let first = encode { $0.write(request, as: .listRequest) }
         request.labels = [.init(key: "k", value: "v")]
         request.since = Timestamp(milliseconds: 300)
         request.budget = 7
-        let all = encode { $0.writeListRequest(request) }
+        let all = encode { $0.write(request, as: .listRequest) }
         #expect(all == first + [3, 5, 1, 1, 0x6B, 1, 0x76, 5, 2, 0xAC, 2, 6, 4, 0, 0, 0, 7])
-        #expect(try decode(all) { reader throws(WireError) in try reader.readListRequest() } == request)
+        #expect(try decode(all) { reader throws(WireError) in try reader.read(.listRequest) } == request)
         let id = TaskID(high: 1, low: 2)
         let reply = ListReply(tasks: [], stoppedAt: id)
-        let written = encode { $0.writeListReply(reply) }
+        let written = encode { $0.write(reply, as: .listReply) }
         #expect(written == [0, 2, 16] + encode { $0.writeTaskID(id) })
-        #expect(try decode(written) { reader throws(WireError) in try reader.readListReply() } == reply)
-        #expect(try decode([0]) { reader throws(WireError) in try reader.readListReply() } == ListReply(tasks: []))
+        #expect(try decode(written) { reader throws(WireError) in try reader.read(.listReply) } == reply)
+        #expect(try decode([0]) { reader throws(WireError) in try reader.read(.listReply) } == ListReply(tasks: []))
     }
 
     /// The set of searched ledgers is the last field of each reply about multiple tasks.
@@ -144,22 +153,22 @@ import Testing
         let covered: Set = [LedgerID(300), LedgerID(1)]
         let ledgers: [UInt8] = [4, 2, 1, 0xAC, 2]
         let list = ListReply(tasks: [], covered: covered)
-        #expect(encode { $0.writeListReply(list) } == [0, 4] + ledgers)
-        #expect(try decode([0, 4] + ledgers) { reader throws(WireError) in try reader.readListReply() } == list)
+        #expect(encode { $0.write(list, as: .listReply) } == [0, 4] + ledgers)
+        #expect(try decode([0, 4] + ledgers) { reader throws(WireError) in try reader.read(.listReply) } == list)
         let groups = DeadLetterGroupsReply(groups: DeadLetterGroups([], searched: 0), covered: covered)
-        #expect(encode { $0.writeDeadLetterGroupsReply(groups) } == [0, 0, 2] + ledgers)
+        #expect(encode { $0.write(groups, as: .deadLetterGroupsReply) } == [0, 0, 2] + ledgers)
         #expect(
-            try decode([0, 0, 2] + ledgers) { reader throws(WireError) in try reader.readDeadLetterGroupsReply() }
+            try decode([0, 0, 2] + ledgers) { reader throws(WireError) in try reader.read(.deadLetterGroupsReply) }
                 == groups)
         let bulkChange = DeadLetterChangeReply(changed: 1, remaining: 2, isCommitted: true, covered: covered)
-        #expect(encode { $0.writeDeadLetterChangeReply(bulkChange) } == [1, 2, 1, 2] + ledgers)
+        #expect(encode { $0.write(bulkChange, as: .deadLetterChangeReply) } == [1, 2, 1, 2] + ledgers)
         #expect(
-            try decode([1, 2, 1, 2] + ledgers) { reader throws(WireError) in try reader.readDeadLetterChangeReply() }
+            try decode([1, 2, 1, 2] + ledgers) { reader throws(WireError) in try reader.read(.deadLetterChangeReply) }
                 == bulkChange)
         let bulkCancel = CancelAllReply(cancelled: 1, requested: 2, stoppedAt: nil, isCommitted: true, covered: covered)
-        #expect(encode { $0.writeCancelAllReply(bulkCancel) } == [1, 2, 0, 1, 2] + ledgers)
+        #expect(encode { $0.write(bulkCancel, as: .cancelAllReply) } == [1, 2, 0, 1, 2] + ledgers)
         #expect(
-            try decode([1, 2, 0, 1, 2] + ledgers) { reader throws(WireError) in try reader.readCancelAllReply() }
+            try decode([1, 2, 0, 1, 2] + ledgers) { reader throws(WireError) in try reader.read(.cancelAllReply) }
                 == bulkCancel)
     }
 
@@ -242,7 +251,7 @@ import Testing
             [0xAC, 2, 1, 6] + Array("always".utf8) + [1, 0, 0, 0, 0, 0, 0xD5, 0x9F, 0x80, 0, 0, 0, 0, 0, 0, 0x3A, 0x98]
             + [0, 1, 1, 9] + Array("it drains".utf8) + [3, 0xAC, 2, 1, 1, 16]
             + [4, 0xAC, 2, 5, 6]
-        #expect(encode { $0.writeNodeStatus(baseStatus) }.suffix(golden.count) == golden[...])
+        #expect(encode { $0.write(baseStatus, as: .nodeStatus) }.suffix(golden.count) == golden[...])
     }
 
     /// A file system path may exceed the length limit for texts in replies.
@@ -260,18 +269,18 @@ import Testing
     }
 
     @Test func nodeStatusRoundTrips() throws {
-        let decoded = try decode(encode { $0.writeNodeStatus(status) }) { reader throws(WireError) in
-            try reader.readNodeStatus()
+        let decoded = try decode(encode { $0.write(status, as: .nodeStatus) }) { reader throws(WireError) in
+            try reader.read(.nodeStatus)
         }
         #expect(decoded == status)
     }
 
     /// Every truncation is rejected, no changed byte causes a trap, and every status that still decodes round-trips.
     @Test func corruptNodeStatusIsRejectedOrRoundTrips() {
-        let whole = encode { $0.writeNodeStatus(baseStatus) }
+        let whole = encode { $0.write(baseStatus, as: .nodeStatus) }
         for length in whole.indices {
             #expect(throws: WireError.self) {
-                try decode(Array(whole.prefix(length))) { reader throws(WireError) in try reader.readNodeStatus() }
+                try decode(Array(whole.prefix(length))) { reader throws(WireError) in try reader.read(.nodeStatus) }
             }
         }
         var generator = SeededGenerator(seed: 11)
@@ -280,10 +289,10 @@ import Testing
             changed[Int.random(in: changed.indices, using: &generator)] = .random(in: 0...255, using: &generator)
             let decoded: NodeStatus
             do throws(WireError) {
-                decoded = try decode(changed) { reader throws(WireError) in try reader.readNodeStatus() }
+                decoded = try decode(changed) { reader throws(WireError) in try reader.read(.nodeStatus) }
             } catch { continue }
-            let again = try? decode(encode { $0.writeNodeStatus(decoded) }) { reader throws(WireError) in
-                try reader.readNodeStatus()
+            let again = try? decode(encode { $0.write(decoded, as: .nodeStatus) }) { reader throws(WireError) in
+                try reader.read(.nodeStatus)
             }
             #expect(again == decoded)
         }

@@ -29,17 +29,18 @@ struct ResultCodecTests {
         let moved = LedgerEvent.resultMoved(Self.id.task, Self.id.token, to: holders)
         #expect(Self.hex { $0.writeLedgerEvent(moved) } == "19" + Self.idHex + "01" + holderHex)
         let store = StoreResultRequest(id: Self.id, byteCount: 3, offset: 1, part: [7, 8])
-        #expect(Self.hex { $0.writeStoreResultRequest(store) } == Self.idHex + "03" + "01" + "020708")
+        #expect(Self.hex { $0.write(store, as: .storeResultRequest) } == Self.idHex + "03" + "01" + "020708")
         #expect(
-            Self.hex { $0.writeFetchResultRequest(FetchResultRequest(id: Self.id, offset: 300)) } == Self.idHex + "ac02"
+            Self.hex { $0.write(FetchResultRequest(id: Self.id, offset: 300), as: .fetchResultRequest) } == Self.idHex
+                + "ac02"
         )
         let scrub = ScrubResultRequest(id: Self.id, byteCount: 300, checksum: 0x0102_0304)
-        #expect(Self.hex { $0.writeScrubResultRequest(scrub) } == Self.idHex + "ac02" + "01020304")
-        #expect(MessageTag.keep.rawValue == 48)
-        #expect(MessageTag.read.rawValue == 49)
-        #expect(MessageTag.needed.rawValue == 50)
-        #expect(MessageTag.scrub.rawValue == 51)
-        #expect(MessageTag.doubt.rawValue == 52)
+        #expect(Self.hex { $0.write(scrub, as: .scrubResultRequest) } == Self.idHex + "ac02" + "01020304")
+        #expect(MessageTag.storeResult.rawValue == 48)
+        #expect(MessageTag.readResult.rawValue == 49)
+        #expect(MessageTag.resultNeeds.rawValue == 50)
+        #expect(MessageTag.scrubResult.rawValue == 51)
+        #expect(MessageTag.reportBadReplica.rawValue == 52)
         #expect(ResultNeed.allCases.map(\.rawValue) == [1, 2, 3])
         #expect(CopyState.allCases.map(\.rawValue) == [1, 2, 3])
     }
@@ -64,23 +65,26 @@ struct ResultCodecTests {
         let store = StoreResultRequest(id: Self.id, byteCount: 16 << 20, offset: 3, part: [7])
         #expect(
             try Self.roundTrip(
-                { $0.writeStoreResultRequest(store) }, { (r) throws(WireError) in try r.readStoreResultRequest() })
+                { $0.write(store, as: .storeResultRequest) },
+                { (r) throws(WireError) in try r.read(.storeResultRequest) })
                 == store)
         let read = FetchResultRequest(id: Self.id, offset: 5)
         #expect(
             try Self.roundTrip(
-                { $0.writeFetchResultRequest(read) }, { (r) throws(WireError) in try r.readFetchResultRequest() })
+                { $0.write(read, as: .fetchResultRequest) },
+                { (r) throws(WireError) in try r.read(.fetchResultRequest) })
                 == read)
         let scrub = ScrubResultRequest(id: Self.id, byteCount: 16 << 20, checksum: .max)
         #expect(
             try Self.roundTrip(
-                { $0.writeScrubResultRequest(scrub) }, { (r) throws(WireError) in try r.readScrubResultRequest() })
+                { $0.write(scrub, as: .scrubResultRequest) },
+                { (r) throws(WireError) in try r.read(.scrubResultRequest) })
                 == scrub)
         for part in [nil, [1, 2]] as [[UInt8]?] {
             #expect(
                 try Self.roundTrip(
                     { $0.writeOptional(part) { $0.writeByteString($1) } },
-                    { (r) throws(WireError) in try r.readResultPart() })
+                    { (r) throws(WireError) in try r.read(.resultPart.optional) })
                     == part)
         }
     }
@@ -106,19 +110,21 @@ struct ResultCodecTests {
         for part in parts {
             #expect(throws: WireError.self) {
                 try Self.roundTrip(
-                    { $0.writeStoreResultRequest(part) }, { (r) throws(WireError) in try r.readStoreResultRequest() })
+                    { $0.write(part, as: .storeResultRequest) },
+                    { (r) throws(WireError) in try r.read(.storeResultRequest) })
             }
         }
         #expect(throws: WireError.invalid("result retention state")) {
-            try Self.roundTrip({ $0.writeUInt8(4) }, { (r) throws(WireError) in try r.readResultRetentionState() })
+            try Self.roundTrip({ $0.writeUInt8(4) }, { (r) throws(WireError) in try r.read(.resultNeed) })
         }
         #expect(throws: WireError.invalid("state of a copy")) {
-            try Self.roundTrip({ $0.writeUInt8(0) }, { (r) throws(WireError) in try r.readCopyState() })
+            try Self.roundTrip({ $0.writeUInt8(0) }, { (r) throws(WireError) in try r.read(.copyState) })
         }
         let scrub = ScrubResultRequest(id: Self.id, byteCount: 16 << 20 + 1, checksum: 0)
         #expect(throws: WireError.tooLarge("bytes of a result")) {
             try Self.roundTrip(
-                { $0.writeScrubResultRequest(scrub) }, { (r) throws(WireError) in try r.readScrubResultRequest() })
+                { $0.write(scrub, as: .scrubResultRequest) },
+                { (r) throws(WireError) in try r.read(.scrubResultRequest) })
         }
     }
 }

@@ -40,10 +40,11 @@ import Testing
         for decision in TaskChangeDecision.allCases {
             let reply = TaskChangeReply(decision: decision, record: nil)
             #expect(
-                GoldenSamples.hex { $0.writeTaskChangeReply(reply) }
+                GoldenSamples.hex { $0.write(reply, as: .taskChangeReply) }
                     == String("0\(String(decision.rawValue, radix: 16))00".suffix(4)))
-            let decoded = try Self.decode(Self.encode { $0.writeTaskChangeReply(reply) }) { reader throws(WireError) in
-                try reader.readTaskChangeReply()
+            let decoded = try Self.decode(Self.encode { $0.write(reply, as: .taskChangeReply) }) {
+                reader throws(WireError) in
+                try reader.read(.taskChangeReply)
             }
             #expect(decoded == reply)
         }
@@ -51,18 +52,19 @@ import Testing
             statuses: 32, queue: "q", taskType: nil, age: .nanoseconds(5), error: "e", before: nil, limit: 0)
         let bulkChange = DeadLetterChangeRequest(isPurge: true, filter: filter)
         #expect(
-            GoldenSamples.hex { $0.writeDeadLetterChangeRequest(bulkChange) }
+            GoldenSamples.hex { $0.write(bulkChange, as: .deadLetterChangeRequest) }
                 == "01" + "20" + "010171" + "00" + "010000000000000005" + "010165" + "00" + "00000000" + "00" + "00")
         let bulkChangeReply = DeadLetterChangeReply(changed: 128, remaining: 1, isCommitted: true)
-        #expect(GoldenSamples.hex { $0.writeDeadLetterChangeReply(bulkChangeReply) } == "8001" + "01" + "01")
+        #expect(GoldenSamples.hex { $0.write(bulkChangeReply, as: .deadLetterChangeReply) } == "8001" + "01" + "01")
         #expect(
-            try Self.decode(Self.encode { $0.writeDeadLetterChangeRequest(bulkChange) }) { reader throws(WireError) in
-                try reader.readDeadLetterChangeRequest()
+            try Self.decode(Self.encode { $0.write(bulkChange, as: .deadLetterChangeRequest) }) {
+                reader throws(WireError) in
+                try reader.read(.deadLetterChangeRequest)
             } == bulkChange)
         #expect(
-            try Self.decode(Self.encode { $0.writeDeadLetterChangeReply(bulkChangeReply) }) {
+            try Self.decode(Self.encode { $0.write(bulkChangeReply, as: .deadLetterChangeReply) }) {
                 reader throws(WireError) in
-                try reader.readDeadLetterChangeReply()
+                try reader.read(.deadLetterChangeReply)
             } == bulkChangeReply)
     }
 
@@ -70,17 +72,17 @@ import Testing
         var filter = ListRequest(statuses: 0, queue: "q", taskType: nil, before: nil, limit: 0)
         filter.budget = 9
         let request = CancelAllRequest(isDryRun: true, filter: filter)
-        let filterHex = GoldenSamples.hex { $0.writeListRequest(filter) }
-        #expect(GoldenSamples.hex { $0.writeCancelAllRequest(request) } == "01" + filterHex)
+        let filterHex = GoldenSamples.hex { $0.write(filter, as: .listRequest) }
+        #expect(GoldenSamples.hex { $0.write(request, as: .cancelAllRequest) } == "01" + filterHex)
         let reply = CancelAllReply(cancelled: 128, requested: 1, stoppedAt: Self.id, isCommitted: true)
-        #expect(GoldenSamples.hex { $0.writeCancelAllReply(reply) } == "8001" + "01" + "01" + Self.idHex + "01")
+        #expect(GoldenSamples.hex { $0.write(reply, as: .cancelAllReply) } == "8001" + "01" + "01" + Self.idHex + "01")
         #expect(
-            try Self.decode(Self.encode { $0.writeCancelAllRequest(request) }) { reader throws(WireError) in
-                try reader.readCancelAllRequest()
+            try Self.decode(Self.encode { $0.write(request, as: .cancelAllRequest) }) { reader throws(WireError) in
+                try reader.read(.cancelAllRequest)
             } == request)
         #expect(
-            try Self.decode(Self.encode { $0.writeCancelAllReply(reply) }) { reader throws(WireError) in
-                try reader.readCancelAllReply()
+            try Self.decode(Self.encode { $0.write(reply, as: .cancelAllReply) }) { reader throws(WireError) in
+                try reader.read(.cancelAllReply)
             } == reply)
     }
 
@@ -98,22 +100,22 @@ import Testing
             let inspection: TaskInspection? = TaskInspection(
                 record: samples.randomTaskRecord(), accepter: name, cause: cause, notReadyReason: "it drains",
                 head: cause == .next ? nil : samples.randomTaskID())
-            let decoded = try Self.decode(Self.encode { $0.writeTaskInspection(inspection) }) {
+            let decoded = try Self.decode(Self.encode { $0.write(inspection, as: .taskInspection) }) {
                 reader throws(WireError) in
-                try reader.readTaskInspection()
+                try reader.read(.taskInspection)
             }
             #expect(decoded == inspection)
         }
-        #expect(GoldenSamples.hex { $0.writeTaskInspection(nil) } == "00")
+        #expect(GoldenSamples.hex { $0.write(nil, as: .taskInspection) } == "00")
     }
 
     @Test(arguments: [[UInt8](), [0], [12], [255, 1, 2, 3]])
     func unknownTagsAreRejected(bytes: [UInt8]) {
         #expect(throws: WireError.self) {
-            try Self.decode(bytes) { reader throws(WireError) in try reader.readTaskChangeReply() }
+            try Self.decode(bytes) { reader throws(WireError) in try reader.read(.taskChangeReply) }
         }
         #expect(throws: WireError.self) {
-            try Self.decode(bytes) { reader throws(WireError) in try reader.readDeadLetterChangeRequest() }
+            try Self.decode(bytes) { reader throws(WireError) in try reader.read(.deadLetterChangeRequest) }
         }
         let head = Self.encode { $0.writeTaskID(Self.id) }
         #expect(throws: WireError.self) {

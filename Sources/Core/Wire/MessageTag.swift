@@ -1,23 +1,23 @@
 /// The type of a TCP message between nodes. The numbers are part of the protocol, so they are never changed or reused.
 ///
-/// `Node/Calls` declares the payload and the handler of each message.
+/// The `Call` of the same name declares the payload and the handler of each message.
 public enum MessageTag: UInt16, Sendable, CaseIterable {
     // Requests. The response is one frame with the same tag.
 
     /// Primary to replica: appends entries. An empty request queries the replica's position.
-    case append = 1
+    case appendEntries = 1
     /// Primary to replica: one part of a full copy of the ledger.
-    case copy = 2
+    case copyLedger = 2
     /// Replica to replica: requests a payload whose local copy is damaged.
     case fetchPayload = 100
     /// From a stale replica to the primary: entries that the other replicas may lack, for the primary to merge into its
     /// ledger.
-    case offer = 3
+    case offerEntries = 3
     /// From a task owner to a node that is stealing work: tasks to run.
     case grant = 4
     /// From a task owner to an executor: checks which of the tasks granted to the executor have arrived. The executor
     /// rejects any checked task that arrives later.
-    case holds = 5
+    case confirmGrants = 5
     /// Any node to the owner: reads a task, or waits for its outcome.
     case lookup = 6
     /// Any node to all nodes: reads one page of a task listing.
@@ -30,7 +30,7 @@ public enum MessageTag: UInt16, Sendable, CaseIterable {
     case forward = 10
     /// From a voter to a ledger's replicas: reads their log positions, so that a failover can choose a complete replica.
     /// Also from an unlisted replica to the primary: checks whether the replica may be deleted.
-    case positions = 11
+    case replicaReport = 11
     /// Member to member: exchanges the full gossip state.
     case pushPull = 12
     /// Member to voters: requests the permit that a node needs to start tasks (rule R3).
@@ -42,9 +42,9 @@ public enum MessageTag: UInt16, Sendable, CaseIterable {
     /// Any node to all: retries or purges the dead letters that match a filter.
     case changeDeadLetters = 16
     /// From any node to the node responsible for a key: submits tasks that have idempotency or ordering keys.
-    case keyed = 17
+    case submitKeyed = 17
     /// From a key shard's old ledger to its new ledger: the idempotency keys of the shards that are moving.
-    case ship = 18
+    case transferKeys = 18
     /// From any node to each primary: exports the next part of a backup file, starting at a cursor.
     case export = 81
     /// From any node to each primary: checks which tasks of a backup file the primary's ledger already knows.
@@ -52,17 +52,17 @@ public enum MessageTag: UInt16, Sendable, CaseIterable {
     /// Any node to a primary: restores entries of a backup file.
     case restore = 83
     /// Any node to all: reads groups of similar dead letters.
-    case groups = 19
+    case deadLetterGroups = 19
     /// Any node to any node: drains or removes the node, or changes its log level.
-    case order = 20
+    case adminRequest = 20
     /// Any node to all: cancels all unfinished tasks that match a filter.
     case cancelAll = 21
     /// From any node to a task owner: checks whether parent tasks, on which the sender's tasks depend, have finished.
-    case parents = 24
+    case parentStates = 24
     /// Any node to the owner: reads a workflow and its tasks.
     case workflow = 25
     /// Any node to the owner: adds tasks to a workflow.
-    case extend = 26
+    case extendWorkflow = 26
     /// Any node to the owner: reads the progress of up to 100 workflows, as step counts and the tasks that block each
     /// workflow.
     case workflowProgress = 77
@@ -73,56 +73,56 @@ public enum MessageTag: UInt16, Sendable, CaseIterable {
     case pagedParents = 86
     /// From a task owner to the node that enforces a queue's rate or concurrency limit: requests credits to start
     /// tasks.
-    case claim = 30
+    case requestCredits = 30
     /// Any node to all: reads the status of schedules.
     case schedules = 31
     /// Executor or owner to any node: stores one part of a large result.
-    case keep = 48
+    case storeResult = 48
     /// From any node to a node that stores a large task result as a file: reads one part of that file.
-    case read = 49
+    case readResult = 49
     /// From a node that stores large results to the tasks' owner: checks which of those results may be deleted.
-    case needed = 50
+    case resultNeeds = 50
     /// From a task owner to a node that stores a large result: verifies that node's copy of the result.
-    case scrub = 51
+    case scrubResult = 51
     /// From any node to all nodes: waits until each node has installed a given view, and so has applied its settings
     /// changes.
-    case installed = 53
+    case awaitView = 53
     /// From a worker's node to a task owner: renews the worker's task leases, acquires new leases, and previews the
     /// next ready tasks.
     case acquireLeases = 54
     /// A worker's node to an owner: reports the outcomes of the worker's attempts.
-    case finish = 55
+    case workerOutcomes = 55
     /// From an executor to a task owner: reports a running attempt's progress and checkpoint. The response may instruct
     /// the executor to stop the attempt.
-    case note = 59
+    case reportProgress = 59
     /// Any node to all: reads live statistics, several times a second while a client is watching.
     case liveStats = 62
     /// Any node to all nodes: reads a node's most recent statistics samples, one per second.
-    case statsSamples = 63
+    case samples = 63
     /// Any node to a third node: relays a message to a peer that the sender cannot connect to.
     case relay = 65
     /// Any node to all: lists the hosts that sent requests without an API token in the last hour.
-    case tokenless = 70
+    case unauthenticatedHosts = 70
     /// Any node to all: lists the IDs of a node's cluster keys.
     case keys = 71
     /// Restarted node to all others: counts the large results that have too few replicas.
-    case underReplicatedResults = 72
+    case repairStatus = 72
     /// Any node to all nodes: lists a node's metrics history files and annotations.
-    case historyInventory = 73
+    case historySegments = 73
     /// Any node to all nodes: aggregates the rows of the named metrics history files.
-    case historyAggregate = 74
+    case historySums = 74
     /// Any node to all: reads a page of the task archive.
-    case searchArchive = 75
+    case archivedTasks = 75
     /// From any node to all nodes: exchanges the list of purged or retried tasks, which searches of the task archive
     /// must hide.
-    case hidden = 76
+    case hiddenRuns = 76
     /// From any node to another node: reads the bytes that are missing from the sender's partial copy of a metrics
     /// history file.
-    case historyChunk = 69
+    case historySegmentPart = 69
     /// Any node to all: reads errors, grouped by cause.
     case errors = 79
     /// Any node to all nodes: counts, by current status, the tasks that one bulk retry has restarted.
-    case retried = 80
+    case retryCounts = 80
     /// Any node to an owner: lists the ordering keys whose first task has blocked the others for a long time.
     case stalledKeys = 87
     /// Any node to all: keeps the results that the sender's tasks still have to fetch.
@@ -156,29 +156,29 @@ public enum MessageTag: UInt16, Sendable, CaseIterable {
     /// From a node that is stealing work to a task owner: requests tasks.
     case steal = 34
     /// Executor to owner: these attempts have started.
-    case began = 35
+    case attemptsStarted = 35
     /// Executor to owner: the outcomes of attempts.
-    case report = 36
+    case reportOutcomes = 36
     /// Owner to executor: these outcomes are committed, so the executor may drop them.
-    case settled = 37
+    case outcomesCommitted = 37
     /// Owner to executor: stops these attempts.
-    case stop = 38
+    case stopAttempts = 38
     /// Owner to executor: these outcomes have arrived but are not committed, so the executor must keep them.
-    case noted = 39
-    /// Node to node: announces the sender's zone, and the task types and queues that it runs without workers.
-    case serves = 40
-    /// From a task owner to a node that sent a `parents` request: reports that the listed tasks, on which the
+    case outcomesReceived = 39
+    /// Node to node: announces the sender's feature level and zone, and the task types and queues that it runs without workers.
+    case capabilities = 40
+    /// From a task owner to a node that sent a `parentStates` request: reports that the listed tasks, on which the
     /// receiver's tasks depend, have finished.
-    case parentsEnded = 44
+    case parentsFinished = 44
     /// Any node to the owner: a replica of a large result is damaged or missing.
-    case doubt = 52
+    case reportBadReplica = 52
     /// From any node to task owners: announces which kinds of tasks the sender's workers are waiting for.
-    case expect = 56
+    case workerDemand = 56
     /// From a task owner to a node with workers: reports that tasks are ready for those workers, or that a worker's
     /// lease has ended.
-    case ready = 57
+    case wakeWorkers = 57
     /// Node to node: the task types that workers have served in the last 30 days.
-    case types = 58
+    case workerTypes = 58
     /// Any node to all others: the tasks that were running on a node that has just crashed.
     case suspects = 64
     /// Any node to the primaries of its replicas: what it can still store.

@@ -132,7 +132,7 @@ extension ProcessTests {
                 command.writeNodeAdminRequest(.leave)
                 do {
                     let link = try UnauthenticatedLink(to: first.peerPort, as: "node-2")
-                    link.send(.request, Frame(MessageTag.order.rawValue, command.bytes))
+                    link.send(.request, Frame(MessageTag.adminRequest.rawValue, command.bytes))
                     #expect((try? link.readResponse()) == nil)
                 } catch {
                     // The node may close the link before it responds to the hello.

@@ -17,7 +17,7 @@ extension ProcessTests {
                 command.writeNodeAdminRequest(.leave)
                 for _ in 0..<3 {
                     let link = try UnauthenticatedLink(to: node.peerPort, as: "nobody")
-                    link.send(.request, Frame(MessageTag.order.rawValue, command.bytes))
+                    link.send(.request, Frame(MessageTag.adminRequest.rawValue, command.bytes))
                     let remoteError = try #require(try link.readResponse().flatMap { RemoteError($0) })
                     #expect(remoteError.reason.contains("nobody is not a cluster member"))
                     #expect(!remoteError.wasExecuted)

@@ -70,16 +70,9 @@ extension ByteReader {
             }
             guard key >> 1 > last else { throw .invalid("order of fields") }
             last = key >> 1
-            let head = position
-            let length = try readCount(upTo: Limits.fieldBytes, "field")
-            let end = position + length
-            recordBoundedRegion(
-                .length, fieldName: "field", limit: Limits.fieldBytes, headOffset: head, bodyRange: position..<end)
+            let end = try readFieldLength()
             if try readKnownField(&self, last) {
-                // The decoder must not have read past the end of the field. It may have read less, because a later
-                // release may have appended nested fields to the value.
-                guard position <= end else { throw .invalid("length of a field") }
-                if position < end { try skipFields(upToOffset: end) }
+                try finishField(endingAt: end)
                 continue
             }
             guard key & 1 == 0 else { throw .unknownField(last) }
@@ -90,6 +83,46 @@ extension ByteReader {
             }
         }
         return kept
+    }
+
+    /// Advances to the content of a numbered field at the end of a message, and skips the unknown fields before it.
+    ///
+    /// - Parameter last: The number of the last field that was read or skipped.
+    /// - Returns: The offset at which the field ends, or nil if the field is absent.
+    mutating func seekField(_ number: UInt64, after last: inout UInt64) throws(WireError) -> Int? {
+        while remaining > 0 {
+            let start = position
+            let key = try readVarint()
+            guard key != 0 else { throw .trailingBytes(remaining + 1) }
+            guard key >> 1 > last else { throw .invalid("order of fields") }
+            guard key >> 1 <= number else {
+                position = start
+                return nil
+            }
+            last = key >> 1
+            let end = try readFieldLength()
+            if last == number { return end }
+            guard key & 1 == 0 else { throw .unknownField(last) }
+            position = end
+        }
+        return nil
+    }
+
+    /// Reads a field's length prefix, and returns the offset at which the field ends.
+    @inlinable mutating func readFieldLength() throws(WireError) -> Int {
+        let head = position
+        let length = try readCount(upTo: Limits.fieldBytes, "field")
+        let end = position + length
+        recordBoundedRegion(
+            .length, fieldName: "field", limit: Limits.fieldBytes, headOffset: head, bodyRange: position..<end)
+        return end
+    }
+
+    /// Checks that the decoder has not read past the end of a field. It may have read less, because a later release may
+    /// have appended nested fields to the value.
+    @inlinable mutating func finishField(endingAt end: Int) throws(WireError) {
+        guard position <= end else { throw .invalid("length of a field") }
+        if position < end { try skipFields(upToOffset: end) }
     }
 
     /// Skips all numbered fields of a value. Used for types that have no numbered fields in this release, but may get

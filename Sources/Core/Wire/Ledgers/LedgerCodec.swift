@@ -12,7 +12,7 @@ extension ByteWriter {
         writeArray(value.entries) { $0.writeLedgerEntry($1) }
         writeVarint(value.committed)
         writeVarint(value.offerAfter)
-        if !value.gaps.isEmpty { writeField(1) { $0.writeLedgerGaps(value.gaps) } }
+        if !value.gaps.isEmpty { writeField(1) { $0.write(value.gaps, as: .ledgerGaps) } }
     }
 
     public mutating func writeCopyRequest(_ value: CopyRequest) {
@@ -112,7 +112,7 @@ extension ByteReader {
             entries: try readLedgerEntries(),
             committed: try readVarint(), offerAfter: try readVarint())
         try readFields(untilEndOfInput: true) { reader, number throws(WireError) in
-            if number == 1 { request.gaps = try reader.readLedgerGaps() }
+            if number == 1 { request.gaps = try reader.read(.ledgerGaps) }
             return number == 1
         }
         return request

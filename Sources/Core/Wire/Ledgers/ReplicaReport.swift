@@ -30,68 +30,41 @@ public struct ReplicaReport: Hashable, Sendable {
     }
 }
 
-extension ByteWriter {
-    public mutating func writeReplicaReport(_ value: ReplicaReport) {
-        writeArray(value.positions) { writer, position in
-            writer.writeLedgerID(position.ledger)
-            writer.writeStoreHolder(position.replica)
-            writer.writeUInt64(position.term.rawValue)
-            writer.writeUInt64(position.sequence)
-        }
-        writeField(1, value.positions.filter { !$0.isVerified }.map(\.ledger), unlessEqualTo: []) { writer, ledgers in
-            writer.writeArray(ledgers) { $0.writeLedgerID($1) }
-        }
-        writeField(2, value.primaries) { writer, primaries in
-            writer.writeArray(primaries) { writer, primary in
-                writer.writeLedgerID(primary.ledger)
-                writer.writeVarint(primary.term.rawValue)
-                writer.writeBool(primary.isCallerFollower)
-                writer.writeLedgerGaps(primary.gaps)
+extension Codec {
+    public static var replicaReport: Codec<ReplicaReport> {
+        .record {
+            var positions = try $0.next(\.positions, .replicaPosition.array(upTo: Limits.ledgers, "positions"))
+            let unverified = try $0.field(
+                1, { $0.positions.filter { !$0.isVerified }.map(\.ledger) }, .ledgerIDs, default: [])
+            for index in positions.indices {
+                positions[index].isVerified = !unverified.contains(positions[index].ledger)
             }
+            return try ReplicaReport(
+                positions: positions,
+                primaries: $0.field(2, \.primaries, .reportedPrimary.array(upTo: Limits.ledgers, "primaries")))
         }
     }
 
-    mutating func writeLedgerGaps(_ gaps: [LedgerGap]) {
-        writeArray(gaps) { writer, gap in
-            writer.writeVarint(gap.lastSequence)
-            writer.writeVarint(gap.milliseconds)
+    private static var replicaPosition: Codec<ReplicaPosition> {
+        .record {
+            try .init(
+                ledger: $0.next(\.ledger, .ledgerID), replica: $0.next(\.replica, .storeHolder),
+                term: Term($0.next(\.term.rawValue, .uint64)), sequence: $0.next(\.sequence, .uint64))
         }
     }
-}
 
-extension ByteReader {
-    /// Reads a `ReplicaReport`, which must be the last value of its message.
-    public mutating func readReplicaReport() throws(WireError) -> ReplicaReport {
-        let positions = try readArray(upTo: Limits.ledgers, "positions") { (reader) throws(WireError) in
-            ReplicaPosition(
-                ledger: try reader.readLedgerID(), replica: try reader.readStoreHolder(),
-                term: Term(try reader.readUInt64()), sequence: try reader.readUInt64())
+    private static var reportedPrimary: Codec<ReplicaReport.Primary> {
+        .record {
+            try .init(
+                ledger: $0.next(\.ledger, .ledgerID),
+                term: Term($0.next(\.term.rawValue, .varint(upTo: Limits.logPositionNumber, "term"))),
+                isCallerFollower: $0.next(\.isCallerFollower, .bool), gaps: $0.next(\.gaps, .ledgerGaps))
         }
-        var report = ReplicaReport(positions: positions, primaries: nil)
-        try readFields(untilEndOfInput: true) { reader, number throws(WireError) in
-            switch number {
-            case 1:
-                let unverified = Set(try reader.readLedgerIDs(upTo: Limits.ledgers, "unverified ledgers"))
-                for index in positions.indices where unverified.contains(positions[index].ledger) {
-                    report.positions[index].isVerified = false
-                }
-            case 2:
-                report.primaries = try reader.readArray(upTo: Limits.ledgers, "primaries") {
-                    (reader) throws(WireError) in
-                    ReplicaReport.Primary(
-                        ledger: try reader.readLedgerID(), term: try reader.readTerm(),
-                        isCallerFollower: try reader.readBool(), gaps: try reader.readLedgerGaps())
-                }
-            default: return false
-            }
-            return true
-        }
-        return report
     }
 
-    mutating func readLedgerGaps() throws(WireError) -> [LedgerGap] {
-        try readArray(upTo: Limits.ledgerGaps, "gaps") { (reader) throws(WireError) in
-            LedgerGap(lastSequence: try reader.readVarint(), milliseconds: try reader.readVarint())
-        }
+    static var ledgerGaps: Codec<[LedgerGap]> {
+        Codec<LedgerGap>.record {
+            try .init(lastSequence: $0.next(\.lastSequence, .varint), milliseconds: $0.next(\.milliseconds, .varint))
+        }.array(upTo: Limits.ledgerGaps, "gaps")
     }
 }

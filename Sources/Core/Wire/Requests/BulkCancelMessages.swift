@@ -35,31 +35,17 @@ public struct CancelAllReply: LedgerCoveringReply, Hashable {
     }
 }
 
-extension ByteWriter {
-    public mutating func writeCancelAllRequest(_ value: CancelAllRequest) {
-        writeBool(value.isDryRun)
-        writeListRequest(value.filter)
+extension Codec {
+    public static var cancelAllRequest: Codec<CancelAllRequest> {
+        .record { try .init(isDryRun: $0.next(\.isDryRun, .bool), filter: $0.next(\.filter, .listRequest)) }
     }
 
-    public mutating func writeCancelAllReply(_ value: CancelAllReply) {
-        writeVarint(value.cancelled)
-        writeVarint(value.requested)
-        writeOptional(value.stoppedAt) { $0.writeTaskID($1) }
-        writeBool(value.isCommitted)
-        writeCoveredLedgers(fieldNumber: 1, value.covered)
-    }
-}
-
-extension ByteReader {
-    public mutating func readCancelAllRequest() throws(WireError) -> CancelAllRequest {
-        CancelAllRequest(isDryRun: try readBool(), filter: try readListRequest())
-    }
-
-    public mutating func readCancelAllReply() throws(WireError) -> CancelAllReply {
-        CancelAllReply(
-            cancelled: try readVarint(), requested: try readVarint(),
-            stoppedAt: try readOptionalTaskID(),
-            isCommitted: try readBool(),
-            covered: try readTrailingCoveredLedgers())
+    public static var cancelAllReply: Codec<CancelAllReply> {
+        .record {
+            try .init(
+                cancelled: $0.next(\.cancelled, .varint), requested: $0.next(\.requested, .varint),
+                stoppedAt: $0.next(\.stoppedAt, .taskID.optional), isCommitted: $0.next(\.isCommitted, .bool),
+                covered: $0.field(1, \.covered, .coveredLedgers))
+        }
     }
 }

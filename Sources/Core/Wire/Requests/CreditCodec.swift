@@ -1,50 +1,32 @@
 public import ApusPrimitives
 public import ApusTaskLedger
 
-extension ByteWriter {
-    public mutating func writeCreditRequest(_ value: CreditRequest) {
-        writeString(value.queue)
-        writeUInt64(value.view)
-        writeVarint(value.number)
-        writeVarint(UInt64(value.wanted))
-        writeVarint(UInt64(value.unused))
-        writeArray(value.leaseCounts) { writer, held in
-            writer.writeLedgerID(held.ledger)
-            writer.writeVarint(UInt64(held.count))
+extension Codec {
+    public static var creditRequest: Codec<CreditRequest> {
+        .record {
+            try .init(
+                queue: $0.next(\.queue, .settingName("queue")), view: $0.next(\.view, .uint64),
+                number: $0.next(\.number, .varint), wanted: $0.next(\.wanted, .varint32("requested credits")),
+                unused: $0.next(\.unused, .varint32("unused credits")),
+                leaseCounts: $0.next(\.leaseCounts, .leaseCount.array(upTo: Limits.ledgers, "ledgers")))
         }
     }
 
-    public mutating func writeCreditGrant(_ value: CreditGrant) {
-        writeVarint(value.number)
-        writeVarint(UInt64(value.credits))
-        writeUInt8(value.shortage?.rawValue ?? 0)
-    }
-}
-
-extension ByteReader {
-    public mutating func readCreditRequest() throws(WireError) -> CreditRequest {
-        let queue = try readString(upTo: Limits.nameBytes, "queue")
-        guard NodeName.isValid(queue) else { throw .invalid("queue") }
-        return CreditRequest(
-            queue: queue, view: try readUInt64(), number: try readVarint(),
-            wanted: try readVarint32("requested credits"),
-            unused: try readVarint32("unused credits"),
-            leaseCounts: try readArray(upTo: Limits.ledgers, "ledgers") { (reader) throws(WireError) in
-                CreditRequest.LeaseCount(ledger: try reader.readLedgerID(), count: try reader.readVarint32("leases"))
-            })
+    private static var leaseCount: Codec<CreditRequest.LeaseCount> {
+        .record { try .init(ledger: $0.next(\.ledger, .ledgerID), count: $0.next(\.count, .varint32("leases"))) }
     }
 
-    public mutating func readCreditGrant() throws(WireError) -> CreditGrant {
-        CreditGrant(
-            number: try readVarint(),
-            credits: UInt32(try readBoundedVarint(upTo: UInt64(Limits.creditsPerGrant), "credits")),
-            shortage: try readCreditShortage(allowingNone: true))
+    public static var creditGrant: Codec<CreditGrant> {
+        .record {
+            var grant = try CreditGrant(
+                number: $0.next(\.number, .varint),
+                credits: $0.next(\.credits, .varint32(upTo: Int(Limits.creditsPerGrant), "credits")))
+            let code = try $0.next({ $0.shortage?.rawValue ?? 0 }, .uint8)
+            grant.shortage = CreditShortage(rawValue: code)
+            try $0.require(code == 0 || grant.shortage != nil, "credit shortage")
+            return grant
+        }
     }
 
-    mutating func readCreditShortage(allowingNone: Bool) throws(WireError) -> CreditShortage? {
-        let code = try readUInt8()
-        if code == 0, allowingNone { return nil }
-        guard let shortage = CreditShortage(rawValue: code) else { throw .invalid("shortage of credits") }
-        return shortage
-    }
+    public static var creditShortage: Codec<CreditShortage> { .enumCase("credit shortage") }
 }

@@ -13,120 +13,67 @@ public struct ErrorsReply: LedgerCoveringReply, Hashable {
     }
 }
 
-extension ByteWriter {
-    public mutating func writeErrorsReply(_ value: ErrorsReply) {
-        writeVarint(value.groups.ungrouped)
-        writeArray(value.groups.groups) { $0.writeErrorGroup($1) }
-        writeCoveredLedgers(fieldNumber: 1, value.covered)
-    }
-
-    private mutating func writeErrorGroup(_ group: ErrorGroup) {
-        writeUInt32(group.id.rawValue)
-        writeString(group.taskType)
-        writeTruncatedString(group.type, maxBytes: Limits.nameBytes)
-        writeTruncatedString(group.cause, maxBytes: Limits.causeBytes)
-        writeOptional(group.location) { $0.writeTruncatedString($1, maxBytes: Limits.fullSourceLocationBytes) }
-        writeTaskID(group.sample)
-        writeTimestamp(group.first)
-        writeTimestamp(group.last)
-        for count in [group.failed, group.retrying, group.attempts] { writeVarint(count) }
-        writeArray(group.minutes.indexSorted { $0.key < $1.key }) { writer, minute in
-            writer.writeVarint(UInt64(truncatingIfNeeded: minute.key))
-            writer.writeVarint(minute.value)
-        }
-        writeArray(group.versions.indexSorted()) { $0.writeTruncatedString($1, maxBytes: Limits.errorLocationBytes) }
-        writeArray(group.queues.indexSorted()) { $0.writeString($1) }
-        writeEndOfFields()
-    }
-
-    public mutating func writeStalledKeys(_ value: StalledKeys) {
-        writeVarint(value.total)
-        writeArray(value.keys) { writer, key in
-            writer.writeTaskRecord(key.head)
-            writer.writeVarint(key.waiting)
-            writer.writeDuration(key.age)
-            writer.writeEndOfFields()
+extension Codec {
+    public static var errorsReply: Codec<ErrorsReply> {
+        .record {
+            var groups = ErrorGroups()
+            groups.ungrouped = try $0.next(\.groups.ungrouped, .varint)
+            for group in try $0.next(\.groups.groups, .errorGroup.array(upTo: Limits.errorGroups, "groups")) {
+                groups.add(group)
+            }
+            return try ErrorsReply(groups: groups, covered: $0.field(1, \.covered, .coveredLedgers))
         }
     }
 
-    public mutating func writeTaskCounts(_ value: TaskCounts) { for count in value.values { writeVarint(count) } }
-
-    mutating func writeWaitingTasks(_ value: WaitingTasks) {
-        writeString(value.queue)
-        writeOptional(value.type) { $0.writeString($1) }
-        writeUInt8(value.reason.rawValue)
-        writeVarint(value.count)
-    }
-}
-
-extension ByteReader {
-    public mutating func readErrorsReply() throws(WireError) -> ErrorsReply {
-        var groups = ErrorGroups()
-        groups.ungrouped = try readVarint()
-        for _ in 0..<(try readCount(upTo: Limits.errorGroups, "groups")) { groups.add(try readErrorGroup()) }
-        return ErrorsReply(groups: groups, covered: try readTrailingCoveredLedgers())
-    }
-
-    private mutating func readErrorGroup() throws(WireError) -> ErrorGroup {
-        var group = ErrorGroup(
-            id: ErrorGroupID(rawValue: try readUInt32()), taskType: try readString(upTo: Limits.nameBytes, "task type"),
-            type: try readString(upTo: Limits.nameBytes, "error"),
-            cause: try readString(upTo: Limits.causeBytes, "cause"),
-            location: try readOptionalString(upTo: Limits.fullSourceLocationBytes, "place"),
-            sample: try readTaskID(), first: try readTimestamp(), last: try readTimestamp())
-        (group.failed, group.retrying, group.attempts) = (try readVarint(), try readVarint(), try readVarint())
-        for _ in 0..<(try readCount(upTo: Limits.errorMinutes, "minutes")) {
-            let minute = Int64(truncatingIfNeeded: try readVarint())
-            group.minutes[minute] = try readVarint()
+    private static var errorGroup: Codec<ErrorGroup> {
+        .record(isExtensible: true) {
+            var group = try ErrorGroup(
+                id: $0.next(\.id, .errorGroupID), taskType: $0.next(\.taskType, .taskType),
+                type: $0.next(\.type, .text(upTo: Limits.nameBytes, "error")),
+                cause: $0.next(\.cause, .text(upTo: Limits.causeBytes, "cause")),
+                location: $0.next(\.location, .text(upTo: Limits.fullSourceLocationBytes, "source location").optional),
+                sample: $0.next(\.sample, .taskID), first: $0.next(\.first, .timestamp),
+                last: $0.next(\.last, .timestamp))
+            group.failed = try $0.next(\.failed, .varint)
+            group.retrying = try $0.next(\.retrying, .varint)
+            group.attempts = try $0.next(\.attempts, .varint)
+            group.minutes = try $0.next(\.minutes, .countsByMinute)
+            group.versions = try $0.next(
+                \.versions,
+                .text(upTo: Limits.errorLocationBytes, "version").set(upTo: Limits.namesPerGroup, "versions"))
+            group.queues = try $0.next(\.queues, .groupNames)
+            return group
         }
-        for _ in 0..<(try readCount(upTo: Limits.namesPerGroup, "versions")) {
-            group.versions.insert(try readString(upTo: Limits.errorLocationBytes, "version"))
+    }
+
+    static var errorGroupID: Codec<ErrorGroupID> {
+        uint32.map({ ErrorGroupID(rawValue: $0) }, encoding: \.rawValue)
+    }
+
+    static var groupNames: Codec<Set<String>> { string("name").set(upTo: Limits.namesPerGroup, "names") }
+
+    private static var countsByMinute: Codec<[Int64: UInt64]> {
+        varint.followed(by: varint).array(upTo: Limits.errorMinutes, "minutes").map(
+            { Dictionary($0.map { (Int64(bitPattern: $0), $1) }) { $1 } },
+            encoding: { $0.indexSorted { $0.key < $1.key }.map { (UInt64(bitPattern: $0.key), $0.value) } })
+    }
+
+    public static var stalledKeys: Codec<StalledKeys> {
+        .record {
+            let total = try $0.next(\.total, .varint)
+            var stalled = StalledKeys()
+            stalled.add(
+                try $0.next(\.keys, .stalledKey.array(upTo: Limits.stalledKeys, "stalled keys")), totalCount: total)
+            return stalled
         }
-        group.queues = try readNameSet()
-        try skipFields()
-        return group
     }
 
-    public mutating func readStalledKeys() throws(WireError) -> StalledKeys {
-        let total = try readVarint()
-        let keys = try readArray(upTo: Limits.stalledKeys, "stalled keys") { reader throws(WireError) in
-            let key = StalledKey(
-                head: try reader.readTaskRecord(), waiting: try reader.readVarint(), age: try reader.readDuration())
-            try reader.skipFields()
-            return key
+    private static var stalledKey: Codec<StalledKey> {
+        .record(isExtensible: true) {
+            try StalledKey(
+                head: $0.next(\.head, .taskRecord), waiting: $0.next(\.waiting, .varint), age: $0.next(\.age, .duration)
+            )
         }
-        var stalled = StalledKeys()
-        stalled.add(keys, totalCount: total)
-        return stalled
-    }
-
-    public mutating func readTaskCounts() throws(WireError) -> TaskCounts {
-        var counts = TaskCounts()
-        for status in 0..<UInt8(TaskCounts.statuses) { counts[status] = try readVarint() }
-        return counts
-    }
-
-    mutating func readWaitReason() throws(WireError) -> WaitReason {
-        guard let reason = WaitReason(rawValue: try readUInt8()) else { throw .invalid("reason of waiting") }
-        return reason
-    }
-
-    mutating func readWaitingTasks() throws(WireError) -> WaitingTasks {
-        WaitingTasks(
-            queue: try readString(upTo: Limits.nameBytes, "queue"),
-            type: try readOptionalString(upTo: Limits.nameBytes, "task type"),
-            reason: try readWaitReason(), count: try readVarint())
-    }
-
-    /// Reads the optional numbered fields at the end of a message or record. The only known field holds the counts of
-    /// the tasks that a ledger has removed. Returns those counts, or zero counts if the field is absent.
-    mutating func readTrailingTaskCounts() throws(WireError) -> TaskCounts {
-        var counts = TaskCounts()
-        try readFields(untilEndOfInput: true) { reader, number throws(WireError) in
-            if number == 1 { counts = try reader.readTaskCounts() }
-            return number == 1
-        }
-        return counts
     }
 }
 

@@ -1,116 +1,101 @@
 public import ApusPrimitives
 
 // Encodes the live statistics that nodes exchange while a client is monitoring the cluster.
-
-extension ByteWriter {
-    public mutating func writeNodeLiveStats(_ value: NodeLiveStats) {
-        writeNodeID(value.node)
-        writeVarint(UInt64(value.slots))
-        writeLoadDigest(value.load)
-        writeArray(value.running) { $0.writeTaskCountOfOwner($1) }
-        writeArray(value.stolen) { $0.writeTaskCountOfOwner($1) }
-        for counter in [value.accepted, value.completed, value.failed, value.deadLetters] { writeVarint(counter) }
-        writeArray(value.queues) { writer, queue in
-            writer.writeString(queue.name)
-            writer.writeVarint(queue.ready)
-            writer.writeVarint(queue.running)
-            writer.writeOptional(queue.oldestAge) { $0.writeDuration($1) }
-        }
-        writeArray(value.ledgers) { writer, ledger in
-            writer.writeLedgerID(ledger.id)
-            writer.writeVarint(ledger.unfinished)
-        }
-        writeArray(value.failovers) { writer, failover in
-            writer.writeFailover(failover)
-            writer.writeOptional(failover.progress) { $0.writeFailoverProgress($1) }
-        }
-        writeEndOfFields()
-    }
-
-    private mutating func writeTaskCountOfOwner(_ value: NodeLiveStats.OwnerCount) {
-        writeNodeName(value.owner)
-        writeVarint(value.count)
-    }
-
-    /// Writes the summary of a ledger failover, except for its `progress` property, which callers encode separately.
-    mutating func writeFailover(_ value: Failover) {
-        writeLedgerID(value.ledger)
-        writeVarint(value.term.rawValue)
-        writeNodeName(value.from)
-        writeNodeName(value.to)
-        writeTimestamp(value.at)
-        writeVarint(value.recovered)
-    }
-
-    mutating func writeFailoverProgress(_ value: Failover.Progress) {
-        writeOptional(value.lastContact) { $0.writeTimestamp($1) }
-        writeOptional(value.detectedAt) { $0.writeTimestamp($1) }
-        writeVarint(value.interrupted)
-        writeOptional(value.firstStart) { $0.writeTimestamp($1) }
-        writeVarint(value.remaining)
-    }
-
-    public mutating func writeNodeStatsSample(_ value: NodeStatsSample) {
-        writeVarint(UInt64(bitPattern: value.second))
-        for number in [value.accepted, value.completed, value.failed, value.ready, value.running, value.oldestAge] {
-            writeVarint(UInt64(number))
+extension Codec {
+    public static var nodeLiveStats: Codec<NodeLiveStats> {
+        .record(isExtensible: true) {
+            var stats = try NodeLiveStats(node: $0.next(\.node, .memberID), slots: $0.next(\.slots, .varint32("slots")))
+            stats.load = try $0.next(\.load, .loadDigest)
+            stats.running = try $0.next(\.running, .countsByOwner)
+            stats.stolen = try $0.next(\.stolen, .countsByOwner)
+            stats.accepted = try $0.next(\.accepted, .varint)
+            stats.completed = try $0.next(\.completed, .varint)
+            stats.failed = try $0.next(\.failed, .varint)
+            stats.deadLetters = try $0.next(\.deadLetters, .varint)
+            stats.queues = try $0.next(\.queues, .liveQueue.array(upTo: Limits.liveStatsQueues, "queues"))
+            stats.ledgers = try $0.next(\.ledgers, .liveLedger.array(upTo: Limits.ledgers, "ledgers"))
+            stats.failovers = try $0.next(
+                \.failovers, .liveFailover.array(upTo: Limits.liveStatsFailovers, "failovers"))
+            return stats
         }
     }
-}
 
-extension ByteReader {
-    public mutating func readNodeLiveStats() throws(WireError) -> NodeLiveStats {
-        var stats = NodeLiveStats(node: try readMemberID(), slots: try readVarint32("slots"))
-        stats.load = try readLoadDigest()
-        stats.running = try readTaskCountsByOwner()
-        stats.stolen = try readTaskCountsByOwner()
-        stats.accepted = try readVarint()
-        stats.completed = try readVarint()
-        stats.failed = try readVarint()
-        stats.deadLetters = try readVarint()
-        stats.queues = try readArray(upTo: Limits.liveStatsQueues, "queues") { reader throws(WireError) in
-            NodeLiveStats.Queue(
-                name: try reader.readString(upTo: Limits.nameBytes, "queue"), ready: try reader.readVarint(),
-                running: try reader.readVarint(),
-                oldestAge: try reader.readOptionalDuration())
+    private static var countsByOwner: Codec<[NodeLiveStats.OwnerCount]> {
+        Codec<NodeLiveStats.OwnerCount>.record {
+            try .init(owner: $0.next(\.owner, .nodeName), count: $0.next(\.count, .varint))
+        }.array(upTo: Limits.members, "owners")
+    }
+
+    private static var liveQueue: Codec<NodeLiveStats.Queue> {
+        .record {
+            try .init(
+                name: $0.next(\.name, .queue), ready: $0.next(\.ready, .varint), running: $0.next(\.running, .varint),
+                oldestAge: $0.next(\.oldestAge, .duration.optional))
         }
-        stats.ledgers = try readArray(upTo: Limits.ledgers, "ledgers") { reader throws(WireError) in
-            NodeLiveStats.Ledger(id: try reader.readLedgerID(), unfinished: try reader.readVarint())
-        }
-        stats.failovers = try readArray(upTo: Limits.liveStatsFailovers, "takeovers") { reader throws(WireError) in
-            var failover = try reader.readFailover()
-            failover.progress = try reader.readOptional { reader throws(WireError) in try reader.readFailoverProgress()
-            }
+    }
+
+    private static var liveLedger: Codec<NodeLiveStats.Ledger> {
+        .record { try .init(id: $0.next(\.id, .ledgerID), unfinished: $0.next(\.unfinished, .varint)) }
+    }
+
+    private static var liveFailover: Codec<Failover> {
+        .record {
+            var failover = try $0.next(\.self, .failover)
+            failover.progress = try $0.next(\.progress, .failoverProgress.optional)
             return failover
         }
-        try skipFields()
-        return stats
     }
 
-    private mutating func readTaskCountsByOwner() throws(WireError) -> [NodeLiveStats.OwnerCount] {
-        try readArray(upTo: Limits.members, "shares") { reader throws(WireError) in
-            NodeLiveStats.OwnerCount(owner: try reader.readNodeName(), count: try reader.readVarint())
+    /// The summary of a ledger failover, except for its `progress`, which each message encodes in its own way.
+    static var failover: Codec<Failover> {
+        .record {
+            try Failover(
+                ledger: $0.next(\.ledger, .ledgerID), term: Term($0.next(\.term.rawValue, .varint)),
+                from: $0.next(\.from, .nodeName), to: $0.next(\.to, .nodeName), at: $0.next(\.at, .timestamp),
+                recovered: $0.next(\.recovered, .varint))
         }
     }
 
-    mutating func readFailover() throws(WireError) -> Failover {
-        Failover(
-            ledger: try readLedgerID(), term: Term(try readVarint()), from: try readNodeName(), to: try readNodeName(),
-            at: try readTimestamp(), recovered: try readVarint())
+    static var failoverProgress: Codec<Failover.Progress> {
+        .record {
+            try .init(
+                lastContact: $0.next(\.lastContact, .timestamp.optional),
+                detectedAt: $0.next(\.detectedAt, .timestamp.optional), interrupted: $0.next(\.interrupted, .varint),
+                firstStart: $0.next(\.firstStart, .timestamp.optional), remaining: $0.next(\.remaining, .varint))
+        }
     }
 
-    mutating func readFailoverProgress() throws(WireError) -> Failover.Progress {
-        Failover.Progress(
-            lastContact: try readOptionalTimestamp(), detectedAt: try readOptionalTimestamp(),
-            interrupted: try readVarint(),
-            firstStart: try readOptionalTimestamp(), remaining: try readVarint())
+    public static var nodeStatsSample: Codec<NodeStatsSample> {
+        .record {
+            try NodeStatsSample(
+                second: Int64(bitPattern: $0.next({ UInt64(bitPattern: $0.second) }, .varint)),
+                accepted: $0.next(\.accepted, .varint32("accepted")),
+                completed: $0.next(\.completed, .varint32("completed")), failed: $0.next(\.failed, .varint32("failed")),
+                ready: $0.next(\.ready, .varint32("ready")), running: $0.next(\.running, .varint32("running")),
+                oldestAge: $0.next(\.oldestAge, .varint32("oldest")))
+        }
     }
 
-    public mutating func readNodeStatsSample() throws(WireError) -> NodeStatsSample {
-        NodeStatsSample(
-            second: Int64(bitPattern: try readVarint()), accepted: try readVarint32("accepted"),
-            completed: try readVarint32("completed"), failed: try readVarint32("failed"),
-            ready: try readVarint32("ready"),
-            running: try readVarint32("running"), oldestAge: try readVarint32("oldest"))
+    static var typeStats: Codec<TypeStats> {
+        .record {
+            var stats = try TypeStats(name: $0.next(\.name, .taskType))
+            stats.running = try $0.next(\.running, .counter("running"))
+            stats.completed = try $0.next(\.completed, .counter("completed"))
+            stats.failed = try $0.next(\.failed, .counter("failed"))
+            stats.waits = try $0.next(\.waits, .durationSketch)
+            stats.runs = try $0.next(\.runs, .durationSketch)
+            stats.span = try $0.next(\.span, .duration)
+            return stats
+        }
     }
+
+    static var waitingTasks: Codec<WaitingTasks> {
+        .record {
+            try WaitingTasks(
+                queue: $0.next(\.queue, .queue), type: $0.next(\.type, .taskType.optional),
+                reason: $0.next(\.reason, .waitReason), count: $0.next(\.count, .varint))
+        }
+    }
+
+    static var waitReason: Codec<WaitReason> { .enumCase("wait reason") }
 }

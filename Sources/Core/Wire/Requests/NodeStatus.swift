@@ -1,18 +1,16 @@
 public import ApusPrimitives
-import ApusTaskLedger
-import ApusViews
 
 /// The status that a node reports to a peer that is assembling a cluster-wide report.
 ///
-/// A new statistic is an optional property with a numbered field in the codec below, because nodes of earlier releases
-/// do not send it. `OwnedQueue.currentNodeStatus()` measures the value, and `MemberDocument` shows it in the HTTP API.
+/// A new statistic is an optional property with a numbered field in `Codec.nodeStatus`, because nodes of the previous
+/// release do not send it. `OwnedQueue.currentNodeStatus()` measures the value, and `MemberDocument` shows it in the HTTP API.
 ///
 /// A record of independent statistics that mirrors one wire message. Related values are grouped in nested types.
 public struct NodeStatus: Hashable, Sendable {
     public struct Ledger: Hashable, Sendable {
         public var id: LedgerID
         public var unfinished: UInt64
-        /// The counts of all tasks that the ledger has ever held. Nil if the node runs an earlier release.
+        /// The counts of all tasks that the ledger has ever held.
         public var counts: TaskCounts?
 
         public init(id: LedgerID, unfinished: UInt64) {
@@ -67,7 +65,7 @@ public struct NodeStatus: Hashable, Sendable {
         /// The time since the last sync. Nil before the process's first sync.
         public var sinceSync: Duration?
         public var worstSync: Duration
-        /// The size of the files that tasks have left in the work directory. Nil if the node runs an earlier release.
+        /// The size of the files that tasks have left in the work directory.
         public var workBytes: UInt64?
 
         public init(
@@ -221,7 +219,7 @@ public struct NodeStatus: Hashable, Sendable {
     public var readiness: Readiness
     public var deadLetters: DeadLetters
     public var retention: Retention
-    /// The event loop's turn durations. Nil if the node runs an earlier release.
+    /// The event loop's turn durations.
     public var turns: Turns?
     /// The node's open and half-open circuit breakers.
     public var breakers: [Breaker] = []
@@ -229,9 +227,9 @@ public struct NodeStatus: Hashable, Sendable {
     public var types: [TypeStats] = []
     /// The node's health warnings. Each is one sentence that includes the remedy.
     public var warnings: [String] = []
-    /// The idempotency key usage. Nil if the node runs an earlier release.
+    /// The idempotency key usage.
     public var keys: Keys?
-    /// The result file usage. Nil if the node runs an earlier release.
+    /// The result file usage.
     public var files: Files?
     /// The reason why the registry is not connected, using the error message from Redis if there is one. Nil if there
     /// is no problem to report.
@@ -242,12 +240,11 @@ public struct NodeStatus: Hashable, Sendable {
     public var workerLeases: [WorkerLeaseSummary] = []
     /// Task types that this node first saw in the last few seconds, and that other nodes may not know yet.
     public var newTypes: [String] = []
-    /// The highest feature level that the node supports. 0 if the node reports none.
+    /// The highest feature level that the node supports.
     public var featureLevel: UInt64 = 0
-    /// The node's waiting tasks, counted by reason. Nil if the node runs an earlier release.
+    /// The node's waiting tasks, counted by reason.
     public var waiting: [WaitingTasks]?
-    /// The number of tasks that completed in the node's slots, whereas `completed` counts those that the node owns. Nil
-    /// if the node runs an earlier release.
+    /// The number of tasks that completed in the node's slots, whereas `completed` counts those that the node owns.
     public var ran: UInt64?
     /// Whether large results of the node's tasks have too few or badly placed replicas.
     public var isRepairingResults = false
@@ -282,295 +279,6 @@ public struct NodeStatus: Hashable, Sendable {
         self.deadLetters = deadLetters
         self.retention = retention
         self.turns = turns
-    }
-}
-
-extension ByteWriter {
-    public mutating func writeNodeStatus(_ value: NodeStatus) {
-        writeNodeID(value.node)
-        writeUInt64(value.viewNumber)
-        writeUInt64(value.viewDigest)
-        writeLoadDigest(value.load)
-        writeVarint(UInt64(value.slotCount))
-        writeArray(value.busy) { writer, slot in
-            writer.writeVarint(UInt64(slot.index))
-            writer.writeTaskID(slot.task)
-            writer.writeString(slot.taskType)
-            writer.writeString(slot.queue)
-            writer.writeLedgerID(slot.ledger)
-            writer.writeTimestamp(slot.since)
-        }
-        writeArray(value.taskTypes) { $0.writeString($1) }
-        for counter in [
-            value.completed, value.failed, value.duplicatesDiscarded, value.stolen, value.unwrittenResults,
-        ] { writeVarint(counter) }
-        writeOptional(value.isRegistryConnected) { $0.writeBool($1) }
-        writeArray(value.ledgers) { writer, ledger in
-            writer.writeLedgerID(ledger.id)
-            writer.writeVarint(ledger.unfinished)
-        }
-        writeArray(value.queues) { writer, queue in
-            writer.writeString(queue.name)
-            writer.writeArray(queue.counts) { $0.writeVarint($1) }
-            writer.writeOptional(queue.oldestAge) { $0.writeDuration($1) }
-            writer.writeOptional(queue.statistics) { writer, statistics in
-                writer.writeVarint(statistics.arrivals)
-                writer.writeVarint(statistics.completions)
-                writer.writeArray(statistics.waits.counts) { $0.writeVarint(UInt64($1)) }
-                writer.writeArray(statistics.runs.counts) { $0.writeVarint(UInt64($1)) }
-                writer.writeDuration(statistics.span)
-            }
-        }
-        writeArray(value.failovers) { $0.writeFailover($1) }
-        writeVarint(value.disk.journalBytes)
-        writeBool(value.disk.isFull)
-        writeTruncatedString(value.disk.sync, maxBytes: Limits.nameBytes)
-        writeOptional(value.disk.sinceSync) { $0.writeDuration($1) }
-        writeDuration(value.disk.worstSync)
-        writeBool(value.readiness.mayStart)
-        writeBool(value.readiness.reachesMajority)
-        writeOptional(value.readiness.notReadyReason) { $0.writeTruncatedString($1, maxBytes: Limits.reasonBytes) }
-        for counter in [value.deadLetters.count, value.deadLetters.bytes, value.deadLetters.dropped] {
-            writeVarint(counter)
-        }
-        writeOptional(value.deadLetters.oldest) { $0.writeTimestamp($1) }
-        let retention = value.retention
-        for counter in [retention.outcomes, retention.outcomeBytes, retention.evicted, retention.queuedBytes] {
-            writeVarint(counter)
-        }
-        writeField(1, value.turns) { writer, turns in
-            writer.writeDuration(turns.p999)
-            writer.writeDuration(turns.longest)
-            writer.writeDuration(turns.p999Work)
-            writer.writeDuration(turns.longestWork)
-        }
-        writeField(2, value.breakers, unlessEqualTo: []) { writer, breakers in
-            writer.writeArray(breakers) { writer, breaker in
-                writer.writeString(breaker.taskType)
-                writer.writeOptional(breaker.cooldown) { $0.writeDuration($1) }
-                writer.writeArray(breaker.queues) { $0.writeString($1) }
-            }
-        }
-        // Write the failovers' progress as a separate field of the status. The original encoding of a failover has no
-        // numbered fields, so it cannot be extended.
-        writeField(3, value.failovers.compactMap(\.progress), unlessEqualTo: []) {
-            $0.writeArray($1) { $0.writeFailoverProgress($1) }
-        }
-        writeField(4, value.types, unlessEqualTo: []) { writer, types in
-            writer.writeArray(types) { $0.writeTypeStats($1) }
-        }
-        writeField(5, value.keys) { writer, keys in
-            for counter in [keys.count, keys.bytes, keys.limit] { writer.writeVarint(counter) }
-        }
-        writeField(6, value.warnings.prefix(Limits.nodeWarnings), unlessEqualTo: []) { writer, warnings in
-            writer.writeArray(warnings) { $0.writeTruncatedString($1, maxBytes: Limits.reasonBytes) }
-        }
-        writeField(7, value.files) { writer, files in
-            for counter in [files.count, files.bytes, files.limit] { writer.writeVarint(counter) }
-        }
-        writeField(9, value.registryProblem) { $0.writeTruncatedString($1, maxBytes: Limits.reasonBytes) }
-        writeField(10, value.disk.workBytes) { $0.writeVarint($1) }
-        writeField(11, value.workers, unlessEqualTo: []) { $0.writeArray($1) { $0.writeWorkerSnapshot($1) } }
-        writeField(12, value.workerLeases, unlessEqualTo: []) { $0.writeArray($1) { $0.writeWorkerLeaseSummary($1) } }
-        writeField(13, value.newTypes, unlessEqualTo: []) { $0.writeArray($1) { $0.writeString($1) } }
-        writeField(14, value.featureLevel, unlessEqualTo: 0) { $0.writeVarint($1) }
-        writeField(15, value.waiting) { $0.writeArray($1) { $0.writeWaitingTasks($1) } }
-        writeField(16, value.ledgers.compactMap(\.counts), unlessEqualTo: []) {
-            $0.writeArray($1) { $0.writeTaskCounts($1) }
-        }
-        writeField(17, value.ran) { $0.writeVarint($1) }
-        writeField(18, value.isRepairingResults, unlessEqualTo: false) { $0.writeBool($1) }
-        writeField(19, value.isDebugBuild, unlessEqualTo: false) { $0.writeBool($1) }
-        writeField(20, value.retention.achieved) { $0.writeDuration($1) }
-        let activities = value.queues.compactMap { $0.statistics?.workers }
-        writeField(30, activities.allSatisfy { $0 == WorkerActivity() } ? nil : activities) { writer, activities in
-            for activity in activities {
-                writer.writeArray(activity.runs.counts) { $0.writeVarint(UInt64($1)) }
-                writer.writeVarint(activity.longRunning)
-                writer.writeOptional(activity.oldestAge) { $0.writeDuration($1) }
-            }
-        }
-    }
-}
-
-extension ByteReader {
-    /// Reads a node status, which must be the last value of its message.
-    public mutating func readNodeStatus() throws(WireError) -> NodeStatus {
-        var status = try readFixedNodeStatusFields()
-        try readFields(untilEndOfInput: true) { reader, number throws(WireError) in
-            switch number {
-            case 1:
-                status.turns = NodeStatus.Turns(
-                    p999: try reader.readDuration(), longest: try reader.readDuration(),
-                    p999Work: try reader.readDuration(),
-                    longestWork: try reader.readDuration())
-            case 2:
-                status.breakers = try reader.readArray(upTo: Limits.configuredTypes, "breakers") {
-                    reader throws(WireError) in
-                    NodeStatus.Breaker(
-                        taskType: try reader.readTaskType(),
-                        cooldown: try reader.readOptionalDuration(),
-                        queues: try reader.readArray(upTo: Limits.heldQueues, "held queues") {
-                            reader throws(WireError) in
-                            try reader.readSettingName("held queue")
-                        })
-                }
-            case 3:
-                let progresses = try reader.readArray(upTo: status.failovers.count, "courses") {
-                    reader throws(WireError) in
-                    try reader.readFailoverProgress()
-                }
-                guard progresses.count == status.failovers.count else { throw .invalid("courses") }
-                for (index, progress) in progresses.enumerated() { status.failovers[index].progress = progress }
-            case 4:
-                status.types = try reader.readArray(upTo: Limits.meteredTypes, "types") { reader throws(WireError) in
-                    try reader.readTypeStats()
-                }
-            case 6:
-                status.warnings = try reader.readStrings(
-                    upTo: Limits.nodeWarnings, "complaints", eachUpTo: Limits.reasonBytes, "complaint")
-            case 9: status.registryProblem = try reader.readString(upTo: Limits.reasonBytes, "Redis error")
-            case 5:
-                status.keys = NodeStatus.Keys(
-                    count: try reader.readVarint(), bytes: try reader.readVarint(), limit: try reader.readVarint())
-            case 7:
-                status.files = NodeStatus.Files(
-                    count: try reader.readVarint(), bytes: try reader.readVarint(), limit: try reader.readVarint())
-            case 10: status.disk.workBytes = try reader.readVarint()
-            case 11:
-                status.workers = try reader.readArray(upTo: Limits.reportedWorkers, "workers") {
-                    reader throws(WireError) in
-                    try reader.readWorkerSnapshot()
-                }
-            case 12:
-                status.workerLeases = try reader.readArray(upTo: Limits.reportedWorkers, "shares") {
-                    reader throws(WireError) in
-                    try reader.readWorkerLeaseSummary()
-                }
-            case 14: status.featureLevel = try reader.readVarint()
-            case 15:
-                status.waiting = try reader.readArray(upTo: Limits.waitingRows, "waiting tasks") {
-                    reader throws(WireError) in try reader.readWaitingTasks()
-                }
-            case 16:
-                guard try reader.readCount(upTo: Limits.ledgers, "counts") == status.ledgers.count else {
-                    throw .invalid("counts")
-                }
-                for index in status.ledgers.indices { status.ledgers[index].counts = try reader.readTaskCounts() }
-            case 17: status.ran = try reader.readVarint()
-            case 18: status.isRepairingResults = try reader.readBool()
-            case 19: status.isDebugBuild = try reader.readBool()
-            case 20: status.retention.achieved = try reader.readDuration()
-            case 13:
-                status.newTypes = try reader.readStrings(
-                    upTo: Limits.servedTypes, "new types", eachUpTo: Limits.nameBytes, "task type")
-            case 30:
-                for index in status.queues.indices where status.queues[index].statistics != nil {
-                    status.queues[index].statistics?.workers = try reader.readWorkerActivity()
-                }
-            default: return false
-            }
-            return true
-        }
-        return status
-    }
-
-    private mutating func readFixedNodeStatusFields() throws(WireError) -> NodeStatus {
-        NodeStatus(
-            node: try readMemberID(), viewNumber: try readUInt64(), viewDigest: try readUInt64(),
-            load: try readLoadDigest(),
-            slotCount: try readVarint32("slots"),
-            busy: try readArray(upTo: Limits.busySlots, "busy slots") { reader throws(WireError) in
-                try reader.readBusySlot()
-            },
-            taskTypes: try readStrings(upTo: Limits.servedTypes, "task types", eachUpTo: Limits.nameBytes, "task type"),
-            completed: try readVarint(), failed: try readVarint(), duplicatesDiscarded: try readVarint(),
-            stolen: try readVarint(),
-            unwrittenResults: try readVarint(),
-            isRegistryConnected: try readOptional { reader throws(WireError) in try reader.readBool() },
-            ledgers: try readLedgerStatuses(),
-            queues: try readArray(upTo: Limits.reportedQueues, "queues") { reader throws(WireError) in
-                try reader.readQueueStatus()
-            },
-            failovers: try readArray(upTo: Limits.rememberedFailovers, "takeovers") { reader throws(WireError) in
-                try reader.readFailover()
-            }, disk: try readDiskStatus(), readiness: try readReadiness(), deadLetters: try readDeadLetterStatus(),
-            retention: NodeStatus.Retention(
-                outcomes: try readVarint(), outcomeBytes: try readVarint(), evicted: try readVarint(),
-                queuedBytes: try readVarint()))
-    }
-
-    private mutating func readDiskStatus() throws(WireError) -> NodeStatus.Disk {
-        NodeStatus.Disk(
-            journalBytes: try readVarint(), isFull: try readBool(),
-            sync: try readString(upTo: Limits.nameBytes, "sync"),
-            sinceSync: try readOptionalDuration(),
-            worstSync: try readDuration())
-    }
-
-    private mutating func readDeadLetterStatus() throws(WireError) -> NodeStatus.DeadLetters {
-        var deadLetters = NodeStatus.DeadLetters(
-            count: try readVarint(), bytes: try readVarint(), dropped: try readVarint())
-        deadLetters.oldest = try readOptionalTimestamp()
-        return deadLetters
-    }
-
-    private mutating func readReadiness() throws(WireError) -> NodeStatus.Readiness {
-        NodeStatus.Readiness(
-            mayStart: try readBool(), reachesMajority: try readBool(),
-            notReadyReason: try readOptionalString(upTo: Limits.reasonBytes, "reason"))
-    }
-
-    private mutating func readLedgerStatuses() throws(WireError) -> [NodeStatus.Ledger] {
-        try readArray(upTo: Limits.ledgers, "ledgers") { reader throws(WireError) in
-            NodeStatus.Ledger(id: try reader.readLedgerID(), unfinished: try reader.readVarint())
-        }
-    }
-
-    private mutating func readBusySlot() throws(WireError) -> NodeStatus.Slot {
-        NodeStatus.Slot(
-            index: try readVarint32("slot"), task: try readTaskID(),
-            taskType: try readString(upTo: Limits.nameBytes, "task type"),
-            queue: try readString(upTo: Limits.nameBytes, "queue"), ledger: try readLedgerID(),
-            since: try readTimestamp())
-    }
-
-    private mutating func readQueueStatus() throws(WireError) -> NodeStatus.Queue {
-        let name = try readString(upTo: Limits.nameBytes, "queue")
-        let counts = try readArray(upTo: TaskStatus.allCases.count, "depth") { reader throws(WireError) in
-            try reader.readVarint()
-        }
-        guard counts.count == TaskStatus.allCases.count else { throw .invalid("depth") }
-        return NodeStatus.Queue(
-            name: name, counts: counts,
-            oldestAge: try readOptionalDuration(),
-            statistics: try readOptional { (reader) throws(WireError) in try reader.readQueueStatistics() })
-    }
-
-    private mutating func readQueueStatistics() throws(WireError) -> QueueStatistics {
-        var statistics = QueueStatistics()
-        statistics.arrivals = try readBoundedVarint(upTo: Limits.counterValue, "arrivals")
-        statistics.completions = try readBoundedVarint(upTo: Limits.counterValue, "completions")
-        statistics.waits = try readDurationSketch()
-        statistics.runs = try readDurationSketch()
-        statistics.span = try readDuration()
-        return statistics
-    }
-
-    private mutating func readWorkerActivity() throws(WireError) -> WorkerActivity {
-        var activity = WorkerActivity()
-        activity.runs = try readDurationSketch()
-        activity.longRunning = try readBoundedVarint(upTo: Limits.counterValue, "long-running attempts")
-        activity.oldestAge = try readOptionalDuration()
-        return activity
-    }
-
-    mutating func readDurationSketch() throws(WireError) -> DurationSketch {
-        let counts = try readArray(upTo: DurationSketch.bucketCount, "durations") { (reader) throws(WireError) in
-            try reader.readVarint32("durations")
-        }
-        guard let sketch = DurationSketch(counts: counts) else { throw .invalid("durations") }
-        return sketch
     }
 }
 

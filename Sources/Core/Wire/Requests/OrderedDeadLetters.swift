@@ -3,7 +3,7 @@ public import ApusTaskLedger
 
 /// The dead letters with ordering keys that an owner has left for the caller of a bulk retry to put in order.
 public struct OrderedDeadLetters: Hashable, Sendable {
-    /// What a bulk retry does with such tasks. An earlier release always includes them.
+    /// What a bulk retry does with such tasks. Apus 1.4 always includes them.
     public enum Handling: Sendable {
         case included
         /// They are listed in the reply instead of being retried.
@@ -40,21 +40,15 @@ public struct OrderedDeadLetters: Hashable, Sendable {
         oldest = Array(oldest.indexSorted { $0.id < $1.id }.prefix(Limits.orderedDeadLetters))
     }
 
-    func write(to writer: inout ByteWriter) {
-        writer.writeArray(oldest) { writer, entry in
-            writer.writeTaskID(entry.id)
-            writer.writeUInt8(entry.shard)
+    static var codec: Codec<OrderedDeadLetters> {
+        let entry = Codec<Entry>.record { try Entry(id: $0.next(\.id, .taskID), shard: $0.next(\.shard, .uint8)) }
+        return .record {
+            var letters = OrderedDeadLetters()
+            letters.oldest = try $0.next(\.oldest, entry.array(upTo: Limits.orderedDeadLetters, "dead letters"))
+            letters.count = try $0.next(\.count, .count("dead letters"))
+            letters.hasClaims = try $0.next(\.hasClaims, .bool)
+            return letters
         }
-        writer.writeVarint(UInt64(count))
-        writer.writeBool(hasClaims)
-    }
-
-    init(from reader: inout ByteReader) throws(WireError) {
-        oldest = try reader.readArray(upTo: Limits.orderedDeadLetters, "dead letters") { (reader) throws(WireError) in
-            Entry(id: try reader.readTaskID(), shard: try reader.readUInt8())
-        }
-        count = Int(try reader.readVarint32("dead letters"))
-        hasClaims = try reader.readBool()
     }
 }
 

@@ -14,81 +14,6 @@ public enum LookupReply: Hashable, Sendable {
     case evicted
 }
 
-/// The filters and the page position for listing tasks.
-///
-/// A flat record that mirrors the wire message, with one property per encoded field. Most fields are independent
-/// filters.
-public struct ListRequest: Hashable, Sendable {
-    /// A bit mask of the task statuses to match, in which bit n stands for the status with raw value n. 0 matches all
-    /// statuses.
-    public var statuses: UInt8
-    public var queue: String?
-    public var taskType: String?
-    /// Matches only tasks that finished at least this long ago. Nil disables this filter.
-    public var age: Duration?
-    /// Matches only tasks whose last failure has this type, or has a message that contains this text. Nil disables this
-    /// filter.
-    public var error: String?
-    public var before: TaskID?
-    public var limit: UInt32
-    /// Whether to list workflows instead of tasks.
-    public var listsWorkflows: Bool
-    /// Matches only tasks that this schedule created. Nil disables this filter.
-    public var schedule: String?
-    /// Matches only tasks whose metadata contains all of these labels.
-    public var labels: [TaskSpec.Label] = []
-    /// Matches only tasks that were created at or after this time. Nil disables this filter.
-    public var since: Timestamp?
-    /// The maximum number of tasks to examine. Nil means no limit.
-    public var budget: UInt32?
-    /// Matches only tasks that contain this text (see `TextSearch`). Nil disables this filter.
-    public var text: String?
-    /// Whether the search for `text` includes payloads.
-    public var readsPayloads = false
-    /// Matches only these tasks, which are looked up by ID. Empty matches all tasks.
-    public var ids: [TaskID] = []
-    /// Matches only tasks that are waiting for this reason. Nil disables this filter.
-    public var waiting: WaitReason?
-    /// The combinations of queue and task type that no node or worker can run. The `waiting` filter needs them to
-    /// determine why a task waits. The caller supplies them, because a single owner does not know all executors.
-    public var unserved: Set<TaskKind> = []  // Bound: at most `Limits.unservedKinds` entries.
-    /// Matches only tasks of this workflow. Nil disables this filter.
-    public var workflow: TaskID?
-    /// Matches only tasks whose last error belongs to this error group. Nil disables this filter.
-    public var group: ErrorGroupID?
-    /// Filters the workflows that deliver a published topic message. True lists only those workflows, false excludes
-    /// them, and nil lists all workflows. Applies only when listing workflows.
-    public var listsMessages: Bool?
-    /// The ID of a bulk retry of dead letters, which clients use to query the retry's outcome later. If `ids` is also
-    /// set, the owner counts those tasks as part of the bulk retry. Nil if the request is not about a bulk retry.
-    public var retry: UInt64?
-    /// Matches only tasks that finished at or after this time. Nil disables this filter.
-    public var endedSince: Timestamp?
-    /// Matches only tasks that finished before this time. Nil disables this filter.
-    public var endedBefore: Timestamp?
-    /// Matches only tasks with exactly this key. Nil disables this filter.
-    public var fairnessKey: String?
-    public var orderingKey: String?
-    /// For a bulk change of dead letters, whether to only count them. It is here because these fields end that message.
-    public var isDryRun = false
-    public var orderedTasks = OrderedDeadLetters.Handling.included
-
-    public init(
-        statuses: UInt8, queue: String?, taskType: String?, age: Duration? = nil, error: String? = nil,
-        before: TaskID?, limit: UInt32, listsWorkflows: Bool = false, schedule: String? = nil
-    ) {
-        self.statuses = statuses
-        self.queue = queue
-        self.taskType = taskType
-        self.age = age
-        self.error = error
-        self.before = before
-        self.limit = limit
-        self.listsWorkflows = listsWorkflows
-        self.schedule = schedule
-    }
-}
-
 public struct CancelReply: Hashable, Sendable {
     public var decision: CancelDecision
     public var record: TaskRecord?
@@ -138,19 +63,6 @@ extension ByteWriter {
         case .evicted:
             writeUInt8(4)
         }
-    }
-
-    public mutating func writeListRequest(_ value: ListRequest) {
-        writeUInt8(value.statuses)
-        writeOptional(value.queue) { $0.writeString($1) }
-        writeOptional(value.taskType) { $0.writeString($1) }
-        writeOptional(value.age) { $0.writeDuration($1) }
-        writeOptional(value.error) { $0.writeString($1) }
-        writeOptional(value.before) { $0.writeTaskID($1) }
-        writeUInt32(value.limit)
-        writeBool(value.listsWorkflows)
-        writeScheduleName(value.schedule)
-        writeListRequestFields(value)
     }
 
     public mutating func writeCancelReply(_ value: CancelReply) {
@@ -219,7 +131,7 @@ extension ByteWriter {
             writeSettingsChange(change)
         case .handover(let handover):
             writeUInt8(7)
-            writeLedgerMove(handover.move)
+            write(handover.move, as: .ledgerMove)
             writeUInt64(handover.term.rawValue)
         case .impairment(let process, let isImpaired):
             writeUInt8(8)
@@ -247,20 +159,6 @@ extension ByteReader {
         }
     }
 
-    public mutating func readListRequest() throws(WireError) -> ListRequest {
-        let name = { (reader: inout ByteReader) throws(WireError) -> String in
-            try reader.readString(upTo: Limits.nameBytes, "name")
-        }
-        var request = ListRequest(
-            statuses: try readUInt8(), queue: try readOptional(name), taskType: try readOptional(name),
-            age: try readOptionalDuration(),
-            error: try readOptionalString(upTo: Limits.errorFilterBytes, "error"),
-            before: try readOptionalTaskID(), limit: try readUInt32(),
-            listsWorkflows: try readBool(), schedule: try readScheduleName())
-        try readListRequestFields(into: &request)
-        return request
-    }
-
     public mutating func readCancelReply() throws(WireError) -> CancelReply {
         let decision: CancelDecision
         switch try readUInt8() {
@@ -283,7 +181,7 @@ extension ByteReader {
         case 2: .full(fitting: try readVarint32("fitting tasks"), retryAfter: try readVarint32("seconds"))
         case 3: .unavailable
         case 5: .queueFull(fitting: try readUInt32())
-        case 4: .diskFull(directory: try readString(upTo: Limits.directoryPathBytes, "folder"))
+        case 4: .diskFull(directory: try readString(upTo: Limits.directoryPathBytes, "data directory"))
         default: throw .invalid("forward reply")
         }
     }
@@ -308,9 +206,9 @@ extension ByteReader {
                     ledger: try readLedgerID(), view: try readUInt64(), term: Term(try readUInt64()),
                     counts: try readTrailingTaskCounts()))
         case 5: .change(try readSettingsChange())
-        case 7: .handover(LedgerHandover(move: try readLedgerMove(), term: Term(try readUInt64())))
+        case 7: .handover(LedgerHandover(move: try read(.ledgerMove), term: Term(try readUInt64())))
         case 8: .impairment(try readMemberID(), isImpaired: try readBool())
-        default: throw .invalid("evidence")
+        default: throw .invalid("view change request")
         }
     }
 

@@ -10,7 +10,7 @@ public struct TaskInspection: Hashable, Sendable {
     /// The reason why the owner rejects submissions. Nil if the owner accepts them.
     public var notReadyReason: String?
     /// The task at the front of this task's ordering key, which must finish before this task can start. Nil if this
-    /// task is not waiting behind another, or the owner runs Apus 1.2 or earlier.
+    /// task is not waiting behind another.
     public var head: TaskID?
 
     public init(record: TaskRecord, accepter: NodeName?, cause: WaitCause, notReadyReason: String?, head: TaskID? = nil)
@@ -77,19 +77,52 @@ public struct DeadLetterChangeReply: LedgerCoveringReply, Hashable {
     }
 }
 
-extension ByteWriter {
-    /// Writes a task inspection. Nil means that the task is unknown, or its state cannot be reported.
-    public mutating func writeTaskInspection(_ value: TaskInspection?) {
-        writeOptional(value) { writer, value in
-            writer.writeTaskRecord(value.record)
-            writer.writeOptional(value.accepter) { $0.writeNodeName($1) }
-            writer.writeWaitCause(value.cause)
-            writer.writeOptional(value.notReadyReason) { $0.writeTruncatedString($1, maxBytes: Limits.reasonBytes) }
+extension Codec {
+    /// Nil means that the task is unknown, or its state cannot be reported.
+    public static var taskInspection: Codec<TaskInspection?> {
+        .record {
+            var inspection = try $0.next(\.self, .fixedInspectionFields.optional)
+            let head = try $0.field(1, { $0?.head }, .taskID)
+            inspection?.head = head
+            return inspection
         }
-        writeField(1, value?.head) { $0.writeTaskID($1) }
     }
 
-    private mutating func writeWaitCause(_ value: WaitCause) {
+    private static var fixedInspectionFields: Codec<TaskInspection> {
+        .record {
+            try TaskInspection(
+                record: $0.next(\.record, .taskRecord), accepter: $0.next(\.accepter, .nodeName.optional),
+                cause: $0.next(\.cause, .waitCause), notReadyReason: $0.next(\.notReadyReason, .reason.optional))
+        }
+    }
+
+    private static var waitCause: Codec<WaitCause> { .init({ $0.writeWaitCause($1) }, { try $0.readWaitCause() }) }
+
+    public static var taskChangeReply: Codec<TaskChangeReply> {
+        .record {
+            try .init(
+                decision: $0.next(\.decision, .enumCase("decision")), record: $0.next(\.record, .taskRecord.optional))
+        }
+    }
+
+    public static var deadLetterChangeRequest: Codec<DeadLetterChangeRequest> {
+        .record { try .init(isPurge: $0.next(\.isPurge, .bool), filter: $0.next(\.filter, .listRequest)) }
+    }
+
+    public static var deadLetterChangeReply: Codec<DeadLetterChangeReply> {
+        .record {
+            var reply = try DeadLetterChangeReply(
+                changed: $0.next(\.changed, .varint), remaining: $0.next(\.remaining, .varint),
+                isCommitted: $0.next(\.isCommitted, .bool), covered: $0.field(1, \.covered, .coveredLedgers))
+            reply.rejected = try $0.field(2, \.rejected, .varint, default: 0)
+            reply.ordered = try $0.field(3, \.ordered, OrderedDeadLetters.codec, default: OrderedDeadLetters())
+            return reply
+        }
+    }
+}
+
+extension ByteWriter {
+    fileprivate mutating func writeWaitCause(_ value: WaitCause) {
         switch value {
         case .ended: writeUInt8(1)
         case .running: writeUInt8(2)
@@ -150,47 +183,10 @@ extension ByteWriter {
             }
         }
     }
-
-    public mutating func writeTaskChangeReply(_ value: TaskChangeReply) {
-        writeUInt8(value.decision.rawValue)
-        writeOptional(value.record) { $0.writeTaskRecord($1) }
-    }
-
-    public mutating func writeDeadLetterChangeRequest(_ value: DeadLetterChangeRequest) {
-        writeBool(value.isPurge)
-        writeListRequest(value.filter)
-    }
-
-    public mutating func writeDeadLetterChangeReply(_ value: DeadLetterChangeReply) {
-        writeVarint(value.changed)
-        writeVarint(value.remaining)
-        writeBool(value.isCommitted)
-        writeCoveredLedgers(fieldNumber: 1, value.covered)
-        writeField(2, value.rejected, unlessEqualTo: 0) { $0.writeVarint($1) }
-        writeField(3, value.ordered, unlessEqualTo: OrderedDeadLetters()) { $1.write(to: &$0) }
-    }
 }
 
 extension ByteReader {
-    /// Reads a task inspection, which must be the last value of its message.
-    public mutating func readTaskInspection() throws(WireError) -> TaskInspection? {
-        var inspection: TaskInspection? = try readOptional { reader throws(WireError) in
-            TaskInspection(
-                record: try reader.readTaskRecord(),
-                accepter: try reader.readOptionalNodeName(),
-                cause: try reader.readWaitCause(),
-                notReadyReason: try reader.readOptionalString(upTo: Limits.reasonBytes, "reason"))
-        }
-        try readFields(untilEndOfInput: true) { reader, number throws(WireError) in
-            guard number == 1 else { return false }
-            let head = try reader.readTaskID()
-            inspection?.head = head
-            return true
-        }
-        return inspection
-    }
-
-    private mutating func readWaitCause() throws(WireError) -> WaitCause {
+    fileprivate mutating func readWaitCause() throws(WireError) -> WaitCause {
         switch try readUInt8() {
         case 1: .ended
         case 2: .running
@@ -202,7 +198,7 @@ extension ByteReader {
         case 7: .fence(until: try readOptionalInstant())
         case 8: .ownerPaused
         case 14: .queuePaused
-        case 13: .queueLimited(try readCreditShortage(allowingNone: false) ?? .learning)
+        case 13: .queueLimited(try read(.creditShortage))
         case 15: .breakerOpen(try readOptionalInstant().map { .open(until: $0) } ?? .halfOpen)
         case 16: .typeLimited
         case 17: .keyLimited(isRateLimit: false)
@@ -242,30 +238,5 @@ extension ByteReader {
             return TaskChangeRequest(task: task, change: .retryWithPayloads(payloads))
         default: throw .invalid("task change")
         }
-    }
-
-    public mutating func readTaskChangeReply() throws(WireError) -> TaskChangeReply {
-        guard let decision = TaskChangeDecision(rawValue: try readUInt8()) else { throw .invalid("decision") }
-        return TaskChangeReply(
-            decision: decision, record: try readOptionalTaskRecord())
-    }
-
-    public mutating func readDeadLetterChangeRequest() throws(WireError) -> DeadLetterChangeRequest {
-        DeadLetterChangeRequest(isPurge: try readBool(), filter: try readListRequest())
-    }
-
-    public mutating func readDeadLetterChangeReply() throws(WireError) -> DeadLetterChangeReply {
-        var reply = DeadLetterChangeReply(
-            changed: try readVarint(), remaining: try readVarint(), isCommitted: try readBool())
-        try readFields(untilEndOfInput: true) { reader, number throws(WireError) in
-            switch number {
-            case 1: reply.covered = try reader.readCoveredLedgers()
-            case 2: reply.rejected = try reader.readVarint()
-            case 3: reply.ordered = try OrderedDeadLetters(from: &reader)
-            default: return false
-            }
-            return true
-        }
-        return reply
     }
 }

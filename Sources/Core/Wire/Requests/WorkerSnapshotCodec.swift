@@ -1,74 +1,40 @@
 public import ApusPrimitives
 
-extension ByteWriter {
-    mutating func writeWorkerSnapshot(_ worker: WorkerSnapshot) {
-        writeNodeName(worker.name)
-        writeArray(worker.taskTypes) { $0.writeString($1) }
-        writeArray(worker.queues) { $0.writeString($1) }
-        writeVarint(UInt64(worker.limit))
-        writeBool(worker.isStopping)
-        writeOptional(worker.pollingFor) { $0.writeDuration($1) }
-        writeDuration(worker.sinceLastContact)
-        writeBool(worker.isNameShared)
-        for text in [worker.info.host, worker.info.app, worker.info.library] {
-            writeOptional(text) { $0.writeTruncatedString($1, maxBytes: Limits.workerInfoBytes) }
-        }
-        for number in [worker.info.process, worker.info.slots, worker.info.stuck] {
-            writeOptional(number) { $0.writeVarint(UInt64($1)) }
-        }
-        writeEndOfFields()
-    }
-
-    mutating func writeWorkerLeaseSummary(_ summary: WorkerLeaseSummary) {
-        writeNodeName(summary.worker)
-        writeVarint(UInt64(summary.count))
-        writeArray(summary.runs) { writer, run in
-            writer.writeTaskID(run.task)
-            writer.writeString(run.taskType)
-            writer.writeTimestamp(run.since)
-        }
-        writeEndOfFields()
-    }
-}
-
-extension ByteReader {
-    mutating func readWorkerSnapshot() throws(WireError) -> WorkerSnapshot {
-        var worker = WorkerSnapshot(
-            name: try readNodeName(), taskTypes: try readNames(upTo: Limits.reportedWorkerTypes, "task types"),
-            queues: try readNames(upTo: Limits.reportedWorkerTypes, "queues"), limit: try readVarint32("tasks"),
-            isStopping: try readBool(),
-            pollingFor: try readOptionalDuration(),
-            sinceLastContact: try readDuration(), isNameShared: try readBool())
-        worker.info.host = try readWorkerInfoText()
-        worker.info.app = try readWorkerInfoText()
-        worker.info.library = try readWorkerInfoText()
-        worker.info.process = try readOptionalVarint32("process")
-        worker.info.slots = try readOptionalVarint32("slots")
-        worker.info.stuck = try readOptionalVarint32("stuck slots")
-        try skipFields()
-        return worker
-    }
-
-    private mutating func readWorkerInfoText() throws(WireError) -> String? {
-        try readOptionalString(upTo: Limits.workerInfoBytes, "card")
-    }
-
-    private mutating func readNames(upTo limit: Int, _ fieldName: String) throws(WireError) -> [String] {
-        try readArray(upTo: limit, fieldName) { reader throws(WireError) in
-            try reader.readString(upTo: Limits.nameBytes, "name")
+extension Codec {
+    static var workerSnapshot: Codec<WorkerSnapshot> {
+        .record(isExtensible: true) {
+            var worker = try WorkerSnapshot(
+                name: $0.next(\.name, .nodeName),
+                taskTypes: $0.next(\.taskTypes, .taskType.array(upTo: Limits.reportedWorkerTypes, "task types")),
+                queues: $0.next(\.queues, .queue.array(upTo: Limits.reportedWorkerTypes, "queues")),
+                limit: $0.next(\.limit, .varint32("tasks")), isStopping: $0.next(\.isStopping, .bool),
+                pollingFor: $0.next(\.pollingFor, .duration.optional),
+                sinceLastContact: $0.next(\.sinceLastContact, .duration), isNameShared: $0.next(\.isNameShared, .bool))
+            let text = text(upTo: Limits.workerInfoBytes, "worker description").optional
+            worker.info.host = try $0.next(\.info.host, text)
+            worker.info.app = try $0.next(\.info.app, text)
+            worker.info.library = try $0.next(\.info.library, text)
+            worker.info.process = try $0.next(\.info.process, .varint32("process").optional)
+            worker.info.slots = try $0.next(\.info.slots, .varint32("slots").optional)
+            worker.info.stuck = try $0.next(\.info.stuck, .varint32("stuck slots").optional)
+            return worker
         }
     }
 
-    mutating func readWorkerLeaseSummary() throws(WireError) -> WorkerLeaseSummary {
-        let summary = WorkerLeaseSummary(
-            worker: try readNodeName(), count: try readVarint32("tasks"),
-            runs: try readArray(upTo: Limits.reportedWorkerRuns, "runs") { reader throws(WireError) in
-                WorkerLeaseSummary.Run(
-                    task: try reader.readTaskID(), taskType: try reader.readString(upTo: Limits.nameBytes, "task type"),
-                    since: try reader.readTimestamp())
-            })
-        try skipFields()
-        return summary
+    static var workerLeaseSummary: Codec<WorkerLeaseSummary> {
+        .record(isExtensible: true) {
+            try .init(
+                worker: $0.next(\.worker, .nodeName), count: $0.next(\.count, .varint32("tasks")),
+                runs: $0.next(\.runs, .workerRun.array(upTo: Limits.reportedWorkerRuns, "runs")))
+        }
+    }
+
+    private static var workerRun: Codec<WorkerLeaseSummary.Run> {
+        .record {
+            try .init(
+                task: $0.next(\.task, .taskID), taskType: $0.next(\.taskType, .taskType),
+                since: $0.next(\.since, .timestamp))
+        }
     }
 }
 

@@ -58,29 +58,6 @@ extension ByteWriter {
             writeArray(result.holders) { $0.writeStoreHolder($1) }
         }
     }
-
-    public mutating func writeResultID(_ value: ResultID) {
-        writeTaskID(value.task)
-        writeFencingToken(value.token)
-    }
-
-    public mutating func writeStoreResultRequest(_ value: StoreResultRequest) {
-        writeResultID(value.id)
-        writeVarint(UInt64(value.byteCount))
-        writeVarint(UInt64(value.offset))
-        writeByteString(value.part)
-    }
-
-    public mutating func writeFetchResultRequest(_ value: FetchResultRequest) {
-        writeResultID(value.id)
-        writeVarint(UInt64(value.offset))
-    }
-
-    public mutating func writeScrubResultRequest(_ value: ScrubResultRequest) {
-        writeResultID(value.id)
-        writeVarint(UInt64(value.byteCount))
-        writeUInt32(value.checksum)
-    }
 }
 
 extension ByteReader {
@@ -104,43 +81,41 @@ extension ByteReader {
     private mutating func readResultByteCount() throws(WireError) -> UInt32 {
         UInt32(try readBoundedVarint(upTo: UInt64(Limits.resultBytes), "bytes of a result"))
     }
+}
 
-    public mutating func readResultID() throws(WireError) -> ResultID {
-        ResultID(task: try readTaskID(), token: try readBoundedFencingToken())
+extension Codec {
+    public static var resultID: Codec<ResultID> {
+        let token = Codec<FencingToken>({ $0.writeFencingToken($1) }, { try $0.readBoundedFencingToken() })
+        return .record { try ResultID(task: $0.next(\.task, .taskID), token: $0.next(\.token, token)) }
     }
 
-    public mutating func readStoreResultRequest() throws(WireError) -> StoreResultRequest {
-        let request = StoreResultRequest(
-            id: try readResultID(), byteCount: try readResultByteCount(), offset: try readResultByteCount(),
-            part: try readByteString(upTo: Limits.resultPartBytes, "part of a result"))
-        guard Int(request.offset) + request.part.count <= Int(request.byteCount), !request.part.isEmpty else {
-            throw .invalid("part of a result")
+    public static var storeResultRequest: Codec<StoreResultRequest> {
+        .record {
+            let request = try StoreResultRequest(
+                id: $0.next(\.id, .resultID), byteCount: $0.next(\.byteCount, .resultBytes),
+                offset: $0.next(\.offset, .resultBytes), part: $0.next(\.part, .resultPart))
+            let fits = Int(request.offset) + request.part.count <= Int(request.byteCount)
+            try $0.require(fits && !request.part.isEmpty, "part of a result")
+            return request
         }
-        return request
     }
 
-    public mutating func readFetchResultRequest() throws(WireError) -> FetchResultRequest {
-        FetchResultRequest(id: try readResultID(), offset: try readResultByteCount())
+    public static var fetchResultRequest: Codec<FetchResultRequest> {
+        .record { try .init(id: $0.next(\.id, .resultID), offset: $0.next(\.offset, .resultBytes)) }
     }
 
-    /// Reads the response to a `FetchResultRequest`. Returns nil if the node does not have the result.
-    public mutating func readResultPart() throws(WireError) -> [UInt8]? {
-        try readOptionalByteString(upTo: Limits.resultPartBytes, "part of a result")
+    public static var scrubResultRequest: Codec<ScrubResultRequest> {
+        .record {
+            try .init(
+                id: $0.next(\.id, .resultID), byteCount: $0.next(\.byteCount, .resultBytes),
+                checksum: $0.next(\.checksum, .uint32))
+        }
     }
 
-    public mutating func readScrubResultRequest() throws(WireError) -> ScrubResultRequest {
-        ScrubResultRequest(id: try readResultID(), byteCount: try readResultByteCount(), checksum: try readUInt32())
-    }
-
-    public mutating func readCopyState() throws(WireError) -> CopyState {
-        guard let state = CopyState(rawValue: try readUInt8()) else { throw .invalid("state of a copy") }
-        return state
-    }
-
-    public mutating func readResultRetentionState() throws(WireError) -> ResultNeed {
-        guard let need = ResultNeed(rawValue: try readUInt8()) else { throw .invalid("result retention state") }
-        return need
-    }
+    public static var resultPart: Codec<[UInt8]> { .bytes(upTo: Limits.resultPartBytes, "part of a result") }
+    public static var copyState: Codec<CopyState> { .enumCase("state of a copy") }
+    public static var resultNeed: Codec<ResultNeed> { .enumCase("result retention state") }
+    private static var resultBytes: Codec<UInt32> { .varint32(upTo: Limits.resultBytes, "bytes of a result") }
 }
 
 extension Limits {

@@ -156,11 +156,6 @@ extension ByteReader {
         return request
     }
 
-    public mutating func readWorkflowExtensionDecision() throws(WireError) -> ExtensionDecision {
-        guard let decision = ExtensionDecision(rawValue: try readUInt8()) else { throw .invalid("decision") }
-        return decision
-    }
-
     mutating func readFinalStatus() throws(WireError) -> TaskStatus {
         guard let status = TaskStatus(rawValue: try readUInt8()), status.isFinal else { throw .invalid("end") }
         return status

@@ -55,60 +55,35 @@ public struct MoveRequest: Hashable, Sendable {
     }
 }
 
-extension ByteWriter {
-    public mutating func writePlacementReport(_ value: PlacementReport) {
-        writeVarint(value.view)
-        writeUInt8(value.disk.rawValue)
-        writeVarint(value.freeMemoryBytes)
-        writeBool(value.isMoving)
-        writeArray(value.ledgers) { writer, ledger in
-            writer.writeLedgerID(ledger.id)
-            writer.writeVarint(UInt64(ledger.backlog))
-            writer.writeVarint(ledger.memoryBytes)
-            writer.writeArray(ledger.excluded) { $0.writeNodeName($1) }
-            writer.writeEndOfFields()
+extension Codec {
+    public static var placementReport: Codec<PlacementReport> {
+        .record {
+            try .init(
+                view: $0.next(\.view, .varint), disk: $0.next(\.disk, .enumCase("disk condition")),
+                freeMemoryBytes: $0.next(\.freeMemoryBytes, .varint), isMoving: $0.next(\.isMoving, .bool),
+                ledgers: $0.next(\.ledgers, .placedLedger.array(upTo: Limits.ledgers, "ledgers")))
         }
     }
 
-    public mutating func writeMoveRequest(_ value: MoveRequest) {
-        writeVarint(value.view)
-        writeLedgerMove(value.move)
+    private static var placedLedger: Codec<PlacementReport.Ledger> {
+        .record(isExtensible: true) {
+            try .init(
+                id: $0.next(\.id, .ledgerID), backlog: Int(clamping: $0.next({ UInt64($0.backlog) }, .varint)),
+                memoryBytes: $0.next(\.memoryBytes, .varint),
+                excluded: $0.next(\.excluded, .nodeName.array(upTo: Limits.members, "excluded nodes")))
+        }
     }
 
-    mutating func writeLedgerMove(_ value: LedgerMove) {
-        writeLedgerID(value.ledger)
-        writeNodeName(value.owner)
-        writeOptional(value.added) { $0.writeNodeName($1) }
-        writeOptional(value.removed) { $0.writeNodeName($1) }
-    }
-}
-
-extension ByteReader {
-    public mutating func readPlacementReport() throws(WireError) -> PlacementReport {
-        let view = try readVarint()
-        guard let disk = PlacementReport.Disk(rawValue: try readUInt8()) else { throw .invalid("disk condition") }
-        return PlacementReport(
-            view: view, disk: disk, freeMemoryBytes: try readVarint(), isMoving: try readBool(),
-            ledgers: try readArray(upTo: Limits.ledgers, "ledgers") { (reader) throws(WireError) in
-                let ledger = PlacementReport.Ledger(
-                    id: try reader.readLedgerID(), backlog: Int(clamping: try reader.readVarint()),
-                    memoryBytes: try reader.readVarint(),
-                    excluded: try reader.readArray(upTo: Limits.members, "excluded nodes") {
-                        (reader) throws(WireError) in try reader.readNodeName()
-                    })
-                try reader.skipFields()
-                return ledger
-            })
+    public static var moveRequest: Codec<MoveRequest> {
+        .record { try .init(view: $0.next(\.view, .varint), move: $0.next(\.move, .ledgerMove)) }
     }
 
-    public mutating func readMoveRequest() throws(WireError) -> MoveRequest {
-        MoveRequest(view: try readVarint(), move: try readLedgerMove())
-    }
-
-    mutating func readLedgerMove() throws(WireError) -> LedgerMove {
-        LedgerMove(
-            ledger: try readLedgerID(), owner: try readNodeName(), added: try readBool() ? try readNodeName() : nil,
-            removed: try readBool() ? try readNodeName() : nil)
+    static var ledgerMove: Codec<LedgerMove> {
+        .record {
+            try .init(
+                ledger: $0.next(\.ledger, .ledgerID), owner: $0.next(\.owner, .nodeName),
+                added: $0.next(\.added, .nodeName.optional), removed: $0.next(\.removed, .nodeName.optional))
+        }
     }
 }
 

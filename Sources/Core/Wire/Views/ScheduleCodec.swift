@@ -64,8 +64,6 @@ extension ByteWriter {
         writeEndOfFields()
     }
 
-    public mutating func writeScheduleName(_ value: String?) { writeOptional(value) { $0.writeString($1) } }
-
     /// Writes schedule statuses, which must be the last value of their message.
     public mutating func writeScheduleStatuses(_ values: [ScheduleStatus]) {
         writeArray(values) { $0.writeScheduleStatus($1) }
@@ -123,10 +121,6 @@ extension ByteReader {
         schedule.createdAt = try readTimestamp()
         try skipFields()
         return schedule
-    }
-
-    public mutating func readScheduleName() throws(WireError) -> String? {
-        try readOptional { reader throws(WireError) in try reader.readSettingName("schedule") }
     }
 
     /// Reads schedule statuses, which must be the last value of their message.

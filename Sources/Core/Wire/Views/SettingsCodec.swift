@@ -234,7 +234,7 @@ extension ByteReader {
                     try reader.readAPITokenSettings()
                 }
             case 4: settings.requiresClusterKey = try reader.readBool()
-            case 5: settings.featureLevel = try reader.readBoundedVarint(upTo: Limits.featureLevel, "vocabulary")
+            case 5: settings.featureLevel = try reader.readBoundedVarint(upTo: Limits.featureLevel, "feature level")
             case 6:
                 let count = try reader.readCount(upTo: Limits.configuredQueues, "queues")
                 for _ in 0..<count {
@@ -345,7 +345,7 @@ extension ByteReader {
         case 16: .revokeToken(try readSettingName("token"))
         case 17: .requireTokens(try readBool())
         case 20: .requireClusterKey(try readBool())
-        case 21: .featureLevel(try readBoundedVarint(upTo: Limits.featureLevel, "vocabulary"))
+        case 21: .featureLevel(try readBoundedVarint(upTo: Limits.featureLevel, "feature level"))
         case 23:
             // One app declaration can remove the limits of all queues, and add them to as many others.
             .idempotencyScopeChange(

@@ -16,7 +16,7 @@ extension Call {
     /// Returns the next part of a ledger's backup. The reply is nil if the node does not serve the ledger in the
     /// request's view.
     static var export: Call<ExportRequest, ExportPart?> {
-        .init(.export, from: .members, .exportRequest, .optional(.exportPart), deferredBy: \.queue) {
+        .init(.export, from: .members, .exportRequest, .exportPart.optional, deferredBy: \.queue) {
             queue, request, _, reply in
             queue.handleExportRequest(request) { reply(.some($0)) }
         }
@@ -26,8 +26,9 @@ extension Call {
     /// the node does not serve the ledger in the request's view.
     static var recognize: Call<LedgerRequest<TaskID>, [TaskPresence]?> {
         .init(
-            .recognize, from: .members, .ledgerRequestCodec(elementCodec: .taskID),
-            .optional(.array(of: .taskPresence, upTo: Limits.partCount, fieldName: "answers")), deferredBy: \.queue
+            .recognize, from: .members, .ledgerRequest(of: .taskID),
+            Codec<TaskPresence>.enumCase("task presence").array(upTo: Limits.partCount, "tasks").optional,
+            deferredBy: \.queue
         ) { queue, request, _, reply in
             queue.reportWhichTasksExist(request) { reply(.some($0)) }
         }
@@ -35,7 +36,7 @@ extension Call {
 
     static var restore: Call<LedgerRequest<BackupEntry>, RestoreDecision> {
         .init(
-            .restore, from: .members, .ledgerRequestCodec(elementCodec: .backupEntry), .restoreDecision,
+            .restore, from: .members, .ledgerRequest(of: .backupEntry), .restoreDecision,
             deferredBy: \.queue
         ) {
             queue, request, _, reply in
@@ -45,64 +46,39 @@ extension Call {
 }
 
 extension Codec {
-    fileprivate static func optional<Wrapped>(_ wrapped: Codec<Wrapped>) -> Codec<Wrapped?> {
-        Codec<Wrapped?>({ $0.writeOptional($1, wrapped.write) }, { try $0.readBool() ? try wrapped.read(&$0) : nil })
-    }
-
-    fileprivate static func ledgerRequestCodec<Element: Sendable>(elementCodec: Codec<Element>) -> Codec<
+    fileprivate static func ledgerRequest<Element: Sendable>(of element: Codec<Element>) -> Codec<
         LedgerRequest<Element>
     > {
-        let elements = Codec<[Element]>.array(of: elementCodec, upTo: Limits.partCount, fieldName: "elements")
-        return Codec<LedgerRequest<Element>> { writer, request in
-            writer.writeLedgerID(request.ledger)
-            writer.writeUInt64(request.view)
-            elements.write(&writer, request.elements)
-        } _: { reader in
-            LedgerRequest(
-                ledger: try reader.readLedgerID(), view: try reader.readUInt64(), elements: try elements.read(&reader))
-        }
-    }
-
-    fileprivate static var backupEntry: Codec<BackupEntry> {
-        .init({ $0.writeBackupEntry($1) }, { try $0.readBackupEntry() })
-    }
-
-    fileprivate static var taskPresence: Codec<TaskPresence> {
-        Codec<TaskPresence> { writer, value in
-            writer.writeUInt8(value.rawValue)
-        } _: { reader in
-            guard let value = TaskPresence(rawValue: try reader.readUInt8()) else { throw WireError.invalid("answer") }
-            return value
+        .record {
+            try LedgerRequest(
+                ledger: $0.next(\.ledger, .ledgerID), view: $0.next(\.view, .uint64),
+                elements: $0.next(\.elements, element.array(upTo: Limits.partCount, "elements")))
         }
     }
 
     fileprivate static var exportRequest: Codec<ExportRequest> {
-        Codec<ExportRequest> { writer, request in
-            writer.writeLedgerID(request.ledger)
-            writer.writeUInt64(request.view)
-            writer.writeBackupPosition(request.after)
-            writer.writeBackupPosition(request.upTo)
-            writer.writeTaskID(request.newest)
-        } _: { reader in
-            ExportRequest(
-                ledger: try reader.readLedgerID(), view: try reader.readUInt64(),
-                after: try reader.readBackupPosition(),
-                upTo: try reader.readBackupPosition(), newest: try reader.readTaskID())
+        .record {
+            try ExportRequest(
+                ledger: $0.next(\.ledger, .ledgerID), view: $0.next(\.view, .uint64),
+                after: $0.next(\.after, .backupPosition), upTo: $0.next(\.upTo, .backupPosition),
+                newest: $0.next(\.newest, .taskID))
         }
     }
 
     fileprivate static var exportPart: Codec<ExportPart> {
-        let entries = Codec<[BackupEntry]>.array(of: .backupEntry, upTo: Limits.partCount, fieldName: "entries")
-        return Codec<ExportPart> { writer, part in
-            entries.write(&writer, part.entries)
-            writer.writeOptional(part.stoppedAt) { $0.writeBackupPosition($1) }
-            writer.writeTaskID(part.newest)
-        } _: { reader in
-            ExportPart(
-                entries: try entries.read(&reader),
-                stoppedAt: try reader.readBool() ? try reader.readBackupPosition() : nil,
-                newest: try reader.readTaskID())
+        .record {
+            try ExportPart(
+                entries: $0.next(\.entries, .backupEntry.array(upTo: Limits.partCount, "entries")),
+                stoppedAt: $0.next(\.stoppedAt, .backupPosition.optional), newest: $0.next(\.newest, .taskID))
         }
+    }
+
+    private static var backupPosition: Codec<BackupPosition> {
+        .init({ $0.writeBackupPosition($1) }, { try $0.readBackupPosition() })
+    }
+
+    fileprivate static var backupEntry: Codec<BackupEntry> {
+        .init({ $0.writeBackupEntry($1) }, { try $0.readBackupEntry() })
     }
 
     fileprivate static var restoreDecision: Codec<RestoreDecision> {

@@ -210,24 +210,15 @@ extension NodeContext {
 
 extension Call {
     static var storageAllowance: Call<StorageAllowance, Void> {
-        let codec = Codec<StorageAllowance>(
-            { writer, allowance in
-                for bytes in [
-                    allowance.freeBytes, allowance.continuationBytes, allowance.outcomeBytes, allowance.deadLetterBytes,
-                ] {
-                    writer.writeVarint(UInt64(min(bytes, StorageAllowance.unlimitedBytes)))
-                }
-                writer.writeBool(allowance.isCritical)
-            },
-            { reader in
-                var allowance = StorageAllowance()
-                for field in [\StorageAllowance.freeBytes, \.continuationBytes, \.outcomeBytes, \.deadLetterBytes] {
-                    allowance[keyPath: field] = Int(
-                        clamping: try reader.readBoundedVarint(upTo: UInt64(StorageAllowance.unlimitedBytes), "bytes"))
-                }
-                allowance.isCritical = try reader.readBool()
-                return allowance
-            })
+        let codec = Codec<StorageAllowance>.record {
+            var allowance = StorageAllowance()
+            for path in [\StorageAllowance.freeBytes, \.continuationBytes, \.outcomeBytes, \.deadLetterBytes] {
+                allowance[keyPath: path] = try $0.next(
+                    { $0[keyPath: path] }, .count(upTo: StorageAllowance.unlimitedBytes, "bytes"))
+            }
+            allowance.isCritical = try $0.next(\.isCritical, .bool)
+            return allowance
+        }
         return .init(.storageAllowance, from: .members, codec, .none, by: \.queue) { queue, allowance, peer in
             queue.capacity.handleReport(allowance, from: peer, on: queue)
         }

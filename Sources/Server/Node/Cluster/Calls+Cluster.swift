@@ -12,7 +12,7 @@ extension Call {
     /// Performs an administrative request that another node forwards on behalf of a client. The reply is false if the
     /// request is unsupported.
     static var adminRequest: Call<NodeAdminRequest, Bool> {
-        .init(.order, from: .members, .nodeAdminRequest, .bool, by: \.queue) { queue, request, _ in
+        .init(.adminRequest, from: .members, .nodeAdminRequest, .bool, by: \.queue) { queue, request, _ in
             queue.node.core.executeIfSupported(request)
         }
     }
@@ -44,18 +44,8 @@ extension Call {
     /// Replies once the receiving node has installed the view with this number, or a later view. The reply lists the
     /// ledgers that other processes still delay (`FencingDelays`). Apus 1.4 omits the list.
     static var awaitView: Call<UInt64, [LedgerID]?> {
-        let delayed = Codec<[LedgerID]?>(
-            { writer, ledgers in writer.writeField(1, ledgers) { $0.writeArray($1) { $0.writeLedgerID($1) } } },
-            { reader in
-                var ledgers: [LedgerID]?
-                try reader.readFields(untilEndOfInput: true) { reader, number throws(WireError) in
-                    guard number == 1 else { return false }
-                    ledgers = try reader.readLedgerIDs(upTo: Limits.ledgers, "ledgers")
-                    return true
-                }
-                return ledgers
-            })
-        return .init(.installed, from: .members, .number, delayed, deferredBy: \.views) { views, number, _, reply in
+        let delayed = Codec<[LedgerID]?>.record { try $0.field(1, \.self, .ledgerIDs) }
+        return .init(.awaitView, from: .members, .uint64, delayed, deferredBy: \.views) { views, number, _, reply in
             let node = views.node
             views.propagation.whenViewInstalled(number: number) {
                 reply(.some(node.permitManager.onLoop { $0.ledgersDelayedByOthers }))
@@ -87,7 +77,7 @@ extension RPCClient {
 
 extension Codec {
     static var members: Codec<[MemberRecord]> {
-        .array(of: .memberRecord, upTo: Limits.members * 4, fieldName: "members")
+        memberRecord.array(upTo: Limits.members * 4, "members")
     }
     static var scheduleStatuses: Codec<[ScheduleStatus]> {
         .init({ $0.writeScheduleStatuses($1) }, { try $0.readScheduleStatuses() })
@@ -96,12 +86,6 @@ extension Codec {
         .init({ $0.writeNodeAdminRequest($1) }, { try $0.readNodeAdminRequest() })
     }
     static var memberRecord: Codec<MemberRecord> { .init({ $0.writeMemberRecord($1) }, { try $0.readMemberRecord() }) }
-    static var nodeStatus: Codec<NodeStatus> { .init({ $0.writeNodeStatus($1) }, { try $0.readNodeStatus() }) }
-    static var scheduleName: Codec<String?> { .init({ $0.writeScheduleName($1) }, { try $0.readScheduleName() }) }
-    static var permitRequest: Codec<PermitRequest> {
-        .init({ $0.writePermitRequest($1) }, { try $0.readPermitRequest() })
-    }
-    static var permitReply: Codec<PermitReply> { .init({ $0.writePermitReply($1) }, { try $0.readPermitReply() }) }
     static var viewMessage: Codec<ViewMessage> { .init({ $0.writeViewMessage($1) }, { try $0.readViewMessage() }) }
     static var evidence: Codec<ViewChangeRequest> {
         .init({ $0.writeViewChangeRequest($1) }, { try $0.readViewChangeRequest() })

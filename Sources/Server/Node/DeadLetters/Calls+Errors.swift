@@ -20,14 +20,8 @@ extension Call {
 
     /// Returns the status counts of the tasks in a bulk retry.
     static var retryCounts: Call<UInt64, TaskCounts> {
-        .init(.retried, from: .members, .number, .taskCounts, by: \.queue) { queue, number, _ in
+        .init(.retryCounts, from: .members, .uint64, .taskCounts, by: \.queue) { queue, number, _ in
             queue.taskCounts(inRetryNumber: number)
         }
     }
-}
-
-extension Codec {
-    static var errorsReply: Codec<ErrorsReply> { .init({ $0.writeErrorsReply($1) }, { try $0.readErrorsReply() }) }
-    static var stalledKeys: Codec<StalledKeys> { .init({ $0.writeStalledKeys($1) }, { try $0.readStalledKeys() }) }
-    static var taskCounts: Codec<TaskCounts> { .init({ $0.writeTaskCounts($1) }, { try $0.readTaskCounts() }) }
 }

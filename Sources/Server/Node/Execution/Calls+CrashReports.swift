@@ -21,15 +21,12 @@ extension Call {
 
 extension Codec {
     static var crashReport: Codec<CrashReport> {
-        let digests = Codec<[UInt64]>.array(of: .number, upTo: Limits.suspects, fieldName: "suspects")
-        return .init(
-            { writer, crashReport in
-                writer.writeNodeID(crashReport.subject)
-                digests.write(&writer, crashReport.digests)
-                writer.writeBool(crashReport.isComplete)
-            },
-            { CrashReport(subject: try $0.readNodeID(), digests: try digests.read(&$0), isComplete: try $0.readBool()) }
-        )
+        .record {
+            try CrashReport(
+                subject: $0.next(\.subject, .nodeID),
+                digests: $0.next(\.digests, .uint64.array(upTo: Limits.suspects, "suspects")),
+                isComplete: $0.next(\.isComplete, .bool))
+        }
     }
 }
 

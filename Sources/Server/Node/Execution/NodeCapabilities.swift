@@ -19,30 +19,12 @@ struct NodeCapabilities: Hashable, Sendable {
 
 extension Codec {
     static var capabilities: Codec<NodeCapabilities> {
-        let types = Codec<[String]>.array(of: .typeName, upTo: Limits.servedTypes, fieldName: "task types")
-        return .init(
-            { writer, capabilities in
-                types.write(&writer, capabilities.types)
-                writer.writeTrailingNames(capabilities.queues)
-                writer.writeField(2, capabilities.zone) { $0.writeString($1) }
-                writer.writeField(3, capabilities.announcedLevel) { $0.writeVarint($1) }
-            },
-            { reader in
-                var capabilities = NodeCapabilities(types: try types.read(&reader), queues: [])
-                try reader.readFields(untilEndOfInput: true) { reader, number throws(WireError) in
-                    switch number {
-                    case 1:
-                        capabilities.queues = try reader.readArray(upTo: Limits.queuesPerWorker + 1, "queues") {
-                            (reader) throws(WireError) in try reader.readString(upTo: Limits.nameBytes, "queues")
-                        }
-                    case 2: capabilities.zone = try reader.readString(upTo: Limits.nameBytes, "zone")
-                    case 3: capabilities.announcedLevel = try reader.readVarint()
-                    default: return false
-                    }
-                    return true
-                }
-                return capabilities
-            })
+        .record {
+            try NodeCapabilities(
+                types: $0.next(\.types, .servedTypeNames),
+                queues: $0.field(1, \.queues, .queue.array(upTo: Limits.queuesPerWorker + 1, "queues"), default: []),
+                zone: $0.field(2, \.zone, .string("zone")), announcedLevel: $0.field(3, \.announcedLevel, .varint))
+        }
     }
 }
 

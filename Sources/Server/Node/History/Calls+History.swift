@@ -6,7 +6,7 @@ import ApusWire
 extension Call {
     /// Returns a node's history segments and annotations for a time range.
     static var historySegments: Call<HistoryQuery, HistoryInventory> {
-        .init(.historyInventory, from: .members, .packableCodec(), .packableCodec(), deferredBy: \.history) {
+        .init(.historySegments, from: .members, .packed, .packed, deferredBy: \.history) {
             recorder, query, _, reply in
             recorder.runJob(
                 in: .history, failureEffect: omittedDataEffect,
@@ -17,7 +17,7 @@ extension Call {
 
     /// Returns the part of a history segment that follows the bytes that the caller already has.
     static var historySegmentPart: Call<HistorySegmentFile, HistorySegmentChunk> {
-        .init(.historyChunk, from: .members, .packableCodec(), .packableCodec(), deferredBy: \.history) {
+        .init(.historySegmentPart, from: .members, .packed, .packed, deferredBy: \.history) {
             recorder, file, _, reply in
             recorder.runJob(
                 in: .history, failureEffect: omittedDataEffect,
@@ -27,7 +27,7 @@ extension Call {
     }
 
     static var historySums: Call<HistoryAggregateRequest, HistoryAggregate> {
-        .init(.historyAggregate, from: .members, .packableCodec(), .packableCodec(), deferredBy: \.history) {
+        .init(.historySums, from: .members, .packed, .packed, deferredBy: \.history) {
             recorder, share, _, reply in
             let running = recorder.currentRow()
             recorder.runJob(
@@ -38,7 +38,7 @@ extension Call {
     }
 
     static var archivedTasks: Call<ArchiveQuery, ArchivePage> {
-        .init(.searchArchive, from: .members, .packableCodec(), .packableCodec(), deferredBy: \.history) {
+        .init(.archivedTasks, from: .members, .packed, .packed, deferredBy: \.history) {
             recorder, query, _, reply in
             recorder.searchArchive({ try $0.readPage(matching: query) }, completion: reply)
         }
@@ -48,7 +48,7 @@ extension Call {
     /// true, the node hides the runs in the request. Otherwise, the node replies with the subset of those runs that it
     /// already hides.
     static var hiddenRuns: Call<HiddenRunsRequest, HiddenRuns> {
-        .init(.hidden, from: .members, .hiddenRunsRequest, .packableCodec(), deferredBy: \.history) {
+        .init(.hiddenRuns, from: .members, .hiddenRunsRequest, .packed, deferredBy: \.history) {
             recorder, hiddenRunsRequest, _, reply in
             guard hiddenRunsRequest.isPurge else {
                 return recorder.searchArchive({ try $0.hiddenRuns(among: hiddenRunsRequest.runs) }, completion: reply)
@@ -83,20 +83,15 @@ extension HistoryRecorder {
     }
 }
 
-extension Codec {
-    fileprivate static func packableCodec<Packed: Packable>() -> Codec<Packed> {
-        .init(
-            { $0.writeByteString($1.packed) },
-            { try Packed(packed: try $0.readByteString(upTo: Limits.frameBytes, "past")) })
+extension Codec where Value: Packable {
+    fileprivate static var packed: Codec {
+        bytes(upTo: Limits.frameBytes, "history data").map({ try Value(packed: $0) }, encoding: \.packed)
     }
+}
 
+extension Codec {
     fileprivate static var hiddenRunsRequest: Codec<HiddenRunsRequest> {
-        let runs: Codec<HiddenRuns> = .packableCodec()
-        return .init(
-            { writer, hiddenRunsRequest in
-                runs.write(&writer, hiddenRunsRequest.runs)
-                writer.writeBool(hiddenRunsRequest.isPurge)
-            }, { HiddenRunsRequest(runs: try runs.read(&$0), isPurge: try $0.readBool()) })
+        .record { try HiddenRunsRequest(runs: $0.next(\.runs, .packed), isPurge: $0.next(\.isPurge, .bool)) }
     }
 }
 

@@ -34,7 +34,7 @@ extension Call {
 
     /// Returns why none of a key's tasks may start, or nil if one may.
     static var keyShortage: Call<LimitedKey, CreditShortage?> {
-        .init(.keyShortage, from: .members, .limitedKey, .creditShortage, by: \.queue) { queue, key, _ in
+        .init(.keyShortage, from: .members, .limitedKey, .creditShortage.optional, by: \.queue) { queue, key, _ in
             queue.owner.shortage(of: key)
         }
     }
@@ -61,55 +61,29 @@ extension Codec {
 
     static var claimDecisions: Codec<[ClaimDecision]?> {
         let decision = Codec<ClaimDecision>({ $0.writeClaimDecision($1) }, { try $0.readClaimDecision() })
-        return array(of: decision, upTo: Bound.claims.count, fieldName: "decisions").optional
+        return decision.array(upTo: Bound.claims.count, "decisions").optional
     }
 
     static var keyGrants: Codec<[KeyGrant]?> {
         let grant = Codec<KeyGrant>({ $0.writeKeyGrant($1) }, { try $0.readKeyGrant() })
-        return array(of: grant, upTo: Limits.keysPerReport + Limits.ledgers, fieldName: "grants").optional
-    }
-
-    static var creditShortage: Codec<CreditShortage?> {
-        Codec<CreditShortage>({ $0.writeUInt8($1.rawValue) }) { reader in
-            guard let shortage = CreditShortage(rawValue: try reader.readUInt8()) else {
-                throw WireError.invalid("credit shortage")
-            }
-            return shortage
-        }.optional
+        return grant.array(upTo: Limits.keysPerReport + Limits.ledgers, "grants").optional
     }
 
     static var claimantQuery: Codec<ClaimantQuery> {
-        .init(
-            { writer, query in
-                writer.writeArray(query.reservations) { $0.writeReservation($1) }
-                writer.writeBool(query.areNext)
-            },
-            { reader in
-                let count = try reader.readCount(upTo: Bound.claims.count, "reservations")
-                let reservations = try (0..<count).map { _ in try reader.readReservation() }
-                return ClaimantQuery(reservations: reservations, areNext: try reader.readBool())
-            })
+        let reservation = Codec<Reservation>({ $0.writeReservation($1) }, { try $0.readReservation() })
+        return .record {
+            try ClaimantQuery(
+                reservations: $0.next(\.reservations, reservation.array(upTo: Bound.claims.count, "reservations")),
+                areNext: $0.next(\.areNext, .bool))
+        }
     }
 
     static var claimantReply: Codec<ClaimantReply> {
-        .init(
-            { writer, reply in
-                writer.writeArray(reply.statuses) { $0.writeClaimantStatus($1) }
-                writer.writeVarint(reply.view)
-                writer.writeArray(reply.ledgers) { $0.writeLedgerID($1) }
-            },
-            { reader in
-                var reply = ClaimantReply()
-                let count = try reader.readCount(upTo: Bound.claims.count, "statuses")
-                reply.statuses = try (0..<count).map { _ in try reader.readClaimantStatus() }
-                reply.view = try reader.readVarint()
-                let ledgerCount = try reader.readCount(upTo: Limits.ledgers, "ledgers")
-                reply.ledgers = try (0..<ledgerCount).map { _ in try reader.readLedgerID() }
-                return reply
-            })
-    }
-
-    private var optional: Codec<Value?> {
-        .init({ $0.writeOptional($1, write) }, { try $0.readBool() ? read(&$0) : nil })
+        let status = Codec<ClaimantStatus>({ $0.writeClaimantStatus($1) }, { try $0.readClaimantStatus() })
+        return .record {
+            try ClaimantReply(
+                statuses: $0.next(\.statuses, status.array(upTo: Bound.claims.count, "statuses")),
+                view: $0.next(\.view, .varint), ledgers: $0.next(\.ledgers, .ledgerIDs))
+        }
     }
 }

@@ -84,13 +84,10 @@ struct PayloadFetch: Sendable {
 extension Call {
     /// Returns a task's payload from any replica. The reply is empty if the node has no intact copy.
     static var fetchPayload: Call<PayloadCache.Key, [UInt8]> {
-        let request = Codec<PayloadCache.Key>(
-            { writer, key in
-                writer.writeLedgerID(key.ledger)
-                writer.writeTaskID(key.task)
-            }, { PayloadCache.Key(ledger: try $0.readLedgerID(), task: try $0.readTaskID()) })
-        let payload = Codec<[UInt8]>(
-            { $0.writeByteString($1) }, { try $0.readByteString(upTo: Limits.readablePayloadBytes, "payload") })
+        let request = Codec<PayloadCache.Key>.record {
+            try .init(ledger: $0.next(\.ledger, .ledgerID), task: $0.next(\.task, .taskID))
+        }
+        let payload = Codec<[UInt8]>.bytes(upTo: Limits.readablePayloadBytes, "payload")
         return .init(.fetchPayload, from: .members, request, payload, deferredBy: \.queue) { queue, key, _, reply in
             let spec = queue.storedCopy(of: key.ledger)?.state[key.task]?.spec
             guard let reference = spec?.payloadReference else { return reply(spec?.payload ?? []) }

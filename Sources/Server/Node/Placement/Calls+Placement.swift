@@ -6,15 +6,14 @@ import ApusWire
 extension Call {
     static var placementReport: Call<Void, PlacementReport> {
         .init(
-            .placementReport, from: .members, .none,
-            .init({ $0.writePlacementReport($1) }, { try $0.readPlacementReport() }), by: \.queue
+            .placementReport, from: .members, .none, .placementReport, by: \.queue
         ) { queue, _, _ in queue.mover.report(on: queue) }
     }
 
     /// Starts a move. The reply is empty, because the next `placementReport` shows whether the move is in progress.
     static var moveLedger: Call<MoveRequest, Void> {
         .init(
-            .moveLedger, from: .members, .init({ $0.writeMoveRequest($1) }, { try $0.readMoveRequest() }), .none,
+            .moveLedger, from: .members, .moveRequest, .none,
             by: \.queue
         ) { queue, request, _ in queue.mover.start(request, on: queue) }
     }
@@ -29,7 +28,7 @@ extension Call {
 
 extension Codec {
     static var echo: Codec<[UInt8]> {
-        .init({ $0.writeByteString($1) }, { try $0.readByteString(upTo: Limits.linkProbeBytes, "echo") })
+        .bytes(upTo: Limits.linkProbeBytes, "echo")
     }
 }
 

@@ -44,7 +44,7 @@ struct MessageCounter: Sendable {
 
 extension Call {
     static var countMessages: Call<String, MessageCounter.Part> {
-        .init(.countMessages, from: .members, .typeName, .messageCounts, by: \.queue) { queue, name, _ in
+        .init(.countMessages, from: .members, .queue, .messageCounts, by: \.queue) { queue, name, _ in
             // A new owner has not yet noticed which delays have ended, and one without a permit may have been replaced.
             MessageCounter.Part(
                 counts: queue.owner.messageCounts(ofQueue: name, at: queue.node.now),
@@ -55,23 +55,13 @@ extension Call {
 
 extension Codec {
     static var messageCounts: Codec<MessageCounter.Part> {
-        .init(
-            { writer, part in
-                for count in [part.counts.visible, part.counts.inFlight, part.counts.delayed] {
-                    writer.writeVarint(UInt64(clamping: count))
-                }
-                writer.writeArray(part.ledgers) { $0.writeLedgerID($1) }
-            },
-            { reader in
-                var counts = MessageCounts()
-                for path in [\MessageCounts.visible, \.inFlight, \.delayed] {
-                    counts[keyPath: path] = Int(try reader.readVarint32("messages"))
-                }
-                let ledgers = try reader.readArray(upTo: Limits.ledgers, "ledgers") { reader throws(WireError) in
-                    try reader.readLedgerID()
-                }
-                return MessageCounter.Part(counts: counts, ledgers: ledgers)
-            })
+        .record {
+            var counts = MessageCounts()
+            counts.visible = try $0.next(\.counts.visible, .count("messages"))
+            counts.inFlight = try $0.next(\.counts.inFlight, .count("messages"))
+            counts.delayed = try $0.next(\.counts.delayed, .count("messages"))
+            return try MessageCounter.Part(counts: counts, ledgers: $0.next(\.ledgers, .ledgerIDs))
+        }
     }
 }
 

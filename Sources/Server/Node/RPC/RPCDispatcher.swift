@@ -74,7 +74,7 @@ final class RPCDispatcher: PeerDelegate {
                 "rejected a message from a node that is not currently a member",
                 metadata: ["from": "\(peer)", "tag": "\(tag)"])
         }
-        if tag == .order { node.unauthenticatedPeers.recordRejectedCommand(from: peer.name, at: node.now) }
+        if tag == .adminRequest { node.unauthenticatedPeers.recordRejectedCommand(from: peer.name, at: node.now) }
         let count = unloggedRejections.withLock { [now = node.now] unloggedRejections -> Int? in
             unloggedRejections.count += 1
             if let since = unloggedRejections.since, now - since < Limits.rejectionLogInterval { return nil }

@@ -27,31 +27,15 @@ extension Call {
 
 extension Codec {
     static var frame: Codec<Frame> {
-        .init(
-            { writer, frame in
-                writer.writeUInt16(frame.tag)
-                writer.writeByteString(frame.body)
-            },
-            { reader in
-                let tag = try reader.readUInt16()
-                return Frame(tag, try reader.readByteString(upTo: Limits.frameBytes, "frame"))
-            })
+        .record { try Frame($0.next(\.tag, .uint16), $0.next(\.body, .bytes(upTo: Limits.frameBytes, "frame"))) }
     }
 
     static var relayedMessage: Codec<RelayedMessage> {
-        .init(
-            { writer, message in
-                writer.writeNodeID(message.origin)
-                writer.writeNodeID(message.target)
-                writer.writeOptional(message.timeout) { $0.writeDuration($1) }
-                Codec<Frame>.frame.write(&writer, message.frame)
-            },
-            { reader in
-                RelayedMessage(
-                    origin: try reader.readNodeID(), target: try reader.readNodeID(),
-                    timeout: try reader.readOptional { (reader) throws(WireError) in try reader.readDuration() },
-                    frame: try Codec<Frame>.frame.read(&reader))
-            })
+        .record {
+            try RelayedMessage(
+                origin: $0.next(\.origin, .nodeID), target: $0.next(\.target, .nodeID),
+                timeout: $0.next(\.timeout, .duration.optional), frame: $0.next(\.frame, .frame))
+        }
     }
 }
 

@@ -6,7 +6,7 @@ import ApusWire
 // catching up).
 extension Call {
     static var copyLedger: Call<CopyRequest, ReplicaReply> {
-        .init(.copy, from: .members, .copyRequest, .replicaReply, deferredBy: \.replicas) {
+        .init(.copyLedger, from: .members, .copyRequest, .replicaReply, deferredBy: \.replicas) {
             replicas, request, _, reply in
             replicas.handle(request, reply)
         }
@@ -15,7 +15,7 @@ extension Call {
     /// Sends log entries that may exist only on the calling node to the ledger's current primary. For example, a former
     /// primary may have such entries. The reply is true once the current primary has committed the entries.
     static var offerEntries: Call<OfferRequest, Bool> {
-        .init(.offer, from: .members, .offerRequest, .bool, deferredBy: \.queue) { queue, offer, _, reply in
+        .init(.offerEntries, from: .members, .offerRequest, .bool, deferredBy: \.queue) { queue, offer, _, reply in
             queue.adoptEntriesFromReplica(offer, reply: reply)
         }
     }
@@ -24,15 +24,14 @@ extension Call {
     /// an unlisted replica asks the primary before it is deleted.
     static var replicaReport: Call<[LedgerID], ReplicaReport> {
         .init(
-            .positions, from: .members, .array(of: .ledgerID, upTo: Limits.ledgers, fieldName: "ledgers"),
-            .replicaReport, by: \.replicas
+            .replicaReport, from: .members, .ledgerIDs, .replicaReport, by: \.replicas
         ) { replicas, ledgers, caller in replicas.report(on: ledgers, for: caller.name) }
     }
 
     /// Transfers idempotency keys to the ledger that has become responsible for them. The reply is true once that
     /// ledger has stored the keys.
     static var transferKeys: Call<KeyShipment, Bool> {
-        .init(.ship, from: .members, .keyShipment, .bool, deferredBy: \.queue) { queue, shipment, _, reply in
+        .init(.transferKeys, from: .members, .keyShipment, .bool, deferredBy: \.queue) { queue, shipment, _, reply in
             queue.storeTransferredKeys(shipment, replyIsCommitted: reply)
         }
     }
@@ -41,7 +40,9 @@ extension Call {
 extension Call<AppendRequest, ReplicaReply> {
     /// Appends entries to a replica. The reply is sent once the entries are durable, so it is withheld while the disk
     /// lags.
-    static let appendEntries = Call(.append, from: .members, .appendRequest, .replicaReply, deferredBy: \.replicas) {
+    static let appendEntries = Call(
+        .appendEntries, from: .members, .appendRequest, .replicaReply, deferredBy: \.replicas
+    ) {
         replicas, request, _, reply in
         replicas.handle(request, reply)
     }
@@ -54,9 +55,5 @@ extension Codec {
     static var copyRequest: Codec<CopyRequest> { .init({ $0.writeCopyRequest($1) }, { try $0.readCopyRequest() }) }
     static var replicaReply: Codec<ReplicaReply> { .init({ $0.writeReplicaReply($1) }, { try $0.readReplicaReply() }) }
     static var offerRequest: Codec<OfferRequest> { .init({ $0.writeOfferRequest($1) }, { try $0.readOfferRequest() }) }
-    static var ledgerID: Codec<LedgerID> { .init({ $0.writeLedgerID($1) }, { try $0.readLedgerID() }) }
     static var keyShipment: Codec<KeyShipment> { .init({ $0.writeKeyShipment($1) }, { try $0.readKeyShipment() }) }
-    static var replicaReport: Codec<ReplicaReport> {
-        .init({ $0.writeReplicaReport($1) }, { try $0.readReplicaReport() })
-    }
 }

@@ -81,28 +81,18 @@ extension OwnedQueue {
 
 extension Call {
     static var repairStatus: Call<Void, RepairStatus> {
-        let codec = Codec<RepairStatus>(
-            { writer, status in
-                writer.writeVarint(status.underReplicatedResults)
-                writer.writeBool(status.isReady)
-                let counters = [status.copiedBytes, status.remainingBytes, status.resultsOnlyOnCaller]
-                writer.writeField(1, counters, unlessEqualTo: [0, 0, 0]) { writer, counters in
-                    for counter in counters { writer.writeVarint(counter) }
-                }
-            },
-            { reader in
-                var status = RepairStatus(
-                    underReplicatedResults: try reader.readVarint(), isReady: try reader.readBool())
-                try reader.readFields(untilEndOfInput: true) { reader, number throws(WireError) in
-                    guard number == 1 else { return false }
-                    status.copiedBytes = try reader.readVarint()
-                    status.remainingBytes = try reader.readVarint()
-                    status.resultsOnlyOnCaller = try reader.readVarint()
-                    return true
-                }
-                return status
-            })
-        return .init(.underReplicatedResults, from: .members, .none, codec, by: \.queue) { queue, _, caller in
+        let counters = Codec<[UInt64]>.record { coder in
+            try (0..<3).map { index in try coder.next({ $0[index] }, .varint) }
+        }
+        let codec = Codec<RepairStatus>.record {
+            var status = try RepairStatus(
+                underReplicatedResults: $0.next(\.underReplicatedResults, .varint), isReady: $0.next(\.isReady, .bool))
+            let added = try $0.field(
+                1, { [$0.copiedBytes, $0.remainingBytes, $0.resultsOnlyOnCaller] }, counters, default: [0, 0, 0])
+            (status.copiedBytes, status.remainingBytes, status.resultsOnlyOnCaller) = (added[0], added[1], added[2])
+            return status
+        }
+        return .init(.repairStatus, from: .members, .none, codec, by: \.queue) { queue, _, caller in
             queue.repairStatus(for: caller.name)
         }
     }

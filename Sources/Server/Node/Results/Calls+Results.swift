@@ -7,7 +7,8 @@ extension Call {
     /// Stores one part of a large result. A true reply confirms that the part was received. For the last part, it also
     /// confirms that the whole result is durable.
     static var storeResult: Call<StoreResultRequest, Bool> {
-        .init(.keep, from: .members, .keepRequest, .bool, deferredBy: \.results) { results, request, _, reply in
+        .init(.storeResult, from: .members, .storeResultRequest, .bool, deferredBy: \.results) {
+            results, request, _, reply in
             results.receivePart(request, reply: reply)
         }
     }
@@ -15,7 +16,8 @@ extension Call {
     /// Reads one part of a large result. The reply is nil if the node does not have the result. No reply is sent if the
     /// disk read fails or stalls.
     static var readResult: Call<FetchResultRequest, [UInt8]?> {
-        .init(.read, from: .members, .readRequest, .resultPart, deferredBy: \.results) { results, request, _, reply in
+        .init(.readResult, from: .members, .fetchResultRequest, .resultPart.optional, deferredBy: \.results) {
+            results, request, _, reply in
             let reply = results.node.withTimeout(Limits.resultPartTimeout, fallback: .none, reply)
             results.readPart(of: request.id, fromOffset: Int(request.offset)) { part in
                 if case .success(let bytes) = part { reply(.some(bytes)) } else { reply(.none) }
@@ -25,7 +27,8 @@ extension Call {
 
     /// Reads a node's replica of a result, and verifies its size and checksum.
     static var scrubResult: Call<ScrubResultRequest, CopyState> {
-        .init(.scrub, from: .members, .scrubRequest, .copyState, deferredBy: \.results) { results, request, _, reply in
+        .init(.scrubResult, from: .members, .scrubResultRequest, .copyState, deferredBy: \.results) {
+            results, request, _, reply in
             results.verifyLocalReplica(request, completion: reply)
         }
     }
@@ -34,8 +37,8 @@ extension Call {
     /// decides only for the tasks that it owns.
     static var resultNeeds: Call<ResultNeedsRequest, [ResultNeed]> {
         .init(
-            .needed, from: .members, .resultNeedsRequest,
-            .array(of: .resultNeed, upTo: Limits.resultsPerRequest, fieldName: "needs"),
+            .resultNeeds, from: .members, .resultNeedsRequest,
+            .resultNeed.array(upTo: Limits.resultsPerRequest, "needs"),
             by: \.queue
         ) {
             queue, request, _ in queue.resultRetentionDecisions(for: request.ids, storedBy: request.holder)
@@ -44,7 +47,7 @@ extension Call {
 
     /// Notifies the node that owns a task that a replica of the task's large result is corrupt or missing.
     static var reportBadReplica: Call<ResultID, Void> {
-        .init(.doubt, from: .members, .resultID, .none, by: \.results) { results, id, _ in
+        .init(.reportBadReplica, from: .members, .resultID, .none, by: \.results) { results, id, _ in
             results.scheduleVerification(ofResult: id)
         }
     }
@@ -59,29 +62,10 @@ struct ResultNeedsRequest: Hashable, Sendable {
 
 extension Codec {
     static var resultNeedsRequest: Codec<ResultNeedsRequest> {
-        let ids = Codec.array(of: .resultID, upTo: Limits.resultsPerRequest, fieldName: "results")
-        return .init(
-            { writer, request in
-                writer.writeStoreHolder(request.holder)
-                ids.write(&writer, request.ids)
-            }, { ResultNeedsRequest(holder: try $0.readStoreHolder(), ids: try ids.read(&$0)) })
-    }
-
-    static var resultID: Codec<ResultID> { .init({ $0.writeResultID($1) }, { try $0.readResultID() }) }
-    static var keepRequest: Codec<StoreResultRequest> {
-        .init({ $0.writeStoreResultRequest($1) }, { try $0.readStoreResultRequest() })
-    }
-    static var readRequest: Codec<FetchResultRequest> {
-        .init({ $0.writeFetchResultRequest($1) }, { try $0.readFetchResultRequest() })
-    }
-    static var scrubRequest: Codec<ScrubResultRequest> {
-        .init({ $0.writeScrubResultRequest($1) }, { try $0.readScrubResultRequest() })
-    }
-    static var copyState: Codec<CopyState> { .init({ $0.writeUInt8($1.rawValue) }, { try $0.readCopyState() }) }
-    static var resultNeed: Codec<ResultNeed> {
-        .init({ $0.writeUInt8($1.rawValue) }, { try $0.readResultRetentionState() })
-    }
-    static var resultPart: Codec<[UInt8]?> {
-        .init({ $0.writeOptional($1) { $0.writeByteString($1) } }, { try $0.readResultPart() })
+        .record {
+            try .init(
+                holder: $0.next(\.holder, .storeHolder),
+                ids: $0.next(\.ids, .resultID.array(upTo: Limits.resultsPerRequest, "results")))
+        }
     }
 }

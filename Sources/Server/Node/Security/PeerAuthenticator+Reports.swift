@@ -9,8 +9,7 @@ import ApusWire
 extension Call {
     /// Returns the IDs of the keys in a node's key file.
     static var keys: Call<Void, [UInt64]> {
-        .init(.keys, from: .members, .none, .array(of: .number, upTo: KeyRing.capacity, fieldName: "keys"), by: \.views)
-        {
+        .init(.keys, from: .members, .none, .uint64.array(upTo: KeyRing.capacity, "keys"), by: \.views) {
             views, _, _ in (views.node.authenticator.policy.ring?.ids ?? []).map { UInt64($0.rawValue) }
         }
     }

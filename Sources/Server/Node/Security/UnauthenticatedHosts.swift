@@ -22,10 +22,9 @@ final class UnauthenticatedHosts: Sendable {
 
 extension Call {
     static var unauthenticatedHosts: Call<Void, [String]> {
-        let host = Codec<String>(
-            { $0.writeString($1) }, { try $0.readString(upTo: Limits.unauthenticatedHostBytes, "host") })
-        let hosts = Codec<[String]>.array(of: host, upTo: Limits.unauthenticatedHosts, fieldName: "hosts")
-        return .init(.tokenless, from: .members, .none, hosts, by: \.permitManager) { permitManager, _, _ in
+        let hosts = Codec<String>.string(upTo: Limits.unauthenticatedHostBytes, "host").array(
+            upTo: Limits.unauthenticatedHosts, "hosts")
+        return .init(.unauthenticatedHosts, from: .members, .none, hosts, by: \.permitManager) { permitManager, _, _ in
             permitManager.node.tokenless.hosts(at: permitManager.node.now)
         }
     }

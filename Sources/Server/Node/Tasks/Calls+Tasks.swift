@@ -24,7 +24,8 @@ extension Call {
 
     /// Returns the matching dead letters, grouped by similarity.
     static var deadLetterGroups: Call<ListRequest, DeadLetterGroupsReply> {
-        .init(.groups, from: .members, .listRequest, .groupsReply, deferredBy: \.queue) { queue, request, _, reply in
+        .init(.deadLetterGroups, from: .members, .listRequest, .deadLetterGroupsReply, deferredBy: \.queue) {
+            queue, request, _, reply in
             queue.collectDeadLetterGroups(matching: request, reply: reply)
         }
     }
@@ -32,7 +33,7 @@ extension Call {
     /// Returns a task's history and the reason why the task is waiting. The reply is nil if the node does not own the
     /// task, or cannot confirm the task's state yet.
     static var inspect: Call<TaskID, TaskInspection?> {
-        .init(.inspect, from: .members, .taskID, .inspection, deferredBy: \.queue) { queue, id, _, reply in
+        .init(.inspect, from: .members, .taskID, .taskInspection, deferredBy: \.queue) { queue, id, _, reply in
             let found = queue.inspectTask(id)
             guard let inspection = found, case .keyLimited = inspection.cause else { return reply(.some(found)) }
             queue.startTask { queue in
@@ -94,7 +95,7 @@ extension Call {
 
     /// Adds tasks to a workflow.
     static var extendWorkflow: Call<WorkflowExtensionRequest, ExtensionDecision> {
-        .init(.extend, from: .members, .extensionRequest, .extensionDecision, deferredBy: \.queue) {
+        .init(.extendWorkflow, from: .members, .extensionRequest, .extensionDecision, deferredBy: \.queue) {
             queue, request, _, reply in
             queue.extendWorkflow(request, reply)
         }
@@ -111,7 +112,7 @@ extension Call {
     /// Returns the states of tasks that the caller's tasks depend on. The caller later receives `parentsFinished` for
     /// those that are still unfinished.
     static var parentStates: Call<[TaskID], [ParentReply]> {
-        .init(.parents, from: .members, .parents, .parentReplies, by: \.queue) { queue, parents, caller in
+        .init(.parentStates, from: .members, .parents, .parentReplies, by: \.queue) { queue, parents, caller in
             queue.parents.lookUpParents(parents, for: caller.name, on: queue)
         }
     }
@@ -124,7 +125,7 @@ extension Call {
     }
 
     static var parentsFinished: Call<[ParentUpdate], Void> {
-        .init(.parentsEnded, from: .members, .parentUpdates, .none, by: \.queue) { queue, updates, _ in
+        .init(.parentsFinished, from: .members, .parentUpdates, .none, by: \.queue) { queue, updates, _ in
             queue.parents.applyParentOutcomes(updates, on: queue)
         }
     }
@@ -132,7 +133,7 @@ extension Call {
 
 extension Call<KeyedRequest, KeyedReply> {
     /// Submits tasks that have idempotency, ordering or deduplication keys to the node that owns those keys.
-    static let submitKeyed = Call(.keyed, from: .members, .keyedRequest, .keyedReply, deferredBy: \.queue) {
+    static let submitKeyed = Call(.submitKeyed, from: .members, .keyedRequest, .keyedReply, deferredBy: \.queue) {
         queue, request, _, reply in
         queue.acceptKeyedTasks(request, reply: reply)
     }
@@ -152,79 +153,41 @@ struct ForwardRequest: Hashable, Sendable {
 
 extension Codec {
     static var lookupRequest: Codec<LookupRequest> {
-        .init(
-            { writer, request in
-                writer.writeTaskID(request.id)
-                writer.writeDuration(request.wait)
-            }, { LookupRequest(id: try $0.readTaskID(), wait: try $0.readDuration()) })
+        .record { try LookupRequest(id: $0.next(\.id, .taskID), wait: $0.next(\.wait, .duration)) }
     }
 
     static var forwardRequest: Codec<ForwardRequest> {
-        let ids = Codec.array(of: .taskID, upTo: Limits.batchTasks, fieldName: "ids")
-        let specs = Codec.array(of: .taskSpec, upTo: Limits.batchTasks, fieldName: "tasks")
-        return .init(
-            { writer, request in
-                ids.write(&writer, request.ids)
-                specs.write(&writer, request.specs)
-            },
-            { reader in
-                let request = ForwardRequest(ids: try ids.read(&reader), specs: try specs.read(&reader))
-                guard request.ids.count == request.specs.count else { throw WireError.invalid("forwarded tasks") }
-                return request
-            })
+        .record {
+            let request = try ForwardRequest(
+                ids: $0.next(\.ids, .taskID.array(upTo: Limits.batchTasks, "ids")),
+                specs: $0.next(\.specs, .taskSpec.array(upTo: Limits.batchTasks, "tasks")))
+            try $0.require(request.ids.count == request.specs.count, "forwarded tasks")
+            return request
+        }
     }
 
-    static var parents: Codec<[TaskID]> { .array(of: .taskID, upTo: Limits.parentsPerPoll, fieldName: "parents") }
     static var parentReplies: Codec<[ParentReply]> {
-        .array(
-            of: .init({ $0.writeParentReply($1) }, { try $0.readParentReply() }), upTo: Limits.parentsPerPoll,
-            fieldName: "answers"
-        )
+        Codec<ParentReply>({ $0.writeParentReply($1) }, { try $0.readParentReply() }).array(
+            upTo: Limits.parentsPerPoll, "parent states")
     }
     static var parentUpdates: Codec<[ParentUpdate]> {
-        .array(
-            of: .init({ $0.writeParentUpdate($1) }, { try $0.readParentUpdate() }), upTo: Limits.parentsPerPoll,
-            fieldName: "news")
+        Codec<ParentUpdate>({ $0.writeParentUpdate($1) }, { try $0.readParentUpdate() }).array(
+            upTo: Limits.parentsPerPoll, "parent outcomes")
     }
-    static var taskSpec: Codec<TaskSpec> { .init({ $0.writeTaskSpec($1) }, { try $0.readTaskSpec() }) }
-    static var listReply: Codec<ListReply> { .init({ $0.writeListReply($1) }, { try $0.readListReply() }) }
-    static var groupsReply: Codec<DeadLetterGroupsReply> {
-        .init({ $0.writeDeadLetterGroupsReply($1) }, { try $0.readDeadLetterGroupsReply() })
-    }
+    static var extensionDecision: Codec<ExtensionDecision> { .enumCase("decision") }
+    static var parents: Codec<[TaskID]> { taskID.array(upTo: Limits.parentsPerPoll, "parents") }
     static var workflow: Codec<[TaskRecord]?> {
         .init({ $0.writeWorkflowRecords($1) }, { try $0.readWorkflowRecords() })
     }
-    static var inspection: Codec<TaskInspection?> {
-        .init({ $0.writeTaskInspection($1) }, { try $0.readTaskInspection() })
-    }
     static var lookupReply: Codec<LookupReply> { .init({ $0.writeLookupReply($1) }, { try $0.readLookupReply() }) }
-    static var listRequest: Codec<ListRequest> { .init({ $0.writeListRequest($1) }, { try $0.readListRequest() }) }
     static var cancelReply: Codec<CancelReply> { .init({ $0.writeCancelReply($1) }, { try $0.readCancelReply() }) }
     static var taskChangeRequest: Codec<TaskChangeRequest> {
         .init({ $0.writeTaskChangeRequest($1) }, { try $0.readTaskChangeRequest() })
-    }
-    static var taskChangeReply: Codec<TaskChangeReply> {
-        .init({ $0.writeTaskChangeReply($1) }, { try $0.readTaskChangeReply() })
-    }
-    static var cancelAllRequest: Codec<CancelAllRequest> {
-        .init({ $0.writeCancelAllRequest($1) }, { try $0.readCancelAllRequest() })
-    }
-    static var cancelAllReply: Codec<CancelAllReply> {
-        .init({ $0.writeCancelAllReply($1) }, { try $0.readCancelAllReply() })
-    }
-    static var deadLetterChangeRequest: Codec<DeadLetterChangeRequest> {
-        .init({ $0.writeDeadLetterChangeRequest($1) }, { try $0.readDeadLetterChangeRequest() })
-    }
-    static var deadLetterChangeReply: Codec<DeadLetterChangeReply> {
-        .init({ $0.writeDeadLetterChangeReply($1) }, { try $0.readDeadLetterChangeReply() })
     }
     static var forwardReply: Codec<ForwardReply> { .init({ $0.writeForwardReply($1) }, { try $0.readForwardReply() }) }
     static var keyedRequest: Codec<KeyedRequest> { .init({ $0.writeKeyedRequest($1) }, { try $0.readKeyedRequest() }) }
     static var keyedReply: Codec<KeyedReply> { .init({ $0.writeKeyedReply($1) }, { try $0.readKeyedReply() }) }
     static var extensionRequest: Codec<WorkflowExtensionRequest> {
         .init({ $0.writeWorkflowExtensionRequest($1) }, { try $0.readWorkflowExtensionRequest() })
-    }
-    static var extensionDecision: Codec<ExtensionDecision> {
-        .init({ $0.writeUInt8($1.rawValue) }, { try $0.readWorkflowExtensionDecision() })
     }
 }

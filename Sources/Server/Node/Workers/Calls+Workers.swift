@@ -6,7 +6,7 @@ import ApusWire
 extension Call {
     /// Reports the progress or the checkpoint of a running attempt.
     static var reportProgress: Call<ProgressRequest, AttemptUpdate.Response> {
-        .init(.note, from: .members, .progressRequest, .progressResponse, deferredBy: \.queue) {
+        .init(.reportProgress, from: .members, .progressRequest, .progressResponse, deferredBy: \.queue) {
             queue, update, _, reply in
             queue.workers.recordAttemptProgress(update, on: queue, reply: reply)
         }
@@ -14,21 +14,21 @@ extension Call {
 
     /// Announces that workers are waiting for tasks at the sending node.
     static var workerDemand: Call<WorkerInterest, Void> {
-        .init(.expect, from: .members, .workerInterest, .none, by: \.queue) { queue, interest, poller in
+        .init(.workerDemand, from: .members, .workerInterest, .none, by: \.queue) { queue, interest, poller in
             queue.workers.notifier.subscribe(poller, to: interest, on: queue)
         }
     }
 
     /// Wakes waiting workers, because the owner has ready tasks for them or one of their leases has changed.
     static var wakeWorkers: Call<WorkerWakeup, Void> {
-        .init(.ready, from: .members, .workerWakeup, .none, by: \.workerRequests) { poller, wakeup, owner in
+        .init(.wakeWorkers, from: .members, .workerWakeup, .none, by: \.workerRequests) { poller, wakeup, owner in
             poller.handleWakeup(wakeup, from: owner)
         }
     }
 
     /// Shares the task types that workers have served.
     static var workerTypes: Call<[WorkerTypes.Entry], Void> {
-        .init(.types, from: .knownPeers, .servedTypes, .none, by: \.workerRequests) { poller, types, _ in
+        .init(.workerTypes, from: .knownPeers, .servedTypes, .none, by: \.workerRequests) { poller, types, _ in
             poller.mergeTypes(types)
         }
     }
@@ -47,7 +47,9 @@ extension Call<WorkerLeaseRequest, WorkerGrant> {
 extension Call<[WorkerReport], [WorkerVerdict?]> {
     /// Reports the outcomes of workers' attempts to their owner. The reply has one verdict per report, which is nil if
     /// the owner cannot decide that report yet.
-    static let workerOutcomes = Call(.finish, from: .members, .workerReports, .workerVerdicts, deferredBy: \.queue) {
+    static let workerOutcomes = Call(
+        .workerOutcomes, from: .members, .workerReports, .workerVerdicts, deferredBy: \.queue
+    ) {
         queue, reports, _, reply in
         queue.workers.recordWorkerOutcomes(reports, on: queue, reply: reply)
     }
@@ -77,97 +79,49 @@ struct WorkerVerdict: Hashable, Sendable {
 
 extension Codec {
     static var servedTypes: Codec<[WorkerTypes.Entry]> {
-        let entries = Codec<[WorkerTypes.Entry]>.array(
-            of: .servedType, upTo: 2 * Limits.workerTypes, fieldName: "task types")
-        return .init(
-            { writer, types in
-                entries.write(&writer, types)
-                writer.writeTrailingNames(types.filter(\.isDeclared).map(\.name))
-            },
-            { reader in
-                let types = try entries.read(&reader)
-                let declared = Set(try reader.readTrailingNames(upTo: 2 * Limits.workerTypes, "declared types"))
-                return types.map { type in
-                    var type = type
-                    type.isDeclared = declared.contains(type.name)
-                    return type
-                }
-            })
+        .record {
+            let limit = 2 * Limits.workerTypes
+            var types = try $0.next(\.self, .servedType.array(upTo: limit, "task types"))
+            let declared = Set(
+                try $0.field(
+                    1, { $0.filter(\.isDeclared).map(\.name) }, .taskType.array(upTo: limit, "declared types"),
+                    default: []))
+            for index in types.indices { types[index].isDeclared = declared.contains(types[index].name) }
+            return types
+        }
     }
 
     private static var servedType: Codec<WorkerTypes.Entry> {
-        .init(
-            { writer, entry in
-                writer.writeString(entry.name)
-                writer.writeInt64(entry.at.milliseconds)
-                writer.writeBool(entry.isDeleted)
-            },
-            {
-                let name = try $0.readString(upTo: Limits.nameBytes, "task type")
-                guard let time = Timestamp(validating: try $0.readInt64()) else {
-                    throw WireError.invalid("time of a type")
-                }
-                return WorkerTypes.Entry(name: name, at: time, isDeleted: try $0.readBool())
-            })
+        let time = Codec<Timestamp>({ $0.writeInt64($1.milliseconds) }) { reader in
+            guard let time = Timestamp(validating: try reader.readInt64()) else {
+                throw WireError.invalid("time of a type")
+            }
+            return time
+        }
+        return .record {
+            try .init(name: $0.next(\.name, .taskType), at: $0.next(\.at, time), isDeleted: $0.next(\.isDeleted, .bool))
+        }
+    }
+
+    static var progressRequest: Codec<ProgressRequest> {
+        let progress = Codec<TaskProgress>({ $0.writeTaskProgress($1) }, { try $0.readTaskProgress() })
+        return .record {
+            try ProgressRequest(
+                holder: $0.next(\.holder, .nodeID),
+                update: AttemptUpdate(
+                    attempt: $0.next(\.update.attempt, .attemptID),
+                    progress: $0.next(\.update.progress, progress.optional),
+                    checkpoint: $0.next(
+                        \.update.checkpoint, .bytes(upTo: Limits.checkpointBytes, "checkpoint").optional),
+                    sequence: $0.field(1, \.update.sequence, .varint, default: 0)))
+        }
     }
 
     static var workerLeaseRequest: Codec<WorkerLeaseRequest> {
-        .init(
-            { writer, request in
-                writer.writeNodeName(request.worker)
-                writer.writeVarint(UInt64(request.leaseMilliseconds))
-                writer.writeVarint(UInt64(request.wanted))
-                writer.writeNames(request.taskTypes)
-                writer.writeNames(request.queues)
-                writer.writeArray(request.held) { $0.writeWorkerLease($1) }
-                writer.writeBool(request.listsAllLeases)
-                writer.writeBool(request.isDisconnected)
-                writer.writeLeaseRequestFields(request)
-            },
-            {
-                var request = WorkerLeaseRequest(
-                    worker: try $0.readNodeName(), leaseMilliseconds: try $0.readVarint32("silence"),
-                    wanted: try $0.readVarint32("tasks"),
-                    taskTypes: try $0.readWorkerTypes(), queues: try $0.readWorkerQueues(),
-                    held: try $0.readPerLease("leases") { try $0.readWorkerLease() }, listsAllLeases: try $0.readBool(),
-                    isDisconnected: try $0.readBool())
-                try $0.readLeaseRequestFields(into: &request)
-                return request
-            })
+        .init({ $0.writeWorkerLeaseRequest($1) }, { try $0.readWorkerLeaseRequest() })
     }
 
-    static var workerGrant: Codec<WorkerGrant> {
-        .init(
-            { writer, grant in
-                writer.writeNodeID(grant.holder)
-                writer.writeArray(grant.assignments) { $0.writeAssignment($1) }
-                writer.writeArray(grant.stopped, Codec.stoppedLease.write)
-                writer.writeWorkerGrantFields(grant)
-            },
-            {
-                var grant = WorkerGrant(
-                    holder: try $0.readNodeID(),
-                    assignments: try $0.readPerLease("assignments") { try $0.readAssignment() },
-                    stopped: try $0.readPerLease("stopped leases", Codec.stoppedLease.read))
-                try $0.readWorkerGrantFields(into: &grant)
-                return grant
-            })
-    }
-
-    private static var stoppedLease: Codec<StoppedLease> {
-        .init(
-            { writer, stopped in
-                writer.writeWorkerLease(stopped.lease)
-                writer.writeUInt8(stopped.reason.rawValue)
-            },
-            {
-                let lease = try $0.readWorkerLease()
-                guard let reason = StoppedLease.Reason(rawValue: try $0.readUInt8()) else {
-                    throw WireError.invalid("reason to stop")
-                }
-                return StoppedLease(lease, reason)
-            })
-    }
+    static var workerGrant: Codec<WorkerGrant> { .init({ $0.writeWorkerGrant($1) }, { try $0.readWorkerGrant() }) }
 
     static var workerReports: Codec<[WorkerReport]> {
         .init(
@@ -211,25 +165,6 @@ extension Codec {
             })
     }
 
-    static var progressRequest: Codec<ProgressRequest> {
-        .init(
-            { writer, value in
-                writer.writeNodeID(value.holder)
-                writer.writeAttemptID(value.update.attempt)
-                writer.writeOptional(value.update.progress) { $0.writeTaskProgress($1) }
-                writer.writeOptional(value.update.checkpoint) { $0.writeByteString($1) }
-                writer.writeTrailingNumber(value.update.sequence)
-            },
-            { reader in
-                let holder = try reader.readNodeID()
-                var update = AttemptUpdate(attempt: try reader.readAttemptID())
-                if try reader.readBool() { update.progress = try reader.readTaskProgress() }
-                if try reader.readBool() { update.checkpoint = try reader.readCheckpoint() }
-                update.sequence = try reader.readTrailingNumber()
-                return ProgressRequest(holder: holder, update: update)
-            })
-    }
-
     static var progressResponse: Codec<AttemptUpdate.Response> {
         .init(
             { writer, response in
@@ -247,11 +182,10 @@ extension Codec {
                 return .stop(reason)
             })
     }
-
 }
 
 extension ByteReader {
-    /// Reads an array with one element per lease. Unlike `Codec.array`, it is specialized for its elements.
+    /// Reads an array with one element per lease. Unlike `Codec.array(upTo:_:)`, it is specialized for its elements.
     fileprivate mutating func readPerLease<Element>(
         _ fieldName: String, _ readElement: (inout ByteReader) throws -> Element
     ) throws -> [Element] {

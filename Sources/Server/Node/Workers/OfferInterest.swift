@@ -1,6 +1,7 @@
 import ApusPrimitives
 import ApusService
 import ApusTaskLedger
+import ApusWire
 
 /// The task types and queues that a worker serves. Workers with the same types and queues share one cache of ready
 /// tasks (`OfferBook`), and one subscription at each owner.
@@ -19,8 +20,6 @@ extension WorkerLeaseRequest {
 }
 
 extension ByteWriter {
-    mutating func writeNames(_ names: NameSet) { writeArray(names.listed) { $0.writeString($1) } }
-
     /// Writes each distinct list of types once, because the workers of many queues usually run the same program.
     mutating func writeInterests(_ interests: [OfferInterest]) {
         var positions: [NameSet: Int] = [:]
@@ -34,16 +33,6 @@ extension ByteWriter {
 }
 
 extension ByteReader {
-    private static let nameLists = NameSetCache()
-
-    mutating func readWorkerTypes() throws(WireError) -> NameSet {
-        try readNames(upTo: Limits.workerTypes, "task types")
-    }
-
-    mutating func readWorkerQueues() throws(WireError) -> NameSet {
-        try readNames(upTo: Limits.queuesPerWorker, "queues")
-    }
-
     mutating func readInterests() throws(WireError) -> [OfferInterest] {
         var typeLists: [NameSet] = []
         return try readArray(upTo: Limits.workers, "subscriptions") { reader throws(WireError) in
@@ -51,20 +40,5 @@ extension ByteReader {
             if position == typeLists.count { typeLists.append(try reader.readWorkerTypes()) }
             return OfferInterest(types: typeLists[position], queues: try reader.readWorkerQueues())
         }
-    }
-
-    private mutating func readNames(upTo limit: Int, _ fieldName: String) throws(WireError) -> NameSet {
-        var start = self
-        for _ in 0..<(try readCount(upTo: limit, fieldName)) {
-            _ = try skip(byteCount: try readCount(upTo: Limits.nameBytes, fieldName))
-        }
-        let encoding = bytes(since: start.offset)
-        if let names = Self.nameLists[encoding] { return names }
-        let names = NameSet(
-            listing: try start.readArray(upTo: limit, fieldName) { reader throws(WireError) in
-                try reader.readString(upTo: Limits.nameBytes, fieldName)
-            })
-        Self.nameLists.insert(names, encodedAs: encoding)
-        return names
     }
 }

@@ -1,4 +1,5 @@
 import ApusPrimitives
+import ApusWire
 
 /// Subscribes a node to an owner's next ready tasks, on behalf of its waiting workers.
 struct WorkerInterest: Hashable, Sendable {
@@ -50,52 +51,26 @@ extension [OfferInterest] {
 
 extension Codec {
     static var workerInterest: Codec<WorkerInterest> {
-        .init(
-            { writer, demand in
-                writer.writeNames(demand.taskTypes)
-                writer.writeVarint(UInt64(demand.wanted))
-                writer.writeField(1, demand.interests, unlessEqualTo: []) { $0.writeInterests($1) }
-            },
-            { reader in
-                var demand = WorkerInterest(
-                    taskTypes: try reader.readWorkerTypes(), wanted: try reader.readVarint32("tasks"))
-                try reader.readFields(untilEndOfInput: true) { reader, number throws(WireError) in
-                    if number == 1 { demand.interests = try reader.readInterests() }
-                    return number == 1
-                }
-                return demand
-            })
+        .record {
+            try WorkerInterest(
+                taskTypes: $0.next(\.taskTypes, .workerTypes), wanted: $0.next(\.wanted, .varint32("tasks")),
+                interests: $0.field(1, \.interests, .interests, default: []))
+        }
     }
 
     static var workerWakeup: Codec<WorkerWakeup> {
-        .init(
-            { writer, wakeup in
-                writer.writeArray(wakeup.workers) { $0.writeNodeName($1) }
-                writer.writeNames(wakeup.taskTypes)
-                writer.writeField(1, wakeup.stopping, unlessEqualTo: []) { writer, workers in
-                    writer.writeArray(workers) { $0.writeString($1.rawValue) }
-                }
-                writer.writeField(2, wakeup.interests, unlessEqualTo: []) { $0.writeInterests($1) }
-            },
-            { reader in
-                var wakeup = WorkerWakeup()
-                wakeup.workers = try reader.readArray(upTo: Limits.workers, "workers") { reader throws(WireError) in
-                    try reader.readNodeName()
-                }
-                wakeup.taskTypes = try reader.readWorkerTypes()
-                try reader.readFields(untilEndOfInput: true) { reader, number throws(WireError) in
-                    switch number {
-                    case 1:
-                        wakeup.stopping = try reader.readArray(upTo: Limits.workers, "workers") {
-                            reader throws(WireError) in try reader.readString(upTo: Limits.nameBytes, "workers")
-                        }.compactMap { NodeName($0) }
-                    case 2: wakeup.interests = try reader.readInterests()
-                    default: return false
-                    }
-                    return true
-                }
-                return wakeup
-            })
+        .record {
+            let workers = nodeName.array(upTo: Limits.workers, "workers")
+            return try WorkerWakeup(
+                workers: $0.next(\.workers, workers), taskTypes: $0.next(\.taskTypes, .workerTypes),
+                stopping: $0.field(1, \.stopping, workers, default: []),
+                interests: $0.field(2, \.interests, .interests, default: []))
+        }
+    }
+
+    private static var workerTypes: Codec<NameSet> { .init({ $0.writeNames($1) }, { try $0.readWorkerTypes() }) }
+    private static var interests: Codec<[OfferInterest]> {
+        .init({ $0.writeInterests($1) }, { try $0.readInterests() })
     }
 }
 

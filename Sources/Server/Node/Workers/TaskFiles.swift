@@ -53,11 +53,8 @@ extension OwnedQueue {
 
 extension Codec {
     static var taskFileRequest: Codec<TaskFileRequest> {
-        .init(
-            { writer, request in
-                writer.writeWorkerLease(request.lease)
-                writer.writeTaskSpec(request.spec)
-            }, { TaskFileRequest(lease: try $0.readWorkerLease(), spec: try $0.readTaskSpec()) })
+        let lease = Codec<WorkerLease>({ $0.writeWorkerLease($1) }, { try $0.readWorkerLease() })
+        return .record { try TaskFileRequest(lease: $0.next(\.lease, lease), spec: $0.next(\.spec, .taskSpec)) }
     }
 
     static var taskFileDecision: Codec<TaskFileDecision> {
@@ -76,11 +73,7 @@ extension Codec {
             { reader in
                 switch try reader.readUInt8() {
                 case 1: return .created(try reader.readTaskID())
-                case 2:
-                    guard let reason = StoppedLease.Reason(rawValue: try reader.readUInt8()) else {
-                        throw WireError.invalid("reason to stop")
-                    }
-                    return .stop(reason)
+                case 2: return .stop(try reader.read(.stopReason))
                 case 3: return .full
                 default: throw WireError.invalid("decision on a file")
                 }

@@ -42,82 +42,55 @@ extension Call {
 
 extension Codec {
     static var groupedStepsRequest: Codec<GroupedStepsRequest> {
-        Codec<GroupedStepsRequest> { writer, value in
-            writer.writeTaskID(value.workflow)
-            writer.writeArray(value.refs) { $0.writeString($1) }
-        } _: { reader in
-            GroupedStepsRequest(
-                workflow: try reader.readTaskID(),
-                refs: try (0..<reader.readCount(upTo: Bound.refs.count, "refs")).map { _ in
-                    try reader.readString(upTo: Limits.nameBytes, "ref")
-                })
+        .record {
+            try .init(
+                workflow: $0.next(\.workflow, .taskID),
+                refs: $0.next(\.refs, .string("ref").array(upTo: Bound.refs.count, "refs")))
         }
     }
 
     static var groupedSteps: Codec<[TaskID?]?> {
-        Codec<[TaskID?]?> { writer, value in
-            writer.writeOptional(value) { $0.writeArray($1) { $0.writeOptional($1) { $0.writeTaskID($1) } } }
-        } _: { reader in
-            guard try reader.readBool() else { return nil }
-            return try (0..<reader.readCount(upTo: Bound.refs.count, "steps")).map { _ in
-                try reader.readBool() ? reader.readTaskID() : nil
-            }
-        }
+        taskID.optional.array(upTo: Bound.refs.count, "steps").optional
     }
 
     static var parentPageRequest: Codec<ParentPageRequest> {
-        Codec<ParentPageRequest> { writer, value in
-            writer.writeTaskID(value.task)
-            writer.writeOptional(value.cursor) { $0.writeTaskID($1) }
-        } _: { reader in
-            ParentPageRequest(task: try reader.readTaskID(), cursor: try reader.readBool() ? reader.readTaskID() : nil)
-        }
+        .record { try .init(task: $0.next(\.task, .taskID), cursor: $0.next(\.cursor, .taskID.optional)) }
     }
 
     static var parentPage: Codec<ParentPage?> { .init({ $0.writeParentPage($1) }, { try $0.readParentPage() }) }
     static var workflowIDs: Codec<[TaskID]> {
-        .array(of: .taskID, upTo: Limits.workflowsPerProgressRequest, fieldName: "workflows")
+        taskID.array(upTo: Limits.workflowsPerProgressRequest, "workflows")
     }
     static var workflowProgressList: Codec<[WorkflowProgress]> {
-        .array(of: .workflowProgress, upTo: Limits.workflowsPerProgressRequest, fieldName: "workflows")
+        workflowProgress.array(upTo: Limits.workflowsPerProgressRequest, "workflows")
     }
 
-    static var workflowProgress: Codec<WorkflowProgress> {
-        Codec<WorkflowProgress> { writer, value in
-            writer.writeTaskID(value.id)
-            let steps = value.steps
-            for count in [steps.completed, steps.running, steps.waiting, steps.failed, steps.cancelled] {
-                writer.writeVarint(UInt64(clamping: count))
-            }
-            writer.writeArray(value.blockers) { writer, blocker in
-                writer.writeUInt8(blocker.reason.rawValue)
-                writer.writeTaskID(blocker.task)
-                for text in [blocker.name, blocker.taskType, blocker.queue, blocker.text] { writer.writeString(text) }
-            }
-        } _: { reader in
-            let id = try reader.readTaskID()
+    private static var workflowProgress: Codec<WorkflowProgress> {
+        .record {
+            try WorkflowProgress(
+                id: $0.next(\.id, .taskID), steps: $0.next(\.steps, .stepCounts),
+                blockers: $0.next(\.blockers, .workflowBlocker.array(upTo: Limits.workflowHolds, "blockers")))
+        }
+    }
+
+    private static var stepCounts: Codec<StepCounts> {
+        .record {
             var steps = StepCounts()
             for path in [\StepCounts.completed, \.running, \.waiting, \.failed, \.cancelled] {
-                steps[keyPath: path] = Int(try reader.readVarint32("steps"))
+                steps[keyPath: path] = try $0.next({ $0[keyPath: path] }, .count("steps"))
             }
-            let blockers = try (0..<reader.readCount(upTo: Limits.workflowHolds, "holds")).map { _ in
-                try reader.readWorkflowBlocker()
-            }
-            return WorkflowProgress(id: id, steps: steps, blockers: blockers)
+            return steps
         }
     }
-}
 
-extension ByteReader {
-    fileprivate mutating func readWorkflowBlocker() throws(WireError) -> WorkflowBlocker {
-        guard let reason = WorkflowBlocker.Reason(rawValue: try readUInt8()) else {
-            throw .invalid("workflow wait reason")
+    private static var workflowBlocker: Codec<WorkflowBlocker> {
+        let text = string(upTo: Limits.workflowBlockerBytes, "description of a blocker")
+        return .record {
+            try WorkflowBlocker(
+                $0.next(\.reason, .enumCase("workflow wait reason")), task: $0.next(\.task, .taskID),
+                name: $0.next(\.name, text), taskType: $0.next(\.taskType, text), queue: $0.next(\.queue, text),
+                text: $0.next(\.text, text))
         }
-        return WorkflowBlocker(
-            reason, task: try readTaskID(), name: try readString(upTo: Limits.workflowBlockerBytes, "name"),
-            taskType: try readString(upTo: Limits.workflowBlockerBytes, "task type"),
-            queue: try readString(upTo: Limits.workflowBlockerBytes, "queue"),
-            text: try readString(upTo: Limits.workflowBlockerBytes, "text"))
     }
 }
 

@@ -144,11 +144,7 @@ extension Limits {
     /// The default duration of a worker's lease, in seconds.
     public static let leaseSeconds = 30
     public static let leaseSecondsRange = 5...3600
-    /// The maximum number of distinct task types that the workers of a cluster may serve.
-    public static let workerTypes = 1000
     /// How long a task type is kept after a worker last served it. A type that still has unfinished tasks is kept
     /// longer.
     public static let workerTypeRetention = Duration.seconds(30 * 86_400)
-    /// The maximum number of queues that a worker may list in a request.
-    public static let queuesPerWorker = 100
 }

@@ -16,7 +16,7 @@ extension SimulatedNode {
         let links = PeerLinks(settings, on: network, scheduler: process)
         var order = ByteWriter()
         order.writeNodeAdminRequest(.leave)
-        let frame = Frame(MessageTag.order.rawValue, order.bytes)
+        let frame = Frame(MessageTag.adminRequest.rawValue, order.bytes)
         Task.detached(executorPreference: process.poolExecutor) { [target = other.peer] in
             // Dropped: a start error means that the process has exited, so there is nothing to send.
             guard (try? await links.start(delegate: NoOpPeerDelegate())) != nil else { return }

@@ -494,6 +494,10 @@ extension TaskOwner {
 extension Limits {
     /// The maximum number of leases that one worker may hold.
     public static let leasesPerWorker = 1000
+    /// The maximum number of distinct task types that the workers of a cluster may serve.
+    public static let workerTypes = 1000
+    /// The maximum number of queues that a worker may list in a request.
+    public static let queuesPerWorker = 100
     /// The maximum number of tasks that a worker can prefetch in one request.
     public static let prefetchTasks = 100
     /// The delay of a grant up to which its deadlines are left unchanged, which saves work for each task.
