@@ -78,6 +78,7 @@ let package = Package(
         .systemLibrary(name: "ApusCHiredis", path: "Sources/C/Hiredis"),
         .systemLibrary(name: "ApusCCurl", path: "Sources/C/Curl"),
         .systemLibrary(name: "ApusCCrypto", path: "Sources/C/Crypto"),
+        .systemLibrary(name: "ApusCZlib", path: "Sources/C/Zlib"),
         // Loads libvips at run time.
         .target(name: "ApusCImages", path: "Sources/C/Images"),
 
@@ -94,7 +95,7 @@ let package = Package(
         target("Clients/swift/ApusTesting", module: "ApusTesting", ["Apus", logging]),
 
         target("Core/Primitives"),
-        target("IO/Digests", ["ApusCCrypto"]),
+        target("IO/Digests", ["ApusCCrypto", "ApusCZlib"]),
 
         target("Core/Membership", ["ApusPrimitives", collections]),
         target("Core/Views", ["ApusPrimitives"]),

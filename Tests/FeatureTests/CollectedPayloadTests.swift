@@ -15,7 +15,7 @@ import Testing
             try cluster.collectPayloads(#""priority": 8, "unique": {"key": "\#(key)", "on_repeat": "\#(mode)"}"#)
         }
         let surviving = cluster.world.nodes.dropFirst().flatMap { node in
-            node.inspect { $0.servedLedgers.flatMap { $0.copy.state.tasks.filter(\.spec.isReservation) } } ?? []
+            node.inspect { $0.servedLedgers.flatMap { $0.copy.state.tasks.filter { $0.spec.kind == .reservation } } } ?? []
         }
         try #require(!surviving.isEmpty)
         cluster.world.nodes[0].loseDisk()

@@ -1,4 +1,5 @@
 import ApusCCrypto
+import ApusCZlib
 
 /// SHA-256, implemented by OpenSSL.
 public enum SHA256 {
@@ -39,6 +40,16 @@ public enum MD5 {
             _ = EVP_Digest(bytes, bytes.count, digest.baseAddress, nil, EVP_md5(), nil)
             count = 16
         }
+    }
+}
+
+/// CRC-32 (ISO 3309), implemented by zlib.
+public enum CRC32 {
+    /// - Parameter previous: The checksum of the preceding bytes, or 0 if there are none.
+    public static func checksum(of bytes: ArraySlice<UInt8>, continuing previous: UInt32) -> UInt32 {
+        // Given a null pointer, zlib would return the initial value.
+        guard !bytes.isEmpty else { return previous }
+        return bytes.withUnsafeBufferPointer { UInt32(crc32_z(uLong(previous), $0.baseAddress, $0.count)) }
     }
 }
 

@@ -234,7 +234,7 @@ public struct TaskDocument: Hashable, Sendable, Decodable {
         runAt = task.dueAt
         // Report no expiry for an `apus.wait` task that still has unfinished dependencies, because its expiry period
         // starts only when they have all finished.
-        let expiry = spec.isExternalWait && task.parents.contains(nil) ? nil : spec.expiry
+        let expiry = spec.kind.isCompletedExternally && task.parents.contains(nil) ? nil : spec.expiry
         expiresAt = expiry.map { Timestamp(milliseconds: task.createdAt.milliseconds &+ Int64(clamping: $0)) }
         startedAt = task.startedAt
         finishedAt = task.finishedAt

@@ -4,42 +4,32 @@ public import ApusViews
 import Foundation
 
 /// A subscription, as returned by `GET /api/subscriptions/{name}`.
-public struct SubscriptionDocument: Hashable, Sendable, Decodable, JSONWritable {
-    public var name: String
+public struct SubscriptionDocument: ResponseDocument {
+    @Field("name") public var name: String
     /// The topic pattern.
-    public var topic: String
+    @Field("topic") public var topic: String
     /// The task definition, exactly as the client sent it.
-    public var task: VerbatimJSON
+    @Field("task", schema: ["type": "object"]) public var task: VerbatimJSON
 
-    enum CodingKeys: String, CodingKey { case name, topic, task }
+    public static var schema: JSONValue { Schemas.reference(toSchema: "Subscription") }
+
+    public init() {}
 
     public init(_ subscription: Subscription) {
         name = subscription.name
         topic = subscription.pattern.text
         task = VerbatimJSON(subscription.task)
     }
-
-    public func write(to json: inout JSONWriter) {
-        json.writeObject(keyedBy: CodingKeys.self) { object in
-            object.writeMember(.name, name)
-            object.writeMember(.topic, topic)
-            object.writeMember(.task, task)
-        }
-    }
 }
 
 /// The response body of `GET /api/subscriptions`.
-public struct SubscriptionsDocument: Hashable, Sendable, Decodable, JSONWritable {
+public struct SubscriptionsDocument: ResponseDocument {
     /// The subscriptions, sorted by name.
-    public var subscriptions: [SubscriptionDocument]
+    @Field("subscriptions") public var subscriptions: [SubscriptionDocument]
 
-    enum CodingKeys: String, CodingKey { case subscriptions }
+    public init() {}
 
     public init(_ subscriptions: [Subscription]) { self.subscriptions = subscriptions.map(SubscriptionDocument.init) }
-
-    public func write(to json: inout JSONWriter) {
-        json.writeObject(keyedBy: CodingKeys.self) { object in object.writeMember(.subscriptions, subscriptions) }
-    }
 }
 
 /// The response body of `POST /api/topics/{topic}`.
@@ -100,8 +90,6 @@ public struct PublishedDocument: Hashable, Sendable, Decodable, JSONWritable {
 }
 
 extension Schemas {
-    package static let subscription = object(["name": string, "topic": string, "task": ["type": "object"]])
-
     package static let published = object([
         "id": described(
             nullable(uuid),

@@ -42,16 +42,21 @@ public struct WorkflowDocument: Hashable, Sendable, Decodable {
     }
 
     /// Counts of a workflow's steps by status.
-    public struct Progress: Hashable, Sendable, Codable {
-        public var total: Int
-        public var completed: Int
+    public struct Progress: ResponseDocument {
+        @Field("total") public var total: Int
+        @Field("completed") public var completed: Int
         /// The number of steps that failed or expired.
-        public var failed: Int
-        public var cancelled: Int
-        public var running: Int
-        public var waiting: Int
+        @Field("failed") public var failed: Int
+        @Field("cancelled") public var cancelled: Int
+        @Field("running") public var running: Int
+        @Field("waiting") public var waiting: Int
 
-        enum CodingKeys: String, CodingKey { case total, completed, failed, cancelled, running, waiting }
+        public init() {}
+
+        init(total: Int, completed: Int, failed: Int, cancelled: Int, running: Int, waiting: Int) {
+            (self.total, self.completed, self.failed) = (total, completed, failed)
+            (self.cancelled, self.running, self.waiting) = (cancelled, running, waiting)
+        }
     }
 
     /// The step counts of one named group of steps. The counts cover the whole group, although the workflow's `tasks`
@@ -238,19 +243,6 @@ extension WorkflowDocument.Edge: JSONWritable {
     }
 }
 
-extension WorkflowDocument.Progress: JSONWritable {
-    public func write(to json: inout JSONWriter) {
-        json.writeObject(keyedBy: CodingKeys.self) { object in
-            object.writeMember(.total, total)
-            object.writeMember(.completed, completed)
-            object.writeMember(.failed, failed)
-            object.writeMember(.cancelled, cancelled)
-            object.writeMember(.running, running)
-            object.writeMember(.waiting, waiting)
-        }
-    }
-}
-
 /// The response body of `POST /api/workflows`.
 public struct AcceptedWorkflowDocument: Hashable, Sendable, Decodable {
     public struct Task: Hashable, Sendable, Decodable {
@@ -326,78 +318,6 @@ extension ExtendedWorkflowDocument: JSONWritable {
     }
 }
 
-/// The response body of `GET /api/workflows`: one page of workflows, newest first.
-public struct WorkflowListDocument: Hashable, Sendable, Decodable {
-    public struct Item: Hashable, Sendable, Decodable {
-        public var id: TaskID
-        public var name: String?
-        /// The workflow's status: `running`, `paused`, `failing`, `completed`, `failed` or `cancelled`.
-        public var status: String
-        public var node: String?
-        public var createdAt: Timestamp
-        public var finishedAt: Timestamp?
-        /// The step counts. Nil if the workflow's owner did not report them.
-        public var steps: WorkflowDocument.Progress?
-        public var heldBy: WorkflowBlockerDocument?
-
-        enum CodingKeys: String, CodingKey {
-            case id, name, status, node, steps
-            case heldBy = "held_by"
-            case createdAt = "created_at"
-            case finishedAt = "finished_at"
-        }
-    }
-
-    public var workflows: [Item]
-    public var next: TaskID?
-    /// Nodes that did not respond. Their workflows are not listed.
-    public var missing: [String]
-
-    enum CodingKeys: String, CodingKey {
-        case workflows, missing
-        case next = "next_cursor"
-    }
-
-    public init(_ page: TaskPage, progressByID: [TaskID: WorkflowProgress]) {
-        workflows = page.tasks.map { root in
-            Item(
-                id: root.id, name: root.spec.metadata.first { $0.key == WorkflowDraft.nameLabel }?.value,
-                status: root.status.isFinal
-                    ? root.status.name : root.unfinishedWorkflowStatus(stepCounts: progressByID[root.id]?.steps),
-                node: root.owner?.rawValue, createdAt: root.createdAt, finishedAt: root.finishedAt,
-                steps: progressByID[root.id].map { WorkflowDocument.Progress($0.steps) },
-                heldBy: progressByID[root.id]?.blockers.first.map(WorkflowBlockerDocument.init))
-        }
-        next = page.next
-        missing = page.missing.map(\.rawValue)
-    }
-}
-
-extension WorkflowListDocument: JSONWritable {
-    public func write(to json: inout JSONWriter) {
-        json.writeObject(keyedBy: CodingKeys.self) { object in
-            object.writeMember(.workflows, workflows)
-            object.writeMember(.next, next)
-            object.writeMember(.missing, missing)
-        }
-    }
-}
-
-extension WorkflowListDocument.Item: JSONWritable {
-    public func write(to json: inout JSONWriter) {
-        json.writeObject(keyedBy: CodingKeys.self) { object in
-            object.writeMember(.id, id)
-            object.writeMember(.name, name)
-            object.writeMember(.status, status)
-            object.writeMember(.node, node)
-            object.writeMember(.createdAt, createdAt)
-            object.writeMember(.finishedAt, finishedAt)
-            object.writeMember(.steps, steps)
-            object.writeMember(.heldBy, heldBy)
-        }
-    }
-}
-
 extension Schemas {
     package static let workflowState = object(
         [
@@ -406,7 +326,7 @@ extension Schemas {
             "failed_by": described(nullable(string), "The step that caused the workflow to fail."), "created_at": time,
             "finished_at": nullable(time), "error": nullable(failure),
             "callback": nullable(object(["url": string, "task_id": nullable(uuid), "status": nullable(status)])),
-            "progress": workflowSteps,
+            "progress": WorkflowDocument.Progress.schema,
             "tasks": array(
                 object(
                     [
@@ -432,31 +352,9 @@ extension Schemas {
         "id": uuid, "tasks": array(object(["ref": string, "id": uuid])),
     ])
 
-    package static let workflowList = object([
-        "workflows": array(
-            object([
-                "id": uuid, "name": nullable(string),
-                "status": stringEnum(["running", "paused", "failing", "completed", "failed", "cancelled"]),
-                "node": nullable(string), "created_at": time, "finished_at": nullable(time),
-                "steps": described(
-                    nullable(workflowSteps), "Step counts. Null if the node that owns the workflow did not report them."
-                ),
-                "held_by": described(nullable(WorkflowBlockerDocument.schema), WorkflowBlockerDocument.summary),
-            ])), "next_cursor": nullable(uuid),
-        "missing": described(array(string), "Nodes that did not respond. Their workflows are not listed."),
-    ])
-
     static let workflowStatus = stringEnum([
         "running", "paused", "failing", "compensating", "calling_back", "completed", "failed", "cancelled",
     ])
 
     static let workflowRole = stringEnum(["step", "compensation", "callback"])
-
-    fileprivate static let workflowSteps = object([
-        "total": count, "completed": count, "failed": count, "cancelled": count, "running": count, "waiting": count,
-    ])
-}
-
-extension WorkflowDocument.Progress: FieldValue {
-    public static var schema: JSONValue { Schemas.workflowSteps }
 }

@@ -11,8 +11,10 @@ final class NodeComponents: Sendable {
     let scrubber: DataScrubber
     let permitManager: PermitManager
     let slots: SlotPool
+    let attempts: AttemptRunner
     let registryActor: RegistryActor
     let results: ResultStore
+    let resultRepairer: ResultRepairer
     let workerRequests: WorkerRequests
     let liveStats: LiveStatsRecorder
     let history: HistoryRecorder
@@ -29,9 +31,11 @@ final class NodeComponents: Sendable {
         ledgerWriter = LedgerWriter(context, recovered: stored.journal, payloads: stored.payloads)
         scrubber = DataScrubber(context, stored: stored)
         permitManager = PermitManager(context, storedView: stored.record.view)
-        slots = SlotPool(context, handlers: handlers, seed: random.next())
+        slots = SlotPool(context, seed: random.next())
+        attempts = AttemptRunner(context, handlers: handlers)
         registryActor = RegistryActor(context, candidate: ClusterID(high: random.next(), low: random.next()))
         results = ResultStore(context, files: stored.results)
+        resultRepairer = ResultRepairer(context)
         workerRequests = WorkerRequests(context, types: stored.workerTypes)
         liveStats = LiveStatsRecorder(context)
         history = HistoryRecorder(context, on: context.platform.history, recovered: stored.ledgers)
@@ -48,8 +52,10 @@ extension NodeContext {
     var scrubber: DataScrubber { components.scrubber }
     var permitManager: PermitManager { components.permitManager }
     var slots: SlotPool { components.slots }
+    var attempts: AttemptRunner { components.attempts }
     var registryActor: RegistryActor { components.registryActor }
     var results: ResultStore { components.results }
+    var resultRepairer: ResultRepairer { components.resultRepairer }
     var workerRequests: WorkerRequests { components.workerRequests }
     var liveStats: LiveStatsRecorder { components.liveStats }
     var history: HistoryRecorder { components.history }

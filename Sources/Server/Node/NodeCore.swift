@@ -151,9 +151,11 @@ package final class NodeCore: Sendable {
         await runOnEventLoop { [context] in
             context.registryActor.onLoop { $0.stop() }
             context.results.onLoop { $0.stop() }
+            context.resultRepairer.onLoop { $0.stop() }
             context.workerRequests.onLoop { $0.stop() }
             context.liveStats.onLoop { $0.stop() }
             context.slots.onLoop { $0.stop() }
+            context.attempts.onLoop { $0.stop() }
             context.permitManager.onLoop { $0.stop() }
             context.queue.onLoop { $0.stop() }
             context.views.onLoop { $0.stop() }

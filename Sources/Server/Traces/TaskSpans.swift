@@ -26,7 +26,7 @@ struct TaskSpans {
 
     static func isSampled(_ record: TaskRecord, by sampler: TraceSampler) -> Bool {
         // A workflow has no spans of its own, because only its tasks run.
-        record.status.isFinal && !record.spec.isWorkflow
+        record.status.isFinal && record.spec.kind.isCounted
             && sampler.shouldSample(record.id, parent: parentTraceContext(of: record))
     }
 

@@ -47,7 +47,7 @@ import Testing
         #expect(draft.steps[2].spec.dependencies.parents.count == 1)
         let ids = (1...4).map { TaskID(high: 1, low: $0) }
         let specs = draft.rootAndStepSpecs(ids: ids)
-        #expect(specs.count == 4 && specs[0].isWorkflow)
+        #expect(specs.count == 4 && specs[0].kind == .workflow)
         #expect(specs[1].dependencies.parents == [ids[2]])
         #expect(specs[3].dependencies.parents.first == ids[1])
         #expect(specs.dropFirst().allSatisfy { $0.workflow?.workflow == ids[0] && $0.workflow?.isStep == true })

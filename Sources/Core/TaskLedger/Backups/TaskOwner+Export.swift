@@ -113,7 +113,7 @@ private struct ExportPartBuilder {
             let record = ledger.primary.state[id]
         {
             guard
-                record.spec.isWorkflow
+                record.spec.kind == .workflow
                     ? addStepsWhileTheyFit(ofWorkflow: record, after: step, in: ledger)
                     : addTaskWhileItFits(record, withFilesAfter: step, in: ledger)
             else { return }
@@ -121,7 +121,7 @@ private struct ExportPartBuilder {
         var last = request.after.id
         while var record = ledger.primary.state.tasks.firstRecord(after: last) {
             last = record.id
-            if record.spec.isWorkflow {
+            if record.spec.kind == .workflow {
                 guard addEntryIfItFits(.workflowHeader(record)),
                     addStepsWhileTheyFit(ofWorkflow: record, after: nil, in: ledger)
                 else { return }
@@ -129,7 +129,7 @@ private struct ExportPartBuilder {
                 guard addEntryIfItFits(nil, at: .afterTask(record.id)) else { return }
             } else {
                 // A file that is incomplete, or separated from its task, becomes an ordinary file.
-                if record.spec.isExternalWait { record.spec.owningTask = nil }
+                if record.spec.kind.isCompletedExternally { record.spec.owningTask = nil }
                 guard addTaskWhileItFits(record, withFilesAfter: nil, in: ledger) else { return }
             }
         }

@@ -121,7 +121,7 @@ extension TaskOwner {
                 task.status.isFinal ? nil : ledgers[index].failureForRestoredTask(task, at: now, timestamp: timestamp)
             task.prepareForRestore(failingWith: failure, at: timestamp)
             appendRestoredEvent(for: task, inLedgerAt: index)
-            guard !task.spec.isReservation else {
+            guard task.spec.kind != .reservation else {
                 return ledgers[index].awaitsRestoredClaimantsUntil = now + Limits.restoredReservationGracePeriod
             }
             if task.spec.keyClaim != nil { ledgers[index].claims.recordRestore(of: task.id, at: now) }
@@ -239,7 +239,8 @@ extension OwnedLedger {
         }
         // An at-most-once task must fail, because it may have run since the backup was made. The exception is a task
         // whose start time is still in the future.
-        guard task.spec.delivery == .atMostOnce, !task.spec.isReservation, task.due.map({ $0 <= now }) ?? true else {
+        guard task.spec.delivery == .atMostOnce, task.spec.kind != .reservation, task.due.map({ $0 <= now }) ?? true
+        else {
             return nil
         }
         return TaskFailure(

@@ -64,8 +64,6 @@ extension TaskSpec {
         set { updateExtendedFields { $0.reservation = newValue } }
     }
 
-    public var isReservation: Bool { hasExtendedFields && reservation != nil }
-
     /// The task's `ordering_key`, wherever it is stored. Nil for a key that Apus has derived, as from `unique`.
     public var userOrderingKey: String? {
         (keyClaim?.orderingKey ?? orderingKey).flatMap { Self.isReserved(key: $0) ? nil : $0 }

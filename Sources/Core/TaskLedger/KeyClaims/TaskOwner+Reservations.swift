@@ -130,7 +130,7 @@ extension TaskOwner {
         guard let id = ledgers[index].primary.state.firstTask(withOrderingKey: key),
             let first = ledgers[index].primary.state[id]
         else { return nil }
-        if first.spec.isReservation { return first }
+        if first.spec.kind == .reservation { return first }
         guard first.dependencyState == .waiting, first.ordinal > 1 else { return nil }
         return ledgers[index].primary.state.firstTask(withOrderingKey: key) { $0.spec.reservation?.mayOvertake == true }
     }
@@ -149,7 +149,7 @@ extension TaskOwner {
     private func lastReservation(mergeableWith spec: TaskSpec, inLedgerAt index: Int) -> TaskRecord? {
         guard spec.unique != nil, let key = spec.orderingKey,
             let id = ledgers[index].primary.state.lastTask(withOrderingKey: key),
-            let last = ledgers[index].primary.state[id], last.spec.isReservation
+            let last = ledgers[index].primary.state[id], last.spec.kind == .reservation
         else { return nil }
         return last.visibleID == spec.reservation?.task ? nil : last
     }

@@ -37,7 +37,7 @@ public struct EvictionHistory: Sendable {
             recent[oldest] = nil
             raiseHighestEvictedID(to: oldest)
         }
-        if !record.spec.isWorkflow { counts[record.status.rawValue] &+= 1 }
+        if record.spec.kind.isCounted { counts[record.status.rawValue] &+= 1 }
     }
 
     /// Records that tasks up to `id` may have been evicted, and replaces the counts if they are given.

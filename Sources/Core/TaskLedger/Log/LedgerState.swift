@@ -98,7 +98,9 @@ public struct LedgerState: Sendable {
             if let binding = amendment.binding { keys.bind(binding, at: nil) }
             if let ordinal = amendment.ordinal { moveAheadInLane(id, ordinal: ordinal) }
         case .evicted(let id):
-            guard let record = tasks.remove(id, if: { $0.status.isFinal || $0.spec.isReservation }) else { return }
+            guard let record = tasks.remove(id, if: { $0.status.isFinal || $0.spec.kind == .reservation }) else {
+                return
+            }
             removeFromTotals(record)
             if record.status.isFinal {
                 evictions.recordEviction(of: record)
@@ -171,7 +173,7 @@ public struct LedgerState: Sendable {
         guard var record = tasks[id], record.status == .blocked, let key = record.spec.orderingKey else { return }
         let overtaken = lanes.firstTask(forOrderingKey: key)
         record.ordinal = ordinal
-        if record.spec.isReservation { record.isBlockedByOrderingKey = false }
+        if record.spec.kind == .reservation { record.isBlockedByOrderingKey = false }
         insert(record)
         if let overtaken { repairOrderingKeyBlocking(of: overtaken) }
     }
@@ -269,9 +271,9 @@ public struct LedgerState: Sendable {
         Self.updateSetMembership(
             of: id, in: &detached, wasMember: before.map { $0.fileBytes > 0 } ?? false,
             isMember: after.map { $0.fileBytes > 0 } ?? false)
-        if grouping.isReservation {
+        if grouping.kind == .reservation {
             reservationCount += (after == nil ? 0 : 1) - (before == nil ? 0 : 1)
-        } else if !grouping.isWorkflow {
+        } else if grouping.kind.isCounted {
             queues.applyTaskChange(of: id, inQueue: grouping.queue, from: before, to: after)
         }
     }

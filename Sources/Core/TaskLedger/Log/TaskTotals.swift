@@ -49,13 +49,11 @@ struct TaskTotals: Equatable {
 struct TaskGrouping {
     let queue: String
     let homeKey: String?
-    let isWorkflow: Bool
-    let isReservation: Bool
+    let kind: RecordKind
 
     init(_ record: borrowing TaskRecord) {
         queue = record.spec.queue
         homeKey = record.spec.homeKey
-        isWorkflow = record.spec.isWorkflow
-        isReservation = record.spec.isReservation
+        kind = record.spec.kind
     }
 }

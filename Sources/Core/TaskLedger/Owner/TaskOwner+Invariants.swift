@@ -13,7 +13,7 @@ extension TaskOwner {
             var queued: [String: Int] = [:]
             var leased: [TaskID] = []
             for record in state.tasks {
-                if !record.spec.isWorkflow, !record.spec.isReservation {
+                if record.spec.kind.isCounted {
                     depth[record.spec.queue, default: Array(repeating: 0, count: TaskStatus.allCases.count)][
                         Int(record.status.rawValue)] += 1
                 }
@@ -35,7 +35,7 @@ extension TaskOwner {
                     return "the claim of \(record.id) is not tracked correctly"
                 }
                 if record.status != .blocked,
-                    record.spec.isReservation || record.lacksClaimedKey && !record.status.isFinal
+                    record.spec.kind == .reservation || record.lacksClaimedKey && !record.status.isFinal
                 {
                     return "\(record.id) is \(record.status) without holding its key"
                 }

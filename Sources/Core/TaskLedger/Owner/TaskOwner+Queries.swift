@@ -11,6 +11,11 @@ extension TaskOwner {
 
     public func task(_ id: TaskID) -> TaskRecord? { ledgers.findTask(id) { $0 }?.value }
 
+    /// Returns the record that a client's request names. To clients, a hidden record does not exist.
+    public func clientTask(_ id: TaskID) -> TaskRecord? {
+        task(id).flatMap { $0.spec.kind.isVisibleToClients ? $0 : nil }
+    }
+
     /// Returns whether one of this node's ledgers has recently evicted the task.
     public func hasEvicted(_ id: TaskID) -> Bool { ledgers.contains { $0.primary.state.evictions.contains(id) } }
 

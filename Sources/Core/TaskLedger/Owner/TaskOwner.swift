@@ -129,7 +129,7 @@ public struct TaskOwner: ~Copyable, Sendable {
         if hasReservation { releaseReservedCapacity(for: specs) }
         guard let index = ledgers.firstIndex(where: \.isHome) else { throw .notAnOwner }
         if !hasReservation { try requireCapacity(for: specs, inLedgerAt: index) }
-        if let given, specs.first?.isWorkflow == true {
+        if let given, specs.first?.kind == .workflow {
             if ledgers[index].primary.state[given[0]] == nil {
                 acceptAtomically(
                     zip(given, specs).map { Acceptance(id: $0, spec: $1, at: now) }, inLedgerAt: index)
@@ -169,8 +169,7 @@ public struct TaskOwner: ~Copyable, Sendable {
 
     /// Starts the highest-ranked ready tasks while slots are free.
     ///
-    /// A task normally starts immediately. Some tasks start only after their lease is committed: for example, tasks
-    /// that are at-most-once, have a key or dependencies, were interrupted before, or were taken over in a failover.
+    /// A task normally starts immediately; `mustCommitLeaseBeforeStarting` has the exceptions.
     ///
     /// A task that was interrupted twice starts only when nothing else runs on this node, and no other task starts
     /// while it runs.
@@ -194,18 +193,9 @@ public struct TaskOwner: ~Copyable, Sendable {
             }
             let assignment = ledgers[index].makeAssignment(forNextAttemptOf: record)
             let lease = Lease(token: assignment.token, holder: me, at: timestamp, isStarted: true)
-            // These tasks start only after their lease is committed. All earlier ledger entries are then committed too,
-            // such as the entry that binds the task's key, and the outcome of the previous task with the same ordering
-            // key.
-            let waitsForCommit =
-                record.spec.delivery == .atMostOnce || record.interruptions > 0 || record.spec.homeShard != nil
-                || !record.spec.dependencies.isEmpty || record.spec.isDelivery
-                || ledgers[index].recovery.isInherited(record.id)
-                || record.rareFields != nil || record.spec.hasExtendedFields
-                || record.run > 1 && record.spec.workflow != nil || limitedKey(of: record.spec) != nil
-            self.appendEvent(
-                .leased(record.id, lease), inLedgerAt: index, afterCommit: waitsForCommit ? .start(assignment) : nil)
-            chargeLimits(forStartOf: record, inLedgerAt: index, at: now)
+            let waitsForCommit = mustCommitLeaseBeforeStarting(record, inLedgerAt: index)
+            appendLease(
+                lease, of: record, inLedgerAt: index, at: now, afterCommit: waitsForCommit ? .start(assignment) : nil)
             if !waitsForCommit { effects.append(.start(assignment)) }
             slots.occupySlot(isReserved: waitsForCommit)
             if isIsolated {
@@ -420,7 +410,7 @@ public struct TaskOwner: ~Copyable, Sendable {
     mutating func updateDerivedState(for record: TaskRecord, previousStatus before: TaskStatus?, inLedgerAt index: Int)
     {
         if record.spec.hasExtendedFields {
-            if record.spec.isReservation { return trackLane(of: record, inLedgerAt: index) }
+            if record.spec.kind == .reservation { return trackLane(of: record, inLedgerAt: index) }
             trackKeyClaim(of: record, inLedgerAt: index)
         }
         let after = record.status

@@ -197,7 +197,7 @@ public struct OrphanedCopy: Sendable {
         }
         if !areStepsKnown {
             if let part = record.spec.workflow, part.isStep { steps[part.workflow, default: []].append(record.id) }
-        } else if record.spec.isReservation {
+        } else if record.spec.kind == .reservation {
             // A waiting task repeats its claim at the key's new home, but only with its own payload.
             guard let task = record.taskOfCollectedPayloads(in: copy.id) else { return }
             let events = [.accepted(task)] + Self.outcomeEvents(of: TaskRecord(task), in: copy, at: now)
@@ -265,7 +265,7 @@ public struct OrphanedCopy: Sendable {
     /// The steps of groups follow in further items. A placeholder step stays unfinished until the last item, so that
     /// the workflow cannot finish without those steps.
     private func adoptionItems(ofWorkflow root: TaskRecord, in copy: LedgerCopy, at now: Timestamp) -> [Item] {
-        guard root.spec.isWorkflow else { return [] }
+        guard root.spec.kind == .workflow else { return [] }
         let events = Self.retryAnnouncement(of: root) + [.cancelled(root.id, at: root.finishedAt ?? now)]
         let cancellation =
             root.status == .cancelled || root.isCancelRequested && !root.status.isFinal

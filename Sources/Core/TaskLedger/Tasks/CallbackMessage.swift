@@ -15,7 +15,7 @@ struct CallbackMessage {
         bytes += "{\"url\":".utf8
         writeJSONString(url)
         bytes += ",\"message\":{\"type\":".utf8
-        writeJSONString("\(spec.isWorkflow ? "workflow" : "task").\(record.status.name)")
+        writeJSONString("\(spec.kind == .workflow ? "workflow" : "task").\(record.status.name)")
         writeJSONMember("timestamp", value: record.finishedAt)
         bytes += ",\"data\":{\"id\":".utf8
         writeJSONString(record.id.description)

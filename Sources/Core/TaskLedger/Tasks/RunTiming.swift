@@ -29,7 +29,7 @@ public struct RunTiming: Hashable, Sendable {
 extension TaskRecord {
     /// Returns the timing of this step's next run when its workflow is retried.
     func timingForWorkflowRetry(at now: Instant) -> RunTiming {
-        guard !spec.isExternalWait else { return RunTiming(expiry: responseWindow ?? spec.expiry) }
+        guard !spec.kind.isCompletedExternally else { return RunTiming(expiry: responseWindow ?? spec.expiry) }
         guard attempts == 0 else { return RunTiming() }
         let due = requestedStart.flatMap { $0 > now ? $0 : nil }
         return status == .expired ? RunTiming(due: due) : RunTiming(due: due, expires: expires, expiry: spec.expiry)

@@ -94,6 +94,7 @@ extension TaskSpec {
     /// Whether the payload must stay in memory, because the ledger itself parses it or merges it with others.
     public var needsPayloadInMemory: Bool {
         type == Self.nestedType
-            || hasExtendedFields && (unique?.onRepeat == .append || isReservation || keyClaim?.mergesPayloads == true)
+            || hasExtendedFields
+                && (unique?.onRepeat == .append || reservation != nil || keyClaim?.mergesPayloads == true)
     }
 }

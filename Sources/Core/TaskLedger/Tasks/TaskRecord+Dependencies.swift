@@ -121,7 +121,7 @@ extension TaskRecord {
     /// Whether the owner must now set this task's expiry time. True for a task that a client completes, once its
     /// dependencies are satisfied and its timeout has not yet been converted to a deadline.
     var needsExpiryTime: Bool {
-        status == .blocked && expires == nil && spec.expiry != nil && spec.isExternalWait
+        status == .blocked && expires == nil && spec.expiry != nil && spec.kind.isCompletedExternally
             && dependencyState == .satisfied
     }
 }

@@ -15,7 +15,7 @@ extension TaskRecord {
     /// Whether the task is blocked for a reason other than its dependencies or its ordering key. Such a task waits for
     /// a client, a step group or a claimed key, is suspended, or is a reservation or a workflow's root record.
     var staysBlocked: Bool {
-        spec.isExternalWait || spec.isWorkflow || isSuspended || awaitsGroup || lacksClaimedKey || spec.isReservation
+        !spec.kind.isRunnable || isSuspended || awaitsGroup || lacksClaimedKey
     }
 
     /// When a blocked task stops waiting and continues without the missing outcomes. Nil if the wait has no timeout.

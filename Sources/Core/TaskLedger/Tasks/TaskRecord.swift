@@ -105,7 +105,7 @@ public struct TaskRecord: Hashable, Sendable {
     /// until the outcome may be shown. The copy only approximates the task's earlier state.
     public var withoutOutcome: TaskRecord {
         var copy = self
-        copy.status = spec.isWorkflow || spec.isExternalWait || lacksClaimedKey ? .blocked : .pending
+        copy.status = spec.kind.isRunnable && !lacksClaimedKey ? .pending : .blocked
         copy.finishedAt = nil
         copy.result = nil
         copy.failure = nil
@@ -115,7 +115,7 @@ public struct TaskRecord: Hashable, Sendable {
     }
 
     /// Whether the outcome comes from a client or from a duplicate, so that `finalToken` belongs to no attempt.
-    public var finishesWithoutAttempt: Bool { spec.isExternalWait || mergedInto != nil }
+    public var finishesWithoutAttempt: Bool { spec.kind.isCompletedExternally || mergedInto != nil }
 
     /// The executor to show to users. For a merged task, `worker` is only the node that copied the outcome.
     public var displayedWorker: NodeName? { mergedInto == nil ? worker : nil }
@@ -131,7 +131,7 @@ public struct TaskRecord: Hashable, Sendable {
     var hasUnreportedLease: Bool { unstartedLeases > returnedLeases }
 
     /// Whether the task has failed permanently, and can be inspected and retried.
-    var isDeadLetter: Bool { status == .failed && !spec.isWorkflow }
+    var isDeadLetter: Bool { status == .failed && spec.kind.isCounted }
 
     /// Whether a retryable failure of the current attempt leads to another attempt.
     var hasRetriesLeft: Bool { failures < spec.retry.maxRetries && spec.delivery == .atLeastOnce }
@@ -151,7 +151,7 @@ public struct TaskRecord: Hashable, Sendable {
 
     /// Whether the task represents a signal that was sent or a file that was uploaded, and holds that value as its
     /// result.
-    var isStoredValue: Bool { status == .completed && spec.storesValue }
+    var isStoredValue: Bool { status == .completed && spec.kind.storesValue }
 
     /// Whether the task was interrupted so often that it may be crashing its nodes, and must therefore run alone on a
     /// node.
@@ -241,7 +241,7 @@ public struct TaskRecord: Hashable, Sendable {
             break
         case .restored, .logsAttached: break
         case .retried(_, let run, _, let at, _):
-            guard spec.isWorkflow, run == self.run &+ 1 else { return }
+            guard spec.kind == .workflow, run == self.run &+ 1 else { return }
             self.run = run
             history.append(TaskHistory.Entry(kind: .retried, at: at, run: run))
             isRestartingSteps = true
@@ -256,7 +256,7 @@ public struct TaskRecord: Hashable, Sendable {
         case .released(_, let at):
             if isSuspended {
                 resumeFromSuspension(at: at)
-            } else if spec.isWorkflow {
+            } else if spec.kind == .workflow {
                 isRestartingSteps = false
             } else {
                 stopWaitingForStepGroup(at: at)
@@ -407,9 +407,9 @@ public struct TaskRecord: Hashable, Sendable {
         result = nil
         failure = nil
         failedBy = nil
-        if rareFields != nil || spec.isWorkflow {
+        if rareFields != nil || spec.kind == .workflow {
             let completed = awaited.filter { $0.outcome?.end == .completed }
-            updateRareFields { [isWorkflow = spec.isWorkflow] in
+            updateRareFields { [isWorkflow = spec.kind == .workflow] in
                 $0 = RareFields(awaited: completed, isRestartingSteps: isWorkflow)
             }
         }

@@ -1,6 +1,6 @@
 public import ApusPrimitives
 
-/// Task fields that Apus 1.1 nodes cannot read. They are written only when the view's feature level allows it.
+/// The task fields for deduplication, signals and step groups, and the task types that Apus reserves.
 extension TaskSpec {
     /// A dependency on a signal by name, before the name has been resolved to the task that represents the signal.
     /// Never stored in a ledger.
@@ -61,7 +61,7 @@ extension TaskSpec {
 
     /// Whether the task is accepted as `blocked` even without dependencies.
     public var startsBlocked: Bool {
-        isExternalWait || isWorkflow || hasExtendedFields && (join?.group != nil || keyClaim != nil || isReservation)
+        !kind.isRunnable || hasExtendedFields && (join?.group != nil || keyClaim != nil)
     }
 
     /// The workflow's plan, or nil if the task is not a workflow.
@@ -96,12 +96,6 @@ extension TaskSpec {
     ]
     public static let signalQueue = "signals"
     public static let fileQueue = "files"
-
-    public var isExternalWait: Bool { type == Self.waitType }
-    public var isSignal: Bool { isExternalWait && unique != nil }
-    /// Whether the task represents a signal or an uploaded file. The ledger keeps the result of such a task for the
-    /// whole `resultTTL`.
-    public var storesValue: Bool { isExternalWait && (unique != nil || queue == Self.fileQueue && workflow == nil) }
 
     /// Returns the spec of the task that represents a signal. That task is created when the signal is first awaited or
     /// sent.

@@ -32,7 +32,7 @@ extension TaskSpec {
     /// The status that a task has right after its owner accepts it. The value is derived from the spec alone, so it
     /// ignores whether earlier tasks with the same ordering key block the task.
     public var initialStatus: TaskStatus {
-        !dependencies.isEmpty || startsBlocked && !isWorkflow ? .blocked : delay > 0 ? .scheduled : .pending
+        !dependencies.isEmpty || startsBlocked && kind != .workflow ? .blocked : delay > 0 ? .scheduled : .pending
     }
 
     /// Indicates which workflow has compensation tasks that may undo a step: the step's own workflow or an outer one.
@@ -86,7 +86,7 @@ extension TaskSpec {
     }
 
     /// The `apus.workflow` task that started this nested workflow, or nil if the task is not a nested workflow.
-    public var startingTask: TaskID? { isWorkflow ? idempotency?.startingTask : nil }
+    public var startingTask: TaskID? { kind == .workflow ? idempotency?.startingTask : nil }
 }
 
 extension TaskSpec.Idempotency {

@@ -92,7 +92,7 @@ public struct TaskSpec: Hashable, Sendable {
         var relations = Boxed<Relations>()
     }
 
-    /// The fields that Apus 1.1 nodes cannot read. These fields have their own heap box, because most tasks allocate
+    /// The fields for deduplication, signals, step groups and key claims. They have their own heap box, because most tasks allocate
     /// the `OptionalFields` box and would otherwise pay for them. (That box holds the idempotency key, which client
     /// libraries always set.)
     struct ExtendedFields: Boxable {

@@ -123,9 +123,6 @@ public struct WorkflowPart: Hashable, Sendable {
 }
 
 extension TaskSpec {
-    /// Whether the spec is a workflow's root record instead of a runnable task.
-    public var isWorkflow: Bool { if case .root? = workflow?.role { true } else { false } }
-
     /// The metadata key under which a task stores the topic name, if the task was created for a published message. The
     /// subscription name is stored under `subscriptionLabel`.
     public static let topicLabel = "topic"

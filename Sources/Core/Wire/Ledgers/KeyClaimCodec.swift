@@ -91,7 +91,7 @@ extension ByteReader {
             },
             reservations: try readArray(upTo: Bound.claims.count, "reservations") { reader throws(WireError) in
                 let spec = try reader.readTaskSpec()
-                guard spec.isReservation, spec.orderingKey != nil else { throw .invalid("reservation") }
+                guard spec.kind == .reservation, spec.orderingKey != nil else { throw .invalid("reservation") }
                 return spec
             })
     }

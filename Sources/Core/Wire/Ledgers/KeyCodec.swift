@@ -165,7 +165,7 @@ extension ByteReader {
         let request = KeyedRequest(
             home: try readLedgerID(),
             ids: try readTaskIDs(upTo: Limits.batchTasks, "ids"),
-            isResend: try readArray(upTo: Limits.batchTasks, "repetitions") { reader throws(WireError) in
+            isResend: try readArray(upTo: Limits.batchTasks, "resend flags") { reader throws(WireError) in
                 try reader.readBool()
             },
             specs: try readTaskSpecs(upTo: Limits.batchTasks, "tasks"))

@@ -17,12 +17,12 @@ extension ByteWriter {
         }
         if spec.plan?.pausesOnFailure == true { writeField(21, isEssential: true) { $0.writeBool(true) } }
         writeField(22, spec.addedBy) { $0.writeTaskID($1) }
-        if spec.workflow != nil || !spec.dependencies.isEmpty || spec.isExternalWait {
+        if spec.workflow != nil || !spec.dependencies.isEmpty || spec.kind.isCompletedExternally {
             writeField(23, spec.saga) { $0.writeUInt8($1.rawValue) }
             writeField(24, spec.signalParents, unlessEqualTo: []) { $0.writeSignalParents($1) }
         }
         if spec.isRoutedByFairnessKey { writeField(25, isEssential: true) { $0.writeBool(true) } }
-        if spec.isExternalWait {
+        if spec.kind.isCompletedExternally {
             writeField(26, spec.owningTask) { writer, owner in
                 writer.writeTaskID(owner.id)
                 writer.writeOptional(owner.workflow) { $0.writeTaskID($1) }
@@ -35,7 +35,9 @@ extension ByteWriter {
                 writeField(28, isEssential: true) { $0.writeReservation(reservation) }
             }
         }
-        if spec.isExternalWait, spec.owningTask?.shard.isOrdering == true { writeField(29) { $0.writeBool(true) } }
+        if spec.kind.isCompletedExternally, spec.owningTask?.shard.isOrdering == true {
+            writeField(29) { $0.writeBool(true) }
+        }
     }
 
     private mutating func writeSignalParents(_ values: [SignalParent]) {
@@ -194,7 +196,7 @@ extension ByteReader {
         }
         unique.maxDelayMilliseconds = try readOptionalPeriodMilliseconds("longest delay")
         unique.size = try readOptional { reader throws(WireError) in
-            UInt32(try reader.readBoundedVarint(upTo: UInt64(Limits.appendedPayloads), "gathered payloads"))
+            UInt32(try reader.readBoundedVarint(upTo: UInt64(Limits.appendedPayloads), "appended payloads"))
         }
         unique.window = try readVarint()
         unique.count = try readCounter("merged submissions")

@@ -31,7 +31,7 @@ extension ByteReader {
         record.lease = try readOptional { reader throws(WireError) in try reader.readLease() }
         record.run = try readCounter("run")
         record.attempts = try readCounter("attempts")
-        record.unstartedLeases = try readCounter("idle leases")
+        record.unstartedLeases = try readCounter("unstarted leases")
         record.failures = try readCounter("failures")
         record.interruptions = try readCounter("interruptions")
         record.isCancelRequested = try readBool()

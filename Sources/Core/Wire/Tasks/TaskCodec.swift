@@ -347,7 +347,7 @@ extension ByteReader {
         case 3: record.lease = try readLease()
         case 4: record.run = try readCounter("run")
         case 5: record.attempts = try readCounter("attempts")
-        case 6: record.unstartedLeases = try readCounter("idle leases")
+        case 6: record.unstartedLeases = try readCounter("unstarted leases")
         case 7: record.failures = try readCounter("failures")
         case 8: record.interruptions = try readCounter("interruptions")
         case 9: record.isCancelRequested = try readBool()
@@ -370,7 +370,7 @@ extension ByteReader {
         case 41: record.returnedLeases = try readCounter("returned leases")
         case 25: record.checkpoint = try readCheckpoint()
         case 26: record.progress = try readTaskProgress()
-        case 27: record.interruptionsBeforeProgress = try readCounter("excused interruptions")
+        case 27: record.interruptionsBeforeProgress = try readCounter("interruptions before progress")
         default: return try readRareFieldIfKnown(number: number, into: &record)
         }
         return true

@@ -93,7 +93,9 @@ extension ByteReader {
     }
 
     private mutating func readCallbackOccasion() throws(WireError) -> WorkflowPlan.Occasion {
-        guard let occasion = WorkflowPlan.Occasion(rawValue: try readUInt8()) else { throw .invalid("occasion") }
+        guard let occasion = WorkflowPlan.Occasion(rawValue: try readUInt8()) else {
+            throw .invalid("trigger of a callback")
+        }
         return occasion
     }
 
@@ -127,7 +129,7 @@ extension ByteReader {
             try reader.readAcceptance()
         }
         guard let first = all.first, let workflow = first.spec.workflow?.workflow,
-            first.spec.workflow?.isStep == true || first.spec.isWorkflow && first.id == workflow,
+            first.spec.workflow?.isStep == true || first.spec.kind == .workflow && first.id == workflow,
             all.allSatisfy({ $0.spec.workflow?.workflow == workflow }),
             all.dropFirst().allSatisfy({ $0.spec.workflow?.isStep == true })
         else { throw .invalid("tasks of a workflow") }
@@ -157,7 +159,7 @@ extension ByteReader {
     }
 
     mutating func readFinalStatus() throws(WireError) -> TaskStatus {
-        guard let status = TaskStatus(rawValue: try readUInt8()), status.isFinal else { throw .invalid("end") }
+        guard let status = TaskStatus(rawValue: try readUInt8()), status.isFinal else { throw .invalid("final status") }
         return status
     }
 

@@ -215,7 +215,7 @@ extension ByteReader {
                 let id = try reader.readUInt64()
                 let code = try reader.readUInt8()
                 if code == 0 { return AppliedChange(id: id) }
-                guard let rejection = SettingsRejection(rawValue: code) else { throw .invalid("refusal of a change") }
+                guard let rejection = SettingsRejection(rawValue: code) else { throw .invalid("rejection of a change") }
                 return AppliedChange(id: id, rejection: rejection)
             })
         try readFields { (reader, number) throws(WireError) in

@@ -1,4 +1,5 @@
 import ApusAPIModel
+import ApusAPIReports
 import ApusHistory
 import ApusPrimitives
 import ApusService
@@ -169,8 +170,8 @@ extension Limits {
 
 extension Schemas {
     static let historySchemas: [String: JSONValue] = [
-        "Past": metricsHistory,
+        "Past": MetricsHistoryDocument.objectSchema,
         "HistoryAnswer": ["anyOf": [reference(toSchema: "History"), reference(toSchema: "Past")]],
-        "EndedTasks": archivePage,
+        "EndedTasks": ArchivePageDocument.objectSchema,
     ]
 }

@@ -48,7 +48,7 @@ extension TaskSnapshot {
     /// Whether this task is waiting for a client to complete or fail it through the API. False for internal `apus.wait`
     /// tasks, which represent signals, files, or the parts of a workflow that have not been submitted yet.
     fileprivate var isAwaitingApproval: Bool {
-        guard status == .blocked, spec.isExternalWait, !spec.storesValue, !spec.isGate else { return false }
+        guard status == .blocked, spec.kind == .approval else { return false }
         let needed = min(Int(spec.dependencies.needed ?? .max), parents.count)
         let completed = parents.count { $0?.end == .completed }
         return completed >= needed || spec.dependencies.onFailure == .run && parents.allSatisfy { $0 != nil }

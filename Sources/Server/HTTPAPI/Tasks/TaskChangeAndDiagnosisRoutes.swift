@@ -92,7 +92,7 @@ extension API {
         where task.spec.isDelivery || [TaskSpec.backupType, TaskSpec.messageMoveType].contains(task.spec.type):
             throw Problem.invalid(
                 at: "/payload", "cannot be changed for a task of type \(task.spec.type); retry without a payload")
-        case .found(let task) where task.spec.isWorkflow:
+        case .found(let task) where task.spec.kind == .workflow:
             throw Problem.invalid(
                 at: "/payload",
                 "cannot be changed because \(id) is a workflow; set the payloads of its steps with POST /api/workflows/\(id)/retry"
@@ -158,7 +158,7 @@ extension API {
                 id: id)
         case .superseded:
             let successor =
-                task?.spec.isSignal == true
+                task?.spec.kind == .signal
                 ? "a newer task for the same signal replaced it"
                 : task?.spec.unique != nil
                     ? "a newer submission with the same deduplication key replaced it"
@@ -228,7 +228,7 @@ extension API {
             var diagnosis = try await service.tasks.diagnosis(of: id)
             // The explanation may name other tasks. Listing them needs the `read` scope, unless the explained task is a
             // workflow: a caller that can read a workflow may also list its steps.
-            let mayList = diagnosis.task.spec.isWorkflow || caller?.token.scopes.implied.contains(.read) ?? true
+            let mayList = diagnosis.task.spec.kind == .workflow || caller?.token.scopes.implied.contains(.read) ?? true
             if case let token = restrictedToken, token != nil || !mayList {
                 diagnosis.explanation = diagnosis.explanation.redacted(mayListTasks: mayList) { task in
                     guard let token else { return true }

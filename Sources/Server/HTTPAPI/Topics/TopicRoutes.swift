@@ -212,7 +212,8 @@ extension API {
         // fail, and the other subscribers would not get that message either.
         let types = service.taskTypes.names
         if let type = task.requiredTypes.first(where: {
-            !types.contains($0) && $0 != TaskSpec.nestedType && ($0 != TaskSpec.waitType || task.isExternalWait)
+            !types.contains($0) && $0 != TaskSpec.nestedType
+                && ($0 != TaskSpec.waitType || task.kind.isCompletedExternally)
         }) {
             throw Problem.unknownTaskType(
                 type, closestMatch: nearestName(to: type, among: types),
@@ -245,8 +246,8 @@ extension Operation.Parameter {
 
 extension Schemas {
     static let topicSchemas: [String: JSONValue] = [
-        "NewSubscription": newSubscription, "Subscription": subscription,
-        "Subscriptions": object(["subscriptions": array(reference(toSchema: "Subscription"))]), "Message": message,
+        "NewSubscription": newSubscription, "Subscription": SubscriptionDocument.objectSchema,
+        "Subscriptions": SubscriptionsDocument.objectSchema, "Message": message,
         "Published": published,
     ]
 

@@ -103,7 +103,7 @@ extension WorkflowParser {
             if task.group != nil {
                 reportError(atJSONPointer: task.pointer + "/group", detail: "cannot be combined with \"after_group\"")
             }
-            if task.spec?.isExternalWait == true {
+            if task.spec?.kind.isCompletedExternally == true {
                 reportError(
                     atJSONPointer: task.pointer + "/after_group",
                     detail:

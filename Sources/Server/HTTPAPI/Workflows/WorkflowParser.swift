@@ -439,7 +439,7 @@ struct WorkflowParser {
             type: spec.type, payload: spec.payload, priority: spec.priority, queue: spec.queue, retry: spec.retry,
             timeout: spec.timeout, delivery: spec.delivery, resultTTL: spec.resultTTL, fairnessKey: spec.fairnessKey)
         plain.keyClaim = spec.keyClaim
-        guard !spec.isExternalWait else {
+        guard !spec.kind.isCompletedExternally else {
             reportError(
                 atJSONPointer: pointer + "/task_type",
                 detail: "cannot be \(TaskSpec.waitType) in a compensation or an on_success, on_failure or always task")

@@ -5,7 +5,7 @@ import ApusService
 extension Schemas {
     static let workflowSchemas: [String: JSONValue] = [
         "Workflow": workflow, "WorkflowTask": workflowTask, "AcceptedWorkflow": acceptedWorkflow,
-        "WorkflowState": workflowState, "WorkflowList": workflowList, "MoreTasks": moreTasks,
+        "WorkflowState": workflowState, "WorkflowList": WorkflowListDocument.objectSchema, "MoreTasks": moreTasks,
         "ExtendedWorkflow": extendedWorkflow, "WorkflowGraph": WorkflowGraphDocument.objectSchema,
     ]
 

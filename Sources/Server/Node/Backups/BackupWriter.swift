@@ -166,7 +166,7 @@ extension JSONWriter {
 
 extension BackupEntry {
     /// Whether the entry holds a task's place at the home of its key. Counts that users see exclude such entries.
-    var isReservation: Bool { record?.spec.isReservation == true }
+    var isReservation: Bool { record?.spec.kind == .reservation }
 
     /// Whether the entry is an unfinished backup task. Such a task is neither exported nor restored, because it would
     /// back up the restored cluster to the destination of the original cluster.

@@ -186,12 +186,12 @@ extension BackupEntry {
     fileprivate var isConsistent: Bool {
         switch self {
         case .key: true
-        case .task(let record): !record.spec.isWorkflow && !record.isBeingRestored
+        case .task(let record): record.spec.kind != .workflow && !record.isBeingRestored
         case .step(let record):
-            !record.spec.isWorkflow && !record.isBeingRestored
+            record.spec.kind != .workflow && !record.isBeingRestored
                 && record.spec.workflow?.workflow ?? record.spec.owningTask?.workflow != nil
-        case .workflowHeader(let record): record.spec.isWorkflow
-        case .workflowTrailer(let id, let record): record.map { $0.id == id && $0.spec.isWorkflow } ?? true
+        case .workflowHeader(let record): record.spec.kind == .workflow
+        case .workflowTrailer(let id, let record): record.map { $0.id == id && $0.spec.kind == .workflow } ?? true
         }
     }
 }

@@ -45,7 +45,7 @@ extension ViewDriver {
         }
         node.queue.onLoop { $0.install(view, after: previous) }
         node.slots.onLoop { $0.install(view) }
-        node.results.onLoop { $0.install(view, after: previous) }
+        node.resultRepairer.onLoop { $0.install(view, after: previous) }
         node.history.onLoop { $0.handleViewChange() }
         node.workerRequests.onLoop { $0.handleViewInstalled() }
         updatePeerConnections(for: node.membership.onLoop { $0.members })

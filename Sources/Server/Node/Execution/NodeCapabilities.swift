@@ -44,7 +44,7 @@ extension TaskKind {
 extension NodeContext {
     func announceCapabilities(to peer: NodeID) {
         let own = NodeCapabilities(
-            types: slots.taskTypes, queues: configuration.servedQueues, zone: configuration.zone ?? "",
+            types: attempts.taskTypes, queues: configuration.servedQueues, zone: configuration.zone ?? "",
             announcedLevel: Limits.featureLevel)
         rpc.notify(.capabilities, own, to: peer)
     }

@@ -52,7 +52,7 @@ extension ErrorCause {
 extension ArchiveEntry {
     /// Creates the archive entry of a finished task. Returns nil for an unfinished task or a workflow.
     init?(_ record: TaskRecord) {
-        guard record.status.isFinal, let end = record.finishedAt, !record.spec.isWorkflow else { return nil }
+        guard record.status.isFinal, let end = record.finishedAt, record.spec.kind.isCounted else { return nil }
         self.init(
             Key(finishedAt: end, id: record.id), status: record.status.rawValue, taskType: record.spec.type,
             queue: record.spec.queue)

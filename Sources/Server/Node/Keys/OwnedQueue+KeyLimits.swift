@@ -21,7 +21,7 @@ extension NodeContext {
             else { return nil }
             return Int(member.load.freeSlots)
         }
-        if slots.hasHandler(forTaskType: kind.type), kind.runsOnNode(serving: configuration.servedQueues) {
+        if attempts.hasHandler(forTaskType: kind.type), kind.runsOnNode(serving: configuration.servedQueues) {
             freeSlots.append(localFreeSlots)
         }
         return freeSlots.max().map { $0 > 0 ? .idle : .busy } ?? .absent

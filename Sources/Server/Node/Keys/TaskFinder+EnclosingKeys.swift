@@ -19,7 +19,7 @@ extension TaskFinder {
             }
             let held = task.heldOrAwaitedKey?.orderingKey ?? ""
             if keys.contains(where: { ExactText.haveSameBytes($0, held) }) { return true }
-            next = task.spec.isWorkflow ? task.spec.startingTask : task.spec.workflow?.workflow
+            next = task.spec.kind == .workflow ? task.spec.startingTask : task.spec.workflow?.workflow
         }
         return false
     }

@@ -26,7 +26,7 @@ final class HealthMonitor {
     /// Returns the current warning texts of each kind. Nil texts are ignored.
     func warningTextsByKind(on queue: isolated OwnedQueue) -> [(HealthWarning.Kind, [String?])] {
         let results = (
-            full: node.results.onLoop { $0.warnings }, short: node.results.onLoop { $0.replicationWarnings() }
+            full: node.results.onLoop { $0.warnings }, short: node.resultRepairer.onLoop { $0.replicationWarnings() }
         )
         let registry = node.registryActor.onLoop { $0.isConnected == false ? $0.problem ?? "no response" : nil }
         let workers = node.workerPresence.snapshots(at: node.now)
@@ -109,7 +109,7 @@ final class HealthMonitor {
     /// Returns a warning if tasks of built-in types are waiting in queues that no node serves, otherwise nil.
     private func unservedQueuesWarning(on queue: isolated OwnedQueue) -> String? {
         guard let served = node.queuesServedByNodes else { return nil }
-        let types = Set(node.slots.taskTypes).subtracting(TaskSpec.typesRunInAnyQueue)
+        let types = Set(node.attempts.taskTypes).subtracting(TaskSpec.typesRunInAnyQueue)
         let unserved = queue.owner.queuesWithReadyTasks(ofTypes: types).subtracting(served).indexSorted()
         guard let first = unserved.first else { return nil }
         return

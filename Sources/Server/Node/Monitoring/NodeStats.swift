@@ -86,7 +86,7 @@ extension OwnedQueue {
             storage: NodeStats.Storage(
                 journal: node.ledgerWriter.onLoop { $0.status },
                 syncTimes: node.ledgerWriter.onLoop { $0.journal.syncTimes },
-                underReplicatedResults: node.results.onLoop { $0.underReplicatedCount },
+                underReplicatedResults: node.resultRepairer.onLoop { $0.underReplicatedCount },
                 resultCapacity: node.results.onLoop { $0.capacity }),
             registry: NodeStats.Registry(
                 isConnected: node.registryActor.onLoop { $0.isConnected },

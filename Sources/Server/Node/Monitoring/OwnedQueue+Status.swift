@@ -28,7 +28,7 @@ extension OwnedQueue {
                 NodeStatus.Slot(
                     index: UInt32(run.slot), task: run.assignment.id, taskType: run.assignment.spec.type,
                     queue: run.assignment.spec.queue, ledger: run.assignment.ledger, since: run.startedAt)
-            }, taskTypes: slots.taskTypes, completed: totals.completed, failed: totals.failed,
+            }, taskTypes: node.attempts.taskTypes, completed: totals.completed, failed: totals.failed,
             duplicatesDiscarded: owner.counters.duplicatesDiscarded, stolen: slots.onLoop { $0.stolenCount },
             unwrittenResults: node.registry.storesResults ? UInt64(owner.unwrittenCount) : 0,
             isRegistryConnected: node.registryActor.onLoop { $0.isConnected },
@@ -64,7 +64,7 @@ extension OwnedQueue {
             status.ledgers[index].counts = owner.ledgerCopy(of: ledger.id)?.state.counts ?? TaskCounts()
         }
         status.featureLevel = Limits.featureLevel
-        status.isRepairingResults = node.results.onLoop { $0.underReplicatedCount } > 0
+        status.isRepairingResults = node.resultRepairer.onLoop { $0.underReplicatedCount } > 0
         status.isDebugBuild = node.configuration.isDebugBuild
         status.newTypes = node.workerRequests.onLoop { $0.newTypes }
         status.registryProblem = node.registryActor.onLoop { $0.problem }

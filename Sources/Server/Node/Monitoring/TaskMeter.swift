@@ -188,10 +188,8 @@ struct TaskMeter: Sendable {
         }
     }
 
-    // Workflows are not counted, because they belong to no queue and never run.
-
     private mutating func countAcceptedTask(_ acceptance: Acceptance) {
-        guard !acceptance.spec.isWorkflow, !acceptance.spec.isReservation else { return }
+        guard acceptance.spec.kind.isCounted else { return }
         queues[counterIndex(ofQueue: acceptance.spec.queue)].accepted += 1
         totals.accepted += 1
         recent.update(queue: acceptance.spec.queue, at: now) { $0.arrivals += 1 }
@@ -199,7 +197,7 @@ struct TaskMeter: Sendable {
     }
 
     private mutating func countFinishedTask(_ record: TaskRecord, status: TaskStatus) {
-        guard !record.spec.isWorkflow else { return }
+        guard record.spec.kind.isCounted else { return }
         queues[counterIndex(ofQueue: record.spec.queue)].ended[Int(status.rawValue)] += 1
         if status == .completed { totals.completed += 1 }
         if status == .failed { totals.failed += 1 }

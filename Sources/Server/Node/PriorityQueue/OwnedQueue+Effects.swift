@@ -49,7 +49,7 @@ extension OwnedQueue {
             // Flush the outgoing messages, which include the new leases, before the tasks start. If a task crashes this
             // process before its lease commits, peers then still know that the task was running.
             if node.platform.suspects != nil,
-                starts.contains(where: { node.slots.isolableTypes.contains($0.spec.type) })
+                starts.contains(where: { node.attempts.isolableTypes.contains($0.spec.type) })
             {
                 node.transport.flush()
             }

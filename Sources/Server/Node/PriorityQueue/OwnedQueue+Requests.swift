@@ -34,7 +34,7 @@ extension OwnedQueue {
             return completion(.failure(.full))
         }
         do throws(OwnerRejection) {
-            guard specs.count <= Limits.acceptedPerTurn || specs[0].isWorkflow else {
+            guard specs.count <= Limits.acceptedPerTurn || specs[0].kind == .workflow else {
                 let made = try owner.reserveCapacityAndIDs(
                     for: specs, microsecondsSinceEpoch: node.scheduler.microsecondsSince1970)
                 batches.enqueueBatch(specs, ids: ids ?? made, ledger: owner.home, completion: completion)
@@ -136,7 +136,7 @@ extension OwnedQueue {
     // MARK: Lookup and cancellation
 
     func lookUpTask(_ id: TaskID, waitingUpTo timeout: Duration, reply: @escaping @Sendable (LookupReply) -> Void) {
-        guard let record = owner.task(id), !record.spec.isReservation else {
+        guard let record = owner.clientTask(id) else {
             if isAuthoritative, owner.hasEvicted(id) { return reply(.evicted) }
             if node.replicas.onLoop({ $0.isRecoveringTask(id) }) { return reply(.unsettled) }
             return reply(.unknown(viewNumber: servesAllAssignedLedgers ? view?.number ?? 0 : 0))

@@ -53,7 +53,7 @@ extension OwnedQueue {
         var starts: [OwnerEffect] = []
         owner.startReadyTasks(at: node.now, timestamp: node.timestamp, into: &starts)
         for case .start(let assignment) in starts
-        where !assignment.spec.hasUsablePayload || !slots.runsInline(assignment.spec) {
+        where !assignment.spec.hasUsablePayload || !node.attempts.runsInline(assignment.spec) {
             // This task does not run inline and might crash the process. Run the dispatch phase now, which sends the
             // task's lease to the secondaries before starting the task.
             effects += starts

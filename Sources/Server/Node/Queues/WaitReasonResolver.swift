@@ -21,7 +21,7 @@ struct WaitReasonResolver: Sendable {
     func unservedKinds(among kinds: Set<TaskKind>) async -> Set<TaskKind> {
         let servedQueues = node.configuration.servedQueues
         let others = kinds.filter {
-            !node.slots.hasHandler(forTaskType: $0.type) || !$0.runsOnNode(serving: servedQueues)
+            !node.attempts.hasHandler(forTaskType: $0.type) || !$0.runsOnNode(serving: servedQueues)
         }
         return others.isEmpty ? [] : unservedKinds(among: others, from: await node.fanOut.collectStatuses())
     }

@@ -102,7 +102,7 @@ final class OutcomeWriter {
     /// Returns true if the task is not a workflow.
     private func areWorkflowStepsIndexed(for id: TaskID) -> Bool {
         node.queue.onLoop { queue in
-            queue.owner.task(id)?.spec.isWorkflow != true || queue.owner.workflowRecords(forRoot: id) != nil
+            queue.owner.task(id)?.spec.kind != .workflow || queue.owner.workflowRecords(forRoot: id) != nil
         }
     }
 
@@ -200,7 +200,7 @@ final class OutcomeWriter {
         } else {
             snapshot.markResultLost()
         }
-        guard record.spec.isWorkflow,
+        guard record.spec.kind == .workflow,
             let workflow = node.queue.onLoop({ $0.snapshot(ofWorkflow: record.id) })
         else {
             let size = 1024 + record.cost + (result?.byteCount ?? 0)

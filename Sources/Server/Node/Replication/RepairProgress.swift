@@ -70,7 +70,7 @@ extension NodeContext {
 
 extension OwnedQueue {
     fileprivate func repairStatus(for caller: NodeName) -> RepairStatus {
-        let results = node.results.onLoop { $0.countResultsToRepair(storedOnlyOn: caller) }
+        let results = node.resultRepairer.onLoop { $0.countResultsToRepair(storedOnlyOn: caller) }
         return RepairStatus(
             underReplicatedResults: UInt64(results.underReplicated),
             isReady: notReadyReason == nil && !node.startupReadiness.isWaiting(at: node.now),

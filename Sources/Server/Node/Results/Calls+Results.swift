@@ -47,8 +47,8 @@ extension Call {
 
     /// Notifies the node that owns a task that a replica of the task's large result is corrupt or missing.
     static var reportBadReplica: Call<ResultID, Void> {
-        .init(.reportBadReplica, from: .members, .resultID, .none, by: \.results) { results, id, _ in
-            results.scheduleVerification(ofResult: id)
+        .init(.reportBadReplica, from: .members, .resultID, .none, by: \.resultRepairer) { repairer, id, _ in
+            repairer.scheduleVerification(ofResult: id)
         }
     }
 }

@@ -101,7 +101,7 @@ struct LargeResultClient: Sendable {
                 hasBadReplica = true
             case .lost: hasBadReplica = true
             case .unreachable:
-                if await !node.results.isPermanentlyLost(holder) { isAnyHolderUnreachable = true }
+                if await !node.resultRepairer.isPermanentlyLost(holder) { isAnyHolderUnreachable = true }
             }
         }
         await node.results.releaseLoadSlot()

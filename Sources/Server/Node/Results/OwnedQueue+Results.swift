@@ -26,7 +26,7 @@ extension OwnedQueue {
     /// tasks that this node owns.
     func resultRetentionDecisions(for ids: [ResultID], storedBy holder: StoreHolder) -> [ResultNeed] {
         guard isAuthoritative else { return ids.map { _ in .needed } }
-        let repairing = node.results.onLoop { $0.repairing }
+        let repairing = node.resultRepairer.onLoop { $0.repairing }
         // The holder deletes a result that no owner knows, and may have asked a moving ledger's new owner too early.
         let hasLostLedger = mover.isAwaitingSuccessor || failovers.hasRecentlyHandedOverLedger
         return ids.map { id in

@@ -173,7 +173,7 @@ struct NodeSubmissionService: SubmissionService {
     private func canAcceptWithoutLookup(_ spec: TaskSpec) -> Bool {
         spec.dependencies.isEmpty && spec.callbackURL == nil && !spec.hasExtendedFields
             && !spec.type.hasPrefix(TaskSpec.reservedTypePrefix)
-            && (node.slots.hasHandler(forTaskType: spec.type)
+            && (node.attempts.hasHandler(forTaskType: spec.type)
                 || node.capabilities.taskTypesOfWorkers.contains(spec.type)
                 || node.settings?.isSQSTaskType(spec.type) == true)
     }

@@ -21,7 +21,7 @@ struct BlockerFinder: Sendable {
         let spec = inspection.record.spec
         var scope = "with ordering key \"\(spec.displayedOrderingKey ?? "")\""
         if let unique = spec.unique {
-            scope = spec.isSignal ? "for signal \"\(unique.key)\"" : "with deduplication key \"\(unique.key)\""
+            scope = spec.kind == .signal ? "for signal \"\(unique.key)\"" : "with deduplication key \"\(unique.key)\""
         }
         if let firing = spec.firing { scope = "of schedule \"\(firing.schedule)\"" }
         let start = "Waiting for \(MessageText.formatCount(count, "earlier task")) \(scope)"
@@ -85,13 +85,13 @@ struct BlockerFinder: Sendable {
                 start, total: awaited.count, conjunction: needed == 1 ? "or" : "and")
             return Explanation(reason: .dependencies, sentence, blockers: blockers)
         }
-        if task.spec.isSignal {
+        if task.spec.kind == .signal {
             let signal = Blocker(.signal, id: task.id, name: task.spec.unique?.key)
             var explanation = Explanation(reason: .dependencies, detail: "Waiting for \(signal.text) to be sent.")
             explanation.blockers = [signal]
             return explanation
         }
-        if task.spec.isWorkflow {
+        if task.spec.kind == .workflow {
             let steps = await blockingSteps(of: task)
             if !steps.isEmpty {
                 return Explanation(reason: .dependencies, .init("Waiting for", total: steps.count), blockers: steps)
@@ -103,7 +103,7 @@ struct BlockerFinder: Sendable {
                 let sentence = Explanation.BlockerSentence(start, total: min(steps.count, 3))
                 return Explanation(reason: .dependencies, sentence, blockers: steps)
             }
-        } else if task.spec.isExternalWait, !task.spec.isGate {
+        } else if task.spec.kind == .approval {
             return Explanation(
                 reason: .dependencies,
                 detail: "Waiting for approval. Run `apus approve \(task.id)` or `apus reject \(task.id)`.")
@@ -151,8 +151,9 @@ struct BlockerFinder: Sendable {
     /// - Parameter waitReason: why the pending task has not started. Nil if the reason is unknown.
     func makeBlocker(for task: TaskSnapshot, waitReason: WaitReason? = nil) -> Blocker {
         let spec = task.spec
-        var blocker = Blocker(spec.isSignal ? .signal : .task, id: task.id)
-        blocker.name = spec.isSignal ? spec.unique?.key : spec.workflow?.isStep == true ? spec.workflow?.ref : nil
+        var blocker = Blocker(spec.kind == .signal ? .signal : .task, id: task.id)
+        blocker.name =
+            spec.kind == .signal ? spec.unique?.key : spec.workflow?.isStep == true ? spec.workflow?.ref : nil
         (blocker.taskType, blocker.queue, blocker.status) = (spec.type, spec.queue, task.status)
         blocker.error = task.failure
         blocker.runAt = task.status == .scheduled ? task.dueAt : nil
@@ -169,8 +170,8 @@ struct BlockerFinder: Sendable {
                 blocker.activity = "waiting for \(signal.text)"
             } else if let claim = task.awaitedClaim {
                 blocker.activity = "waiting for \(claim.blockerDescription)"
-            } else if !spec.isExternalWait || spec.isGate || !awaited.isEmpty {
-                blocker.activity = spec.isWorkflow ? "running" : "waiting for other tasks"
+            } else if !spec.kind.isCompletedExternally || spec.kind == .gate || !awaited.isEmpty {
+                blocker.activity = spec.kind == .workflow ? "running" : "waiting for other tasks"
             }
         case .completed, .failed, .cancelled, .expired: blocker.activity = task.status.name
         }
@@ -224,10 +225,14 @@ extension TaskRecord {
             return "signal \"\(signal)\"" + (open.count > 1 ? " and \(open.count - 1) more" : "")
         }
         if !open.isEmpty { return MessageText.formatCount(open.count, "task") }
-        if spec.isWorkflow { return "the workflow's steps to finish" }
         if awaitsGroup { return "the steps of group \"\(spec.join?.group ?? "")\"" }
-        if spec.isGate { return "the last part of the workflow to be submitted" }
-        guard spec.isExternalWait else { return "other tasks" }
-        return spec.unique.map { "signal \"\($0.key)\"" } ?? "approval"
+        return switch spec.kind {
+        case .workflow: "the workflow's steps to finish"
+        case .gate: "the last part of the workflow to be submitted"
+        case .signal: "signal \"\(spec.unique?.key ?? "")\""
+        case .approval: "approval"
+        case .file: "the upload of the file to finish"
+        case .task, .reservation: "other tasks"
+        }
     }
 }

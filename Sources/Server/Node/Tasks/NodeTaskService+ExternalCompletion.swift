@@ -25,7 +25,7 @@ extension NodeTaskService {
                 throw mayHaveArrived
                     ? .unconfirmed("the task's owner did not respond in time; the change may have been applied") : error
             }
-            guard task.spec.isExternalWait else { return .completedByHandler }
+            guard task.spec.kind.isCompletedExternally else { return .completedByHandler }
             guard !task.status.isFinal else {
                 return .finished(task.status, isRecorded: sent != nil && task.finalToken == sent?.token)
             }

@@ -24,7 +24,7 @@ extension OwnedQueue {
             request.change, for: request.task, requestID: number, at: node.now, timestamp: node.timestamp)
         setPurging(false)
         guard decision == .done else {
-            let record = owner.task(request.task).flatMap { owner.isVisible($0) ? $0 : nil }
+            let record = owner.clientTask(request.task).flatMap { owner.isVisible($0) ? $0 : nil }
             return reply(TaskChangeReply(decision: decision, record: record))
         }
         whenCommitted(requestNumber: number) { isCommitted in

@@ -9,7 +9,7 @@ extension OwnedQueue {
         let (terms, filter) = (owner.terms, makeFilter(for: request))
         func visibleRecordIfMatching(_ record: TaskRecord) -> TaskRecord? {
             let record = recordVisibleToClients(record)
-            return record.spec.isWorkflow == request.listsWorkflows
+            return (record.spec.kind == .workflow) == request.listsWorkflows
                 && filter.matches(record, at: node.timestamp, on: self) ? record : nil
         }
         func sendPage(_ tasks: [TaskRecord], stoppedAt: TaskID? = nil, isIncomplete: Bool = false) {

@@ -132,7 +132,7 @@ struct TaskExplainer: Sendable {
     }
 
     private func anyNodeHasHandler(forTaskType type: String) async -> Bool {
-        if node.slots.taskTypes.contains(type) { return true }
+        if node.attempts.taskTypes.contains(type) { return true }
         return await node.fanOut.collectStatuses().nodeSlots.contains { $0.taskTypes.contains(type) }
     }
 

@@ -101,7 +101,7 @@ extension ListRequest {
 
     /// Returns whether the task passes the filters that depend only on its record.
     func matches(_ record: TaskRecord, at now: Timestamp) -> Bool {
-        guard !record.spec.isReservation, statuses == 0 || statuses & (1 << record.status.rawValue) != 0,
+        guard record.spec.kind.isVisibleToClients, statuses == 0 || statuses & (1 << record.status.rawValue) != 0,
             queue == nil || record.spec.queue == queue, taskType == nil || record.spec.type == taskType,
             schedule == nil || record.spec.firing?.schedule == schedule,
             workflow == nil || record.spec.workflow?.workflow == workflow

@@ -1,58 +1,40 @@
 import ApusEventLoop
 import ApusPrimitives
-import ApusTaskExecution
 import ApusTaskLedger
 import ApusViews
 import ApusWorkStealing
 
-/// The execution slots of this node. The pool runs handlers, steals work from busier nodes, and resends each outcome
-/// until the task's owner confirms that the outcome is committed.
+/// The execution slots of this node. The pool assigns tasks to slots, steals work from busier nodes, and resends each
+/// outcome until the task's owner confirms that the outcome is committed. `AttemptRunner` runs the handlers.
 actor SlotPool: NodeActor {
     nonisolated let node: NodeContext
 
     private var holder: LeaseHolder
     private var thief: Thief
-    private nonisolated let handlers: [String: any TaskHandler]
     private(set) var view: View?
     private var isImpaired = false
     /// The number of the cluster view in which this node last returned all of its unstarted tasks to their owners.
     /// Stolen tasks that were granted in an earlier view are declined when they arrive.
     private var lastReleaseView: UInt64 = 0
-    /// The attempts that wait for their payloads, and have not been stopped.
-    private var loadingAttempts: Set<AttemptID> = []  // Bound: one entry per slot.
     /// The names of the paused queues, whose tasks must not start.
-    private var pausedQueues: Set<String> = []  // Bound: at most one entry per configured queue.
+    private(set) var pausedQueues: Set<String> = []  // Bound: at most one entry per configured queue.
     private var isDraining = false
     private var isStopped = false
     private var maintenanceTimer: (any ScheduledAction)?
 
-    private struct Run {
-        let task: Task<Void, Never>
-        let timer: any ScheduledAction
-        let dispatchedAt: Instant
-        let attemptStart: AttemptStart
-        let taskType: String
-        var isTimedOut = false
-
-        var startedAt: Instant { attemptStart.time ?? dispatchedAt }
-    }
-    private var runs: [AttemptID: Run] = [:]  // Bound: at most one entry per slot, plus one per hung handler.
     private var reportSchedule: OutcomeReportSchedule
     /// The stolen attempts that have started on this node and have not yet been reported to their owners.
     private var newlyStarted: [AttemptID] = []
-    /// Progress that has not been sent to the owners yet.
-    var progress: [AttemptID: TaskProgress] = [:]  // Bound: at most one entry per running attempt.
     /// The number of attempts that have succeeded here.
     private(set) var completedCount: UInt64 = 0
     /// The number of stolen tasks started here. A task that is returned unstarted does not count.
     private(set) var stolenCount: UInt64 = 0
     /// The number of stolen tasks started here, by owner. Former members are removed.
     private(set) var tasksRunByOwner: [NodeName: UInt64] = [:]  // Bound: at most one entry per member.
-    private var durations = MeanDurations()
     /// The assignments that waited for a slot at the last maintenance, while no slot was expected to be free soon.
     private var stalledAssignments: Set<AttemptID> = []  // Bound: at most one entry per waiting assignment.
 
-    init(_ node: NodeContext, handlers: [any TaskHandler], seed: UInt64) {
+    init(_ node: NodeContext, seed: UInt64) {
         self.node = node
         var holder = LeaseHolder(slots: node.configuration.slots)
         var effects: [LeaseEffect] = []
@@ -60,24 +42,11 @@ actor SlotPool: NodeActor {
         self.holder = holder
         thief = Thief(seed: seed)
         reportSchedule = OutcomeReportSchedule(node: node)
-        self.handlers = Dictionary(handlers.map { ($0.taskType, $0) }, uniquingKeysWith: { _, last in last })
-        isolableTypes = Set(handlers.lazy.filter { $0.subprocessHandler != nil }.map(\.taskType))
     }
 
-    /// The task types that this node runs.
-    nonisolated var taskTypes: [String] { handlers.keys.filter(hasHandler).indexSorted() }
-    /// The task types that can run in a subprocess.
-    nonisolated let isolableTypes: Set<String>
-    nonisolated func hasHandler(forTaskType type: String) -> Bool {
-        handlers[type] != nil && !(node.configuration.hasBuiltinHandlers && node.capabilities.isReplaced(type))
-    }
-    nonisolated func runsInline(_ spec: TaskSpec) -> Bool {
-        handlers[spec.type]?.runsInline(spec) == true && hasHandler(forTaskType: spec.type)
-    }
     var freeSlots: Int { isDraining ? 0 : holder.freeSlots }
     var running: [LeaseHolder.RunningAttempt] { holder.running.compactMap { $0 } }
     var isIdle: Bool { holder.isIdle }
-    func isRunning(_ attempt: AttemptID) -> Bool { runs[attempt] != nil }
     /// Whether any attempt is running or waiting for a slot.
     var isBusy: Bool { holder.runningCount > 0 || holder.heldCount > 0 }
 
@@ -86,16 +55,11 @@ actor SlotPool: NodeActor {
     func stop() {
         isStopped = true
         maintenanceTimer?.cancel()
-        // Cancel in a deterministic order, because it determines the order in which handlers finish.
-        for attempt in runs.keys.indexSorted(by: { ($0.id, $0.token) < ($1.id, $1.token) }) {
-            runs[attempt]?.task.cancel()
-            runs[attempt]?.timer.cancel()
-        }
     }
 
     private func runMaintenance() {
         guard !isStopped else { return }
-        sendProgressToOwners()
+        if let view { node.attempts.onLoop { $0.sendProgress(toOwnersIn: view) } }
         releaseStalledAssignments()
         if let view { reportSchedule.lossyLinks.sendReports(of: holder, view: view) }
         reportAttemptsAndStealWork()
@@ -110,7 +74,9 @@ actor SlotPool: NodeActor {
         let stalledBefore = stalledAssignments
         var stalled: Set<AttemptID> = []
         defer { stalledAssignments = stalled }
-        guard holder.heldCount > 0, holder.runningCount == holder.slots, slotsFreeingSoon == 0 else { return }
+        guard holder.heldCount > 0, holder.runningCount == holder.slots,
+            node.attempts.onLoop({ $0.slotsFreeingSoon }) == 0
+        else { return }
         var effects: [LeaseEffect] = []
         holder.releaseHeldAssignments(into: &effects) { assignment in
             stalled.insert(assignment.attempt)
@@ -140,7 +106,7 @@ actor SlotPool: NodeActor {
         for assignment in running.map(\.assignment)
         where assignment.spec.delivery != .atMostOnce && decided.ledger(assignment.ledger)?.primary.name != node.name {
             holder.abandonAttempt(assignment.attempt, reporting: .stopped, into: &effects)
-            runs[assignment.attempt]?.task.cancel()
+            node.attempts.onLoop { $0.cancelHandler(of: assignment.attempt) }
         }
         perform(effects)
     }
@@ -261,7 +227,7 @@ actor SlotPool: NodeActor {
             newlyStarted.append(assignment.attempt)
             stolenCount += 1
             if let owner = owner(of: assignment.ledger) { tasksRunByOwner[owner, default: 0] += 1 }
-            mayCrashProcess = mayCrashProcess || isolableTypes.contains(assignment.spec.type)
+            mayCrashProcess = mayCrashProcess || node.attempts.isolableTypes.contains(assignment.spec.type)
         }
         if mayCrashProcess, node.platform.suspects != nil {
             // Notify the owners that the stolen attempts are starting before running any handler that might crash this
@@ -273,154 +239,21 @@ actor SlotPool: NodeActor {
             switch effect {
             case .run(let assignment):
                 reportSchedule.lossyLinks.recordStart(of: assignment)
-                startAttempt(assignment)
-            case .stop(let attempt):
-                runs[attempt]?.task.cancel()
-                loadingAttempts.remove(attempt)
+                node.attempts.onLoop { $0.startAttempt(assignment) }
+            case .stop(let attempt): node.attempts.onLoop { $0.stopAttempt(attempt) }
             case .reportsReady: node.queue.onLoop { $0.scheduleTurn() }
             }
         }
     }
 
-    // MARK: Running
+    // MARK: Outcomes
 
-    /// Starts an attempt once its payload is loaded. The attempt occupies its slot meanwhile, and is released if it is
-    /// stopped, or if this node loses its permit or the ledger.
-    private func loadPayloadAndStartAttempt(_ assignment: Assignment) {
-        let (attempt, pass) = (assignment.attempt, node.permitManager.gate.pass)
-        loadingAttempts.insert(attempt)
-        node.queue.onLoop { queue in
-            queue.loadPayloads(forDeliveryOf: [assignment]) { @Sendable [self] loaded in
-                node.scheduler.execute {
-                    self.onLoop { pool in
-                        guard pool.loadingAttempts.remove(attempt) != nil, let loaded = loaded.first, !pool.isStopped,
-                            !pool.pausedQueues.contains(loaded.spec.queue),
-                            pool.node.queue.onLoop({ $0.owner.term(of: attempt.ledger) })
-                                == attempt.token.term,
-                            pool.node.permitManager.gate.isOpen(for: pass, at: pool.node.scheduler.boottime)
-                        else { return pool.finishAttempt(attempt, outcome: .released) }
-                        pool.startAttempt(loaded)
-                    }
-                }
-            }
-        }
-    }
-
-    private func startAttempt(_ assignment: Assignment) {
-        guard assignment.spec.hasUsablePayload else { return loadPayloadAndStartAttempt(assignment) }
-        let attempt = assignment.attempt
-        guard let handler = handlers[assignment.spec.type], hasHandler(forTaskType: assignment.spec.type) else {
-            // This node has no handler for the task's type, which the owner did not know, so return the task to the
-            // owner. Do so asynchronously, because `LeaseHolder` is still in the middle of assigning slots.
-            return node.scheduler.execute { [self] in onLoop { $0.releaseAttempt(attempt) } }
-        }
-        var prepared = TaskAttempt(
-            id: assignment.id, spec: assignment.spec, token: assignment.token,
-            deadline: Timestamp(milliseconds: node.timestamp.milliseconds + Int64(assignment.spec.timeout)),
-            workDirectory: node.configuration.workDirectory, node: node.name, parents: parentTasks(of: assignment),
-            workflow: ChildTaskSubmitter(node: node).workflowAccess(of: assignment), checkpoint: assignment.checkpoint,
-            reporter: makeProgressReporter(for: attempt),
-            fetchResult: { [node] id in await node.taskService.result(of: id) })
-        prepared.number = assignment.attemptNumber
-        prepared.awaited = assignment.awaited
-        prepared.lease = WorkerLease(attempt: attempt, holder: node.identity)
-        prepared.isLastAttempt = assignment.isLastAttempt
-        prepared.cluster = HandlerAccess(node: node)
-        let input = prepared
-        let scheduler = node.scheduler
-        let gate = node.permitManager.gate
-        let pass = gate.pass
-        let attemptStart = AttemptStart()
-        let executor = handler.runsInline(assignment.spec) ? scheduler.taskExecutor : node.handlerExecutor
-        let task = Task.detached(executorPreference: executor) { [self] in
-            // Check again that this node is still permitted to start tasks. The event loop has already checked, but the
-            // permit may have expired while this thread was delayed.
-            let mayStart =
-                gate.isOpen(for: pass, at: scheduler.boottime) && attemptStart.tryMarkStarted(at: scheduler.now)
-            let outcome =
-                mayStart
-                ? await runHandler(handler, input: input, attemptID: attempt, isCrashSuspect: assignment.isSuspect)
-                : .released
-            scheduler.execute { self.onLoop { $0.finishAttempt(attempt, outcome: outcome) } }
-        }
-        let timer = scheduleTimeoutCheck(
-            of: attempt, spec: assignment.spec, after: .milliseconds(Int64(assignment.spec.timeout)))
-        runs[attempt] = Run(
-            task: task, timer: timer, dispatchedAt: node.now, attemptStart: attemptStart, taskType: assignment.spec.type
-        )
-    }
-
-    private func scheduleTimeoutCheck(of attempt: AttemptID, spec: TaskSpec, after delay: Duration)
-        -> any ScheduledAction
-    {
-        node.scheduler.schedule(after: delay) { [self] in enforceTimeout(of: attempt, spec: spec) }
-    }
-
-    private func parentTasks(of assignment: Assignment) -> [ParentTask] {
-        zip(assignment.spec.dependencies.parents, assignment.parents).map { id, outcome in
-            ParentTask(
-                id: id, status: outcome?.end.name, result: outcome?.result, resultBytes: Int(outcome?.resultBytes ?? 0),
-                failure: outcome?.failure.map { ($0.type, $0.message) })
-        }
-    }
-
-    /// Cancels an attempt's handler if its timeout has elapsed, and otherwise schedules another check. If the handler
-    /// has not even started for lack of a thread, the task is released so that another node can run it.
-    private func enforceTimeout(of attempt: AttemptID, spec: TaskSpec) {
-        guard let run = runs[attempt] else { return }
-        if run.attemptStart.tryMarkReleased() {
-            node.logger.warning(
-                "no thread was available for a handler, because other handlers are blocking all threads",
-                metadata: ["task": "\(attempt.id)", "type": "\(spec.type)"])
-            // Return the task to its owner now. Its slot stays occupied until a thread finally picks up the attempt and
-            // finds that it was released.
-            var effects: [LeaseEffect] = []
-            holder.abandonAttempt(attempt, reporting: .released, into: &effects)
-            return perform(effects)
-        }
-        let remaining = .milliseconds(Int64(spec.timeout)) - (node.now - run.startedAt)
-        guard remaining > .zero else { return cancelTimedOutAttempt(attempt, spec: spec) }
-        runs[attempt] = Run(
-            task: run.task, timer: scheduleTimeoutCheck(of: attempt, spec: spec, after: remaining),
-            dispatchedAt: run.dispatchedAt, attemptStart: run.attemptStart,
-            taskType: run.taskType)
-    }
-
-    /// Cancels a handler that timed out. If the handler does not return within the grace period, the timeout is
-    /// reported anyway.
-    private func cancelTimedOutAttempt(_ attempt: AttemptID, spec: TaskSpec) {
-        guard let run = runs[attempt] else { return }
-        runs[attempt]?.isTimedOut = true
-        run.task.cancel()
-        let outcome = AttemptOutcome.failed(spec.timeoutFailure())
-        let grace = node.scheduler.schedule(after: Limits.cancellationGrace) { [self] in
-            guard runs[attempt] != nil else { return }
-            node.logger.error(
-                "a handler is still running after it was told to stop",
-                metadata: ["task": "\(attempt.id)", "type": "\(spec.type)"])
-            var effects: [LeaseEffect] = []
-            holder.abandonAttempt(attempt, reporting: outcome, into: &effects)
-            perform(effects)
-        }
-        runs[attempt] = Run(
-            task: run.task, timer: grace, dispatchedAt: run.dispatchedAt, attemptStart: run.attemptStart,
-            taskType: spec.type,
-            isTimedOut: true)
-    }
-
-    private func finishAttempt(_ attempt: AttemptID, outcome: AttemptOutcome) {
-        guard !isStopped else { return }
+    /// Frees the slot of an attempt whose handler has returned after `elapsed`.
+    func finishAttempt(_ attempt: AttemptID, outcome: AttemptOutcome, after elapsed: Duration, isTimedOut: Bool) {
         var outcome = outcome
-        if let run = runs.removeValue(forKey: attempt) {
-            run.timer.cancel()
-            // A released attempt never called its handler, so skip the run time statistics and the timeout handling.
-            if case .released = outcome { return releaseAttempt(attempt) }
-            let elapsed = node.now - run.startedAt
-            thief.recordTaskDuration(elapsed)
-            durations.record(elapsed, forTaskType: run.taskType)
-            if run.isTimedOut, let spec = running.first(where: { $0.assignment.attempt == attempt })?.assignment.spec {
-                outcome = outcome.afterTimeout(of: spec)
-            }
+        thief.recordTaskDuration(elapsed)
+        if isTimedOut, let spec = running.first(where: { $0.assignment.attempt == attempt })?.assignment.spec {
+            outcome = outcome.afterTimeout(of: spec)
         }
         if case .completed = outcome { completedCount += 1 }
         if case .stopped = outcome,
@@ -440,11 +273,18 @@ actor SlotPool: NodeActor {
     }
 
     /// Releases an attempt whose handler was never called, for example because the permit expired just before the call.
-    private func releaseAttempt(_ attempt: AttemptID) {
+    func releaseAttempt(_ attempt: AttemptID) {
         var effects: [LeaseEffect] = []
         holder.finishAttempt(attempt, outcome: .released, timestamp: node.timestamp, into: &effects)
         perform(effects)
         node.queue.onLoop { $0.scheduleTurn() }
+    }
+
+    /// Reports an outcome now. The attempt's slot stays occupied until its handler returns.
+    func abandonAttempt(_ attempt: AttemptID, reporting outcome: AttemptOutcome) {
+        var effects: [LeaseEffect] = []
+        holder.abandonAttempt(attempt, reporting: outcome, into: &effects)
+        perform(effects)
     }
 
     // MARK: Reports
@@ -498,22 +338,16 @@ actor SlotPool: NodeActor {
 
     // MARK: Stealing
 
-    private var slotsFreeingSoon: Int {
-        let now = node.now
-        return runs.values.count { run in
-            durations.hasSamples(forTaskType: run.taskType)
-                && now - run.startedAt <= durations.meanDuration(ofTaskType: run.taskType) * 2
-        }
-    }
-
     private func stealWork() {
         let queue = node.queue.onLoop {
             (ready: $0.owner.ownReadyCount, head: $0.owner.headPriority?.rawValue ?? 0, isPaused: $0.owner.isPaused)
         }
+        let (soonFreeSlots, heldWork) = node.attempts.onLoop { [types = holder.heldTypes] in
+            ($0.slotsFreeingSoon, $0.expectedDuration(ofTypes: types))
+        }
         let own = Thief.LocalLoad(
-            freeSlots: holder.freeSlots, soonFreeSlots: slotsFreeingSoon, held: holder.heldCount,
-            heldWork: holder.heldTypes.reduce(.zero) { $0 + durations.meanDuration(ofTaskType: $1) },
-            ready: queue.ready,
+            freeSlots: holder.freeSlots, soonFreeSlots: soonFreeSlots, held: holder.heldCount,
+            heldWork: heldWork, ready: queue.ready,
             headPriority: queue.head, isPaused: queue.isPaused || isDraining || isImpaired)
         for request in thief.makeStealRequests(for: own, at: node.now)
         where node.links.canSendLargeMessages(to: request.victim.name) {
@@ -526,9 +360,4 @@ actor SlotPool: NodeActor {
 extension Bound {
     /// The size limit for one message of outcome reports.
     static let reports = Bound(bytes: 4 << 20)
-}
-
-extension Limits {
-    /// How long a cancelled handler has to return before it is abandoned.
-    static let cancellationGrace = Duration.seconds(5)
 }

@@ -11,7 +11,7 @@ struct NodeTaskTypeService: TaskTypeService {
     /// cluster's internal use are excluded. Otherwise, a client could submit such a task to make the cluster sign
     /// arbitrary content.
     var names: [String] {
-        let localTypes = node.slots.taskTypes
+        let localTypes = node.attempts.taskTypes
         // Include the task types that are configured with an HTTP endpoint. They can run as soon as that setting takes
         // effect, which happens on all nodes at once.
         let endpointTypes = (node.settings?.types ?? []).filter { $0.endpoint != nil }.map(\.name)

@@ -73,7 +73,7 @@ extension WorkerRequests {
 
     /// Keeps the node's slots from running, or stealing, the tasks of built-in types that applications handle themselves.
     func applyReplacedBuiltinTypes() {
-        node.queue.onLoop { [types = NameSet(node.slots.taskTypes)] in
+        node.queue.onLoop { [types = NameSet(node.attempts.taskTypes)] in
             $0.owner.setLocalTaskTypes(types)
             $0.thieves.ownTypes = types
             $0.scheduleTurn()

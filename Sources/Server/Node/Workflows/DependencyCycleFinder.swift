@@ -56,7 +56,7 @@ struct DependencyCycleFinder {
         case .group(let name): return steps.indices.filter { steps[$0].spec.group == name }.map(Vertex.newStep)
         case .task(let id):
             guard let task = await lookUp(id), !task.status.isFinal else { return [] }
-            if task.spec.isWorkflow {
+            if task.spec.kind == .workflow {
                 return await loadSteps(of: id).map(Vertex.task) + Self.dependencies(of: task.spec)
             }
             guard task.status == .blocked else { return task.spec.nestedDependencies.map(Vertex.task) }

@@ -104,7 +104,7 @@ struct DependencyResolver: Sendable {
         let wanted = waiting.flatMap { index in
             // Wait for each signal only until the waiting task expires. A task that a client completes externally sets
             // no such limit, because its expiry period has not started yet.
-            let time = specs[index].isExternalWait ? nil : specs[index].expiry
+            let time = specs[index].kind.isCompletedExternally ? nil : specs[index].expiry
             return specs[index].signals.map { TaskSpec.signalTaskSpec(named: $0.name, waitMilliseconds: time) }
         }
         var found = await submitSignalTasks(wanted)[...]

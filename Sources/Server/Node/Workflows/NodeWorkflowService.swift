@@ -134,7 +134,7 @@ struct NodeWorkflowService: WorkflowService {
     }
 
     private func workflowRecords(of task: TaskSnapshot, at owner: NodeName) async -> [TaskRecord]? {
-        guard task.spec.isWorkflow else { return [] }
+        guard task.spec.kind == .workflow else { return [] }
         return node.valueOrLogError(
             await node.rpc.call(.workflow, task.id, at: owner, within: .seconds(2)), at: .request,
             effect: "the request to the workflow's owner will be retried") ?? nil

@@ -105,7 +105,7 @@ final class ParentPoller {
     func lookUpParents(_ parents: [TaskID], for caller: NodeName, on queue: isolated OwnedQueue) -> [ParentReply] {
         var bytes = 0
         return parents.map { id in
-            guard let record = queue.owner.task(id), !record.spec.isReservation else { return .unknown }
+            guard let record = queue.owner.clientTask(id) else { return .unknown }
             guard queue.isAuthoritative, queue.owner.isVisible(record), var outcome = record.outcome else {
                 queue.owner.markSignalAwaited(id)
                 if caller != node.name, let ledger = queue.owner.ledger(containing: id) {

@@ -33,7 +33,7 @@ struct WaitDeadlockFinder {
             !waiting.contains(where: { $0.id == current })
         {
             waiting.append(task)
-            next = task.spec.isWorkflow ? task.spec.startingTask : task.spec.workflow?.workflow
+            next = task.spec.kind == .workflow ? task.spec.startingTask : task.spec.workflow?.workflow
         }
         guard !waiting.isEmpty else { return nil }
         await load(targets)
@@ -70,7 +70,7 @@ struct WaitDeadlockFinder {
     /// Returns the tasks that must all finish before this one can.
     private mutating func prerequisites(of found: Found) async -> [TaskID] {
         let task = found.task
-        if task.spec.isWorkflow { return await loadSteps(of: task.id) }
+        if task.spec.kind == .workflow { return await loadSteps(of: task.id) }
         guard task.status == .blocked else { return [] }
         if let other = task.mergedInto { return [other] }
         // A snapshot does not show whether one of several awaited tasks suffices.

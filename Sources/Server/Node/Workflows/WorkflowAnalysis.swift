@@ -130,7 +130,8 @@ struct WorkflowAnalysis {
 /// Returns whether a blocked task waits for a signal, an approval, a key or the end of a suspension, and not only for
 /// its parents.
 private func waitsForExternalEvent(_ task: TaskRecord) -> Bool {
-    task.isSuspended || task.spec.isExternalWait && task.pendingParents.isEmpty || !task.unsentSignals.isEmpty
+    task.isSuspended || task.spec.kind.isCompletedExternally && task.pendingParents.isEmpty
+        || !task.unsentSignals.isEmpty
         || task.awaitedClaim != nil
 }
 

@@ -1,3 +1,4 @@
+import ApusDigests
 public import ApusPrimitives
 public import ApusTaskLedger
 public import ApusViews
@@ -66,22 +67,8 @@ public struct BackupChecksum: Sendable, Hashable {
     /// Resumes a checksum from `value`, the checksum of the preceding bytes.
     public init(_ value: UInt32 = 0) { self.value = value }
 
-    private static let table: [UInt32] = (0..<256).map { byte in
-        (0..<8).reduce(UInt32(byte)) { entry, _ in entry >> 1 ^ (entry & 1 == 0 ? 0 : 0xEDB8_8320) }
-    }
-
     public mutating func addBytes(_ bytes: ArraySlice<UInt8>) {
-        var crc = ~value
-        Self.table.withUnsafeBufferPointer { table in
-            bytes.withUnsafeBufferPointer { bytes in
-                var index = 0
-                while index < bytes.count {
-                    crc = crc >> 8 ^ table[Int(UInt8(truncatingIfNeeded: crc) ^ bytes[index])]
-                    index += 1
-                }
-            }
-        }
-        value = ~crc
+        value = CRC32.checksum(of: bytes, continuing: value)
     }
 }
 

@@ -6,6 +6,8 @@ import Synchronization
 ///
 ///     @Field("journal_bytes", "The size of the journal.") public var journalBytes: UInt64
 ///
+/// A plain property that is itself a document adds its members to this one.
+///
 /// Members are written in declaration order. Decoding ignores unknown members, and fails on a missing or null member
 /// unless the property is optional. A field that is added after a release must therefore be optional, because the CLI
 /// also decodes the responses of older nodes.
@@ -64,7 +66,9 @@ extension ResponseDocument {
 
     /// The fields according to `Mirror`, which takes several microseconds to look up the type of each one.
     private var reflectedFields: [any AnyField] {
-        Mirror(reflecting: self).children.compactMap { $0.value as? any AnyField }
+        Mirror(reflecting: self).children.flatMap { child in
+            (child.value as? any AnyField).map { [$0] } ?? (child.value as? any ResponseDocument)?.reflectedFields ?? []
+        }
     }
 
     /// The types of the fields, if the document's memory consists of exactly its fields, in declaration order. Nil

@@ -85,7 +85,7 @@ extension ClusterService {
                 ))
         case .rejected(let rejection): return .rejected(rejection)
         }
-        return await storeValue(value, asResultOf: id, isSignal: spec.isSignal)
+        return await storeValue(value, asResultOf: id, isSignal: spec.kind == .signal)
     }
 
     private func storeValue(_ value: [UInt8], asResultOf id: TaskID, isSignal: Bool) async -> StoreValueOutcome? {

@@ -13,7 +13,7 @@ struct CallbackChecker {
     private let world: World
     private let inspector: ClusterInspector
     private let submissions: Submissions
-    private let responseChecker: ResponseChecker
+    private let exemptions: Exemptions
     private let hasRedisLostData: Bool
 
     /// The maximum time from the end of a task until the task that delivers its callback is created and committed.
@@ -52,7 +52,7 @@ struct CallbackChecker {
         world = checker.world
         inspector = checker.inspector
         submissions = checker.submissions
-        responseChecker = checker.responseChecker
+        exemptions = checker.exemptions
         hasRedisLostData = checker.hasRedisLostData
     }
 
@@ -107,8 +107,8 @@ struct CallbackChecker {
             let isThere = records[delivery] != nil || world.redis?.results[delivery] != nil
             guard
                 isThere || submissions.isBulkPurgeRequested(forQueue: TaskSpec.deliveryQueue)
-                    || hasRedisLostData && responseChecker.isOnlyInRegistry(delivery)
-                    || responseChecker.mayBeLostWithRegistry(delivery)
+                    || hasRedisLostData && exemptions.isOnlyInRegistry(delivery)
+                    || exemptions.mayBeLostWithRegistry(delivery)
             else {
                 return makeViolation("\(id) is \(outcome), but its callback task \(delivery) does not exist")
             }

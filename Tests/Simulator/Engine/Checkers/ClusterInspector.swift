@@ -268,7 +268,7 @@ final class ClusterInspector: @unchecked Sendable {
                 id, spec: record.spec, at: world.now, isCommitted: false)
             if let violation { return violation }
             // Each run of a task has a reservation with the same ID, and the key's home may have moved in between.
-            if record.spec.isReservation { continue }
+            if record.spec.kind == .reservation { continue }
             // A task must not appear in two ledgers. The exception is a ledger whose replicas were destroyed, because
             // other ledgers take over its remaining tasks.
             if let other = ledgerOfTask[id], other != copy.id, groundTruth.exemptLedgers[other] == nil {

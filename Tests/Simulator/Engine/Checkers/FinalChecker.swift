@@ -11,7 +11,7 @@ struct FinalChecker {
     let memory: MemoryChecker
     let placement: PlacementChecker
     let submissions: Submissions
-    let responseChecker: ResponseChecker
+    let exemptions: Exemptions
     let clients: Clients
     let hasRedisLostData: Bool
     /// Whether the plan allows faults that cause unrecoverable data loss.
@@ -83,7 +83,9 @@ struct FinalChecker {
                     core.servedLedgers.lazy.filter { $0.copy.state.usage.unfinishedCount > 0 }.compactMap { served in
                         // A workflow only waits for its steps, so a step shows the cause.
                         served.copy.state.tasks.filter { !$0.status.isFinal }
-                            .min { ($0.spec.isWorkflow ? 1 : 0, $0.id) < ($1.spec.isWorkflow ? 1 : 0, $1.id) }
+                            .min {
+                                ($0.spec.kind == .workflow ? 1 : 0, $0.id) < ($1.spec.kind == .workflow ? 1 : 0, $1.id)
+                            }
                             .map { (served.copy.id, served.copy.state.usage.unfinishedCount, $0) }
                     }.first
                 } ?? nil
@@ -102,7 +104,7 @@ struct FinalChecker {
 
     /// A description of the state that a node still has for keys, although all tasks have finished.
     private var remainingKeyState: String? {
-        if let record = groundTruth.currentRecords(where: \.spec.isReservation).first {
+        if let record = groundTruth.currentRecords(where: { $0.spec.kind == .reservation }).first {
             return "the reservation of \(record.visibleID) remains"
         }
         for node in world.nodes {
@@ -167,10 +169,10 @@ struct FinalChecker {
         guard submissions.lastBulkRetry == nil else { return nil }
         for (parent, outcome) in zip(record.spec.dependencies.parents, record.parents) {
             guard let outcome, let known = submissions[parent], !known.isRetryRequested,
-                !responseChecker.mayBePurged(parent),
+                !exemptions.mayBePurged(parent),
                 !inspector.isExemptFromChecks(parent, sentAt: known.sentAt)
             else { continue }
-            if outcome.end == .lost, responseChecker.mayBeLostWithRegistry(parent) { continue }
+            if outcome.end == .lost, exemptions.mayBeLostWithRegistry(parent) { continue }
             let reported = known.reportedOutcomes[1]?.outcome.status.name
             guard outcome.end == .lost || reported != nil && reported != outcome.end.name else { continue }
             return Violation(
@@ -219,19 +221,19 @@ struct FinalChecker {
         }
         guard let outcome = recorded ?? stored else {
             guard known.acceptedAt != nil else { return nil }
-            if responseChecker.mayBePurged(id) || responseChecker.mayBeLostWithRegistry(id) { return nil }
+            if exemptions.mayBePurged(id) || exemptions.mayBeLostWithRegistry(id) { return nil }
             return Violation(.lost, "\(id) (\(known.serial)) was accepted, but no longer exists", at: now)
         }
         // The outcome must not be from an earlier run than clients have seen. The exception is a task that may have
         // been purged, because purging a later run leaves the earlier run's outcome in the registry.
         if let reported = known.runReportedAt, outcome.run < known.run,
-            recorded != nil || !responseChecker.mayBePurged(id)
+            recorded != nil || !exemptions.mayBePurged(id)
         {
             return Violation(
                 .changeLost, "\(id) is \(outcome), but was reported to be in run \(known.run) at \(reported)", at: now)
         }
         if let violation = submissions.recordAndCheckOutcome(of: id, outcome: outcome, at: now)
-            ?? responseChecker.checkOutcomeIsPossible(for: id, outcome: outcome)
+            ?? OutcomeChecker(exemptions: exemptions).checkOutcomeIsPossible(for: id, outcome: outcome)
         {
             return violation
         }

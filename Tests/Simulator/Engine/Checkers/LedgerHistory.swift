@@ -68,9 +68,9 @@ struct LedgerHistory {
         mutating func recordSpec(_ spec: TaskSpec) {
             isScenarioTask = spec.isScenarioTask
             removableRef = spec.addedBy == nil ? nil : spec.workflow?.ref
-            isWorkflow = spec.isWorkflow
+            isWorkflow = spec.kind == .workflow
             startsWorkflow = spec.type == TaskSpec.nestedType
-            canFailWithoutLease = spec.isExternalWait || spec.join?.group != nil
+            canFailWithoutLease = spec.kind.isCompletedExternally || spec.join?.group != nil
         }
 
         /// The reason why the task's dependencies forbid a start, or nil if the task may start.
@@ -149,7 +149,7 @@ struct LedgerHistory {
             firstSequence = copy.last.sequence + 1
             for record in copy.state.tasks {
                 let id = record.id
-                guard !record.spec.isReservation else {
+                guard record.spec.kind != .reservation else {
                     reservations.insert(id)
                     continue
                 }
@@ -237,7 +237,7 @@ struct LedgerHistory {
             }
         }
         guard let id = entry.event.task else { return nil }
-        if case .accepted(let acceptance) = entry.event, acceptance.spec.isReservation {
+        if case .accepted(let acceptance) = entry.event, acceptance.spec.kind == .reservation {
             return reservations.insert(id).inserted ? nil : (.resurrected, "the reservation \(id) was made twice")
         }
         if reservations.contains(id) { return replay(entry.event, ofReservation: id) }

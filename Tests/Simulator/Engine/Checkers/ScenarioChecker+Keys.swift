@@ -16,7 +16,7 @@ extension ScenarioChecker {
     private static let repeatWindow = Duration.seconds(20)
 
     func checkUniqueKey(of acceptance: Acceptance, in ledger: LedgerID) throws(Violation) {
-        guard let unique = acceptance.spec.unique, !acceptance.spec.isSignal else { return }
+        guard let unique = acceptance.spec.unique, acceptance.spec.kind != .signal else { return }
         for id in ids {
             guard let other = committedTasks[id], other.spec.orderingKey == acceptance.spec.orderingKey else {
                 continue
@@ -85,7 +85,8 @@ extension ScenarioChecker {
     func checkExternalCompletions() throws(Violation) {
         var signals: [String: TaskID] = [:]
         for id in ids {
-            guard let state = committedTasks[id], state.spec.isExternalWait, state.spec.queue != TaskSpec.fileQueue
+            guard let state = committedTasks[id], state.spec.kind.isCompletedExternally,
+                state.spec.queue != TaskSpec.fileQueue
             else {
                 continue
             }

@@ -57,7 +57,7 @@ extension ScenarioChecker {
     }
 
     func checkWorkflowRetries() throws(Violation) {
-        for id in ids where committedTasks[id]?.spec.isWorkflow == true && isLedgerFullyObserved(containing: id) {
+        for id in ids where committedTasks[id]?.spec.kind == .workflow && isLedgerFullyObserved(containing: id) {
             let (reported, retries) = (sent.workflows[id] ?? .init(), workflows[id]?.retries ?? 0)
             guard retries < reported.retriesConfirmed || retries > reported.retriesRequested else { continue }
             throw makeViolation(
@@ -94,10 +94,10 @@ extension ScenarioChecker {
     private func checkGroupJoinRelease(of id: TaskID, state: CommittedTask, in workflow: Workflow) throws(Violation) {
         guard let join = state.spec.join else { return }
         let awaited = workflow.steps.first { step in
-            guard let other = committedTasks[step], other.spec.isGate || other.spec.group == join.group else {
+            guard let other = committedTasks[step], other.spec.kind == .gate || other.spec.group == join.group else {
                 return false
             }
-            return join.onFailure == .run && !other.spec.isGate
+            return join.onFailure == .run && other.spec.kind != .gate
                 ? other.end == nil : !isCompletedAndNotUndone(step, in: workflow)
         }
         guard let awaited else { return }

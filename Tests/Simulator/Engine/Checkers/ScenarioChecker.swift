@@ -42,7 +42,7 @@ struct ScenarioChecker {
     let plan: SimulationPlan
     let groundTruth: GroundTruth
     let inspector: ClusterInspector
-    let responseChecker: ResponseChecker
+    let exemptions: Exemptions
     let sent: SubmittedScenarios
     /// The committed state of each task, by ID. Iterated only in the order of `ids`, so that runs are deterministic.
     private(set) var committedTasks: [TaskID: CommittedTask] = [:]
@@ -53,7 +53,7 @@ struct ScenarioChecker {
     private var parentOutcomes: [(child: TaskID, parent: TaskID, outcome: ParentOutcome)] = []
 
     /// Creates the checker. Returns nil if the run cannot be checked, because committed entries may be missing.
-    init?(_ clients: ScenarioClients, _ inspector: ClusterInspector, _ responseChecker: ResponseChecker) {
+    init?(_ clients: ScenarioClients, _ inspector: ClusterInspector, _ exemptions: Exemptions) {
         groundTruth = clients.clients.groundTruth
         guard !clients.plan.allowsDataLoss, groundTruth.exemptLedgers.isEmpty,
             inspector.histories.values.allSatisfy(\.isComplete)
@@ -62,7 +62,7 @@ struct ScenarioChecker {
         plan = clients.plan
         sent = clients.sent
         self.inspector = inspector
-        self.responseChecker = responseChecker
+        self.exemptions = exemptions
     }
 
     mutating func firstViolation() -> Violation? {
@@ -141,7 +141,7 @@ struct ScenarioChecker {
             state.endedSincePause[parent] = outcome
             parentOutcomes.append((id, parent, outcome))
         case .released: state.isReleased = true
-        case .evicted where state.spec.storesValue && state.end?.kind == "completed":
+        case .evicted where state.spec.kind.storesValue && state.end?.kind == "completed":
             guard groundTruth.clockError > .seconds(600) else {
                 throw makeViolation(.lost, "the signal or file \(id) was evicted before its lifetime ended")
             }
@@ -169,7 +169,7 @@ struct ScenarioChecker {
     }
 
     private func checkAttemptStart(of id: TaskID, state: CommittedTask, token: FencingToken) throws(Violation) {
-        guard !state.spec.isExternalWait else {
+        guard !state.spec.kind.isCompletedExternally else {
             throw makeViolation(.falseSignal, "\(id) was leased while waiting for external completion")
         }
         let runs = world.observations.runs(of: id)
@@ -214,20 +214,21 @@ struct ScenarioChecker {
                 || state.spec.workflow == nil
                     && state.end != nil
         else { return }
-        if outcome.end == .lost, !plan.hasRedis || responseChecker.hasRedisLostData(),
-            responseChecker.isOnlyInRegistry(parent)
+        if outcome.end == .lost, !plan.hasRedis || exemptions.hasRedisLostData(),
+            exemptions.isOnlyInRegistry(parent)
         {
             return
         }
         let fits = state.ends.contains { kind, event in
-            guard state.spec.isExternalWait, case .completed(_, _, let result, _, _) = event, outcome.end == .completed
+            guard state.spec.kind.isCompletedExternally, case .completed(_, _, let result, _, _) = event,
+                outcome.end == .completed
             else { return kind == outcome.end.name }
             let value = SubmittedScenarios.makeResultValue(byteCount: result.byteCount)
             return outcome.resultBytes == value.count && outcome.result ?? value == value
         }
         guard !fits else { return }
         throw makeViolation(
-            state.spec.isExternalWait ? .falseSignal : .falseParent,
+            state.spec.kind.isCompletedExternally ? .falseSignal : .falseParent,
             "\(child) recorded \(parent) as \(outcome.end.name), with \(outcome.resultBytes) bytes, but it was "
                 + "\(state.ends.map(\.kind))")
     }

@@ -11,7 +11,7 @@ struct TopicChecker {
     private let world: World
     private let inspector: ClusterInspector
     private let submissions: Submissions
-    private let responseChecker: ResponseChecker
+    private let exemptions: Exemptions
     private let hasRedisLostData: Bool
     private let exemptUntil: Instant?
 
@@ -19,7 +19,7 @@ struct TopicChecker {
         world = checker.world
         inspector = checker.inspector
         submissions = checker.submissions
-        responseChecker = checker.responseChecker
+        exemptions = checker.exemptions
         hasRedisLostData = checker.hasRedisLostData
         exemptUntil = checker.groundTruth.exemptUntil
     }
@@ -32,7 +32,7 @@ struct TopicChecker {
             tasks[part.workflow, default: []].append(record)
         }
         for id in records.keys.sorted() {
-            guard let root = records[id], root.spec.isWorkflow, let topic = SubmittedTopics.topic(of: root.spec),
+            guard let root = records[id], root.spec.kind == .workflow, let topic = SubmittedTopics.topic(of: root.spec),
                 let message = submissions.topics[topic], !inspector.isExemptFromChecks(id, sentAt: message.sentAt)
             else { continue }
             if let problem = messageProblem(of: root, tasks: tasks[id] ?? [], topic: topic, message: message) {
@@ -43,9 +43,9 @@ struct TopicChecker {
             guard let message = submissions.topics[topic], let reported = message.tasks else { continue }
             for (name, id) in reported.sorted(by: { $0.key < $1.key })
             where records[id] == nil && !inspector.isExemptFromChecks(id, sentAt: message.sentAt) {
-                guard world.redis?.results[id] == nil, !responseChecker.mayBePurged(id),
-                    !(hasRedisLostData && responseChecker.isOnlyInRegistry(id)),
-                    !responseChecker.mayBeLostWithRegistry(id)
+                guard world.redis?.results[id] == nil, !exemptions.mayBePurged(id),
+                    !(hasRedisLostData && exemptions.isOnlyInRegistry(id)),
+                    !exemptions.mayBeLostWithRegistry(id)
                 else {
                     continue
                 }

@@ -16,21 +16,21 @@ struct WorkflowChecker {
     private let inspector: ClusterInspector
     private let submissions: Submissions
     private let hasRedisLostData: Bool
-    private let responseChecker: ResponseChecker
+    private let exemptions: Exemptions
 
     init(_ checker: FinalChecker) {
         world = checker.world
         inspector = checker.inspector
         submissions = checker.submissions
         hasRedisLostData = checker.hasRedisLostData
-        responseChecker = checker.responseChecker
+        exemptions = checker.exemptions
     }
 
     func firstViolation(in records: [TaskID: TaskRecord]) -> Violation? {
         var members: [TaskID: [TaskRecord]] = [:]
         var bound: [String: TaskID] = [:]
         for id in records.keys.sorted() {
-            if let record = records[id], record.spec.isWorkflow, let key = record.spec.idempotency?.key {
+            if let record = records[id], record.spec.kind == .workflow, let key = record.spec.idempotency?.key {
                 let since = [id, bound[key]].lazy.compactMap { $0.flatMap(submissions.firstSendTime) }.first
                 if let first = bound[key], !inspector.isIdempotencyKeyExempt(of: first, sentAt: since),
                     !inspector.isIdempotencyKeyExempt(of: id, sentAt: since)
@@ -62,8 +62,8 @@ struct WorkflowChecker {
 
     /// Returns whether the registry stores the whole workflow, or Redis has lost it or could not store it in time.
     private func isInRegistry(_ id: TaskID) -> Bool {
-        world.redis?.results[id] != nil || hasRedisLostData && responseChecker.isOnlyInRegistry(id)
-            || responseChecker.mayBeLostWithRegistry(id)
+        world.redis?.results[id] != nil || hasRedisLostData && exemptions.isOnlyInRegistry(id)
+            || exemptions.mayBeLostWithRegistry(id)
     }
 
     private func workflowProblem(

@@ -158,13 +158,13 @@ final class SubmittedTopics: @unchecked Sendable {
     func recordLedgerTask(_ id: TaskID, _ spec: TaskSpec, at now: Instant) {
         guard let topic = Self.topic(of: spec), messages[topic] != nil else { return }
         topicOf[id] = topic
-        if spec.isWorkflow, seen[id] == nil { seen[id] = now }
+        if spec.kind == .workflow, seen[id] == nil { seen[id] = now }
     }
 
     /// Returns the topic of the published message that created this task or workflow. A message's workflow is named
     /// after its topic. Returns nil if the metadata has no topic or workflow name.
     static func topic(of spec: TaskSpec) -> String? {
-        let key = spec.isWorkflow ? WorkflowDraft.nameLabel : TopicMessage.topicLabel
+        let key = spec.kind == .workflow ? WorkflowDraft.nameLabel : TopicMessage.topicLabel
         return spec.metadata.first { $0.key == key }?.value
     }
 

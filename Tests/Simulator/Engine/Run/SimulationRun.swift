@@ -117,7 +117,7 @@ package final class SimulationRun: @unchecked Sendable {
         injector.beforeCrash = { [self] in recordViolation(checkers.inspector.inspectAllNodes()) }
         injector.beforeConnectivityChange = { [checkers] in checkers.connectivity.sampleConnectivity() }
         world.beforeProcessStops = { [checkers] in checkers.connectivity.sampleConnectivity() }
-        checkers.responses.hasRedisLostData = { [injector] in
+        checkers.responses.exemptions.hasRedisLostData = { [injector] in
             [.redisFlush, .redisFlushWithNewNode, .redisEmpty, .redisEvicting].contains {
                 injector.injectedCounts[$0] != nil
             }
@@ -212,10 +212,10 @@ package final class SimulationRun: @unchecked Sendable {
         if crashCount > Int(Limits.poisonInterruptions) + 2 {
             recordViolation(Violation(.endlessPoison, "\(run.task) has crashed \(crashCount) nodes", at: world.now))
         }
-        world.schedule(after: injector.poisonTaskCrashDelay(of: run.task)) { [self] in
+        world.schedule(after: injector.processes.poisonTaskCrashDelay(of: run.task)) { [self] in
             if world.observations.runs.contains(where: { $0.task == run.task && $0.token == run.token && $0.end == nil }
             ) {
-                injector.crashNodeRunningPoisonTask(run.node)
+                injector.processes.crashNodeRunningPoisonTask(run.node)
             }
         }
     }
@@ -243,7 +243,7 @@ package final class SimulationRun: @unchecked Sendable {
             repeatEvery(ConnectivityTracker.interval) { [self] in checkers.connectivity.sampleConnectivity() }
         }
         repeatEvery(.milliseconds(500)) { [self] in
-            recordViolation(injector.restartStoppedNodes())
+            recordViolation(injector.supervisor.restartStoppedNodes())
             recordViolation(checkers.runs.firstViolation)
             checkers.prefetch.checkUnstartedLeases()
             recordViolation(checkers.prefetch.firstViolation)
@@ -407,7 +407,7 @@ package final class SimulationRun: @unchecked Sendable {
 
     private func checkScenarios() {
         guard violation == nil, let scenarioClients,
-            var checker = ScenarioChecker(scenarioClients, checkers.inspector, checkers.responses)
+            var checker = ScenarioChecker(scenarioClients, checkers.inspector, checkers.responses.exemptions)
         else { return }
         recordViolation(checker.firstViolation())
         checkedScenarioTasks = checker.ids.count
@@ -462,9 +462,9 @@ package final class SimulationRun: @unchecked Sendable {
         return FinalChecker(
             world: world, groundTruth: groundTruth, inspector: checkers.inspector, memory: checkers.memory,
             placement: checkers.placement, submissions: submissions,
-            responseChecker: checkers.responses,
+            exemptions: checkers.responses.exemptions,
             clients: clients,
-            hasRedisLostData: checkers.responses.hasRedisLostData(), allowsDataLoss: plan.allowsDataLoss)
+            hasRedisLostData: checkers.responses.exemptions.hasRedisLostData(), allowsDataLoss: plan.allowsDataLoss)
     }
 
     /// Runs the simulation until `condition` holds, a violation occurs or `limit` has passed. Returns whether the

@@ -17,7 +17,7 @@ extension ScenarioClients {
                 makeGroupMember(ref: "later\($0)", parentIndexes: [])
             }
         }
-        let candidates = draft.steps.indices.filter { !draft.steps[$0].spec.isExternalWait }
+        let candidates = draft.steps.indices.filter { !draft.steps[$0].spec.kind.isCompletedExternally }
         var broken: [String] = []
         for index in candidates.shuffled(using: &random).prefix(random.pickWeighted([(0, 2), (1, 6), (2, 2)])) {
             draft.steps[index].spec.payload = makeScenarioTask(ending: .failsPermanently).payload
@@ -29,7 +29,7 @@ extension ScenarioClients {
         } _: { [self, draft, more, broken] submission in
             guard case .accepted(let tasks)? = submission, let root = tasks.first?.id else { return }
             sent.accepted += tasks.map(\.id)
-            for (step, task) in zip(draft.steps, tasks.dropFirst()) where step.spec.isExternalWait {
+            for (step, task) in zip(draft.steps, tasks.dropFirst()) where step.spec.kind.isCompletedExternally {
                 if step.ref == TaskSpec.gateRef {
                     extendWorkflow(root, with: more, thenCompleting: task.id)
                 } else {

@@ -295,9 +295,9 @@ final class ScenarioClients: @unchecked Sendable {
             }
         }
         for record in records.sorted(by: { $0.id < $1.id }) where !record.status.isFinal {
-            if record.spec.isSignal {
+            if record.spec.kind == .signal {
                 completeExternally(record.id, signal: record.spec.unique?.key, withinMilliseconds: 1)
-            } else if record.spec.isExternalWait, record.spec.expiry == nil || record.spec.storesValue,
+            } else if record.spec.kind.isCompletedExternally, record.spec.expiry == nil || record.spec.kind.storesValue,
                 record.pendingParents.isEmpty
             {
                 completeExternally(record.id, withinMilliseconds: 1)

@@ -21,7 +21,7 @@ extension TaskOwner {
     ) -> CancelDecision {
         guard let index = ledgerIndex(of: id) else { return .unknown }
         recoverTaskIfNotYetScanned(id, inLedgerAt: index)
-        guard let record = ledgers[index].primary.state[id], !record.spec.isReservation else { return .unknown }
+        guard let record = clientTask(id) else { return .unknown }
         guard !record.status.isFinal else { return .finished }
         defer { ledgers[index].deferUntilVisibleToClients(.accepted(request: requestID)) }
         return cancelOrRequestStop(record, inLedgerAt: index, timestamp: timestamp, into: &effects)
@@ -30,7 +30,7 @@ extension TaskOwner {
     /// Returns whether a bulk cancellation applies to the task. Bulk cancellations skip workflows, finished tasks and
     /// tasks whose cancellation is already requested.
     public func isBulkCancellable(_ record: TaskRecord) -> Bool {
-        !record.status.isFinal && !record.isCancelRequested && !record.spec.isWorkflow && !record.spec.isReservation
+        !record.status.isFinal && !record.isCancelRequested && record.spec.kind.isCounted
     }
 
     enum Termination {
@@ -64,7 +64,7 @@ extension TaskOwner {
         _ record: TaskRecord, inLedgerAt index: Int, timestamp: Timestamp, into effects: inout [OwnerEffect]
     ) -> CancelDecision {
         let id = record.id
-        if record.spec.isWorkflow {
+        if record.spec.kind == .workflow {
             cancelWorkflow(record, inLedgerAt: index, timestamp: timestamp)
             return .requested
         }
@@ -88,6 +88,7 @@ extension TaskRecord {
     /// What a cancellation does to this unfinished task. The holder of a fixed lease cannot be contacted, so there is no
     /// report to wait for.
     public var cancelDecision: CancelDecision {
-        spec.isWorkflow || awaitsNestedWorkflow || lease.map { $0.deadline == nil } == true ? .requested : .cancelled
+        spec.kind == .workflow || awaitsNestedWorkflow || lease.map { $0.deadline == nil } == true
+            ? .requested : .cancelled
     }
 }

@@ -20,7 +20,7 @@ extension TaskOwner {
         _ record: TaskRecord, with payloads: [NewPayload], inLedgerAt index: Int, at now: Instant, timestamp: Timestamp
     ) -> TaskChangeDecision {
         guard isVisible(record), !record.hasPendingCallback else { return .unsettled }
-        if record.spec.isWorkflow {
+        if record.spec.kind == .workflow {
             return retryWorkflow(record, with: payloads, inLedgerAt: index, at: now, timestamp: timestamp)
         }
         if let root = ledgers[index].workflowToRetry(for: record) {
@@ -51,7 +51,7 @@ extension TaskOwner {
             if record.spec.join?.group != nil { return .inWorkflow }
             if !part.isStep, let root, record.spec.round != root.run - 1 { return .superseded }
         }
-        if record.spec.isSignal || !hasNewPayload, ledgers[index].wouldRetryOverrideNewerTask(record, at: now) {
+        if record.spec.kind == .signal || !hasNewPayload, ledgers[index].wouldRetryOverrideNewerTask(record, at: now) {
             return .superseded
         }
         return remainingCapacity() > 0 && !ledgers[index].primary.isCongested ? nil : .full

@@ -77,7 +77,7 @@ extension TaskOwner {
     ) -> TaskChangeDecision {
         guard let index = ledgerIndex(of: id) else { return .unknown }
         recoverTaskIfNotYetScanned(id, inLedgerAt: index)
-        guard let record = ledgers[index].primary.state[id], !record.spec.isReservation else { return .unknown }
+        guard let record = clientTask(id) else { return .unknown }
         guard isVisible(record), !record.hasPendingCallback else { return .unsettled }
         let decision =
             switch requestedChange {
@@ -85,7 +85,7 @@ extension TaskOwner {
                 changePriorityOrDelay(
                     of: record, priority: priority, delayMilliseconds: delay, inLedgerAt: index, at: now,
                     timestamp: timestamp)
-            case .retry where record.spec.isWorkflow: TaskChangeDecision.inWorkflow
+            case .retry where record.spec.kind == .workflow: TaskChangeDecision.inWorkflow
             case .retry: retry(record, with: [], inLedgerAt: index, at: now, timestamp: timestamp)
             case .retryWithPayloads(let payloads):
                 retry(record, with: payloads, inLedgerAt: index, at: now, timestamp: timestamp)
@@ -101,7 +101,7 @@ extension TaskOwner {
     private func taskChangeRejection(for record: TaskRecord, newDelayMilliseconds: UInt64?, at now: Instant)
         -> TaskChangeDecision?
     {
-        if record.spec.isWorkflow { return .inWorkflow }
+        if record.spec.kind == .workflow { return .inWorkflow }
         if record.status == .processing { return .running }
         if record.status.isFinal { return .ended }
         if leases.revoked[record.id] != nil { return .unsettled }
@@ -142,7 +142,8 @@ extension TaskOwner {
     mutating func amendTask(_ id: TaskID, _ change: Amendment, inLedgerAt index: Int) {
         let before = ledgers[index].primary.state[id]?.expires
         appendEvent(.amended(id, change), inLedgerAt: index)
-        guard let record = ledgers[index].primary.state[id], !record.status.isFinal, !record.spec.isReservation else {
+        guard let record = ledgers[index].primary.state[id], !record.status.isFinal, record.spec.kind != .reservation
+        else {
             return
         }
         if let before, before != record.expires { removeTimer(at: before, for: id, inLedgerAt: index) }

@@ -103,7 +103,7 @@ extension TaskOwner {
                 finishMergedTask(merged, with: outcome, inLedgerAt: index, timestamp: timestamp)
                 continue
             }
-            if let root = ledgers[index].primary.state[child], root.spec.isWorkflow {
+            if let root = ledgers[index].primary.state[child], root.spec.kind == .workflow {
                 // The child is a nested workflow, and the task that started it has ended, so the workflow is normally
                 // cancelled. The exception is a retried workflow whose starting task failed, because the workflow's own
                 // earlier run may have caused that failure.

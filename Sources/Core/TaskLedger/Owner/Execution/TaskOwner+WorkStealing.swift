@@ -82,8 +82,7 @@ extension TaskOwner {
                 continue
             }
             let lease = addToGrant(record, inLedgerAt: index)
-            self.appendEvent(.leased(record.id, lease), inLedgerAt: index)
-            chargeLimits(forStartOf: record, inLedgerAt: index, at: now)
+            appendLease(lease, of: record, inLedgerAt: index, at: now)
         }
         // A lease may have withdrawn a skipped task of its key, which then must stay out of the ready queue, or may even
         // have admitted it again.
@@ -98,8 +97,7 @@ extension TaskOwner {
                 break
             }
             let lease = addToGrant(record, inLedgerAt: index)
-            self.appendEvent(.leased(record.id, lease), inLedgerAt: index)
-            chargeLimits(forStartOf: record, inLedgerAt: index, at: now)
+            appendLease(lease, of: record, inLedgerAt: index, at: now)
         }
         for index in ledgers.indices {
             let assignments = granted.filter { $0.ledger == index }.map(\.assignment)

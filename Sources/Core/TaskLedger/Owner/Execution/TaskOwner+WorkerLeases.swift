@@ -56,8 +56,7 @@ extension TaskOwner {
             assignment.maxRunning = record.maxRunningOnWorker
             // Further tasks would only wait in the worker, while other workers could run them.
             if let most = assignment.maxRunning { limit = min(limit, Int(most)) }
-            self.appendEvent(.leased(record.id, lease), inLedgerAt: index)
-            chargeLimits(forStartOf: record, inLedgerAt: index, at: now)
+            appendLease(lease, of: record, inLedgerAt: index, at: now)
             trackWorkerLease(
                 lease, of: assignment.attempt, spec: record.spec, at: now, contactNode: contactNode,
                 grantSequence: ledgers[index].primary.copy.last.sequence)

@@ -87,7 +87,7 @@ extension TaskOwner {
                 continue
             }
             if isFromOrphan, let known, entry.event.isUnsuccessfulOutcome {
-                if adopted.contains(known.id), !known.spec.isWorkflow {
+                if adopted.contains(known.id), known.spec.kind != .workflow {
                     appendEvent(entry.event, inLedgerAt: index, afterCommit: .ended(known.id))
                 } else if !known.status.isFinal {
                     adoptUnsuccessfulOutcome(entry.event, of: known.id, inLedgerAt: index, into: &effects)
@@ -105,7 +105,7 @@ extension TaskOwner {
                 guard
                     ledgers[index].mayAdopt(
                         acceptance, orphanedFrom: origin?.ledger, isKeyTakenByOtherTask: other != nil, at: now),
-                    !acceptance.spec.isEnqueuedByWorkflow, !acceptance.spec.isReservation
+                    !acceptance.spec.isEnqueuedByWorkflow, acceptance.spec.kind != .reservation
                 else { continue }
                 if let part = acceptance.spec.workflow, !ledgers[index].isUnfinishedWorkflow(part.workflow) { continue }
                 if let other {
@@ -128,7 +128,7 @@ extension TaskOwner {
             case .acceptedTogether(let steps) where isFromOrphan && steps.first?.spec.group != nil:
                 adopted.formUnion(adoptGroupSteps(steps, inLedgerAt: index))
             case .acceptedTogether(let acceptances) where known == nil:
-                guard let first = acceptances.first, first.spec.isWorkflow else { continue }
+                guard let first = acceptances.first, first.spec.kind == .workflow else { continue }
                 let other = isFromOrphan ? conflictingKeyBinding(of: first, at: now) : nil
                 guard
                     ledgers[index].mayAdopt(
@@ -228,7 +228,7 @@ extension TaskOwner {
         into effects: inout [OwnerEffect]
     ) {
         guard let record = ledgers[index].primary.state[id], !record.status.isFinal else { return }
-        guard !record.spec.isWorkflow else {
+        guard record.spec.kind != .workflow else {
             _ = cancelOrRequestStop(record, inLedgerAt: index, timestamp: timestamp, into: &effects)
             return
         }

@@ -218,7 +218,7 @@ extension TaskOwner {
         ledgers[index].primary.copy.repairOrderingKeyBlocking(of: id)
         guard let record = ledgers[index].primary.state[id] else { return }
         trackLane(of: record, inLedgerAt: index)
-        guard !record.spec.isReservation else { return }
+        guard record.spec.kind != .reservation else { return }
         trackKeyClaim(of: record, inLedgerAt: index)
         addToWorkflowIndex(record, inLedgerAt: index)
         trackResultsToFetch(of: record)

@@ -61,7 +61,7 @@ public struct StalledKeyScan: Sendable {
     public init() {}
 
     fileprivate mutating func add(_ key: StalledKey) {
-        guard key.head.spec.isReservation else { return found.add([key], totalCount: 1) }
+        guard key.head.spec.kind == .reservation else { return found.add([key], totalCount: 1) }
         let position = reserved.firstIndex { ($0.age, key.head.id) < (key.age, $0.head.id) }
         reserved.insert(key, at: position ?? reserved.count)
         if reserved.count > Limits.examinedReservations { reserved.removeLast() }

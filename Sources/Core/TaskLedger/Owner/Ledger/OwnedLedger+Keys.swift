@@ -79,7 +79,7 @@ extension OwnedLedger {
     /// `replace` key, or the value of a later signal with the same name.
     func wouldRetryOverrideNewerTask(_ record: TaskRecord, at now: Instant) -> Bool {
         guard let lane = record.spec.orderingKey else { return false }
-        if record.spec.isSignal { return hasTaskForSignal(record.spec, at: now) }
+        if record.spec.kind == .signal { return hasTaskForSignal(record.spec, at: now) }
         guard record.spec.unique?.onRepeat == .replace else { return false }
         let ended = primary.state.keys[Uniqueness.newestTaskKey(forOrderingKey: lane)].map { [$0.task] } ?? []
         let unfinished = primary.state.taskIDs(withOrderingKey: lane).compactMap { primary.state[$0]?.visibleID }
@@ -91,7 +91,7 @@ extension OwnedLedger {
     /// Returns whether a task already exists for this signal. If so, the node accepts the signal's value even when the
     /// node is full, because the tasks that fill the node may all be waiting for that value.
     func hasTaskForSignal(_ spec: TaskSpec, at now: Instant) -> Bool {
-        guard spec.isSignal, let lane = spec.orderingKey else { return false }
+        guard spec.kind == .signal, let lane = spec.orderingKey else { return false }
         if primary.state.lastTask(withOrderingKey: lane) != nil { return true }
         guard let held = primary.state.keys[Uniqueness.uniqueKeyHolderBindingName(forOrderingKey: lane)] else {
             return false
@@ -109,7 +109,7 @@ extension OwnedLedger {
     /// Binds a signal's name to its task for as long as the signal's value is kept. Call this before recording the
     /// value: a name without a value is harmless, but a value without a name cannot be found.
     mutating func bindSignalKey(of record: TaskRecord, at now: Instant) {
-        guard record.spec.isSignal, let lane = record.spec.orderingKey else { return }
+        guard record.spec.kind == .signal, let lane = record.spec.orderingKey else { return }
         let lifetime = Duration.milliseconds(Int64(clamping: record.spec.resultTTL))
         rebindKey(Uniqueness.uniqueKeyHolderBindingName(forOrderingKey: lane), to: record.id, until: now + lifetime)
     }

@@ -61,7 +61,7 @@ extension OwnedLedger {
     /// Records that the Redis registry has stored a task's outcome. Returns whether the retention state changed, so
     /// that the caller should check for tasks to evict.
     mutating func markOutcomeStored(_ record: TaskRecord) -> Bool {
-        if record.spec.isWorkflow {
+        if record.spec.kind == .workflow {
             workflows.markOutcomeStored(ofWorkflow: record.id)
             if record.stepCount == 0 {
                 retention.releaseSteps(ofWorkflow: record.id, in: primary.state)

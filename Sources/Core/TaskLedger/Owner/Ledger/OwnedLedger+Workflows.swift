@@ -29,7 +29,7 @@ extension OwnedLedger {
     /// Returns the workflow's own record, followed by its ungrouped tasks and a sample of each step group. Returns nil
     /// if the workflow is unknown, or while the ledger is being scanned after a failover.
     func workflowRecords(ofWorkflow root: TaskID) -> [TaskRecord]? {
-        guard var record = primary.state[root], record.spec.isWorkflow,
+        guard var record = primary.state[root], record.spec.kind == .workflow,
             !recovery.isScanning
         else {
             return nil
@@ -47,7 +47,9 @@ extension OwnedLedger {
     func parentStepIDLists(of task: TaskRecord, inWorkflow root: TaskRecord) -> [SortedChunks<TaskID>] {
         let groups = workflows[root.id]?.groups ?? []
         if let name = task.spec.join?.group { return groups.filter { $0.name == name }.map(\.members) }
-        let steps = ungroupedTasks(ofWorkflow: root).filter { $0.spec.workflow?.isStep == true && !$0.spec.isGate }
+        let steps = ungroupedTasks(ofWorkflow: root).filter {
+            $0.spec.workflow?.isStep == true && $0.spec.kind != .gate
+        }
         let (parents, joined) = (Set(steps.flatMap(\.spec.dependencies.parents)), steps.map(\.spec.join?.group))
         var leaves = SortedChunks<TaskID>()
         for step in steps where !parents.contains(step.id) { leaves.insert(step.id) }
@@ -62,7 +64,8 @@ extension OwnedLedger {
         let latest = workflows[part.workflow]?.latestEndMilliseconds ?? .min
         let isCompensation = if case .compensation = part.role { true } else { false }
         let isOrdered =
-            isCompensation || part.compensation != nil && (record.attempts > 0 || record.spec.isExternalWait)
+            isCompensation
+            || part.compensation != nil && (record.attempts > 0 || record.spec.kind.isCompletedExternally)
         return Timestamp(milliseconds: max(timestamp.milliseconds, latest &+ (isOrdered ? 1 : 0)))
     }
 

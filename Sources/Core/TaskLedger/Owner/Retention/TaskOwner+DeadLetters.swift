@@ -131,7 +131,7 @@ extension TaskOwner {
 
     mutating func purgeDeadLetter(_ record: TaskRecord, inLedgerAt index: Int) -> TaskChangeDecision {
         guard isVisible(record), !record.hasPendingCallback else { return .unsettled }
-        if record.spec.isWorkflow { return .inWorkflow }
+        if record.spec.kind == .workflow { return .inWorkflow }
         if let rejection = ledgers[index].rejectionWhileRetainedByWorkflow(record) { return rejection }
         guard record.isDeadLetter else { return .notDeadLetter }
         evict(record, inLedgerAt: index)

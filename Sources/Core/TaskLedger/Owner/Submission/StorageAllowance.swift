@@ -79,7 +79,9 @@ extension TaskOwner {
 extension TaskSpec {
     /// Whether accepted work needs this task in order to finish: a running task submitted it, or it is a signal, a file, a
     /// reservation or a move of messages. No limit on a backlog applies to it, or a full backlog could never shrink.
-    var isContinuation: Bool { addedBy != nil || owningTask != nil || isReservation || type == Self.messageMoveType }
+    var isContinuation: Bool {
+        addedBy != nil || owningTask != nil || kind == .reservation || type == Self.messageMoveType
+    }
 }
 
 extension Limits {

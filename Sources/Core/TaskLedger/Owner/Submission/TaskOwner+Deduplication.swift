@@ -77,17 +77,19 @@ extension TaskOwner {
             case .start, nil: phase == .unstarted ? unfinished?.visibleID : nil
             case .end:
                 unfinished?.visibleID
-                    ?? held.flatMap { spec.isSignal && ledgers[index].mayHaveSignalValue(of: $0) ? $0 : nil }
+                    ?? held.flatMap { spec.kind == .signal && ledgers[index].mayHaveSignalValue(of: $0) ? $0 : nil }
             case .period: held.flatMap { ledgers[index].primary.state[$0]?.willNeverRun == true ? nil : $0 }
             }
         guard let kept else { return nil }
         var change = Amendment(binding: makeKeyBinding(of: spec, to: kept, at: now))
         // The first plain request leaves its payload in a reservation, in case the step's workflow withdraws the step.
         let reservation = ledgers[index].primary.state[spec.reservedClaim.reservationID(of: kept)]
-        if let reservation, reservation.spec.isReservation, reservation.spec.unique?.count == 1, !spec.isReservation {
+        if let reservation, reservation.spec.kind == .reservation, reservation.spec.unique?.count == 1,
+            spec.kind != .reservation
+        {
             amendTask(reservation.id, Amendment(payload: .replaced(spec.payload)), inLedgerAt: index)
         }
-        if spec.isSignal, let unfinished {
+        if spec.kind == .signal, let unfinished {
             markSignalAwaited(kept)
             // Extend the signal's expiry, because the signal must exist for as long as any task waits for it.
             if let expiry = spec.expiry.map({ unfinished.expiry(afterMilliseconds: $0, from: now) }),
@@ -127,7 +129,7 @@ extension TaskRecord {
     /// Returns the phase of an unfinished task, or of the task of a reservation.
     func phase(given statuses: ClaimantStatuses = ClaimantStatuses(), at now: Instant) -> ClaimantStatus.Phase {
         if isCancelRequested || expires.map({ $0 <= now && !isMergingPayload }) == true { return .stopping }
-        return spec.isReservation ? statuses.phase(ofReservation: self) : wasNeverLeased ? .unstarted : .started
+        return spec.kind == .reservation ? statuses.phase(ofReservation: self) : wasNeverLeased ? .unstarted : .started
     }
 
     /// Returns the change that merges the submission `request` into this task, or nil if the two cannot be merged.

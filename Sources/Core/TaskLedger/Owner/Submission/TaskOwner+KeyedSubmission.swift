@@ -74,7 +74,7 @@ extension TaskOwner {
         at now: Instant
     ) throws(KeyedRejection) -> [KeyedDecision] {
         guard let index = ledgerIndex(of: ledger) else { throw .notHome }
-        let isWorkflow = specs.first?.isWorkflow == true
+        let isWorkflow = specs.first?.kind == .workflow
         for spec in isWorkflow ? specs.prefix(1) : specs[...] {
             guard let shard = spec.homeShard, ledgers[index].shards.contains(shard) else { throw .notHome }
             if ledgers[index].shards.isFrozen(shard) { throw .moving }
@@ -193,7 +193,7 @@ extension Acceptance {
     init(id: TaskID, spec: TaskSpec, at now: Instant) {
         // Set no expiry time yet for a task that a client completes and that has dependencies. The expiry of such a
         // task counts from when its dependencies have finished.
-        let expiry = spec.expiry.flatMap { spec.isExternalWait && !spec.dependencies.isEmpty ? nil : $0 }
+        let expiry = spec.expiry.flatMap { spec.kind.isCompletedExternally && !spec.dependencies.isEmpty ? nil : $0 }
         self.init(
             id: id, spec: spec, enqueuedAt: now,
             due: spec.delay == 0 ? nil : now + .milliseconds(Int64(spec.delay)),

@@ -20,7 +20,7 @@ extension TaskOwner {
     private func externalCompletionRejection(token: FencingToken, for record: TaskRecord, inLedgerAt index: Int)
         -> TaskChangeDecision?
     {
-        guard record.spec.isExternalWait else { return .notExternallyCompletable }
+        guard record.spec.kind.isCompletedExternally else { return .notExternallyCompletable }
         guard !record.status.isFinal else { return .ended }
         // Reject a token from another run. Also reject a workflow step while the ledger is being scanned after a
         // failover: the step's end time must follow those of earlier steps, which are unknown until the scan completes.
@@ -40,7 +40,7 @@ extension TaskOwner {
             return rejection
         }
         if case .value(let result) = completion {
-            guard !record.spec.storesValue || canStore(result, for: record, inLedgerAt: index) else {
+            guard !record.spec.kind.storesValue || canStore(result, for: record, inLedgerAt: index) else {
                 return .storageFull
             }
             ledgers[index].bindSignalKey(of: record, at: now)

@@ -26,7 +26,7 @@ struct SignalTracker: Sendable {
 
     mutating func trackBlockedTask(_ record: TaskRecord) {
         if !record.unresolvedSignals.isEmpty { unresolved.insertIfAbsent(record.id) }
-        guard record.spec.isSignal else { return }
+        guard record.spec.kind == .signal else { return }
         open.insertIfAbsent(record.id)
         wanted.insert(record.id)
     }

@@ -24,7 +24,7 @@ extension TaskOwner {
         _ spec: TaskSpec, for lease: WorkerLease, requestID: UInt64, at now: Instant, microsecondsSinceEpoch: UInt64
     ) -> TaskFileDecision? {
         let attempt = lease.attempt
-        guard spec.storesValue, let index = ledgerIndex(knowing: attempt) else { return nil }
+        guard spec.kind.storesValue, let index = ledgerIndex(knowing: attempt) else { return nil }
         guard let task = ledgers[index].primary.state[attempt.id] else { return .stop(.lost) }
         guard task.lease?.token == attempt.token, task.lease?.holder == lease.holder else {
             return .stop(stopReason(for: attempt, task: task))

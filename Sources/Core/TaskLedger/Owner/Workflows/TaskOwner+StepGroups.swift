@@ -48,7 +48,7 @@ extension TaskOwner {
     mutating func releaseOrEndStepsWaitingForGroups(
         among steps: [TaskRecord], ofWorkflow root: TaskID, inLedgerAt index: Int, timestamp: Timestamp
     ) {
-        let gate = steps.first { $0.spec.isGate && $0.status != .completed }
+        let gate = steps.first { $0.spec.kind == .gate && $0.status != .completed }
         for step in steps where step.awaitsGroup && step.dependencyState == .satisfied {
             guard let join = step.spec.join, let name = join.group else { continue }
             let group = ledgers[index].workflows[root]?.group(named: name)
@@ -148,8 +148,6 @@ extension TaskSpec {
     /// The reserved name of a placeholder step (the gate) in a workflow that is submitted in parts. The step keeps the
     /// workflow from finishing until the client has sent the last part.
     public static let gateRef = "(more)"
-
-    public var isGate: Bool { isExternalWait && workflow?.ref.hasPrefix(Self.gateRef) == true }
 }
 
 extension Bound {

@@ -42,7 +42,7 @@ extension TaskOwner {
         timestamp: Timestamp
     ) -> ExtensionDecision {
         guard let index = ledgerIndex(of: workflowID), let record = ledgers[index].primary.state[workflowID],
-            record.spec.isWorkflow
+            record.spec.kind == .workflow
         else {
             return .unknown
         }

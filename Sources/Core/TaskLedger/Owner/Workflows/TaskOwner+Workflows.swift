@@ -65,7 +65,7 @@ extension TaskOwner {
         // Evaluate the workflow if the task was unsuccessful, was the last to finish, or is the placeholder step that
         // waits for more steps to be submitted. Other successes only unblock dependent steps, which needs no
         // evaluation.
-        if record.status != .completed || wasLast || record.spec.isGate {
+        if record.status != .completed || wasLast || record.spec.kind == .gate {
             dirtyWorkflows.insert(part.workflow)
         }
     }

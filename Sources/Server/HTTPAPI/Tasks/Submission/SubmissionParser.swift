@@ -248,7 +248,7 @@ struct SubmissionParser {
 
     /// Validates the extra restrictions on the reserved task types `apus.wait` and `apus.workflow`.
     private mutating func validateReservedType() {
-        if spec.isExternalWait {
+        if spec.kind.isCompletedExternally {
             if isScheduled { reader.reportError(at: "/task_type", "cannot be \(TaskSpec.waitType) in a schedule") }
             for field in [TaskField.delay, .runAt] where hasNonNullValue(field) {
                 reader.reportError(at: "/\(field.rawValue)", "is not allowed for a task of type \(TaskSpec.waitType)")

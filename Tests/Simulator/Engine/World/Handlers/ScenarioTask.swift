@@ -83,7 +83,7 @@ struct ScenarioTask: Codable, Hashable, Sendable {
 extension TaskSpec {
     /// Whether the task was submitted by `ScenarioClients`, or was created for one of their tasks.
     var isScenarioTask: Bool {
-        isExternalWait || queue == ScenarioTask.queue
-            || isWorkflow && metadata.contains { $0.value.hasPrefix(ScenarioTask.queue) }
+        kind.isCompletedExternally || queue == ScenarioTask.queue
+            || kind == .workflow && metadata.contains { $0.value.hasPrefix(ScenarioTask.queue) }
     }
 }

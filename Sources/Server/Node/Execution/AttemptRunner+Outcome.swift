@@ -2,7 +2,7 @@ import ApusPrimitives
 import ApusTaskExecution
 import ApusTaskLedger
 
-extension SlotPool {
+extension AttemptRunner {
     /// Calls the handler on the current thread, and converts its result or error to an outcome.
     ///
     /// - Parameter isCrashSuspect: Whether the task may have crashed a node, and should therefore run in a subprocess.

@@ -4,7 +4,7 @@ import ApusTaskLedger
 import ApusViews
 
 /// Forwards the progress and checkpoints of running handlers to the owners of their tasks.
-extension SlotPool {
+extension AttemptRunner {
     func makeProgressReporter(for attempt: AttemptID) -> AttemptReporter {
         AttemptReporter(
             progress: { [self] fraction, note in
@@ -34,8 +34,8 @@ extension SlotPool {
     }
 
     /// Sends the latest progress of each attempt to its owner. Called at most twice per second.
-    func sendProgressToOwners() {
-        guard !progress.isEmpty, let view else { return }
+    func sendProgress(toOwnersIn view: View) {
+        guard !progress.isEmpty else { return }
         for attempt in progress.keys.indexSorted(by: { ($0.id, $0.token) < ($1.id, $1.token) }) {
             guard isRunning(attempt), let name = view.ledger(attempt.ledger)?.primary.name,
                 let owner = node.nodeID(named: name)

@@ -4,7 +4,9 @@ import ApusViews
 import ApusWire
 
 /// Faults that damage the files of a data directory, and the operator's repair.
-extension FaultInjector {
+struct DataDamage: FaultSource {
+    let injector: FaultInjector
+
     private static let duplicatedFiles = [StoredNode.identityFile, StoredNode.viewFile].map { [$0, $0 + ".copy"] }
 
     /// Cuts the node's power, and damages a journal segment, any one file, or both copies of `node` or `view`.
@@ -29,12 +31,12 @@ extension FaultInjector {
         scheduleUnlessHealed(after: delay) { [self] in
             // A copy from before a loss would bring back a store or a vote that the cluster has given up.
             guard then.installedView != nil, then.lastLoss == groundTruth.machines[victim].lastLoss else {
-                return weakenedCounts[fault.kind, default: 0] += 1
+                return recordWeakened(fault.kind)
             }
-            beforeCrash()
+            injector.beforeCrash()
             // No other voter could correct the votes that this one forgets, even in a run that allows data loss.
             guard groundTruth.hasQuorum(withoutNode: victim), wasOneOfSeveralVoters else {
-                return weakenedCounts[fault.kind, default: 0] += 1
+                return recordWeakened(fault.kind)
             }
             crashForDamage(node, downtime: delay / 4, fault: fault) {
                 eventLog.record(world.now, "the data directory of node \(victim) is set back by \(delay)")
@@ -46,17 +48,18 @@ extension FaultInjector {
 
     func corruptJournal(ofRunningNode victim: Int) {
         let node = world.nodes[victim]
-        guard node.isUp, isSafeToDestroyDisk(ofNode: victim),
+        guard node.isUp, injector.disks.isSafeToDestroyDisk(ofNode: victim),
             let segment = node.disk.files.map(\.name).filter(Self.isSegment).randomElement(using: &random)
-        else { return weakenedCounts[.journalRot, default: 0] += 1 }
+        else { return recordWeakened(.journalRot) }
         damageFile(named: segment, of: node, with: .bitFlip)
         if world.settings.diskPayloads != nil { groundTruth.machines[victim].decayedSegments.insert(segment) }
     }
 
     /// Damages the payloads on purpose, because a random bit of the journal rarely belongs to one that is read again.
     func corruptPayloads(ofRunningNode node: SimulatedNode) {
-        guard world.settings.diskPayloads != nil, node.isUp, isSafeToDestroyDisk(ofNode: node.index) else {
-            return weakenedCounts[.payloadRot, default: 0] += 1
+        guard world.settings.diskPayloads != nil, node.isUp, injector.disks.isSafeToDestroyDisk(ofNode: node.index)
+        else {
+            return recordWeakened(.payloadRot)
         }
         for segment in node.disk.files.map(\.name).filter(Self.isSegment)
         where node.disk.flipBits(inEachOccurrenceOf: HandlerScript.markEnd, inFileNamed: segment) > 0 {
@@ -75,7 +78,7 @@ extension FaultInjector {
                 && others.contains { $0.disk.contents(ofFileNamed: name) == disk.contents(ofFileNamed: name) }
         }
         guard !results.isEmpty else {
-            weakenedCounts[.bitRot, default: 0] += 1
+            recordWeakened(.bitRot)
             return
         }
         let name = results[Int.random(in: 0..<results.count, using: &random)]
@@ -86,12 +89,12 @@ extension FaultInjector {
     /// Cuts the node's power and runs `damage`, unless that could destroy a last replica. In half of the faults, the
     /// nodes that share a ledger with it crash too and return later, so that the damaged replica is the first one back.
     private func crashForDamage(_ node: SimulatedNode, downtime: Duration, fault: Fault, _ damage: () -> Void) {
-        guard isSafeToDestroyDisk(ofNode: node.index) else {
-            weakenedCounts[fault.kind, default: 0] += 1
-            return takeNodeDown(node.index, for: downtime, fault: fault) { node.crash(.kill) }
+        guard injector.disks.isSafeToDestroyDisk(ofNode: node.index) else {
+            recordWeakened(fault.kind)
+            return injector.processes.takeNodeDown(node.index, for: downtime, fault: fault) { node.crash(.kill) }
         }
-        takeNodeDown(node.index, for: downtime, fault: fault) {
-            cutPower(toNode: node.index, fault: fault)
+        injector.processes.takeNodeDown(node.index, for: downtime, fault: fault) {
+            injector.disks.cutPower(toNode: node.index, fault: fault)
             damage()
         }
         guard fault.amount.isMultiple(of: 2),
@@ -100,7 +103,9 @@ extension FaultInjector {
         else { return }
         for other in ledger.replicas.compactMap({ groundTruth.nodeIndex(named: $0.name) }) where other != node.index {
             let delay = Duration.milliseconds(Int64(random.drawLogUniform(in: 500...30_000)))
-            takeNodeDown(other, for: downtime + delay, fault: fault) { world.nodes[other].crash(.kill) }
+            injector.processes.takeNodeDown(other, for: downtime + delay, fault: fault) {
+                world.nodes[other].crash(.kill)
+            }
         }
     }
 

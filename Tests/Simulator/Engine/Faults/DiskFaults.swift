@@ -1,12 +1,14 @@
 import ApusPrimitives
 
 /// Faults that lose, slow down, stall or fill disks.
-extension FaultInjector {
+struct DiskFaults: FaultSource {
+    let injector: FaultInjector
+
     func cutPower(toNode victim: Int, fault: Fault) {
         let node = world.nodes[victim]
         let isSynced = plan.options["sync"] == 0
         guard isSynced || plan.allowsDataLoss || groundTruth.ledgersWithLastIntactReplica(onNode: victim).isEmpty else {
-            weakenedCounts[fault.kind, default: 0] += 1
+            recordWeakened(fault.kind)
             return node.crash(.kill)
         }
         if fault.kind == .tornTail { node.disk.flipBit(in: .unsynced) }
@@ -16,12 +18,14 @@ extension FaultInjector {
 
     func cutPower(toDomainOf victim: SimulatedNode, for duration: Duration, fault: Fault) {
         for node in world.nodes where node.failureDomain == victim.failureDomain {
-            takeNodeDown(node.index, for: duration, fault: fault) { cutPower(toNode: node.index, fault: fault) }
+            injector.processes.takeNodeDown(node.index, for: duration, fault: fault) {
+                cutPower(toNode: node.index, fault: fault)
+            }
         }
     }
 
     func stallDisks(of nodes: [SimulatedNode], for duration: Duration) {
-        trackNewNodes()
+        injector.trackNewNodes()
         let kind: DiskStall.Kind = random.drawBool(percent: 50) ? .writes : .readsAndWrites
         for node in nodes {
             groundTruth.machines[node.index].activeDiskFaults += 1
@@ -43,10 +47,12 @@ extension FaultInjector {
 
     func wipeDisk(ofNode victim: Int, downtime duration: Duration, fault: Fault) {
         guard isSafeToDestroyDisk(ofNode: victim) else {
-            weakenedCounts[fault.kind, default: 0] += 1
-            return takeNodeDown(victim, for: duration, fault: fault) { world.nodes[victim].crash(.kill) }
+            recordWeakened(fault.kind)
+            return injector.processes.takeNodeDown(victim, for: duration, fault: fault) {
+                world.nodes[victim].crash(.kill)
+            }
         }
-        takeNodeDown(victim, for: duration, fault: fault) {
+        injector.processes.takeNodeDown(victim, for: duration, fault: fault) {
             let node = world.nodes[victim]
             node.loseDisk()
             groundTruth.recordStoreLoss(onNode: victim, includingVoterState: true)
@@ -54,7 +60,7 @@ extension FaultInjector {
     }
 
     func injectDiskFault(onNode victim: Int, for duration: Duration, fault: Fault) {
-        trackNewNodes()
+        injector.trackNewNodes()
         let disk = world.nodes[victim].disk
         groundTruth.machines[victim].activeDiskFaults += 1
         switch fault.kind {
@@ -66,8 +72,8 @@ extension FaultInjector {
             groundTruth.machines[victim].activeDiskFaults -= 1
             groundTruth.machines[victim].lastDiskFaultEnd = world.now
             switch fault.kind {
-            case .slowDisk: disk.settings.jitter = diskSettings.jitter
-            case .fullDisk: disk.settings.capacity = diskSettings.capacity
+            case .slowDisk: disk.settings.jitter = injector.diskSettings.jitter
+            case .fullDisk: disk.settings.capacity = injector.diskSettings.capacity
             // Undo the decrement above, so that the disk still counts as faulty. The scheduled I/O error may still
             // occur later and make the node exit.
             default: groundTruth.machines[victim].activeDiskFaults += 1

@@ -5,7 +5,7 @@ import ApusViews
 
 /// Tracks the large results of this node's tasks that have too few replicas, and the nodes that stored such results but
 /// have left the cluster.
-extension ResultStore {
+extension ResultRepairer {
     /// Returns warnings about under-replicated or unavailable results, which an operator must see before removing
     /// another node.
     func replicationWarnings() -> [String] {

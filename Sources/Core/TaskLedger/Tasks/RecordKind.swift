@@ -1,0 +1,71 @@
+/// What a ledger's record stands for. Everything that must be durable is stored as a `TaskRecord`, and the kind follows
+/// from its spec.
+///
+/// Ask for one of the properties where possible. Their switches have no default, so a new kind must decide each of them.
+public enum RecordKind: Sendable, CaseIterable {
+    /// A task that a handler runs.
+    case task
+    /// The root of a workflow. See `Workflow.swift`.
+    case workflow
+    /// The placeholder of another ledger's task at the home of its key. See `Reservation`.
+    case reservation
+    /// An `apus.wait` task that a client has submitted. See `TaskOwner+ExternalCompletion.swift`.
+    case approval
+    /// A signal, which is completed when it is sent. See `TaskOwner+Signals.swift`.
+    case signal
+    /// An uploaded file, whose content is the record's result.
+    case file
+    /// The step that keeps a workflow open until its last part has been submitted.
+    case gate
+
+    /// Whether clients can read, list, cancel or change the record, or depend on it.
+    public var isVisibleToClients: Bool {
+        switch self {
+        case .task, .workflow, .approval, .signal, .file, .gate: true
+        case .reservation: false
+        }
+    }
+
+    /// Whether the record is a task of its queue, and so appears in counts, metrics, traces and bulk changes.
+    public var isCounted: Bool {
+        switch self {
+        case .task, .approval, .signal, .file, .gate: true
+        case .workflow, .reservation: false
+        }
+    }
+
+    /// Whether the record can become ready and be leased. All others are `blocked` until they end.
+    public var isRunnable: Bool {
+        switch self {
+        case .task: true
+        case .workflow, .reservation, .approval, .signal, .file, .gate: false
+        }
+    }
+
+    /// Whether a request completes the record, instead of a handler or its owner.
+    public var isCompletedExternally: Bool {
+        switch self {
+        case .approval, .signal, .file, .gate: true
+        case .task, .workflow, .reservation: false
+        }
+    }
+
+    /// Whether the record exists for its result, which the ledger therefore keeps for the whole `resultTTL`.
+    public var storesValue: Bool {
+        switch self {
+        case .signal, .file: true
+        case .task, .workflow, .reservation, .approval, .gate: false
+        }
+    }
+}
+
+extension TaskSpec {
+    public var kind: RecordKind {
+        if case .root? = workflow?.role { return .workflow }
+        if hasExtendedFields, reservation != nil { return .reservation }
+        guard type == Self.waitType else { return .task }
+        if unique != nil { return .signal }
+        guard let step = workflow else { return queue == Self.fileQueue ? .file : .approval }
+        return step.ref.hasPrefix(Self.gateRef) ? .gate : .approval
+    }
+}
