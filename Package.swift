@@ -43,11 +43,266 @@ func target(
         path: "Sources/" + directory, swiftSettings: strict + settings)
 }
 
-func tests(_ name: String, _ dependencies: [Target.Dependency], exclude: [String] = []) -> Target {
+/// Declares a test target in `Tests/DIRECTORY`.
+func tests(_ directory: String, _ dependencies: [Target.Dependency], exclude: [String] = []) -> Target {
     .testTarget(
-        name: name, dependencies: dependencies + ["ApusCSerialTests"], exclude: exclude,
+        name: String(directory.split(separator: "/")[1]), dependencies: dependencies + ["ApusCSerialTests"],
+        path: "Tests/" + directory, exclude: exclude,
         swiftSettings: strict + unoptimized)
 }
+
+// MARK: - Layers
+
+/// Wrappers of C libraries.
+let c: [Target] = [
+    .systemLibrary(name: "ApusCLibuv", path: "Sources/C/Libuv"),
+    .systemLibrary(name: "ApusCHiredis", path: "Sources/C/Hiredis"),
+    .systemLibrary(name: "ApusCCurl", path: "Sources/C/Curl"),
+    .systemLibrary(name: "ApusCCrypto", path: "Sources/C/Crypto"),
+    .systemLibrary(name: "ApusCZlib", path: "Sources/C/Zlib"),
+    // Loads libvips at run time.
+    .target(name: "ApusCImages", path: "Sources/C/Images"),
+    // Starts child processes that exit when the node exits.
+    .target(name: "ApusCChild", path: "Sources/C/Child"),
+]
+
+/// State machines and codecs, without I/O.
+let core: [Target] = [
+    target("Core/Primitives"),
+    target("Core/Membership", ["ApusPrimitives", collections]),
+    target("Core/Views", ["ApusPrimitives"]),
+    target("Core/TaskLedger", ["ApusPrimitives", collections]),
+    target("Core/WorkStealing", ["ApusPrimitives", collections]),
+    target("Core/Schedules", ["ApusPrimitives"]),
+    target("Core/History", ["ApusPrimitives"]),
+    target("Core/Wire", ["ApusPrimitives", "ApusMembership", "ApusViews", "ApusTaskLedger"]),
+]
+
+/// The event loop, and the disks and networks that it drives.
+let io: [Target] = [
+    target("IO/Digests", ["ApusCCrypto", "ApusCZlib"]),
+    target("IO/EventLoop", ["ApusCLibuv", "ApusPrimitives"]),
+    target("IO/Security", ["ApusCCrypto", "ApusPrimitives", "ApusDigests", "ApusEventLoop"]),
+    target("IO/Journal", ["ApusPrimitives", "ApusEventLoop"]),
+    target("IO/Peers", ["ApusPrimitives", "ApusWire", "ApusEventLoop"]),
+    target("IO/Registry", ["ApusCHiredis", "ApusPrimitives", "ApusEventLoop", "ApusSecurity"]),
+    target("IO/WebServer", ["ApusPrimitives", "ApusEventLoop", httpTypes]),
+    target("IO/WebClient", ["ApusCCurl", "ApusPrimitives", "ApusEventLoop", httpTypes]),
+]
+
+/// The node and its APIs, which reach it only through the protocols of `Service`.
+let server: [Target] = [
+    target("Server/TaskExecution", ["ApusPrimitives", "ApusTaskLedger"]),
+    target(
+        "Server/Service",
+        ["ApusPrimitives", "ApusViews", "ApusTaskLedger", "ApusHistory", "ApusWire", "ApusDigests", logging]),
+    target("Server/APIModel", ["ApusPrimitives", "ApusViews", "ApusTaskLedger", "ApusHistory", "ApusService"]),
+    target(
+        "Server/APIReports",
+        [
+            "ApusPrimitives", "ApusViews", "ApusTaskLedger", "ApusHistory", "ApusWire", "ApusService", "ApusAPIModel",
+            logging,
+        ], settings: unoptimized),
+    target(
+        "Server/Node", module: "ApusNodeCore",
+        [
+            "ApusPrimitives", "ApusMembership", "ApusViews", "ApusTaskLedger", "ApusWorkStealing", "ApusSchedules",
+            "ApusHistory", "ApusWire", "ApusEventLoop", "ApusSecurity", "ApusJournal", "ApusPeers", "ApusRegistry",
+            "ApusTaskExecution", "ApusService", "ApusAPIModel", collections, logging,
+        ]),
+    target(
+        "Server/TaskHandlers",
+        [
+            "ApusCImages", "ApusCChild", "ApusPrimitives", "ApusTaskLedger", "ApusWire", "ApusDigests", "ApusEventLoop",
+            "ApusWebClient", "ApusTaskExecution", "ApusService", httpTypes, logging,
+        ]),
+    target("Server/Traces", ["ApusPrimitives", "ApusTaskLedger", "ApusWebClient", "ApusAPIModel", httpTypes, logging]),
+    target(
+        "Server/SQS",
+        [
+            "ApusPrimitives", "ApusViews", "ApusTaskLedger", "ApusDigests", "ApusEventLoop", "ApusWebServer",
+            "ApusTaskExecution", "ApusService", httpTypes, logging,
+        ]),
+    // Embeds the dashboard's files in the executable.
+    .target(
+        name: "ApusDashboard", path: "Sources/Server/Dashboard", exclude: ["page"],
+        linkerSettings: [.linkedLibrary("z")]),
+    target(
+        "Server/HTTPAPI",
+        [
+            "ApusPrimitives", "ApusViews", "ApusTaskLedger", "ApusSchedules", "ApusHistory", "ApusDigests",
+            "ApusEventLoop", "ApusSecurity", "ApusWebServer", "ApusTaskExecution", "ApusService", "ApusAPIModel",
+            "ApusAPIReports", "ApusSQS", "ApusDashboard", httpTypes, logging,
+        ]),
+    // The startup that `apus node` and the embedded node share.
+    target(
+        "Server/NodeHost",
+        [
+            "ApusPrimitives", "ApusEventLoop", "ApusSecurity", "ApusJournal", "ApusRegistry", "ApusWebServer",
+            "ApusTaskExecution", "ApusService", "ApusNodeCore", "ApusHTTPAPI", logging,
+        ], settings: unoptimized),
+]
+
+/// The executable. `ClientCommands` does not import the node, so the two compile in parallel.
+let cli: [Target] = [
+    target(
+        "CLI/ClientCommands",
+        [
+            "ApusPrimitives", "ApusTaskLedger", "ApusEventLoop", "ApusSecurity", "ApusWebClient", "ApusService",
+            "ApusAPIModel", "ApusAPIReports", "ApusTaskHandlers", httpTypes, arguments, logging,
+        ], settings: unoptimized),
+    target(
+        "CLI/NodeCommand",
+        [
+            "ApusCChild", "ApusPrimitives", "ApusTaskLedger", "ApusEventLoop", "ApusSecurity", "ApusJournal",
+            "ApusRegistry", "ApusWebServer", "ApusWebClient", "ApusTaskExecution", "ApusService", "ApusAPIModel",
+            "ApusNodeCore", "ApusTaskHandlers", "ApusTraces", "ApusSQS", "ApusHTTPAPI", "ApusNodeHost",
+            "ApusClientCommands", httpTypes, arguments, logging,
+        ], settings: unoptimized),
+    .executableTarget(
+        name: "apus", dependencies: ["ApusNodeCommand"], path: "Sources/CLI/Main",
+        swiftSettings: strict + [.unsafeFlags(staticRuntime)], linkerSettings: [.unsafeFlags(staticRuntime)]),
+]
+
+/// The products, for users' programs.
+let libraries: [Target] = [
+    target("Clients/swift/Apus", module: "Apus", [logging, tracing, lifecycle, metrics] + asyncHTTPClient),
+    target("Clients/swift/ApusTesting", module: "ApusTesting", ["Apus", logging]),
+    // A node embedded in a user's program.
+    target(
+        "Clients/swift/ApusNode", module: "ApusNode",
+        [
+            "ApusPrimitives", "ApusTaskLedger", "ApusEventLoop", "ApusSecurity", "ApusRegistry", "ApusTaskExecution",
+            "ApusService", "ApusAPIModel", "ApusNodeCore", "ApusHTTPAPI", "ApusNodeHost", "Apus", logging, lifecycle,
+        ]),
+]
+
+// MARK: - Tests
+
+/// Tests of single modules, in the order of the layers.
+let unitTests: [Target] = [
+    tests("Unit/PrimitivesTests", ["ApusPrimitives", "ApusMutator"]),
+    tests("Unit/MembershipTests", ["ApusPrimitives", "ApusMembership"]),
+    tests("Unit/ViewsTests", ["ApusPrimitives", "ApusViews", "ApusMutator"]),
+    tests("Unit/TaskLedgerTests", ["ApusPrimitives", "ApusTaskLedger", "ApusMutator", collections]),
+    tests("Unit/WorkStealingTests", ["ApusPrimitives", "ApusWorkStealing"]),
+    tests("Unit/SchedulesTests", ["ApusPrimitives", "ApusSchedules", "ApusMutator"]),
+    tests("Unit/HistoryTests", ["ApusPrimitives", "ApusHistory", "ApusMutator"]),
+    tests(
+        "Unit/WireTests",
+        ["ApusPrimitives", "ApusMembership", "ApusViews", "ApusTaskLedger", "ApusWire", "ApusMutator"],
+        exclude: ["Formats"]),
+    tests("Unit/DigestsTests", ["ApusDigests"]),
+    tests("Unit/EventLoopTests", ["ApusPrimitives", "ApusEventLoop", "ApusValueCollector"]),
+    tests("Unit/SecurityTests", ["ApusPrimitives", "ApusEventLoop", "ApusSecurity"]),
+    tests("Unit/JournalTests", ["ApusPrimitives", "ApusEventLoop", "ApusJournal", "ApusMutator"]),
+    tests(
+        "Unit/PeersTests", ["ApusPrimitives", "ApusWire", "ApusEventLoop", "ApusSecurity", "ApusPeers", "ApusMutator"]),
+    tests(
+        "Unit/RegistryTests", ["ApusPrimitives", "ApusEventLoop", "ApusRegistry", "ApusMutator", "ApusValueCollector"]),
+    tests("Unit/WebServerTests", ["ApusPrimitives", "ApusEventLoop", "ApusWebServer", "ApusMutator", httpTypes]),
+    tests(
+        "Unit/NodeTests",
+        [
+            "ApusPrimitives", "ApusViews", "ApusTaskLedger", "ApusHistory", "ApusWire", "ApusPeers", "ApusService",
+            "ApusNodeCore", "ApusMutator", logging,
+        ], exclude: ["Released"]),
+    tests(
+        "Unit/TaskHandlersTests",
+        [
+            "ApusCImages", "ApusPrimitives", "ApusTaskLedger", "ApusEventLoop", "ApusWebServer", "ApusWebClient",
+            "ApusTaskExecution", "ApusTaskHandlers", "ApusMutator", httpTypes,
+        ]),
+    tests(
+        "Unit/TracesTests",
+        ["ApusPrimitives", "ApusTaskLedger", "ApusWebClient", "ApusService", "ApusTraces", httpTypes, logging]),
+    tests("Unit/SQSTests", ["ApusPrimitives", "ApusWebServer", "ApusSQS", "ApusMutator", httpTypes]),
+    tests(
+        "Unit/HTTPAPITests",
+        [
+            "ApusPrimitives", "ApusViews", "ApusTaskLedger", "ApusHistory", "ApusWire", "ApusEventLoop",
+            "ApusWebServer", "ApusService", "ApusAPIModel", "ApusAPIReports", "ApusHTTPAPI", "ApusMutator", httpTypes,
+            logging,
+        ], exclude: ["Golden", "Released"]),
+    tests(
+        "Unit/CommandTests",
+        [
+            "ApusPrimitives", "ApusViews", "ApusTaskLedger", "ApusEventLoop", "ApusSecurity", "ApusRegistry",
+            "ApusWebServer", "ApusService", "ApusAPIModel", "ApusAPIReports", "ApusNodeHost", "ApusClientCommands",
+            "ApusNodeCommand", httpTypes, arguments, logging,
+        ], exclude: ["Released"]),
+]
+
+/// Whole clusters of real nodes in one process, on a virtual clock, network, disk and Redis.
+let simulationTests: [Target] = [
+    .target(
+        name: "ApusSimulator",
+        dependencies: [
+            "ApusPrimitives", "ApusMembership", "ApusViews", "ApusTaskLedger", "ApusSchedules", "ApusHistory",
+            "ApusWire", "ApusEventLoop", "ApusSecurity", "ApusJournal", "ApusPeers", "ApusRegistry", "ApusWebServer",
+            "ApusTaskExecution", "ApusService", "ApusAPIModel", "ApusNodeCore", "ApusSQS", "ApusHTTPAPI", httpTypes,
+            collections, logging,
+        ], path: "Tests/Simulation/Simulator/Engine", swiftSettings: strict + [.unsafeFlags(["-enable-testing"])]),
+    .executableTarget(
+        name: "SimulatorRunner", dependencies: ["ApusPrimitives", "ApusSimulator", arguments],
+        path: "Tests/Simulation/Simulator/Runner", swiftSettings: strict),
+    tests(
+        "Simulation/SimulationTests",
+        [
+            "ApusPrimitives", "ApusViews", "ApusTaskLedger", "ApusWire", "ApusEventLoop", "ApusJournal", "ApusPeers",
+            "ApusRegistry", "ApusTaskExecution", "ApusService", "ApusNodeCore", "ApusSimulator", "ApusMutator",
+        ]),
+    // Features in combination, through the HTTP API.
+    tests(
+        "Simulation/FeatureTests",
+        [
+            "ApusPrimitives", "ApusViews", "ApusTaskLedger", "ApusService", "ApusNodeCore", "ApusSimulator",
+            "ApusMutator",
+        ]),
+    // These need a debug build, because they use the node's internal declarations or count its operations.
+    tests(
+        "Simulation/WhiteBoxTests",
+        [
+            "ApusPrimitives", "ApusViews", "ApusTaskLedger", "ApusWire", "ApusService", "ApusNodeCore", "ApusSimulator",
+            "ApusMutator", "ApusCOperationCounter",
+        ]),
+]
+
+/// Clusters of real processes.
+let clusterTests: [Target] = [
+    tests(
+        "Cluster/ProcessTests",
+        [
+            "ApusPrimitives", "ApusWire", "ApusDigests", "ApusEventLoop", "ApusSecurity", "ApusJournal", "ApusPeers",
+            "ApusWebServer", "ApusService", "ApusAPIModel", "ApusAPIReports", "ApusTaskHandlers", "ApusClientCommands",
+            "ApusNodeCommand", "apus", "Apus", "ApusTesting", "ApusNode", "ApusMutator", httpTypes, tracing,
+            .product(name: "InMemoryTracing", package: "swift-distributed-tracing"),
+        ], exclude: ["Released"])
+]
+
+/// The Swift library without a node. `ProcessTests/SwiftLibrary` has its tests with nodes.
+let libraryTests: [Target] = [
+    tests("Libraries/LibraryTests", ["Apus", "ApusTesting", "ApusMutator", logging])
+]
+
+/// Code that several tests share, and the Swift programs that Python tests run.
+let testSupport: [Target] = [
+    // Generates inputs for parsers, and scales property tests.
+    .target(
+        name: "ApusMutator", dependencies: ["ApusPrimitives"], path: "Tests/Support/Mutator", swiftSettings: strict),
+    // Waits for values from callbacks.
+    .target(name: "ApusValueCollector", path: "Tests/Support/ValueCollector", swiftSettings: strict),
+    // Counts retains and allocations. Optimized, because all tests in its bundle call it for every retain.
+    .target(name: "ApusCOperationCounter", path: "Tests/Support/OperationCounter", cSettings: [.unsafeFlags(["-O2"])]),
+    .target(name: "ApusCSerialTests", path: "Tests/Support/SerialTests", publicHeadersPath: "."),
+    .executableTarget(
+        name: "ConformanceWorker", dependencies: ["Apus"], path: "Tests/Support/ConformanceWorker",
+        swiftSettings: strict),
+    .executableTarget(
+        name: "InteropProgram", dependencies: ["Apus"], path: "Tests/Support/InteropProgram", swiftSettings: strict),
+]
+
+// MARK: - Package
 
 let package = Package(
     name: "Apus",
@@ -73,255 +328,9 @@ let package = Package(
         .package(url: "https://github.com/swift-server/async-http-client", from: "1.37.0"),
         .package(url: "https://github.com/apple/swift-nio", from: "2.100.0"),
     ],
-    targets: [
-        .systemLibrary(name: "ApusCLibuv", path: "Sources/C/Libuv"),
-        .systemLibrary(name: "ApusCHiredis", path: "Sources/C/Hiredis"),
-        .systemLibrary(name: "ApusCCurl", path: "Sources/C/Curl"),
-        .systemLibrary(name: "ApusCCrypto", path: "Sources/C/Crypto"),
-        .systemLibrary(name: "ApusCZlib", path: "Sources/C/Zlib"),
-        // Loads libvips at run time.
-        .target(name: "ApusCImages", path: "Sources/C/Images"),
-
-        // Starts child processes that exit when the node exits.
-        .target(name: "ApusCChild", path: "Sources/C/Child"),
-
-        // Embeds the dashboard's files in the executable.
-        .target(
-            name: "ApusDashboard", path: "Sources/Server/Dashboard", exclude: ["page"],
-            linkerSettings: [.linkedLibrary("z")]
-        ),
-
-        target("Clients/swift/Apus", module: "Apus", [logging, tracing, lifecycle, metrics] + asyncHTTPClient),
-        target("Clients/swift/ApusTesting", module: "ApusTesting", ["Apus", logging]),
-
-        target("Core/Primitives"),
-        target("IO/Digests", ["ApusCCrypto", "ApusCZlib"]),
-
-        target("Core/Membership", ["ApusPrimitives", collections]),
-        target("Core/Views", ["ApusPrimitives"]),
-        target("Core/TaskLedger", ["ApusPrimitives", collections]),
-        target("Core/WorkStealing", ["ApusPrimitives", collections]),
-        target("Core/Schedules", ["ApusPrimitives"]),
-        target("Core/History", ["ApusPrimitives"]),
-
-        target(
-            "Core/Wire", ["ApusPrimitives", "ApusMembership", "ApusViews", "ApusTaskLedger"]),
-        target("IO/EventLoop", ["ApusPrimitives", "ApusCLibuv"]),
-        target(
-            "IO/Security", ["ApusPrimitives", "ApusDigests", "ApusEventLoop", "ApusCCrypto"]),
-        target("IO/Journal", ["ApusPrimitives", "ApusEventLoop"]),
-        target(
-            "IO/Registry", ["ApusPrimitives", "ApusEventLoop", "ApusSecurity", "ApusCHiredis"]),
-        target("IO/WebServer", ["ApusPrimitives", "ApusEventLoop", httpTypes]),
-        target("IO/WebClient", ["ApusPrimitives", "ApusEventLoop", "ApusCCurl", httpTypes]),
-        target("IO/Peers", ["ApusPrimitives", "ApusWire", "ApusEventLoop"]),
-
-        target("Server/TaskExecution", ["ApusPrimitives", "ApusTaskLedger"]),
-        target(
-            "Server/Service",
-            ["ApusPrimitives", "ApusDigests", "ApusHistory", "ApusTaskLedger", "ApusViews", "ApusWire", logging]),
-        target(
-            "Server/Node", module: "ApusNodeCore",
-            [
-                "ApusPrimitives", "ApusMembership", "ApusViews", "ApusTaskLedger", "ApusWorkStealing", "ApusSchedules",
-                "ApusWire", "ApusJournal", "ApusHistory",
-                "ApusEventLoop", "ApusRegistry", "ApusPeers", "ApusSecurity",
-                "ApusTaskExecution", "ApusService", "ApusAPIModel", collections, logging,
-            ]),
-
-        // A whole cluster of real nodes in one process, on a virtual clock, network, disk and Redis.
-        .target(
-            name: "ApusSimulator",
-            dependencies: [
-                "ApusPrimitives", "ApusMembership", "ApusViews", "ApusTaskLedger", "ApusSchedules", "ApusWire",
-                "ApusEventLoop", "ApusRegistry",
-                "ApusPeers", "ApusSecurity", "ApusHistory",
-                "ApusJournal", "ApusTaskExecution", "ApusService", "ApusAPIModel", "ApusNodeCore", "ApusHTTPAPI",
-                "ApusSQS", "ApusWebServer", httpTypes,
-                collections, logging,
-            ], path: "Tests/Simulator/Engine", swiftSettings: strict + [.unsafeFlags(["-enable-testing"])]),
-        .executableTarget(
-            name: "SimulatorRunner", dependencies: ["ApusPrimitives", "ApusSimulator", arguments],
-            path: "Tests/Simulator/Runner", swiftSettings: strict),
-        tests(
-            "SimulationTests",
-            [
-                "ApusPrimitives", "ApusViews", "ApusTaskLedger", "ApusWire", "ApusEventLoop", "ApusRegistry",
-                "ApusPeers", "ApusJournal",
-                "ApusTaskExecution", "ApusService", "ApusNodeCore", "ApusSimulator", "ApusMutator",
-            ]),
-        // Features in combination, through the HTTP API of a simulated cluster.
-        tests(
-            "FeatureTests",
-            [
-                "ApusPrimitives", "ApusViews", "ApusTaskLedger", "ApusService", "ApusNodeCore", "ApusSimulator",
-                "ApusMutator",
-            ]),
-        // Simulated clusters that need a debug build, because the tests use the node's internal declarations or count its operations.
-        tests(
-            "WhiteBoxTests",
-            [
-                "ApusPrimitives", "ApusViews", "ApusTaskLedger", "ApusWire", "ApusService", "ApusNodeCore",
-                "ApusSimulator",
-                "ApusMutator", "ApusCOperationCounter",
-            ]),
-
-        target(
-            "Server/TaskHandlers",
-            [
-                "ApusPrimitives", "ApusEventLoop", "ApusTaskLedger", "ApusWire", "ApusTaskExecution",
-                "ApusService",
-                "ApusWebClient", "ApusDigests",
-                "ApusCImages",
-                "ApusCChild", httpTypes, logging,
-            ]),
-        target(
-            "Server/APIModel", ["ApusPrimitives", "ApusHistory", "ApusTaskLedger", "ApusViews", "ApusService"]),
-        target(
-            "Server/APIReports",
-            [
-                "ApusPrimitives", "ApusHistory", "ApusTaskLedger", "ApusViews", "ApusWire", "ApusService",
-                "ApusAPIModel", logging,
-            ],
-            settings: unoptimized),
-        target(
-            "Server/HTTPAPI",
-            [
-                "ApusPrimitives", "ApusDigests", "ApusTaskLedger", "ApusViews", "ApusSchedules", "ApusEventLoop",
-                "ApusWebServer", "ApusService", "ApusTaskExecution",
-                "ApusAPIModel", "ApusAPIReports", "ApusDashboard", "ApusSecurity", "ApusHistory", "ApusSQS",
-                httpTypes,
-                logging,
-            ]),
-        target(
-            "Server/SQS",
-            [
-                "ApusPrimitives", "ApusDigests", "ApusTaskLedger", "ApusViews", "ApusEventLoop", "ApusWebServer",
-                "ApusService", "ApusTaskExecution", httpTypes, logging,
-            ]),
-        target(
-            "Server/Traces", ["ApusPrimitives", "ApusTaskLedger", "ApusWebClient", "ApusAPIModel", httpTypes, logging]),
-        tests(
-            "TracesTests",
-            ["ApusPrimitives", "ApusTaskLedger", "ApusWebClient", "ApusService", "ApusTraces", httpTypes, logging]),
-        // The startup that `apus node` and the embedded node share.
-        target(
-            "Server/NodeHost",
-            [
-                "ApusPrimitives", "ApusEventLoop", "ApusJournal", "ApusRegistry", "ApusSecurity", "ApusTaskExecution",
-                "ApusService", "ApusNodeCore", "ApusWebServer", "ApusHTTPAPI", logging,
-            ], settings: unoptimized),
-        // A node embedded in a user's program.
-        target(
-            "Clients/swift/ApusNode", module: "ApusNode",
-            [
-                "Apus", "ApusPrimitives", "ApusTaskLedger", "ApusEventLoop", "ApusRegistry", "ApusTaskExecution",
-                "ApusService",
-                "ApusAPIModel", "ApusNodeCore", "ApusNodeHost", "ApusHTTPAPI", "ApusSecurity", logging, lifecycle,
-            ]),
-        target(
-            "CLI/ClientCommands",
-            [
-                "ApusPrimitives", "ApusTaskLedger", "ApusEventLoop", "ApusService", "ApusAPIModel", "ApusAPIReports",
-                "ApusWebClient", "ApusTaskHandlers", "ApusSecurity", httpTypes, arguments, logging,
-            ], settings: unoptimized),
-        target(
-            "CLI/NodeCommand",
-            [
-                "ApusClientCommands",
-                "ApusPrimitives", "ApusTaskLedger", "ApusEventLoop", "ApusJournal", "ApusService", "ApusAPIModel",
-                "ApusRegistry", "ApusTaskExecution", "ApusNodeCore", "ApusNodeHost",
-                "ApusWebServer", "ApusWebClient", "ApusHTTPAPI", "ApusSQS", "ApusTaskHandlers", "ApusTraces",
-                "ApusCChild",
-                "ApusSecurity",
-                httpTypes, arguments, logging,
-            ], settings: unoptimized),
-        .executableTarget(
-            name: "apus", dependencies: ["ApusNodeCommand"], path: "Sources/CLI/Main",
-            swiftSettings: strict + [.unsafeFlags(staticRuntime)], linkerSettings: [.unsafeFlags(staticRuntime)]),
-        tests(
-            "CommandTests",
-            [
-                "ApusPrimitives", "ApusEventLoop", "ApusWebServer", "ApusAPIModel", "ApusRegistry", "ApusService",
-                "ApusClientCommands", "ApusNodeCommand", "ApusAPIReports", "ApusSecurity", "ApusTaskLedger",
-                "ApusViews", "ApusNodeHost", httpTypes,
-                arguments, logging,
-            ], exclude: ["Released"]),
-        tests(
-            "ProcessTests",
-            [
-                "ApusPrimitives", "ApusDigests", "ApusEventLoop", "ApusWire", "ApusJournal", "ApusPeers",
-                "ApusWebServer", "ApusService",
-                "ApusAPIModel", "ApusAPIReports", "ApusSecurity", "ApusClientCommands", "ApusNodeCommand", "apus",
-                "Apus",
-                "ApusTesting", "ApusNode", "ApusTaskHandlers", "ApusMutator",
-                httpTypes, tracing, .product(name: "InMemoryTracing", package: "swift-distributed-tracing"),
-            ], exclude: ["Released"]),
-        tests(
-            "HTTPAPITests",
-            [
-                "ApusPrimitives", "ApusTaskLedger", "ApusViews", "ApusEventLoop", "ApusWebServer", "ApusService",
-                "ApusAPIModel", "ApusAPIReports", "ApusHTTPAPI", "ApusHistory", "ApusWire",
-                httpTypes,
-                logging, "ApusMutator",
-            ], exclude: ["Golden", "Released"]),
-
-        tests("SQSTests", ["ApusPrimitives", "ApusWebServer", "ApusSQS", "ApusMutator", httpTypes]),
-
-        // Test support: generates inputs for parsers, and scales property tests.
-        .target(
-            name: "ApusMutator", dependencies: ["ApusPrimitives"], path: "Tests/Support/Mutator", swiftSettings: strict),
-        // Test support: counts retains and allocations. Optimized, because all tests in its bundle call it for every retain.
-        .target(
-            name: "ApusCOperationCounter", path: "Tests/Support/OperationCounter", cSettings: [.unsafeFlags(["-O2"])]),
-        .target(name: "ApusCSerialTests", path: "Tests/Support/SerialTests", publicHeadersPath: "."),
-        // Test support: waits for values from callbacks.
-        .target(name: "ApusValueCollector", path: "Tests/Support/ValueCollector", swiftSettings: strict),
-        // Test support: the Swift worker of Tests/Python/test_worker_conformance.py.
-        .executableTarget(
-            name: "ConformanceWorker", dependencies: ["Apus"], path: "Tests/Support/ConformanceWorker",
-            swiftSettings: strict),
-        // Test support: the Swift program of Tests/Python/test_swift_interop.py.
-        .executableTarget(
-            name: "InteropProgram", dependencies: ["Apus"], path: "Tests/Support/InteropProgram", swiftSettings: strict),
-        // The Swift library without a node. Tests/ProcessTests/SwiftLibrary has the tests with nodes.
-        tests("LibraryTests", ["Apus", "ApusTesting", "ApusMutator", logging]),
-        tests("PrimitivesTests", ["ApusPrimitives", "ApusMutator"]),
-        tests("DigestsTests", ["ApusDigests"]),
-        tests("SecurityTests", ["ApusPrimitives", "ApusEventLoop", "ApusSecurity"]),
-        tests(
-            "WebServerTests",
-            ["ApusPrimitives", "ApusEventLoop", "ApusWebServer", httpTypes, "ApusMutator"]),
-        tests("MembershipTests", ["ApusPrimitives", "ApusMembership"]),
-        tests("ViewsTests", ["ApusPrimitives", "ApusViews", "ApusMutator"]),
-        tests("TaskLedgerTests", ["ApusPrimitives", "ApusTaskLedger", "ApusMutator", collections]),
-        tests("WorkStealingTests", ["ApusPrimitives", "ApusWorkStealing"]),
-        tests("HistoryTests", ["ApusPrimitives", "ApusHistory", "ApusMutator"]),
-        tests("SchedulesTests", ["ApusPrimitives", "ApusSchedules", "ApusMutator"]),
-        tests(
-            "WireTests",
-            ["ApusPrimitives", "ApusMembership", "ApusViews", "ApusTaskLedger", "ApusWire", "ApusMutator"],
-            exclude: ["Formats"]),
-        tests("EventLoopTests", ["ApusPrimitives", "ApusEventLoop", "ApusValueCollector"]),
-        tests(
-            "NodeTests",
-            [
-                "ApusPrimitives", "ApusViews", "ApusTaskLedger", "ApusWire", "ApusService", "ApusPeers", "ApusNodeCore",
-                "ApusHistory", logging, "ApusMutator",
-            ], exclude: ["Released"]),
-        tests("JournalTests", ["ApusPrimitives", "ApusEventLoop", "ApusJournal", "ApusMutator"]),
-        tests(
-            "RegistryTests", ["ApusPrimitives", "ApusEventLoop", "ApusRegistry", "ApusMutator", "ApusValueCollector"]),
-        tests(
-            "TaskHandlersTests",
-            [
-                "ApusTaskHandlers", "ApusTaskExecution", "ApusTaskLedger", "ApusPrimitives", "ApusEventLoop",
-                "ApusWebServer", "ApusWebClient",
-                "ApusCImages", httpTypes, "ApusMutator",
-            ]),
-        tests(
-            "PeersTests", ["ApusPrimitives", "ApusWire", "ApusEventLoop", "ApusPeers", "ApusSecurity", "ApusMutator"]),
-    ]
+    targets: Array(
+        [c, core, io, server, cli, libraries, unitTests, simulationTests, clusterTests, libraryTests, testSupport]
+            .joined())
 )
 
 // Links in the annotations without which the thread sanitizer reports false races. See `scripts/test --sanitize`.

@@ -13,7 +13,7 @@ INPUT_PARSERS = re.findall(r"Sources/\S+\.swift", (LINT / "trapping-arithmetic")
 
 
 def passes(check, root, text, names=INPUT_PARSERS):
-    (root / "Tests/Simulator").mkdir(parents=True)
+    (root / "Tests/Simulation/Simulator").mkdir(parents=True)
     for name in names:
         (root / name).parent.mkdir(parents=True, exist_ok=True)
         (root / name).write_text(text + "\n")

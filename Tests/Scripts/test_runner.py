@@ -160,7 +160,7 @@ def test_the_summary_ends_with_a_failure_that_contains_control_characters(tmp_pa
 
 def test_only_field_tests_are_skipped_without_root(tmp_path):
     (tmp_path / "not_root.py").write_text("import os\nos.geteuid = lambda: 1000\n")
-    tests = [str(PROJECT / "Tests/Field/test_clocks.py"), f"{__file__}::test_steps_with_the_same_lock_do_not_overlap"]
+    tests = [str(PROJECT / "Tests/Cluster/Field/test_clocks.py"), f"{__file__}::test_steps_with_the_same_lock_do_not_overlap"]
     step = Step(
         "both", [sys.executable, "-m", "pytest", "-p", "not_root", *tests], environment={"PYTHONPATH": str(tmp_path)}, report_option="--junitxml"
     )

@@ -46,7 +46,7 @@ def parse_options() -> argparse.Namespace:
         "quick": "only the unit tests of the first tier",
         "simulation": "only the simulated clusters on optimized code: scripted tests and random runs",
         "processes": "only the tests that start real processes, of both tiers",
-        "field": "only Tests/Field, including its long tests: distant networks, containers, proxies, slow disks. Needs root",
+        "field": "only Tests/Cluster/Field, including its long tests: distant networks, containers, proxies, slow disks. Needs root",
     }.items():
         parts.add_argument(f"--{part}", dest="part", action="store_const", const=part, help=text)
     parser.add_argument(
@@ -113,7 +113,7 @@ def selected_groups(options: argparse.Namespace) -> set[str]:
 def only_target(options: argparse.Namespace) -> str | None:
     """Returns the unit test target that `--filter` names, if it names one."""
     target = f"{options.filter.removesuffix('Tests')}Tests" if options.filter and options.part is None else None
-    return target if target != "ProcessTests" and os.path.isdir(f"Tests/{target}") else None
+    return target if target != "ProcessTests" and target in tiers.swift_targets() else None
 
 
 def release_tiers(options: argparse.Namespace, groups: set[str]) -> set[Tier]:

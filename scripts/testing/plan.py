@@ -17,9 +17,9 @@ RELEASE_SCRATCH = pathlib.Path(".build/release-build")
 RELEASE_BINARY = (RELEASE_SCRATCH / "release/apus").absolute()
 PREVIOUS_BINARY = pathlib.Path(".build/previous-release").absolute()
 VALKEY_PREFIX = pathlib.Path(".build/valkey").absolute()
-WORKER_CONFORMANCE = "Tests/Python/test_worker_conformance.py"
-SWIFT_INTEROP = "Tests/Python/test_swift_interop.py"
-DATA_RACES = "Tests/Python/test_data_races.py"
+WORKER_CONFORMANCE = "Tests/Libraries/Python/test_worker_conformance.py"
+SWIFT_INTEROP = "Tests/Libraries/Python/test_swift_interop.py"
+DATA_RACES = "Tests/Libraries/Python/test_data_races.py"
 
 #: The names of steps that others depend on.
 DEBUG_BUILD = "debug build of apus"
@@ -76,7 +76,7 @@ class Plan:
     is_thorough: bool
     #: The most processes in which one pytest step may run tests.
     max_jobs: int = 1
-    #: The `TMPDIR` of `Tests/ProcessTests`. The journal's tests and the Python tests keep using the disk.
+    #: The `TMPDIR` of `Tests/Cluster/ProcessTests`. The journal's tests and the Python tests keep using the disk.
     process_test_directory: str | None = None
     #: The tiers whose unit tests run.
     unit_tiers: frozenset[Tier] = frozenset(Tier)
@@ -111,7 +111,7 @@ class Plan:
             return self._pytest_step("Python, first tier", arguments, tier, jobs=2)
         markers = "second_tier or thorough" if self.is_thorough else "second_tier and not thorough"
         ignored = [f"--ignore={file}" for file in (WORKER_CONFORMANCE, SWIFT_INTEROP, DATA_RACES)]
-        return self._pytest_step("Python, second tier", ["-m", markers, *ignored, "Tests/Python", "Tests/Scripts"], jobs=4)
+        return self._pytest_step("Python, second tier", ["-m", markers, *ignored, "Tests/Libraries/Python", "Tests/Scripts"], jobs=4)
 
     def worker_conformance(self) -> Step:
         """It runs its cells concurrently, in enough processes to stall other tests, so it runs last and takes all jobs."""
@@ -138,7 +138,7 @@ class Plan:
         """The library's tests under the oldest and the newest Python that it supports."""
         markers = "(python_versions or portable) and not thorough" if self.is_thorough else "python_versions and not thorough"
         return [
-            self._pytest_step(f"Python {version}", ["-m", markers, "Tests/Python"], pytest=("scripts/testing/python-version", version))
+            self._pytest_step(f"Python {version}", ["-m", markers, "Tests/Libraries/Python"], pytest=("scripts/testing/python-version", version))
             for version in PYTHON_VERSIONS
         ]
 
@@ -147,13 +147,13 @@ class Plan:
         return Step("headers of the oldest and newest libraries", command, Load.COMPUTE, after=(self._label(TEST_BUILD),))
 
     def browser_tests(self) -> Step:
-        step = self._pytest_step("Browser", ["-m", "" if self.is_thorough else "not thorough", "Tests/Browser"])
+        step = self._pytest_step("Browser", ["-m", "" if self.is_thorough else "not thorough", "Tests/Cluster/Browser"])
         has_browser = shutil.which("chromedriver") and shutil.which("chromium-headless-shell")
         return step if has_browser else unavailable(step, "chromium-driver and chromium-headless-shell")
 
     def field_tests(self, with_long: bool) -> Step:
         # `-rA` prints the output of passed tests, which has their measurements.
-        step = self._pytest_step("Field", ["-rA", "-m", "" if with_long else "not thorough", "Tests/Field"], jobs=3)
+        step = self._pytest_step("Field", ["-rA", "-m", "" if with_long else "not thorough", "Tests/Cluster/Field"], jobs=3)
         if os.geteuid() != 0:
             return unavailable(step, "root")
         # Container images are made from the Debian package.

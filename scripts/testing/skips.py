@@ -5,7 +5,7 @@ import re
 ALWAYS_EXPECTED = (
     # Another step or another process runs the test.
     r"run by `clientTrustsSystemCertificateAuthority`",
-    r"requires a build with Tests/Simulator/planted-bugs\.patch",
+    r"requires a build with Tests/Simulation/Simulator/planted-bugs\.patch",
     r"needs Python 3\.\d+",
     # Not a test.
     r"a benchmark: set APUS_BENCH",

@@ -23,7 +23,7 @@ class Tier(enum.Enum):
 
 def swift_tier(path: pathlib.Path) -> Tier:
     """Returns the tier of a file or directory in a test target."""
-    target, entry, *_ = path.relative_to(TESTS).parts
+    _, target, entry, *_ = path.relative_to(TESTS).parts
     if target == "ProcessTests":
         return Tier.FIRST if entry in ("Harness", "Smoke") else Tier.SECOND
     # A unit test target keeps the simulations and long randomized tests of its module in `Model`.
@@ -31,11 +31,11 @@ def swift_tier(path: pathlib.Path) -> Tier:
 
 
 def swift_targets() -> list[str]:
-    return sorted(path.name for path in TESTS.glob("*Tests"))
+    return sorted(path.name for path in TESTS.glob("*/*Tests") if path.parent.name != "Support")
 
 
 def swift_files(target: str, tiers: collections.abc.Container[Tier]) -> list[pathlib.Path]:
-    return sorted(file for file in (TESTS / target).rglob("*.swift") if swift_tier(file) in tiers)
+    return sorted(file for file in TESTS.glob(f"*/{target}/**/*.swift") if swift_tier(file) in tiers)
 
 
 def sources_to_compile(target: str, tiers: collections.abc.Container[Tier]) -> list[str]:
@@ -43,7 +43,7 @@ def sources_to_compile(target: str, tiers: collections.abc.Container[Tier]) -> l
     files = swift_files(target, tiers)
     if files and (Tier.SECOND in tiers or files == swift_files(target, set(Tier))):
         return [target]
-    return sorted({"/".join(file.parts[1:3]) for file in files})
+    return sorted({"/".join(file.parts[2:4]) for file in files})
 
 
 def process_suites(tier: Tier) -> set[str]:
@@ -53,5 +53,5 @@ def process_suites(tier: Tier) -> set[str]:
 def first_tier_python_modules() -> list[str]:
     """Leaves out the modules that are marked as a whole. Importing them takes time, and packages that the first tier lacks."""
     marked = re.compile(r"^pytestmark = .*\.(second_tier|thorough)\b", re.MULTILINE)
-    modules = [*TESTS.glob("Python/test_*.py"), *TESTS.glob("Scripts/test_*.py")]
+    modules = [*TESTS.glob("Libraries/Python/test_*.py"), *TESTS.glob("Scripts/test_*.py")]
     return sorted(str(module) for module in modules if not marked.search(module.read_text()))

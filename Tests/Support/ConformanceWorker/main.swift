@@ -1,4 +1,4 @@
-// The Swift worker of Tests/Python/test_worker_conformance.py. Its only argument is the shutdown timeout in seconds.
+// The Swift worker of Tests/Libraries/Python/test_worker_conformance.py. Its only argument is the shutdown timeout in seconds.
 import Apus
 import Foundation
 

@@ -1,4 +1,4 @@
-// The Swift program of Tests/Python/test_swift_interop.py. With CODEC=1, it reverses the bytes of all values.
+// The Swift program of Tests/Libraries/Python/test_swift_interop.py. With CODEC=1, it reverses the bytes of all values.
 import Apus
 import Foundation
 import Synchronization

@@ -1,4 +1,4 @@
-// Tests/Python/test_swift_packages.py builds this program with all traits, together with the manual's `makeCodec`.
+// Tests/Libraries/Python/test_swift_packages.py builds this program with all traits, together with the manual's `makeCodec`.
 // It runs a worker in a `ServiceGroup`, and prints the library's metrics after the shutdown.
 import Apus
 import Foundation

@@ -45,7 +45,8 @@ extension RPCClient {
     /// The messages that are never relayed. For replication, a new view assigns a directly connected secondary
     /// instead. Capabilities are sent only once per connection, so they must not be lost unless that connection fails.
     private static let neverRelayedTags: Set<UInt16> = [
-        MessageTag.appendEntries.rawValue, MessageTag.copyLedger.rawValue, MessageTag.relay.rawValue, MessageTag.capabilities.rawValue,
+        MessageTag.appendEntries.rawValue, MessageTag.copyLedger.rawValue, MessageTag.relay.rawValue,
+        MessageTag.capabilities.rawValue,
     ]
 
     /// Returns a connected peer that can probably relay to `process`. Returns nil if `process` has a usable link,
