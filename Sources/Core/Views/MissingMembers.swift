@@ -4,7 +4,7 @@ public import ApusPrimitives
 /// the nodes that saw it restart.
 ///
 /// The list is only reported to operators, so nodes need not agree on it. Any two values compare as equal, because
-/// Apus 1.3 omits the list, and its copy of a view must still equal this release's copy.
+/// Apus 1.3 stored views without the list, and such a view must still equal the other nodes' copies.
 public struct MissingMembers: Hashable, Sendable {
     public struct Entry: Hashable, Sendable {
         public var id: NodeID

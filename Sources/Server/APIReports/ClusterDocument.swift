@@ -66,7 +66,7 @@ public struct ClusterDocument: ResponseDocument {
     @Field("warnings") public var warnings: [String]
     @Field("notices", "Informational messages that do not affect `status`.", whenNil: .olderNode)
     public var notices: [String]?
-    @Field("tasks", "Task counts. Null if a node runs an older version.") public var tasks: TaskTotalsDocument?
+    @Field("tasks", "Task counts. Null if the node is not in a cluster yet.") public var tasks: TaskTotalsDocument?
     @Field("zones", "Null if no member has a zone.") public var zones: Zones?
 
     public var isHealthy: Bool { status == "healthy" }

@@ -33,9 +33,7 @@ public struct QueueDocument: ResponseDocument {
         write: { depth, json in json.writeObject(TaskStatus.allCases.map { (key: $0.name, value: depth[$0.name] ?? 0) })
         })
     public var depth: [String: Int]
-    @Field(
-        "waiting", "Waiting tasks, counted by reason. Null if a node runs an older version.",
-        schema: Schemas.waitReasons)
+    @Field("waiting", "Waiting tasks, counted by reason.", schema: Schemas.waitReasons)
     public var waiting: [String: UInt64]?
     /// How long the oldest ready task has been waiting. Nil if no task is ready.
     @Field("oldest_age_seconds") public var oldestAgeSeconds: Double?
@@ -56,7 +54,7 @@ public struct QueueDocument: ResponseDocument {
     public init(_ queue: QueueSummary) {
         name = queue.name
         depth = Dictionary(uniqueKeysWithValues: TaskStatus.allCases.map { ($0.name, queue.depth[$0] ?? 0) })
-        waiting = queue.waiting?.keyedByName
+        waiting = queue.waiting.keyedByName
         oldestAgeSeconds = queue.oldestAge.map { Double($0.milliseconds) / 1000 }
         settings = QueueSettingsDocument(queue.settings)
         recent = Recent(queue.statistics)

@@ -12,7 +12,7 @@ public struct QueueStatistics: Hashable, Sendable {
     public var runs = DurationSketch()
     /// The length of the measurement period.
     public var span = Duration.zero
-    /// The part that ran outside the nodes. Empty if the owner runs an earlier release.
+    /// The part that ran outside the nodes.
     public var workers = WorkerActivity()
 
     public init() {}

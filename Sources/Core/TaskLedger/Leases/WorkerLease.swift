@@ -87,7 +87,7 @@ public struct WorkerLeaseRequest: Hashable, Sendable {
     /// `held` either never reached the worker or was abandoned by it.
     public var listsAllLeases: Bool
     /// The ledgers for which `listsAllLeases` holds. The sender selects `held` by its own view, in which the receiver may
-    /// own fewer ledgers than it does. Nil if an earlier release sent the request.
+    /// own fewer ledgers than it does. Nil means all ledgers.
     public var listedLedgers: [LedgerID]?
     /// Whether the node that forwards the worker's requests has lost its connection to the worker. The worker may have
     /// exited.

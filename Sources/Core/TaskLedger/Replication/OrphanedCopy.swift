@@ -94,7 +94,8 @@ public struct OrphanedCopy: Sendable {
         return name
     }
 
-    /// Returns the reserved keys that store a ledger's gaps (`LedgerGap`). Apus 1.3 uses only the first.
+    /// Returns the reserved keys that store a ledger's gaps (`LedgerGap`). The first has no suffix, as in stored data of
+    /// Apus 1.3.
     static func gapMarkerKeys(of ledger: LedgerID) -> [KeyName] {
         (0..<Limits.ledgerGaps).map { KeyName(key: "\(markerPrefix)missed/\(ledger)" + ($0 == 0 ? "" : "/\($0)")) }
     }

@@ -1,7 +1,7 @@
 public import ApusPrimitives
 
 // A forced view is a view that an operator installs without a vote, declaring that the missing nodes will not return.
-// Apus 1.3 also forces a view when a minority has proof that the other voters have exited.
+// A view that Apus 1.3 stored may also have been forced by a minority with proof that the other voters had exited.
 //
 // The missing voters may have decided views before they stopped, or may decide more if they return without learning of
 // the forced view. To avoid conflicts with those views, a forced view raises the view number and every ledger's term by

@@ -1,11 +1,11 @@
 public import ApusPrimitives
 public import ApusTaskLedger
 
-// Encodes the task features that Apus 1.1 cannot read: deduplication (unique) keys, waits for other tasks or signals,
-// and groups of workflow steps.
+// Encodes the task fields for deduplication (unique) keys, waits for other tasks or signals, and groups of workflow
+// steps.
 //
-// Nodes write these values only if the cluster's feature level allows it. The task fields are also marked essential,
-// which means that a decoder must not skip them. A node that ignored them would start a task too early or twice.
+// The fields are marked essential, which means that a decoder must not skip them. A node that ignored them would start
+// a task too early or twice.
 
 extension ByteWriter {
     mutating func writeExtendedFields(of spec: TaskSpec) {

@@ -3,7 +3,7 @@ import ApusService
 import ApusTaskLedger
 
 /// Task list filters that are applied by the node that received the request. The nodes that own the tasks are not
-/// involved, so these filters work even while some nodes run an older version.
+/// involved.
 extension API {
     /// Scans the results of `query` until `filter` has returned a full page, the list ends, or the scan limit is
     /// reached. At the scan limit, the returned page is not full, and its cursor continues the scan.

@@ -39,6 +39,6 @@ struct CrashInvestigations {
 }
 
 extension Limits {
-    /// How long a node waits for crash reports. Nodes of older releases never send them.
+    /// How long a node waits for crash reports.
     static let crashInvestigationTimeout = Duration.seconds(2)
 }

@@ -30,11 +30,9 @@ struct ClusterReportBuilder: Sendable {
             }
         }
         var summaries = found.keys.indexSorted().compactMap { found[$0] }
-        if statuses.responses.values.allSatisfy({ $0.waiting != nil }) {
-            let rows = Dictionary(grouping: node.waitReasons.waitingTasks(from: statuses), by: \.queue)
-            for index in summaries.indices {
-                summaries[index].waiting = rows[summaries[index].name]?.countsByReason ?? [:]
-            }
+        let rows = Dictionary(grouping: node.waitReasons.waitingTasks(from: statuses), by: \.queue)
+        for index in summaries.indices {
+            summaries[index].waiting = rows[summaries[index].name]?.countsByReason ?? [:]
         }
         return summaries
     }
@@ -130,9 +128,9 @@ struct ClusterReportBuilder: Sendable {
             dataAge: status != nil ? .zero : record.reportedAt.map { now - $0 } ?? (now - record.since), status: status)
     }
 
-    /// Returns the cluster's lifetime task counts. Nil if this node has no view or any node runs an older version.
+    /// Returns the cluster's lifetime task counts. Nil if this node has no view.
     private func taskTotals(from statuses: NodeStatuses) -> ClusterTaskTotals? {
-        guard let view = statuses.view, statuses.responses.values.allSatisfy({ $0.waiting != nil }) else { return nil }
+        guard let view = statuses.view else { return nil }
         var totals = ClusterTaskTotals(
             counts: view.retired.counts, reasons: node.waitReasons.waitingTasks(from: statuses).countsByReason)
         for ledger in view.ledgers {

@@ -12,7 +12,7 @@ struct WaitReasonResolver: Sendable {
     /// Returns the counts of waiting tasks from all nodes that responded. Tasks that no node or worker can run get the
     /// reason `unserved`.
     func waitingTasks(from statuses: NodeStatuses) -> [WaitingTasks] {
-        let rows = statuses.responses.indexSorted { $0.key < $1.key }.flatMap { $0.value.waiting ?? [] }
+        let rows = statuses.responses.indexSorted { $0.key < $1.key }.flatMap { $0.value.waiting }
         return rows.markingUnserved(unservedKinds(among: rows.presumedServed, from: statuses))
     }
 
@@ -27,7 +27,7 @@ struct WaitReasonResolver: Sendable {
     }
 
     private func unservedKinds(among kinds: Set<TaskKind>, from statuses: NodeStatuses) -> Set<TaskKind> {
-        guard !kinds.isEmpty, statuses.uncertainNodes.isEmpty else { return [] }
+        guard !kinds.isEmpty, statuses.missing.isEmpty else { return [] }
         let endpointTypes = Set((statuses.view?.settings.types ?? []).filter { $0.endpoint != nil }.map(\.name))
         let nodes = nodeCapabilities(from: statuses).map { (types: $0.types.union(endpointTypes), queues: $0.queues) }
         let workers = statuses.externalWorkers.filter { $0.state == .alive }
@@ -39,14 +39,12 @@ struct WaitReasonResolver: Sendable {
         }
     }
 
-    /// Returns the number of each queue's ready tasks that some node can run in its own slots. Returns nil if a node is
-    /// too old to report the types of its tasks.
-    func readyTaskCountsForNodes(from statuses: NodeStatuses) -> [String: Int]? {
+    /// Returns the number of each queue's ready tasks that some node can run in its own slots.
+    func readyTaskCountsForNodes(from statuses: NodeStatuses) -> [String: Int] {
         let nodes = nodeCapabilities(from: statuses)
         var counts: [String: UInt64] = [:]
         for status in statuses.responses.values {
-            guard let rows = status.waiting else { return nil }
-            for row in rows {
+            for row in status.waiting {
                 guard let kind = row.kind,
                     nodes.contains(where: { $0.types.contains(kind.type) && kind.runsOnNode(serving: $0.queues) })
                 else { continue }
@@ -76,7 +74,7 @@ struct WaitReasonResolver: Sendable {
         let statuses = await node.fanOut.collectStatuses()
         let kinds = Set(waitingTasks(from: statuses).filter { $0.reason == .unserved }.compactMap(\.kind))
         request.unserved = Set(kinds.indexSorted().prefix(Limits.unservedKinds))
-        return (request, statuses.uncertainNodes)
+        return (request, statuses.missing.indexSorted())
     }
 
     /// Replaces the owner's wait reason with `unserved` for tasks that no node or worker serves.
@@ -105,13 +103,6 @@ struct WaitReasonResolver: Sendable {
             }
         await markUnservedTasks(in: &tasks)
         return tasks[0].waiting
-    }
-}
-
-extension NodeStatuses {
-    /// The nodes whose workers are unknown, because the nodes did not respond or run an older version.
-    fileprivate var uncertainNodes: [NodeName] {
-        Set(missing + responses.filter { $0.value.waiting == nil }.keys).indexSorted()
     }
 }
 

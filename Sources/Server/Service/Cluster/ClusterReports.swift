@@ -15,8 +15,8 @@ public struct QueueSummary: Sendable, Hashable {
     public var statistics: QueueStatistics
     /// The task types in this queue that an open circuit breaker is blocking, in ascending order.
     public var breakerBlockedTypes: [String] = []
-    /// The number of waiting tasks for each wait reason. Nil if any node runs an older version.
-    public var waiting: [WaitReason: UInt64]?  // Bound: at most one entry per wait reason.
+    /// The number of waiting tasks for each wait reason.
+    public var waiting: [WaitReason: UInt64] = [:]  // Bound: at most one entry per wait reason.
     /// The nodes that did not respond, and whose tasks are therefore not counted.
     public var missing: [NodeName]
 
@@ -105,7 +105,7 @@ public struct ClusterReport: Sendable, Hashable {
     public var warnings: [String]
     /// Information for the operator that does not affect the cluster's health.
     public var notices: [String] = []
-    /// The cluster's lifetime task counts. Nil if any node runs an older version.
+    /// The cluster's lifetime task counts. Nil if the node has no view.
     public var tasks: ClusterTaskTotals?
     /// Nil if no member has a zone.
     public var zones: ZoneSurvival?

@@ -64,8 +64,7 @@ extension TaskOwner {
         ledgers[index].retention.removeForNewRun(record)
         self.appendEvent(
             .retried(record.id, run: record.run + 1, enqueuedAt: now, at: timestamp, timing: timing), inLedgerAt: index)
-        // Record the new start and expiry times a second time, as an amendment. A replica that runs Apus 1.2 ignores
-        // `timing` in the `retried` event, but does apply amendments.
+        // Record the new start and expiry times as an amendment too, which sets their timers and counts as a change.
         let expiry = timing.expires.map { Amendment.Expiry(at: $0, afterSubmission: timing.expiry ?? 0) }
         if timing.due != nil || expiry != nil {
             amendTask(record.id, Amendment(start: timing.due.map { .at($0) }, expiry: expiry), inLedgerAt: index)

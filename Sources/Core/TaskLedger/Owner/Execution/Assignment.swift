@@ -17,8 +17,7 @@ public struct Assignment: Hashable, Sendable {
     public var isSuspect: Bool
     /// The tasks and signals that earlier attempts waited for, since the task was submitted or last retried manually.
     public var awaited: [Awaited] = []
-    /// Whether the task has no retries left, so that a failure of this attempt is final. Always false if the owner runs
-    /// an older release that does not send this flag.
+    /// Whether the task has no retries left, so that a failure of this attempt is final.
     public var isLastAttempt = false
     /// Whether `returnedLeases` is positive. Nodes of release 1.3 send and read only this flag.
     public var wasReturnedUnstarted = false

@@ -25,7 +25,7 @@ struct CountChecker {
 
     static func countMismatch(in report: ClusterReport) -> String? {
         for status in report.members.compactMap(\.status) {
-            guard let rows = status.waiting else { continue }
+            let rows = status.waiting
             for queue in status.queues {
                 let waiting = [TaskStatus.scheduled, .blocked, .pending].reduce(0) {
                     $0 + queue.counts[Int($1.rawValue)]
