@@ -62,11 +62,19 @@ struct SharedKeyChecker {
         }
         guard key.mergesPayloads else { return nil }
         for number in start.numbers where isSubmittedOnce(requests[number]) {
-            let other = otherStarts(withKeyOf: start).first { $0.run.token.run == 1 && $0.numbers.contains(number) }
+            let other = otherStarts(withKeyOf: start).first {
+                $0.run.token.run == 1 && $0.numbers.contains(number) && !hasReplacedUnfinishedStep(id, $0.run.task)
+            }
             guard other != nil || start.numbers.count(where: { $0 == number }) > 1 else { continue }
             return makeViolation(.payloadLost, "request \(number) ran in \(other?.run.task ?? id), and again in \(id)")
         }
         return nil
+    }
+
+    /// The requests that were merged into a cancelled step run in a new task, even if the step has made an attempt.
+    private func hasReplacedUnfinishedStep(_ task: TaskID, _ step: TaskID) -> Bool {
+        task == TaskID(successorOf: step, run: 1)
+            && !groundTruth.currentLedgers.contains { $0.state[step]?.status == .completed }
     }
 
     /// A step passes a standalone task that waits for its dependencies, and the standalone tasks and messages behind that

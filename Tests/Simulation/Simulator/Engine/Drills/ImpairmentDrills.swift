@@ -106,7 +106,10 @@ struct ImpairmentDrills {
             network.setDropsLargePackets(outbound, from: victim.index, to: other.index)
             network.setDropsLargePackets(inbound, from: other.index, to: victim.index)
         }
-        try cluster.expect(.notRoutedAround, by: now + Self.reactionLimit) { () throws(Violation) in
+        // Each probe of a link waits for eight round trips, and the link counts as faulty after several of them.
+        let path = cluster.world.settings.network.path
+        let deadline = now + Self.reactionLimit + (path.latency + path.jitter) * 64
+        try cluster.expect(.notRoutedAround, by: deadline) { () throws(Violation) in
             let outcomes = try cluster.submit(1, to: victim, paddingBytes: bytes, within: .seconds(1))
             let problem = try cluster.serviceProblem(
                 at: others, replicas: min(cluster.copies, others.count), paddingBytes: bytes)
