@@ -56,7 +56,7 @@ struct KeyBuckets: Sendable {
 }
 
 extension KeyLimits {
-    /// The size of the token bucket: a tenth of a second's starts, as for a queue's rate limit.
+    /// The size of the token bucket: a tenth of a second's starts, rounded down, and at least one.
     fileprivate var burst: Int { max(1, Int(rate ?? 0) / 10_000) }
 
     /// The time in which the bucket gains one token, rounded up.
