@@ -102,6 +102,8 @@ struct Leaf {
         if type(of: value) == [UInt8].self, let bytes = value as? [UInt8] {
             return [Leaf(path: path, text: "x" + hexadecimal(bytes))]
         }
+        // A name set also stores a hash, which differs between processes.
+        if let names = value as? NameSet { return all(in: names.listed, at: path) }
         if let shard = value as? KeyShard { return [Leaf(path: path, text: "\(shard.number)")] }
         if let text = value as? String { return [Leaf(path: path, text: "x" + hexadecimal(Array(text.utf8)))] }
         if value is any BinaryInteger || value is Bool || value is Double {

@@ -63,5 +63,5 @@ import Testing
         #expect(Set(samples.map(\.codec.name)).count >= 2 * Self.releasedTagCount)
     }
 
-    private static let releasedTagCount = 69
+    private static let releasedTagCount = 82
 }
