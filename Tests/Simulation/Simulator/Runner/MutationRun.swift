@@ -113,7 +113,7 @@ struct MutationRun {
             "failing=200", "disk=12000", "latency=20000", "crash=1000", "intensity=400", "load=400",
         ],
         "starts-not-reported": ["long=200", "load=80", "intensity=0", "loss=0"],
-        "permit-always-granted": ["disk=200000", "pause=1000", "isolate=500", "slots=1", "intensity=160", "load=400"],
+        "permit-always-granted": ["disk=80000", "pause=1000", "isolate=500", "slots=1", "intensity=160", "load=400"],
         "bound-key-adopted": ["keyed=100", "isolate=1000", "intensity=160"],
         "pause-ignored": ["queues=4", "settings=20", "load=80", "workers=4"],
         "credit-not-consumed": ["queues=4", "settings=60", "load=400"],
