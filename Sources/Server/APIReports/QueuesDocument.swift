@@ -54,7 +54,7 @@ public struct QueueDocument: ResponseDocument {
     public init(_ queue: QueueSummary) {
         name = queue.name
         depth = Dictionary(uniqueKeysWithValues: TaskStatus.allCases.map { ($0.name, queue.depth[$0] ?? 0) })
-        waiting = queue.waiting.keyedByName
+        waiting = queue.waiting?.keyedByName
         oldestAgeSeconds = queue.oldestAge.map { Double($0.milliseconds) / 1000 }
         settings = QueueSettingsDocument(queue.settings)
         recent = Recent(queue.statistics)

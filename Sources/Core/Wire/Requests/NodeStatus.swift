@@ -243,7 +243,7 @@ public struct NodeStatus: Hashable, Sendable {
     /// The highest feature level that the node supports.
     public var featureLevel: UInt64 = 0
     /// The node's waiting tasks, counted by reason.
-    public var waiting: [WaitingTasks] = []
+    public var waiting: [WaitingTasks]?
     /// The number of tasks that completed in the node's slots, whereas `completed` counts those that the node owns.
     public var ran: UInt64?
     /// Whether large results of the node's tasks have too few or badly placed replicas.

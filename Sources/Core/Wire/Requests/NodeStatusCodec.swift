@@ -25,9 +25,7 @@ extension Codec {
                 default: [])
             status.newTypes = try $0.field(13, \.newTypes, .servedTypeNames, default: [])
             status.featureLevel = try $0.field(14, \.featureLevel, .varint, default: 0)
-            // Written even if it is empty, because Apus 1.4 reads its absence as "unknown".
-            status.waiting =
-                try $0.field(15, \.waiting, .waitingTasks.array(upTo: Limits.waitingRows, "waiting tasks")) ?? []
+            status.waiting = try $0.field(15, \.waiting, .waitingTasks.array(upTo: Limits.waitingRows, "waiting tasks"))
             try $0.field(16, adding: \.counts, to: &status.ledgers, .taskCounts, "counts")
             status.ran = try $0.field(17, \.ran, .varint)
             status.isRepairingResults = try $0.field(18, \.isRepairingResults, .bool, default: false)

@@ -68,7 +68,7 @@ struct NodeMonitoringService: MonitoringService {
     /// Fetches the ordering keys whose first task has blocked later tasks for a long time. If any node has blocked tasks,
     /// all nodes are queried, because the reservations of these tasks may be anywhere.
     private func fetchStalledOrderingKeys(from statuses: NodeStatuses) async -> StalledKeys {
-        guard statuses.responses.values.contains(where: { $0.waiting.contains { $0.reason == .others } }) else {
+        guard statuses.responses.values.contains(where: { ($0.waiting ?? []).contains { $0.reason == .others } }) else {
             return StalledKeys()
         }
         let replies: [StalledKeys?] = await concurrentMap(statuses.responses.keys.indexSorted()) { [self] owner in

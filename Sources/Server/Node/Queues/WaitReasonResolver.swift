@@ -12,7 +12,7 @@ struct WaitReasonResolver: Sendable {
     /// Returns the counts of waiting tasks from all nodes that responded. Tasks that no node or worker can run get the
     /// reason `unserved`.
     func waitingTasks(from statuses: NodeStatuses) -> [WaitingTasks] {
-        let rows = statuses.responses.indexSorted { $0.key < $1.key }.flatMap { $0.value.waiting }
+        let rows = statuses.responses.indexSorted { $0.key < $1.key }.flatMap { $0.value.waiting ?? [] }
         return rows.markingUnserved(unservedKinds(among: rows.presumedServed, from: statuses))
     }
 
@@ -44,7 +44,7 @@ struct WaitReasonResolver: Sendable {
         let nodes = nodeCapabilities(from: statuses)
         var counts: [String: UInt64] = [:]
         for status in statuses.responses.values {
-            for row in status.waiting {
+            for row in status.waiting ?? [] {
                 guard let kind = row.kind,
                     nodes.contains(where: { $0.types.contains(kind.type) && kind.runsOnNode(serving: $0.queues) })
                 else { continue }

@@ -16,7 +16,7 @@ public struct QueueSummary: Sendable, Hashable {
     /// The task types in this queue that an open circuit breaker is blocking, in ascending order.
     public var breakerBlockedTypes: [String] = []
     /// The number of waiting tasks for each wait reason.
-    public var waiting: [WaitReason: UInt64] = [:]  // Bound: at most one entry per wait reason.
+    public var waiting: [WaitReason: UInt64]?  // Bound: at most one entry per wait reason.
     /// The nodes that did not respond, and whose tasks are therefore not counted.
     public var missing: [NodeName]
 

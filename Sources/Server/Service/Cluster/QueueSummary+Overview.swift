@@ -16,7 +16,7 @@ extension [QueueSummary] {
             if let age = self[index].oldestAge?.milliseconds, age > longestWaits[isPaused]?.milliseconds ?? .min {
                 longestWaits[isPaused] = (index, age)
             }
-            for (reason, tasks) in self[index].waiting where tasks > 0 && queueCounts[reason, default: 0] < 2 {
+            for (reason, tasks) in self[index].waiting ?? [:] where tasks > 0 && queueCounts[reason, default: 0] < 2 {
                 queueCounts[reason, default: 0] += 1
                 selected.insert(index)
             }

@@ -52,7 +52,7 @@ extension ScalingDocument.Queue {
         let ready = summary.depth[.pending] ?? 0
         let running = summary.depth[.processing] ?? 0
         // More slots would not start the tasks that a limit per key holds back.
-        let held = summary.settings.perKey.isEmpty ? 0 : min(ready, Int(clamping: summary.waiting[.limit] ?? 0))
+        let held = summary.settings.perKey.isEmpty ? 0 : min(ready, Int(clamping: summary.waiting?[.limit] ?? 0))
         // The held tasks may be older than the arrivals, so still count as many arrivals as there were runs.
         let startableRate = min(arrivalRate, max(arrivalRate - Double(held) / seconds, Double(runs.total) / seconds))
         let longRunningOnNodes = Double(runningTaskAges.count { $0 > Limits.statsWindow })

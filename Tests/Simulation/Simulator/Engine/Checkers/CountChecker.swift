@@ -25,7 +25,7 @@ struct CountChecker {
 
     static func countMismatch(in report: ClusterReport) -> String? {
         for status in report.members.compactMap(\.status) {
-            let rows = status.waiting
+            guard let rows = status.waiting else { continue }
             for queue in status.queues {
                 let waiting = [TaskStatus.scheduled, .blocked, .pending].reduce(0) {
                     $0 + queue.counts[Int($1.rawValue)]
