@@ -90,7 +90,7 @@ class Cluster:
     @contextlib.contextmanager
     def worker(self, name, version, *options, **environment):
         """Runs a Python worker that serves the tasks in `shop.py`."""
-        environment |= {"PYTHONPATH": str(HERE.parents[1] / "Sources/Clients/python"), "APUS_URL": ",".join(self.address.values())}
+        environment |= {"PYTHONPATH": str(HERE.parents[2] / "Sources/Clients/python"), "APUS_URL": ",".join(self.address.values())}
         command = [sys.executable, "-m", "apus", "worker", "shop", "--name", name, "--app", version, "--slots", "2", *options]
         with subprocess.Popen(command, cwd=HERE, env=os.environ | environment, stderr=subprocess.DEVNULL, start_new_session=True) as process:
             try:

@@ -13,7 +13,7 @@ import sys
 from harness import free_port, start_session, until
 
 APPLICATIONS = pathlib.Path(__file__).resolve().with_name("sqs_frameworks")
-MANUAL = APPLICATIONS.parents[2] / "Sources/Apus/Documentation.docc/SQS.md"
+MANUAL = APPLICATIONS.parents[3] / "Sources/Apus/Documentation.docc/SQS.md"
 VICTIM, *SURVIVORS = "node-1", "node-2", "node-3"
 #: If the kill interrupts the response to a receive, its messages return only after this timeout, as on AWS.
 VISIBILITY_TIMEOUT_SECONDS = 30
