@@ -76,7 +76,8 @@ extension ByteReader {
                 request.offerLimit = Int(min(try reader.readVarint(), UInt64(Limits.offers.upperBound)))
             case 3: request.sortKeyLimit = try reader.readInstant()
             case 4:
-                request.prefetch = UInt32(min(try reader.readVarint(), UInt64(Limits.prefetchTasks)))  // Holds: clamped.
+                let count = try reader.readVarint()
+                request.prefetch = UInt32(clamping: min(count, UInt64(Limits.prefetchTasks)))
             case 5: request.isFixed = try reader.readBool()
             case 6: request.generation = Generation(try reader.readUInt64())
             case 7: request.revokedLedgers = try reader.readLedgerIDs(upTo: Limits.ledgers, "ledgers")
