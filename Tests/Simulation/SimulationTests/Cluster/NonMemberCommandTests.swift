@@ -21,6 +21,6 @@ import Testing
         #expect(cluster.isConverged)
         let rejections = lines.withLock { $0.filter { $0.contains("rejected a members-only message") } }
         #expect(rejections.count == 1)
-        #expect(rejections.allSatisfy { $0.contains("intruder@") && $0.contains("tag=order") })
+        #expect(rejections.allSatisfy { $0.contains("intruder@") && $0.contains("tag=adminRequest") })
     }
 }
