@@ -67,8 +67,7 @@ final class WorkerLeaseServer {
             queue.loadPayloads(forDeliveryOf: tasks) { [self] tasks in
                 queue.owner.restartDeadlines(of: tasks, grantedAt: grantedAt, deliveredAt: node.now)
                 queue.failovers.recordTaskStarts(in: tasks.lazy.map(\.ledger), at: node.timestamp)
-                let offers = readyTaskOffers(
-                    for: leaseRequest, from: workerNode, grantedCount: tasks.count, on: queue)
+                let offers = readyTaskOffers(for: leaseRequest, from: workerNode, afterLeasing: tasks, on: queue)
                 reply(
                     WorkerGrant(
                         holder: holder, assignments: tasks, stopped: stopped, offers: offers,
@@ -112,15 +111,14 @@ final class WorkerLeaseServer {
         }
     }
 
-    /// Returns the list of ready tasks (offers) to include in the response to a lease request, or nil if no list is
-    /// needed. A list is included if the request wants one. A list is also included if some of the tasks that the
-    /// request selected are no longer available, so that the worker's node can select others.
+    /// Returns the list of ready tasks (offers) to include in the response to a lease request, or nil if the request
+    /// wants no list and the list of the worker's node is still correct.
     private func readyTaskOffers(
-        for leaseRequest: WorkerLeaseRequest, from workerNode: NodeID, grantedCount: Int = 0,
+        for leaseRequest: WorkerLeaseRequest, from workerNode: NodeID, afterLeasing leased: [Assignment] = [],
         on queue: isolated OwnedQueue
     ) -> Offers? {
-        let isShort = grantedCount < leaseRequest.preferredTasks.count
-        let limit = max(leaseRequest.offerLimit, isShort ? Limits.offers.lowerBound : 0)
+        let isOutdated = queue.owner.needsNewOffers(afterLeasing: leased, for: leaseRequest)
+        let limit = max(leaseRequest.offerLimit, isOutdated ? Limits.offers.lowerBound : 0)
         guard limit > 0 else { return nil }
         return notifier.trySubscribe(workerNode, after: leaseRequest, on: queue)
             ? Offers(isSubscribed: true)

@@ -29,16 +29,20 @@ import Testing
         return tasks
     }
 
+    @discardableResult
     private static func submit(
         _ cluster: ClusterFixture, at node: Int, _ count: Int, key: String? = nil, priority: Priority = .normal,
         queue: String = "default"
-    ) throws {
+    ) throws -> [TaskID] {
         let specs = (0..<count).map { _ in TaskSpec(type: "t", priority: priority, queue: queue, fairnessKey: key) }
+        var ids: [TaskID] = []
         for start in stride(from: 0, to: count, by: 500) {
             let part = Array(specs[start..<min(count, start + 500)])
             let outcomes = try cluster.call(at: node) { await $0.submission.submit(part) }
-            #expect(outcomes.allSatisfy { if case .accepted = $0 { true } else { false } })
+            for case .accepted(let task) in outcomes { ids.append(task.id) }
         }
+        #expect(ids.count == count)
+        return ids
     }
 
     /// Leases tasks from three nodes in turn until all ten tasks with the fairness key "small" have started. Returns
@@ -61,6 +65,23 @@ import Testing
             cluster.world.run(for: .milliseconds(150))
             #expect(try Self.lease(cluster, at: 0).first?.spec.priority == .high)
         }
+    }
+
+    /// The worker's node removes a task from its list when it selects the task, but the owner may lease an older task
+    /// instead.
+    @Test func selectedTaskKeepsItsPlaceWhenTheOwnerLeasesAReturnedTaskInstead() throws {
+        let cluster = try Self.makeCluster(59)
+        let ids = try [1, 1, 1, 2, 1].flatMap { owner in
+            cluster.world.run(for: .seconds(1))
+            return try Self.submit(cluster, at: owner, 1)
+        }
+        func leaseNext(at node: Int) throws -> WorkerLease {
+            try #require(try Self.lease(cluster, at: node, wait: .seconds(10)).first).lease
+        }
+        let returned = try leaseNext(at: 1)
+        #expect(try [returned.attempt.id, leaseNext(at: 0).attempt.id] == [ids[0], ids[1]])
+        _ = try cluster.call(at: 1) { await $0.workers.reportOutcomes([(returned, .unstarted)]) }
+        #expect(try (0..<4).map { _ in try leaseNext(at: 0).attempt.id } == [ids[0], ids[2], ids[3], ids[4]])
     }
 
     /// Ten tasks queued behind 3,000 tasks of another tenant must all start within 20 leases, plus two per node.

@@ -135,24 +135,6 @@ extension TaskOwner {
             && record.expires.map { $0 - now >= Limits.prefetchExpiryMargin } ?? true
     }
 
-    /// Returns up to `limit` tasks that this node would lease to the worker next, in order, without leasing them.
-    public mutating func nextReadyTaskOffers(for leaseRequest: WorkerLeaseRequest, limit: Int, at now: Instant)
-        -> Offers
-    {
-        guard !isPaused, limit > 0 else { return Offers() }
-        let items = scheduler.ready.peekItems(
-            limit: limit,
-            matching: FilteredReadyQueue.WorkerFilter(
-                types: leaseRequest.taskTypes, queues: leaseRequest.queues))
-        let tasks = items.compactMap { item -> Offer? in
-            guard let (_, record) = readyTask(for: item), !record.isExpiryDue(at: now) else { return nil }
-            return Offer(
-                id: item.id, type: item.type, queue: item.queue, fairnessKey: item.fairnessKey, priority: item.priority,
-                enqueuedAt: item.enqueuedAt)
-        }
-        return Offers(tasks: tasks, isTruncated: items.count == limit)
-    }
-
     /// Emits an `accepted` effect for `requestID` once all current entries of the ledger are committed, or an
     /// `unconfirmed` effect if this node loses the ledger first.
     public mutating func acknowledgeAfterCommit(requestID: UInt64, in ledger: LedgerID) {
@@ -366,19 +348,6 @@ extension TaskOwner {
     public mutating func takeWorkersToNotify() -> [(contactNode: NodeName, workers: [NodeName])] {
         leases.workers.takeWorkersToNotify()
     }
-
-    /// Returns whether a worker that serves these types may find a ready task. For occasional questions.
-    public func mayHaveReadyTasks(ofTypes types: NameSet) -> Bool {
-        !isPaused && scheduler.ready.hasStartableTask(matching: .init(types: types))
-    }
-
-    /// Returns the type of the task that a worker would get next, or nil if there is none. No queues means all queues.
-    public mutating func nextReadyType(among types: NameSet, inQueues queues: NameSet) -> String? {
-        isPaused ? nil : scheduler.ready.nextItem(matching: .init(types: types, queues: queues))?.type
-    }
-
-    /// Returns where tasks may have become startable since the last call.
-    public mutating func takeReadyArrivals() -> ReadyArrivals { scheduler.ready.takeArrivals() }
 
     mutating func enforceWorkerLeaseDeadlines(
         of record: TaskRecord, inLedgerAt index: Int, at now: Instant, timestamp: Timestamp
