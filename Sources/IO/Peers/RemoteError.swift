@@ -1,9 +1,6 @@
 public import ApusPrimitives
 
 /// An error response from a peer, which explains why the peer cannot return the requested value.
-///
-/// Apus 1.1 does not know this type. The encoded body starts with a run of 0xFF bytes that no Apus 1.1 decoder accepts,
-/// so that release treats the error as a malformed response to any request.
 public struct RemoteError: Hashable, Sendable {
     /// The error causes that callers need to distinguish.
     public enum Code: Sendable {
@@ -40,6 +37,7 @@ public struct RemoteError: Hashable, Sendable {
 
     /// The frame tag of an error response. No regular message type uses this tag.
     private static let tag: UInt16 = 0
+    /// The first bytes of the body. The previous release recognizes an error response by them.
     private static let marker = [UInt8](repeating: 0xFF, count: 32)
 
     public var frame: Frame {

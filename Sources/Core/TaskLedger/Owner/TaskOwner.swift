@@ -11,7 +11,7 @@ public import ApusPrimitives
 /// | --- | --- |
 /// | accepted | the 202 response |
 /// | leased to a peer | the grant |
-/// | leased to a local slot | none, or the start in the cases that `startReadyTasks` lists |
+/// | leased to a local slot | none, or the start if `mustCommitLeaseBeforeStarting` says so |
 /// | an outcome | settling the executor's report, `?wait` responses, the write to the registry |
 ///
 /// ## State

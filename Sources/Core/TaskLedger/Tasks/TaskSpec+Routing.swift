@@ -1,7 +1,7 @@
 import ApusPrimitives
 
 /// The reserved keys that keep related tasks in one ledger: the messages of a FIFO queue, and the tasks that share a
-/// limit per key. Both need `Limits.sqsFeatureLevel`.
+/// limit per key.
 extension TaskSpec {
     /// Makes the task a message of a FIFO queue. The messages of one group run one at a time, in order. The task's
     /// idempotency key is unique within the whole queue. Set `queue` first.

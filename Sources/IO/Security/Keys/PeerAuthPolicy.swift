@@ -6,10 +6,9 @@ public import ApusPrimitives
 /// A node sends each datagram once for each of its keys, and the receiver uses the first copy that it can decrypt. Any
 /// shared key therefore works, and every node learns which keys its peers have. Connections use one of the shared keys.
 ///
-/// In an unauthenticated cluster, a node also sends a plaintext copy to peers without a known shared key. Apus 1.1 logs
-/// the encrypted copies as unreadable. A key can thus be rolled out node by node, and all traffic is already encrypted
-/// when plaintext is disabled. The view's required field `requiresClusterKey` is set only after every member has
-/// confirmed that it has the key.
+/// In an unauthenticated cluster, a node also sends a plaintext copy to peers without a known shared key. A key can
+/// thus be rolled out node by node, and all traffic is already encrypted when plaintext is disabled. The view's required
+/// field `requiresClusterKey` is set only after every member has confirmed that it has the key.
 ///
 /// A sender that is rejected repeatedly gets a *notice* with the IDs of this node's keys: `"AS" · 0 · ids`. Anyone can
 /// forge a notice, so it affects no decision. It only lets both sides report why they cannot communicate.

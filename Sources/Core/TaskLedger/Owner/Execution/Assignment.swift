@@ -19,7 +19,7 @@ public struct Assignment: Hashable, Sendable {
     public var awaited: [Awaited] = []
     /// Whether the task has no retries left, so that a failure of this attempt is final.
     public var isLastAttempt = false
-    /// Whether `returnedLeases` is positive. Nodes of release 1.3 send and read only this flag.
+    /// Whether `returnedLeases` is positive. The previous release sends both fields.
     public var wasReturnedUnstarted = false
     /// When the task was first leased in this run, as far as its history reaches. Nil unless the lease is fixed.
     public var firstLeasedAt: Timestamp?
