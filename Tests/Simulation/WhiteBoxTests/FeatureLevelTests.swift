@@ -55,9 +55,22 @@ import Testing
         if usesNewLevel { requestLevel(Limits.featureLevel, in: cluster) }
         announce(usesNewLevel ? Self.apus14 : Self.apus13, forLastNodeOf: cluster.world)
         let old = try #require(cluster.world.nodes[2].inspect(\.identity))
-        let warning = try #require(cluster.world.nodes[0].inspect { $0.context.oldReleaseWarnings.first } ?? nil)
+        // The cluster's report lists equal warnings once.
+        let warnings = Set(cluster.world.nodes.dropLast().flatMap { $0.inspect(\.context.oldReleaseWarnings) ?? [] })
+        let warning = try #require(warnings.count == 1 ? warnings.first : nil, "\(warnings)")
         #expect(warning.hasPrefix("\(old.name) cannot join") && warning.contains("start it with the version that"))
         try cluster.wait(for: "the removal") { (try? view(of: cluster).member(old)) == nil }
+    }
+
+    /// A restarted node has installed no view yet, which must not be mistaken for a view of an old level.
+    @Test func aNodeThatWaitsForVotersAfterAnOutageNamesThemAndNoRelease() throws {
+        let cluster = try APICluster(nodes: 3)
+        for node in cluster.world.nodes { node.crash(.kill) }
+        for node in cluster.world.nodes.dropLast() { node.start() }
+        cluster.world.run(for: .seconds(10))
+        let response = try cluster.request("GET", "/readyz", at: 0)
+        #expect(response.status == 503)
+        #expect(response.text.contains("waiting up to 30s for \(cluster.world.nodes[2].name)"), "\(response.text)")
     }
 
     @Test func aNewNodeExitsIfItsClusterStillHasAnUnsupportedMember() throws {

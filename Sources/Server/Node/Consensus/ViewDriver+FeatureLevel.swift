@@ -46,7 +46,7 @@ extension NodeContext {
     var oldReleaseWarnings: [String] {
         links.peers.values.indexSorted().filter(isTooOld).map {
             "\($0.name) cannot join, because its version of Apus cannot read this cluster's data; "
-                + "stop it, and start it with the version that \(name) runs"
+                + "stop it, and start it with the version that the other nodes run"
         }
     }
 }

@@ -74,7 +74,11 @@ extension OwnedQueue {
                 + (blocker.map { "; \($0)" } ?? "")
         }
         if voters.available.count < voters.needed { return noQuorumMessage(for: voters) }
-        if node.views.onLoop({ $0.agreement.isConfirmed }), view?.settings.featureLevel ?? 0 < Limits.baseFeatureLevel {
+        if node.views.onLoop({ $0.agreement.coldStartUntil != nil }), !voters.missing.isEmpty {
+            return "\(node.name) is waiting up to \(Limits.coldStartTimeout.components.seconds)s for "
+                + "\(joinedNames(voters.missing)) to start, because the whole cluster was down; it then starts automatically"
+        }
+        if let view, view.member(node.identity) != nil, view.settings.featureLevel < Limits.baseFeatureLevel {
             return "\(node.name) is checking that all members run Apus 1.4 or later; it then starts automatically"
         }
         return node.views.onLoop { $0.isConfirmed }
