@@ -5,6 +5,8 @@ import http.server
 import json
 import threading
 
+import apus
+
 
 class StubServer(http.server.ThreadingHTTPServer):
     """An HTTP server that records requests and replies with each of `responses` in turn, repeating the last one."""
@@ -236,6 +238,24 @@ def test_the_default_idempotency_window_depends_on_the_client_timeout(run):
     bodies = [body for _, body in stub.requests]
     assert [body.get("idempotency_window") for body in bodies] == [600, 5, None, None, 7200, 31_536_000]
     assert [body["idempotency_key"] for body in bodies[2:4]] == ["mine", None] and len({body["idempotency_key"] for body in bodies}) == 6
+
+
+def test_the_generated_key_of_a_workflow_has_the_window_of_a_task_unless_it_is_sent_in_parts():
+    def first_request(steps=1, client_timeout=30, **options):
+        workflow = apus.Workflow(**options)
+        for _ in range(steps):
+            workflow.add("t")
+        stub.requests.clear()
+        with apus.Client(stub.url, timeout=client_timeout) as client:
+            client.submit_workflow(workflow)
+        return stub.requests[0][1]
+
+    with StubServer((202, b'{"id": "1", "tasks": []}')) as stub:
+        assert first_request()["idempotency_window"] == 600
+        assert first_request(client_timeout=3600)["idempotency_window"] == first_request(submit_timeout=3600)["idempotency_window"] == 7200
+        assert first_request(idempotency_window=5)["idempotency_window"] == 5
+        assert "idempotency_window" not in first_request(idempotency_key="mine")
+        assert first_request(steps=1001).keys() & {"idempotency_key", "idempotency_window"} == {"idempotency_key"}
 
 
 def test_a_node_accepts_the_default_idempotency_windows(run):

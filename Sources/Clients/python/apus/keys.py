@@ -6,6 +6,8 @@ import os
 import re
 import typing
 
+from apus.limits import GENERATED_KEY_SECONDS, MAX_KEY_SECONDS
+
 _FNV_PRIME, _FNV_MASK = 0x100000001B3, (1 << 64) - 1
 #: The state of FNV-1a after the byte 1, which marks an idempotency key.
 _FNV_START = (0xCBF29CE484222325 ^ 1) * _FNV_PRIME & _FNV_MASK
@@ -17,6 +19,11 @@ TaskKind = tuple[str, str]
 
 def task_kind(body: dict[str, typing.Any]) -> TaskKind:
     return f"{body.get('task_type')}", f"{body.get('queue')}"
+
+
+def generated_key_window(timeout: float) -> float:
+    """The `idempotency_window` of a generated key. Nodes must remember the key for as long as a request with this timeout may be retried."""
+    return min(max(GENERATED_KEY_SECONDS, 2 * timeout), MAX_KEY_SECONDS)
 
 
 def random_key(shards: int = 0) -> str:

@@ -18,8 +18,8 @@ from apus.codec import current_codec
 from apus.definition import Call
 from apus.errors import Refused, TaskFailed, Unavailable
 from apus.key_templates import with_unescaped_keys
-from apus.keys import task_kind
-from apus.limits import FILE_TRANSFER_SECONDS, FINAL_STATUSES, GENERATED_KEY_SECONDS, MAX_FILE_BYTES, MAX_KEY_SECONDS
+from apus.keys import generated_key_window, task_kind
+from apus.limits import FILE_TRANSFER_SECONDS, FINAL_STATUSES, MAX_FILE_BYTES
 from apus.options import TaskId, option_to_json, options_to_json, path_segment
 from apus.process_state import active_lease, process_state
 from apus.tracing import submission_headers
@@ -74,9 +74,7 @@ class Operations:
         body = current_codec().write_tasks(body)
         if "idempotency_key" in body:
             return body
-        # The node must remember the key for as long as the request may be retried.
-        window = min(max(GENERATED_KEY_SECONDS, 2 * timeout), MAX_KEY_SECONDS)
-        return {"idempotency_key": self._nodes.keys.next_key(task_kind(body)), "idempotency_window": window} | body
+        return {"idempotency_key": self._nodes.keys.next_key(task_kind(body)), "idempotency_window": generated_key_window(timeout)} | body
 
     async def _post_tasks(self, path: str, body: typing.Any, **options: typing.Any) -> typing.Any:
         """Submits a task or a list of tasks, and follows the node's advice on their next idempotency keys."""

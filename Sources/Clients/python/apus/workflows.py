@@ -18,6 +18,7 @@ from apus.codec import current_codec
 from apus.definition import Call, Definition
 from apus.encoding import to_json
 from apus.errors import Refused
+from apus.keys import generated_key_window
 from apus.limits import FINAL_STATUSES, RESULTS_MEMBER
 from apus.operations import Operations, default_operations
 from apus.options import as_list, check_option_names, option_to_json, options_to_json
@@ -335,7 +336,8 @@ class Workflow:
     def submit(self) -> WorkflowHandle:
         """Submits the workflow to the nodes in `APUS_URL`, in parts if it is large. The first steps may run before the last part arrives.
 
-        If this is interrupted, call it again: no step is added twice. Another process can do so with the same `idempotency_key`.
+        If this is interrupted, call it again: no step is added twice. Another process can do so with the same `idempotency_key`. Without
+        that option, call it within 10 minutes, or within a day if the workflow is sent in parts.
         """
         return run_blocking(self._send(default_operations()))
 
@@ -346,7 +348,11 @@ class Workflow:
         total = self._total_budget()
         if not self._parts:
             first, *rest = self._requests()
-            self._parts = [current_codec().write_tasks(part) for part in ({"idempotency_key": f"{uuid.uuid4()}"} | first, *rest)]
+            if "idempotency_key" not in first:
+                # A workflow in parts keeps its key for the default of a day, so that a later `submit` can send the missing parts.
+                window = {} if rest else {"idempotency_window": generated_key_window((total or self._part_budget(client)).seconds)}
+                first = {"idempotency_key": f"{uuid.uuid4()}"} | window | first
+            self._parts = [current_codec().write_tasks(part) for part in (first, *rest)]
         with submission_headers(self._types, are_declared=bool(self._types)) as headers:
             response = await client._request(
                 "POST",
