@@ -9,9 +9,10 @@ import pytest
 
 sys.path.insert(0, str(pathlib.Path(__file__).parents[2] / "scripts"))
 
-from benchmarks.compare import jobs, report, scenarios
+from benchmarks.compare import jobs, ordinary_loads, report, scenarios
 from benchmarks.compare.clients import WARM_UP_JOBS, Load
 from benchmarks.compare.deployment import Deployment, Result
+from benchmarks.compare.replicated import RabbitMQ
 
 pytestmark = pytest.mark.second_tier
 
@@ -121,3 +122,38 @@ def test_selection_accepts_patterns_and_rejects_unknown_names(monkeypatch: pytes
 def test_busy_share_is_reported_only_with_a_backlog(submitted_per_second: float, cell: str) -> None:
     result = dataclasses.replace(measure(Load(1, 60, max_jobs=1)), submitted_per_second=submitted_per_second, busy_share=0.9)
     assert report.slots_busy(job_ms=10)({"Queue": [result]}, "Queue") == cell
+
+
+def test_the_cpu_table_has_ratios_for_servers_and_workers() -> None:
+    apus = dataclasses.replace(measure(Load(1, 60, max_jobs=1)), server_us=100, client_us=20, worker_us=30)
+    results = {"Apus": [apus], "Other": [dataclasses.replace(apus, server_us=400, worker_us=15)]}
+    assert [report.cpu_per_job(results, name) for name in results] == ["100 / 20 / 30", "400 (0.25) / 20 / 15 (2.00)"]
+
+
+def test_the_peak_rate_is_fixed_or_that_of_rabbitmq_or_that_of_the_reference(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.delenv("APUS_BENCH_PEAK_RATE", raising=False)
+    template, reference, rabbitmq = measure(Load(1, 60, max_jobs=1)), InlineQueue(), RabbitMQ("RabbitMQ", sys.executable)
+    throughput = {
+        load: {queue.name: [dataclasses.replace(template, jobs_per_second=rate)] for queue, rate in zip((reference, rabbitmq), rates, strict=True)}
+        for load, rates in {"empty-4": (500, 600), "empty-32": (900, 300), "empty-batches": (5000, 5000)}.items()
+    }
+    assert scenarios.peak_rate([reference, rabbitmq], throughput)[0] == 600
+    peak, source = scenarios.peak_rate([reference], throughput)
+    assert peak == 900
+    assert "RabbitMQ does not take part" in source
+    monkeypatch.setenv("APUS_BENCH_PEAK_RATE", "750")
+    assert scenarios.peak_rate([reference, rabbitmq], {})[0] == 750
+
+
+def test_ordinary_loads_are_compared_with_the_earlier_version_and_with_plain(capsys: pytest.CaptureFixture[str]) -> None:
+    template = measure(Load(1, 60, max_jobs=1))
+
+    def rounds(server_us: float) -> list[Result]:
+        usage = dataclasses.replace(template.usage, result_store_cpu=50e-6)
+        return [dataclasses.replace(template, jobs_per_second=10, server_us=server_us, client_us=1, worker_us=2, usage=usage)]
+
+    ordinary_loads.print_loads({"plain": {"Apus": rounds(100), "Earlier": rounds(200)}, "timeout": {"Apus": rounds(150), "Earlier": rounds(600)}})
+    assert capsys.readouterr().out.splitlines()[-2:] == [
+        "| timeout | Apus | 10 | 100 | 50 | 150 | 1 | 2 | 1.50 |",
+        "| timeout | Earlier | 10 (1.00) | 550 (0.18) | 50 (1.00) | 600 (0.25) | 1 (1.00) | 2 (1.00) | 3.00 |",
+    ]

@@ -84,9 +84,13 @@ def connect(index):
     def await_workers(self) -> None:
         self.wait_until("the workers", lambda: len(json.loads(self.get("/api/workers", self.ports[0]))["workers"]) >= self.worker_count, 900)
 
-    def message_count(self) -> float:
+    def metric_totals(self, *names: str) -> list[float]:
+        """Sums each metric over the nodes."""
         metrics = "".join(self.get("/metrics", port) for port in self.ports)
-        return sum(map(float, re.findall(r"^apus_peer_messages_total (\S+)$", metrics, re.MULTILINE)))
+        return [sum(map(float, re.findall(rf"^{name} (\S+)$", metrics, re.MULTILINE))) for name in names]
+
+    def message_count(self) -> float:
+        return self.metric_totals("apus_peer_messages_total")[0]
 
     def result_store_command_count(self) -> float:
         """Includes the commands that scripts call."""

@@ -38,10 +38,12 @@ class Load:
     max_jobs: int = NUMBERS_PER_CLIENT // 2
     #: Ends the measurement with the submissions, instead of waiting for the backlog. The deployment cannot be measured again.
     leaves_backlog: bool = False
+    #: A second argument for `app.connect`, if the app can submit jobs in several ways.
+    variant: str = ""
 
 
 def run_client(app: typing.Any, index: int, load: Load, first_number: int, start: int, report: typing.TextIO) -> None:
-    submit, submit_many = app.connect(index)
+    submit, submit_many = app.connect(index, load.variant) if load.variant else app.connect(index)
     first_number += index * NUMBERS_PER_CLIENT
     duration = load.job_ms / 1000
     for number in range(first_number, first_number + WARM_UP_JOBS):

@@ -43,7 +43,7 @@ def work(number, submitted, duration, payload):
 
 @dataclasses.dataclass(frozen=True)
 class Result:
-    #: Completed jobs, from the first submission until the last job has finished. With `Load.leaves_backlog`, until the clients stop.
+    #: Completed jobs, from the first submission until all jobs and clients have finished. With `Load.leaves_backlog`, until the clients stop.
     jobs_per_second: float
     #: Accepted jobs, from the first submission until the last has returned.
     submitted_per_second: float
@@ -63,6 +63,14 @@ class Result:
     #: Jobs that were submitted and had not completed at the end.
     backlog: int
     usage: "Usage"
+
+    @property
+    def result_store_us(self) -> float:
+        return self.usage.result_store_cpu / self.job_count * 1e6
+
+    @property
+    def node_us(self) -> float:
+        return self.server_us - self.result_store_us
 
 
 @dataclasses.dataclass(frozen=True)
@@ -136,6 +144,11 @@ class Deployment(abc.ABC):
 
     def await_workers(self) -> None:  # noqa: B027  Most queues rely on the warm-up for this.
         """Returns once the workers have connected."""
+
+    def settle(self) -> float:
+        """Waits for the work that follows the last job. Returns the last time at which a job was seen unacknowledged, or 0."""
+        time.sleep(self.settle_seconds)
+        return 0
 
     def versions(self) -> str:
         """The versions of the running server and of the client libraries."""
@@ -255,10 +268,10 @@ class Deployment(abc.ABC):
             self._await_jobs([up_to_last_completed(jobs, numbers) for numbers in submitted], submitted=submitted)
         else:
             self._await_log_lines(sum(map(len, submitted)))
-            time.sleep(self.settle_seconds)
+            unacknowledged_at = self.settle()
             usage = stop_meter()
             jobs = self._await_jobs(submitted, submitted=submitted)
-            end = max(job.finished for job in jobs)
+            end = max(unacknowledged_at, *(job.finished for job in jobs), *(start + report["seconds"] for report in reports))
         self._command_clients("end")
         return self._summarize(jobs, reports, end - start, usage)
 

@@ -48,7 +48,7 @@ def slots_busy(job_ms: int) -> Cell:
 
 
 def cpu_per_job(results: Results, name: str) -> str:
-    return " / ".join(value(field)(results, name) for field in ("server_us", "client_us", "worker_us"))
+    return " / ".join(cell(results, name) for cell in (value_and_ratio("server_us"), value("client_us"), value_and_ratio("worker_us")))
 
 
 def print_table(header: list[str], rows: list[list[str]]) -> None:

@@ -51,12 +51,14 @@ LOADS = {
     "10ms-32": Scenario("10 ms, 32 clients", Load(32, SECONDS, job_ms=10, max_jobs=60)),
     "10ms-batches": Scenario("10 ms, batches", Load(1, SECONDS, job_ms=10, batch=1000, max_jobs=2000)),
     "100ms-batches": Scenario("100 ms, one batch", Load(1, SECONDS, job_ms=100, batch=240, max_jobs=240)),
-    # `measure_time_to_start` sets the rate. With 12 clients, a submission is rarely due before the client's previous one has returned.
-    "paced": Scenario("Paced", Load(12, 2)),
+    # `measure_time_to_start` sets the rates. With 32 clients, a submission is rarely due before the client's previous one has returned.
+    "paced": Scenario("Paced", Load(32, 2)),
     "idle": Scenario("10 ms between jobs", Load(1, 2, pause=0.01)),
     "sustained": Scenario("Sustained", Load(4, SUSTAINED_SECONDS, batch=1000, leaves_backlog=True)),
 }
 THROUGHPUT_LOADS = [name for name in LOADS if name not in ("paced", "idle", "sustained")]
+#: The rates of the load `paced`, as shares of `peak_rate`.
+PACED_SHARES = {"1/3": 1 / 3, "2/3": 2 / 3}
 #: The default for the queues with one copy, which keeps the whole comparison to about 20 minutes.
 ONE_COPY_LOADS = ["empty-4", "empty-batches", "10ms-batches"]
 
@@ -129,28 +131,36 @@ def measure_throughput(deployments: list[Deployment], names: list[str]) -> dict[
     return results
 
 
-def paced_rate(reference: Deployment, throughput: dict[str, Results]) -> float:
-    """A third of the reference's peak rate. Paced jobs are submitted singly, so the rate with batches does not count."""
+def peak_rate(deployments: list[Deployment], throughput: dict[str, Results]) -> tuple[float, str]:
+    """Returns the peak rate of RabbitMQ, or else of the reference, and its source. Paced jobs are submitted singly, so batches do not count."""
+    if fixed := os.environ.get("APUS_BENCH_PEAK_RATE"):
+        return float(fixed), "set by APUS_BENCH_PEAK_RATE"
+    queue = next((each for each in deployments if isinstance(each, RabbitMQ)), deployments[0])
     if "empty-32" not in throughput:
-        throughput = throughput | {"empty-32": measure_in_turn([reference], LOADS["empty-32"].load)}
+        throughput = throughput | {"empty-32": measure_in_turn([queue], LOADS["empty-32"].load)}
     names = [name for name in ("empty-1", "empty-4", "empty-32") if name in throughput]
-    peak, name = max((median(throughput[name][reference.name], "jobs_per_second"), name) for name in names)
-    print(f"\nThe paced rate is {peak / 3:,.0f} jobs per second, a third of the peak of {reference.name} with single submissions", end=" ")
-    print(f"({LOADS[name].title.lower()}: {peak:,.0f}). A queue that completes fewer is overloaded.")
-    return peak / 3
+    peak, name = max((median(throughput[name][queue.name], "jobs_per_second"), name) for name in names)
+    source = f"the peak of {queue.name} with single submissions ({LOADS[name].title.lower()})"
+    return peak, source if isinstance(queue, RabbitMQ) else f"{source}, because RabbitMQ does not take part"
 
 
 def measure_time_to_start(deployments: list[Deployment], names: list[str], throughput: dict[str, Results]) -> None:
+    loads = {}
+    if "paced" in names:
+        peak, source = peak_rate(deployments, throughput)
+        print(f"\nThe paced rates are {' and '.join(PACED_SHARES)} of {peak:,.0f} jobs per second, which is {source}.", end=" ")
+        print("A queue that completes fewer than it is offered is overloaded.", flush=True)
+        for label, share in PACED_SHARES.items():
+            loads[f"Paced at {label} ({peak * share:,.0f}/s)"] = dataclasses.replace(LOADS["paced"].load, rate=peak * share)
+    if "idle" in names:
+        loads["Idle"] = LOADS["idle"].load
     columns = []
-    for name in names:
-        load = LOADS[name].load
-        if name == "paced":
-            load = dataclasses.replace(load, rate=paced_rate(deployments[0], throughput))
+    for title, load in loads.items():
         results = measure_in_turn(deployments, load)
         if load.rate:
-            columns.append(("Paced: completed per second", results, value("jobs_per_second")))
+            columns.append((f"{title}: completed per second", results, value_and_ratio("jobs_per_second")))
         for label, field in (("median", "start_ms"), ("p99", "start_p99_ms")):
-            columns.append((f"{name.capitalize()}: {label}", results, value_and_ratio(field, ",.1f", " ms")))
+            columns.append((f"{title}: {label}", results, value_and_ratio(field, ",.1f", " ms")))
     print_columns("Time to start", columns)
 
 
@@ -176,7 +186,7 @@ def compare_group(deployments: list[Deployment], names: list[str]) -> None:
         throughput: dict[str, Results] = {}
         for _, same_length in itertools.groupby((name for name in names if name in THROUGHPUT_LOADS), lambda name: LOADS[name].load.job_ms):
             throughput |= measure_throughput(started, list(same_length))
-        measure_time_to_start(started, [name for name in names if name in ("paced", "idle")], throughput)
+        measure_time_to_start(started, names, throughput)
         if "sustained" in names:
             measure_sustained(started)
 
