@@ -137,18 +137,31 @@ def test_a_backlog_of_short_tasks_is_prefetched_within_the_slots(node, start_wor
     assert max(sum(start <= at < end for start, end in runs) for at, _ in runs) == 2
 
 
+def session_with_two_processes(seconds):
+    """Its processes are never started, and it expects each task to take `seconds`."""
+    session = SyncSession(SessionConfig("w", ["job"], [], 2, 30, "app", None), NodeList(["http://127.0.0.1:1"]), RunLimit(), None, print)
+    session.prefetch.durations["job"] = session.prefetch.slowest = seconds
+    session.processes = {Process(session.role, None, session) for _ in range(2)}
+    session.available = list(session.processes)
+    return session
+
+
+def close_processes(session):
+    for process in session.processes:
+        process.close_child_descriptors()
+        process.claims.close()
+        process.channel.socket.close()
+
+
 @pytest.mark.parametrize(("seconds", "is_shared"), [(0.01, True), (0.001, False)])
 def test_an_idle_process_takes_over_part_of_a_batch_unless_the_tasks_are_very_short(seconds, is_shared):
     """The test plays the part of the child processes, and never yields to the event loop, so no timer rebalances the batch."""
 
     async def run():
-        session = SyncSession(SessionConfig("w", ["job"], [], 2, 30, "app", None), NodeList(["http://127.0.0.1:1"]), RunLimit(), None, print)
-        session.prefetch.durations["job"] = session.prefetch.slowest = seconds
-        session.processes = {Process(session.role, None, session) for _ in range(2)}
-        session.available = list(session.processes)
+        session = session_with_two_processes(seconds)
         for number in range(16):
             task = {"id": f"{number}", "task_type": "job", "priority": 5}
-            session._accept(Attempt(f"{number}", task, "{}", math.inf, is_prefetched=True))
+            session._accept(Attempt(f"{number}", task, math.inf, is_prefetched=True))
         session.dispatch()
         slow = session.attempts["0"].executor
         (fast,) = session.processes - {slow}
@@ -156,12 +169,9 @@ def test_an_idle_process_takes_over_part_of_a_batch_unless_the_tasks_are_very_sh
         assert len(first_batch) > 2
         while batch := session.attempts_of(fast):
             fast.claims.take(len(batch))
-            session.handle_outcomes(fast, frames.OUTCOMES, [frames.TimedOutcome(Outcome.returned(each.lease, 1), seconds) for each in batch])
+            session.handle_outcomes(fast, frames.OUTCOMES, [(Outcome.returned(each.lease, 1), seconds) for each in batch])
         assert list(session.attempts.values()) == (first_batch[:1] if is_shared else first_batch)
-        for process in session.processes:
-            process.close_child_descriptors()
-            process.claims.close()
-            process.channel.socket.close()
+        close_processes(session)
 
     asyncio.run(run())
 

@@ -9,9 +9,11 @@ import decimal
 import inspect
 import typing
 
-from apus.context import AsyncStepStorage, Context, attempt_scope
+from apus.context import AsyncStepStorage, AttemptScope, Context
 from apus.definition import Definition, ResultWriter
+from apus.hooks import NO_SCOPE
 from apus.sentry import sentry_isolation_scope
+from apus.tracing import is_tracing, trace_span
 
 #: Runs an awaitable on an event loop in another thread, and returns its result.
 Waiter = collections.abc.Callable[[collections.abc.Awaitable[typing.Any]], typing.Any]
@@ -30,21 +32,28 @@ def run_attempt(definition: Definition, task: dict[str, typing.Any], context: Co
     context._known["leased"] = task
     if definition.is_async:
         return run_async_attempt(definition, task["payload"], context)
-    with attempt_scope(context, definition.final), definition.around.enter(), _CaptureVariables():
-        arguments, named, write_result = definition.prepare(task["payload"], context)
-        result = definition.function(*arguments, **named)
-        if result is None or not inspect.isawaitable(result):
-            return write_result(result)
-        pending = await_result(definition, result, write_result)
-        return wait(pending) if wait else _in_attempt_scope(definition, pending, context)
+    with AttemptScope(context, definition.final), _attempt_span(context), definition.around.enter():
+        try:
+            arguments, named, write_result = definition.prepare(task["payload"], context)
+            result = definition.function(*arguments, **named)
+            if result is None or not inspect.isawaitable(result):
+                return write_result(result)
+            pending = await_result(definition, result, write_result)
+            return wait(pending) if wait else _in_attempt_scope(definition, pending, context)
+        except BaseException:
+            failure_variables.set(contextvars.copy_context())
+            raise
 
 
 async def run_async_attempt(definition: Definition, payload: typing.Any, context: Context) -> typing.Any:
-    with attempt_scope(context):
+    with AttemptScope(context), _attempt_span(context):
         async with AsyncStepStorage(context, definition.final), definition.around.enter_async():
-            with _CaptureVariables():
+            try:
                 arguments, named, write_result = definition.prepare(payload, context)
                 return write_result(await definition.function(*arguments, **named))
+            except BaseException:
+                failure_variables.set(contextvars.copy_context())
+                raise
 
 
 async def await_result(definition: Definition, result: collections.abc.Awaitable[typing.Any], write_result: ResultWriter) -> typing.Any:
@@ -53,20 +62,16 @@ async def await_result(definition: Definition, result: collections.abc.Awaitable
 
 
 async def _in_attempt_scope(definition: Definition, pending: collections.abc.Awaitable[typing.Any], context: Context) -> typing.Any:
-    with attempt_scope(context):
+    with AttemptScope(context), _attempt_span(context):
         async with AsyncStepStorage(context, definition.final):
             return await pending
 
 
-class _CaptureVariables:
-    """Sets `failure_variables` if its block raises."""
-
-    def __enter__(self) -> None:
-        pass
-
-    def __exit__(self, kind: type[BaseException] | None, *_: object) -> None:
-        if kind:
-            failure_variables.set(contextvars.copy_context())
+def _attempt_span(context: Context) -> contextlib.AbstractContextManager[typing.Any]:
+    if not is_tracing():
+        return NO_SCOPE
+    attributes = {"messaging.message.id": context.id, "apus.queue": context.queue, "apus.attempt": context.attempt}
+    return trace_span("process", context.task_type, attributes, context.metadata)
 
 
 def isolate_shared_variables() -> contextlib.AbstractContextManager[typing.Any]:

@@ -52,7 +52,8 @@ class PlainCodec:
         return value
 
     def decoded(self, value: typing.Any, label: str) -> typing.Any:
-        return self.require_decoded(self.read(value), label)
+        """`read` and `require_decoded`."""
+        return value if type(value) is dict and ENCODED_MEMBER not in value else self.require_decoded(value, label)
 
     def redact(self, reason: object) -> str:
         """The text to report to nodes for an error message that may quote a value."""
@@ -173,6 +174,9 @@ class Codec(PlainCodec):
         for inner in value.values() if isinstance(value, dict) else value if isinstance(value, list) else ():
             self.require_decoded(inner, label)
         return value
+
+    def decoded(self, value: typing.Any, label: str) -> typing.Any:
+        return self.require_decoded(self.read(value), label)
 
     def redact(self, reason: object) -> str:
         log.warning("%s", reason)

@@ -9,6 +9,7 @@ import contextlib
 import contextvars
 import copy
 import dataclasses
+import functools
 import json
 import math
 import re
@@ -32,7 +33,6 @@ from apus.progress import LeaseHandle
 from apus.serialization import AttemptScoped
 from apus.step_failures import FollowedBy
 from apus.step_store import STEP_FILE_SECONDS, StepStore
-from apus.tracing import trace_span
 
 
 class Later(BaseException):
@@ -83,16 +83,14 @@ class RunningStep:
 active_step: contextvars.ContextVar[RunningStep | None] = contextvars.ContextVar("apus.step", default=None)
 
 
-@dataclasses.dataclass
 class AttemptState:
-    """The mutable part of a `Context`."""
+    """The mutable part of a `Context`. Few attempts change it, so the initial values are class attributes where possible."""
 
     is_restored: bool = False
     #: The attempt has ended with an exception, although threads or coroutines that it started may still be running.
     is_aborted: bool = False
     #: The latest value of `save`, or else the one that the attempt started with.
     saved: typing.Any = None
-    waits: WaitCounter = dataclasses.field(default_factory=WaitCounter)
     #: Raised by a wait or a sleep. No step starts afterwards.
     suspension: Later | None = None
     #: The task is suspended even if the function catches `suspension` and returns.
@@ -104,21 +102,32 @@ class AttemptState:
     #: The lease that identifies the attempt's submissions. A chunk uses that of its first task.
     lease: str | None = None
     steps: AttemptSteps | None = None
-    #: Guards `steps`, because steps may start in several threads.
-    lock: threading.Lock = dataclasses.field(default_factory=threading.Lock)
-    #: The `sums` of each `resume` loop so far.
-    sums: list[dict[str, typing.Any]] = dataclasses.field(default_factory=list)
     is_in_loop: bool = False
     #: Returns the checkpoint of the last loop that completed an iteration.
     loop_checkpoint: collections.abc.Callable[[], typing.Any] | None = None
-    #: The keys of the waits in the current iteration.
-    loop_waits: list[str] = dataclasses.field(default_factory=list)
+
+    def __init__(self) -> None:
+        #: Guards `steps`, because steps may start in several threads.
+        self.lock = threading.Lock()
+        #: The `sums` of each `resume` loop so far.
+        self.sums: list[dict[str, typing.Any]] = []
+        #: The keys of the waits in the current iteration.
+        self.loop_waits: list[str] = []
+
+    @functools.cached_property
+    def waits(self) -> WaitCounter:
+        # Threads that get here at the same time must share one counter.
+        return typing.cast(WaitCounter, vars(self).setdefault("waits", WaitCounter()))
 
     def reject_steps(self, function: str) -> None:
         if self.steps:
             raise RuntimeError(
                 f"{function} cannot be combined with apus.step or apus.sleep, which use the task's checkpoint: return the value from a step instead"
             )
+
+
+def _always_false() -> bool:
+    return False
 
 
 @dataclasses.dataclass(frozen=True)
@@ -143,9 +152,9 @@ class Context(AttemptScoped):
     _client: AttemptClient | None = dataclasses.field(default=None, repr=False)
     _stop: threading.Event = dataclasses.field(default_factory=threading.Event, repr=False)
     _reason: list[str] = dataclasses.field(default_factory=list, repr=False)
-    _is_stopping: collections.abc.Callable[[], bool] = dataclasses.field(default=lambda: False, repr=False)
+    _is_stopping: collections.abc.Callable[[], bool] = dataclasses.field(default=_always_false, repr=False)
     #: Whether half of the time from the start of the shutdown until the worker interrupts its functions has passed.
-    _is_shutdown_half_over: collections.abc.Callable[[], bool] = dataclasses.field(default=lambda: False, repr=False)
+    _is_shutdown_half_over: collections.abc.Callable[[], bool] = dataclasses.field(default=_always_false, repr=False)
     #: Unix time, which `apus.testing` replaces with its own clock.
     _now: collections.abc.Callable[[], float] = dataclasses.field(default=time.time, repr=False)
     _state: AttemptState = dataclasses.field(default_factory=AttemptState, repr=False)
@@ -157,28 +166,47 @@ class Context(AttemptScoped):
     _known: dict[str, typing.Any] = dataclasses.field(default_factory=dict, repr=False)
 
     @classmethod
-    def _from_lease(cls, task: dict[str, typing.Any], **private_fields: typing.Any) -> Context:
+    def _from_lease(
+        cls,
+        task: dict[str, typing.Any],
+        *,
+        _client: AttemptClient | None,
+        _lease: LeaseHandle | None = None,
+        _stop: threading.Event | None = None,
+        _is_stopping: collections.abc.Callable[[], bool] = _always_false,
+        _is_shutdown_half_over: collections.abc.Callable[[], bool] = _always_false,
+        _now: collections.abc.Callable[[], float] = time.time,
+    ) -> Context:
         """`task` is as in the response of `POST /api/leases`."""
-        return cls(
-            id=task["id"],
-            task_type=task["task_type"],
-            queue=task["queue"],
-            attempt=task["attempt"],
-            token=task["token"],
-            deadline=time.monotonic() + task["timeout"],
-            metadata=task["metadata"],
-            parents=task["parents"],
-            checkpoint=task.get("checkpoint"),
-            # A chunk has no id, and must not expose the state of one of its tasks.
-            awaited=task.get("awaited", []) if task["id"] else [],
-            _has_pages=bool(task["id"] and task.get("paged_parents")),
-            _state=AttemptState(
-                # Every attempt of an `at_most_once` task is its last.
-                delivery=task.get("delivery") or ("at_least_once" if task.get("last_attempt") is False else None),
-                is_last_attempt=bool(task.get("last_attempt")),
-            ),
-            **private_fields,
-        )
+        state, is_last_attempt = AttemptState(), task.get("last_attempt")
+        # Every attempt of an `at_most_once` task is its last.
+        state.delivery = task.get("delivery") or ("at_least_once" if is_last_attempt is False else None)
+        state.is_last_attempt = bool(is_last_attempt)
+        # The constructor of a frozen dataclass makes a call for each field, which would be the largest cost of a short task.
+        context = cls.__new__(cls)
+        fields = context.__dict__
+        fields["id"] = id = task["id"]
+        fields["task_type"] = task["task_type"]
+        fields["queue"] = task["queue"]
+        fields["attempt"] = task["attempt"]
+        fields["token"] = task["token"]
+        fields["deadline"] = time.monotonic() + task["timeout"]
+        fields["metadata"] = task["metadata"]
+        fields["parents"] = task["parents"]
+        fields["checkpoint"] = task.get("checkpoint")
+        fields["_lease"] = _lease
+        fields["_client"] = _client
+        fields["_stop"] = _stop or threading.Event()
+        fields["_reason"] = []
+        fields["_is_stopping"] = _is_stopping
+        fields["_is_shutdown_half_over"] = _is_shutdown_half_over
+        fields["_now"] = _now
+        fields["_state"] = state
+        # A chunk has no id, and must not expose the state of one of its tasks.
+        fields["awaited"] = task.get("awaited", []) if id else []
+        fields["_has_pages"] = bool(id and task.get("paged_parents"))
+        fields["_known"] = {}
+        return context
 
     @property
     def is_stopping(self) -> bool:
@@ -442,43 +470,56 @@ NO_ATTEMPT = Context(id="", task_type="", queue="", attempt=0, token="", deadlin
 active_context: contextvars.ContextVar[Context] = contextvars.ContextVar("apus", default=NO_ATTEMPT)
 
 
-@contextlib.contextmanager
-def attempt_scope(context: Context, final: tuple[type[BaseException], ...] = ()) -> collections.abc.Iterator[None]:
+class AttemptScope:
     """Makes `context` the current attempt, and updates the checkpoint if an exception ends it. The context must already be decoded.
 
     `final`: the exceptions that are not retried.
     """
-    context._restore()
-    state = context._state
-    # Under `apus.testing`, a task can run inside a step of another task that waits for its result.
-    context_token, id_token, step_token = active_context.set(context), active_task_id.set(context.id), active_step.set(None)
-    lease_token = active_lease.set(context._state.lease)
-    attributes = {"messaging.message.id": context.id, "apus.queue": context.queue, "apus.attempt": context.attempt}
-    try:
-        with trace_span("process", context.task_type, attributes, context.metadata):
-            yield
-            if state.steps and state.steps.is_handing_over:
-                # The function has stopped waiting for a step that only the shutdown kept from running.
-                context._suspend(Later(0), is_binding=True)
-            if state.suspension and state.is_suspension_binding:
-                # `gather(return_exceptions=True)` or a bare `except` has swallowed it, and the task must not complete early.
-                raise state.suspension
-    except BaseException as error:
-        if context._abort(error, final):
-            context._save_step_failures()
+
+    def __init__(self, context: Context, final: tuple[type[BaseException], ...] = ()) -> None:
+        self.context = context
+        self.final = final
+
+    def __enter__(self) -> None:
+        context = self.context
+        context._restore()
+        self.context_token, self.id_token = active_context.set(context), active_task_id.set(context.id)
+        # Under `apus.testing`, a task can run inside a step of another task that waits for its result.
+        self.step_token, self.lease_token = active_step.set(None), active_lease.set(context._state.lease)
+
+    def __exit__(self, _: object, error: BaseException | None, __: object) -> None:
+        state = self.context._state
+        try:
+            if error is not None:
+                self._handle_exception(error)
+            elif state.steps or state.suspension:
+                self._handle_return()
+        finally:
+            active_lease.reset(self.lease_token)
+            active_step.reset(self.step_token)
+            active_task_id.reset(self.id_token)
+            active_context.reset(self.context_token)
+
+    def _handle_return(self) -> None:
+        state = self.context._state
+        if state.steps and state.steps.is_handing_over:
+            # The function has stopped waiting for a step that only the shutdown kept from running.
+            self.context._suspend(Later(0), is_binding=True)
+        if (suspension := state.suspension) and state.is_suspension_binding:
+            # `gather(return_exceptions=True)` or a bare `except` has swallowed it, and the task must not complete early.
+            self._handle_exception(suspension)
+            raise suspension
+
+    def _handle_exception(self, error: BaseException) -> None:
+        if self.context._abort(error, self.final):
+            self.context._save_step_failures()
         for leaf in leaf_exceptions(error):
             if isinstance(leaf, Later):
-                context._attach_checkpoint(leaf)
-        raise
-    finally:
-        active_lease.reset(lease_token)
-        active_step.reset(step_token)
-        active_task_id.reset(id_token)
-        active_context.reset(context_token)
+                self.context._attach_checkpoint(leaf)
 
 
 class AsyncStepStorage:
-    """For use inside `attempt_scope`: sends the requests for steps at the start and end of an attempt without blocking the event loop."""
+    """For use inside an `AttemptScope`: sends the requests for steps at the start and end of an attempt without blocking the event loop."""
 
     def __init__(self, context: Context, final: tuple[type[BaseException], ...]) -> None:
         self.context = context

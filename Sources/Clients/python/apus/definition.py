@@ -98,6 +98,14 @@ class Definition:
         is_plain = not self.has_payload and all(parameter.kind is parameter.POSITIONAL_OR_KEYWORD for parameter in parameters.values())
         return tuple(parameters) if is_plain else None
 
+    def _are_plain_values(self, values: collections.abc.Collection[typing.Any]) -> bool:
+        """Whether `values` has an argument for each parameter, in order, and none of them needs a conversion."""
+        return len(values) == len(self._plain_types) and all(map(operator.contains, self._plain_types, map(type, values)))
+
+    @functools.cached_property
+    def _plain_types(self) -> list[collections.abc.Container[type]]:
+        return [serializer.plain_types for serializer in self.parameters.values()]
+
     @functools.cached_property
     def required(self) -> list[str]:
         """The parameters without a default."""
@@ -166,7 +174,10 @@ class Definition:
     def call(self, options: dict[str, typing.Any], arguments: tuple[typing.Any, ...], named: dict[str, typing.Any]) -> Call[typing.Any]:
         """Raises `TypeError` if the arguments do not match the function, or would not arrive unchanged."""
         bound = self._bind(arguments, named)
-        steps = {name: value for name, value in bound.items() if type(value) not in _SCALAR_TYPES and Placeholder.stands_for(value)}
+        is_plain = tuple(bound) == self.plain_names and self._are_plain_values(bound.values())
+        steps = (
+            {} if is_plain else {name: value for name, value in bound.items() if type(value) not in _SCALAR_TYPES and Placeholder.stands_for(value)}
+        )
         if steps and (self.has_payload or self.chunk):
             raise TypeError(
                 f"{self.name}: a function with a raw payload or `chunk` cannot take a step as an argument. List the steps in `after`, and read "
@@ -174,6 +185,8 @@ class Definition:
             )
         if self.has_payload:
             values = {"payload": None} | bound
+        elif is_plain:
+            values = bound
         else:
             values = {name: self._dump_argument(name, value) for name, value in bound.items() if name not in steps}
         payload = next(iter(values.values())) if self.has_payload or self.chunk else values
@@ -264,7 +277,10 @@ class Definition:
 
     def prepare(self, payload: typing.Any, context: Context) -> tuple[collections.abc.Sequence[typing.Any], dict[str, typing.Any], ResultWriter]:
         """Returns the positional and keyword arguments for the function, and a function that converts its result to JSON."""
-        names, payload = list(self.parameters), current_codec().decoded(payload, "payload")
+        payload = current_codec().decoded(payload, "payload")
+        if type(payload) is dict and tuple(payload) == self.plain_names and self._are_plain_values(payload.values()):
+            return tuple(payload.values()), {}, self._write_result
+        names = list(self.parameters)
         if self.has_payload:
             arguments = [self._load_argument(names[0], payload, "payload"), context][: len(names)] if names else []
             if arguments and isinstance(arguments[0], list):
@@ -297,7 +313,7 @@ class Definition:
 
     def _write_result(self, result: typing.Any) -> typing.Any:
         # A stray return value of a function that is annotated `-> None` is no reason to fail work that has succeeded.
-        if self.result.json_kinds == {"null"}:
+        if self.result.json_kinds == _NULL_KIND:
             return None
         try:
             return current_codec().write(self.name, self.result.dump(result, "result"), "result")
@@ -308,6 +324,7 @@ class Definition:
 
 
 ResultWriter = collections.abc.Callable[[typing.Any], typing.Any]
+_NULL_KIND = frozenset({"null"})
 _SCALAR_TYPES = frozenset({str, int, float, bool, type(None)})
 _PAYLOAD_SIGNATURE = inspect.signature(lambda payload=None: None)
 #: The `definitions` of the default registry, where unpickling looks up a task type.

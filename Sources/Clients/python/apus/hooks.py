@@ -10,6 +10,9 @@ import typing
 
 from apus.aliases import H, Handler
 
+#: Stands for a context manager that an attempt does not need.
+NO_SCOPE = contextlib.nullcontext()
+
 
 class Hooks:
     """Context managers, usually generators with one `yield`. The first one registered is the outermost."""
@@ -27,7 +30,7 @@ class Hooks:
 
     def enter(self) -> contextlib.AbstractContextManager[None]:
         """Enters the hooks that are not `async`."""
-        return self._enter() if self.all else contextlib.nullcontext()
+        return self._enter() if self.all else NO_SCOPE
 
     @contextlib.contextmanager
     def _enter(self) -> collections.abc.Iterator[None]:
@@ -37,9 +40,12 @@ class Hooks:
                     stack.enter_context(hook())
             yield
 
-    @contextlib.asynccontextmanager
-    async def enter_async(self, *, only: bool = False) -> collections.abc.AsyncIterator[None]:
+    def enter_async(self, *, only: bool = False) -> contextlib.AbstractAsyncContextManager[None]:
         """Enters all hooks, or with `only` just the `async` ones."""
+        return self._enter_async(only) if self.all else NO_SCOPE
+
+    @contextlib.asynccontextmanager
+    async def _enter_async(self, only: bool) -> collections.abc.AsyncIterator[None]:
         async with contextlib.AsyncExitStack() as stack:
             for is_async, hook in self.all:
                 if is_async:

@@ -78,7 +78,7 @@ class ProgressSender(ProcessLocal):
             time.sleep(1)
 
 
-@dataclasses.dataclass(frozen=True)
+@dataclasses.dataclass(slots=True)
 class LeaseHandle:
     """What a `Context` uses to update its attempt in the cluster."""
 

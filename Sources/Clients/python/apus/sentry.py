@@ -8,11 +8,13 @@ import logging
 import sys
 import typing
 
+from apus.hooks import NO_SCOPE
+
 
 def sentry_isolation_scope() -> contextlib.AbstractContextManager[typing.Any]:
     """Keeps the tags, the user and the breadcrumbs of one attempt from reaching the next."""
-    isolation_scope = getattr(sys.modules.get("sentry_sdk"), "isolation_scope", contextlib.nullcontext)
-    return isolation_scope()
+    sdk: typing.Any = sys.modules.get("sentry_sdk")
+    return sdk.isolation_scope() if sdk and hasattr(sdk, "isolation_scope") else NO_SCOPE
 
 
 @contextlib.contextmanager

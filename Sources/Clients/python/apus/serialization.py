@@ -85,6 +85,8 @@ class Serializer:
     #: For a type with fixed fields: their names, and a function that returns the keys of an object that are not among them.
     field_names: frozenset[str] | None = None
     unknown_keys: collections.abc.Callable[[dict[str, typing.Any]], set[str]] = lambda _: set()
+    #: The exact scalar types whose values `dump` and `load` return unchanged, so that a caller may skip them.
+    plain_types: collections.abc.Container[type] = ()
 
     def dump(self, value: typing.Any, path: str) -> typing.Any:
         if not self.accepts(value):
@@ -202,7 +204,7 @@ def _converted_key(key: typing.Any, keeps_bytes: bool = False) -> typing.Any:
 
 PASSTHROUGH = Serializer("anything", ANY_JSON_KIND, is_verbatim=True)
 _UNANNOTATED_RESULT = Serializer("anything", ANY_JSON_KIND, write=lambda value, _: to_json_form(value), is_verbatim=True)
-_UNANNOTATED = Serializer("anything", ANY_JSON_KIND, write=_write_unannotated, is_verbatim=True)
+_UNANNOTATED = Serializer("anything", ANY_JSON_KIND, write=_write_unannotated, is_verbatim=True, plain_types=_JSON_SCALARS)
 
 
 def _scalar(
@@ -268,8 +270,10 @@ def _write_float(value: float, path: str) -> float:
 
 _SCALARS: dict[typing.Any, Serializer] = {
     type(None): Serializer("None", frozenset({"null"}), lambda value: value is None, is_verbatim=True),
-    bool: Serializer("bool", frozenset({"bool"}), lambda value: isinstance(value, bool), is_verbatim=True),
-    int: Serializer("int", frozenset({"int"}), lambda value: isinstance(value, int) and not isinstance(value, bool), is_verbatim=True),
+    bool: Serializer("bool", frozenset({"bool"}), lambda value: isinstance(value, bool), is_verbatim=True, plain_types=(bool,)),
+    int: Serializer(
+        "int", frozenset({"int"}), lambda value: isinstance(value, int) and not isinstance(value, bool), is_verbatim=True, plain_types=(int,)
+    ),
     float: Serializer(
         "float",
         frozenset({"int", "float"}),
@@ -277,8 +281,9 @@ _SCALARS: dict[typing.Any, Serializer] = {
         _write_float,
         _read_float,
         is_verbatim=True,
+        plain_types=(float,),
     ),
-    str: Serializer("str", frozenset({"string"}), lambda value: isinstance(value, str), is_verbatim=True),
+    str: Serializer("str", frozenset({"string"}), lambda value: isinstance(value, str), is_verbatim=True, plain_types=(str,)),
     datetime.datetime: _scalar(datetime.datetime, _format_datetime, _parse_datetime),
     datetime.date: _scalar(datetime.date, datetime.date.isoformat, datetime.date.fromisoformat),
     # A time has no UTC offset in a zone with DST, and a float cannot hold the microseconds of a very long duration.

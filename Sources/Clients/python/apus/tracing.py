@@ -14,18 +14,16 @@ from apus.transport.http import quote_header
 from apus.version import __version__
 
 
-def trace_span(
-    operation: str,
-    task_type: str,
-    attributes: dict[str, typing.Any],
-    carrier: dict[str, str],
-) -> contextlib.AbstractContextManager[dict[str, str]]:
-    """Opens a span if the application uses OpenTelemetry, and yields `carrier`: a submission's request headers, or an attempt's metadata."""
-    return _span(operation, task_type, attributes, carrier) if "opentelemetry" in sys.modules else contextlib.nullcontext(carrier)
+def is_tracing() -> bool:
+    """Whether the application uses OpenTelemetry."""
+    return "opentelemetry" in sys.modules
 
 
 @contextlib.contextmanager
-def _span(operation: str, task_type: str, attributes: dict[str, typing.Any], carrier: dict[str, str]) -> collections.abc.Iterator[dict[str, str]]:
+def trace_span(
+    operation: str, task_type: str, attributes: dict[str, typing.Any], carrier: dict[str, str]
+) -> collections.abc.Iterator[dict[str, str]]:
+    """Opens a span, and yields `carrier`: a submission's request headers, or an attempt's metadata. Requires `is_tracing`."""
     from opentelemetry import propagate, trace
 
     is_producer = operation == "send"
@@ -45,7 +43,8 @@ def submission_headers(task_types: collections.abc.Iterable[str], *, are_declare
     """Traces a submission, and yields its headers. With `are_declared`, the cluster accepts types that no worker has served yet."""
     names, replaced = frozenset(task_types), process_state.replaced_types
     plain, quoted = _join_task_types(names, replaced)
-    return trace_span("send", plain, {}, {"Apus-Declared": quoted} if are_declared or names & replaced else {})
+    headers = {"Apus-Declared": quoted} if are_declared or names & replaced else {}
+    return trace_span("send", plain, {}, headers) if is_tracing() else contextlib.nullcontext(headers)
 
 
 def declared_header(task_types: collections.abc.Iterable[str]) -> str:

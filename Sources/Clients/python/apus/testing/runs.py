@@ -301,9 +301,8 @@ class Runner:
 
     def _context(self, leased: JSON, task: Task | None) -> apus.Context:
         stop = _StopEvent()
-        stop.context = apus.Context._from_lease(
-            leased, _lease=_Lease(task, self.ledger, stop) if task else None, _client=self.client, _stop=stop, _now=lambda: self.ledger.now / 1000
-        )
+        lease: typing.Any = _Lease(task, self.ledger, stop) if task else None
+        stop.context = apus.Context._from_lease(leased, _lease=lease, _client=self.client, _stop=stop, _now=lambda: self.ledger.now / 1000)
         stop.context._state.lease = "in-memory"
         return stop.context
 

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import contextlib
 import typing
 
 from apus.aliases import A
@@ -72,10 +71,13 @@ class Link:
         except OSError as error:
             raise self.nodes.connection_failed(node, error) from None
         if status < 300:
-            for other in self._connections.keys() - {node}:
-                self._connections.pop(other).close()
-            with contextlib.suppress(ValueError, LookupError, TypeError, RecursionError):
+            if len(self._connections) > 1:
+                for other in self._connections.keys() - {node}:
+                    self._connections.pop(other).close()
+            try:
                 return read(text.decode())
+            except (ValueError, LookupError, TypeError, RecursionError):
+                pass
         self.nodes.read(node, status, retry_after, text, None)
         self.nodes.fail(node)
         raise Unavailable(f"{address.name}: unexpected response {text[:200]!r}")

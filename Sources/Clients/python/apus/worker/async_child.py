@@ -4,15 +4,14 @@ from __future__ import annotations
 
 import contextlib
 import time
-import typing
 
 from apus.progress import ProgressSender
 from apus.registry import default_registry
 from apus.transport.blocking import Transport
 from apus.worker import frames
-from apus.worker.child_base import Child
+from apus.worker.child_base import Child, split_into_jobs
 from apus.worker.exiting import exit_now
-from apus.worker.job import Job
+from apus.worker.job import Job, LeasedTasks
 from apus.worker.outcomes import Outcome
 from apus.worker.runner import Runner
 from apus.worker.timing import EXIT_SECONDS
@@ -34,14 +33,14 @@ class AsyncChild(Child):
         while frame := self.receive():
             kind, message = frame
             if kind != frames.STOP:
-                for leased in [message] if kind == frames.CHUNK else [[each] for each in message]:
-                    self._start(leased)
+                for tasks in split_into_jobs(kind, message):
+                    self._start(tasks)
             elif job := self.jobs.get(message["lease"]):
                 self.send_logs(job)
                 self.runner.stop(job, message["reason"])
 
-    def _start(self, leased: list[dict[str, typing.Any]]) -> None:
-        job = Job(leased, self.environment)
+    def _start(self, tasks: LeasedTasks) -> None:
+        job = Job(tasks, self.environment)
         self.jobs.update(dict.fromkeys(job.tasks, job))
         self.runner.start(job, self._complete)
 
@@ -52,7 +51,7 @@ class AsyncChild(Child):
         kind = frames.LAST_OUTCOMES if self.exceeds_memory_limit() else frames.OUTCOMES
         if kind == frames.LAST_OUTCOMES:
             self.report_replacement("memory", is_after_first_task=is_first)
-        self.channel.send(kind, b"".join(frames.TimedOutcome(outcome, 0).encode() for outcome in outcomes))
+        self.channel.send(kind, frames.encode_outcomes(outcomes, 0))
 
     def _publish_loop_state(self, is_blocked: bool) -> None:
         self.page.is_blocked = is_blocked

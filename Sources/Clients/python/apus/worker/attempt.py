@@ -11,8 +11,6 @@ import typing
 class Attempt:
     lease: str
     task: dict[str, typing.Any]
-    #: The lease and its task as JSON.
-    text: str
     #: When it times out.
     deadline: float
     #: It was leased beyond the free slots, and must start or be released within `HOLD_SECONDS`.

@@ -14,9 +14,9 @@ from apus.errors import Interrupted
 from apus.registry import default_registry
 from apus.transport.blocking import Transport
 from apus.worker import frames
-from apus.worker.child_base import Child
+from apus.worker.child_base import Child, split_into_jobs
 from apus.worker.handler_loops import HandlerLoops
-from apus.worker.job import Job
+from apus.worker.job import Job, LeasedTasks
 from apus.worker.shared_page import SharedPage
 from apus.worker.timing import EXIT_SECONDS
 
@@ -24,8 +24,7 @@ from apus.worker.timing import EXIT_SECONDS
 class _SignalSafeEvent:
     """Like `threading.Event`, but without a lock, so that a signal handler can set it."""
 
-    def __init__(self) -> None:
-        self.value = False
+    value = False
 
     def is_set(self) -> bool:
         return self.value
@@ -76,8 +75,7 @@ class SyncChild(Child):
     def serve(self) -> None:
         is_last = False
         while not is_last and (frame := self.receive()):
-            kind, leased = frame
-            outcomes, is_last = self._run_batch([leased] if kind == frames.CHUNK else [[each] for each in leased])
+            outcomes, is_last = self._run_batch(split_into_jobs(*frame))
             self.channel.send(frames.LAST_OUTCOMES if is_last else frames.OUTCOMES, outcomes)
 
     def handle_signal(self, *_: typing.Any) -> None:
@@ -89,13 +87,13 @@ class SyncChild(Child):
                 self.was_interrupted = True
                 raise Interrupted(reason)
 
-    def _run_batch(self, jobs: list[list[dict[str, typing.Any]]]) -> tuple[bytes, bool]:
+    def _run_batch(self, jobs: list[LeasedTasks]) -> tuple[bytes, bool]:
         """Returns the encoded outcomes, and whether this process must be replaced."""
         unsent, position = b"", 0
-        for index, leased in enumerate(jobs):
+        for index, tasks in enumerate(jobs):
             if index and not self.claims.take():
                 break
-            outcomes = self._run_job(leased)
+            outcomes = self._run_job(tasks)
             unsent += outcomes
             if self._must_be_replaced():
                 return unsent, True
@@ -105,11 +103,11 @@ class SyncChild(Child):
                 unsent = b""
         return unsent, False
 
-    def _run_job(self, leased: list[dict[str, typing.Any]]) -> bytes:
+    def _run_job(self, tasks: LeasedTasks) -> bytes:
         start = time.perf_counter()
         self.job_count += 1
-        self.task_count += len(leased)
-        job = self.job = Job(leased, self.environment, _stop=_SignalSafeEvent())
+        self.task_count += len(tasks)
+        job = self.job = Job(tasks, self.environment, _SignalSafeEvent())
         if self.page.stop_reason(self.job_count):
             # The signal came before the job.
             self.handle_signal()
@@ -117,8 +115,7 @@ class SyncChild(Child):
         self.job = None
         if job.captured and job.context.stopped:
             self.send_logs(job)
-        seconds = time.perf_counter() - start
-        return b"".join(frames.TimedOutcome(outcome, seconds).encode() for outcome in outcomes)
+        return frames.encode_outcomes(outcomes, time.perf_counter() - start)
 
     def _must_be_replaced(self) -> bool:
         """Processes that a function left running are killed together with this one."""

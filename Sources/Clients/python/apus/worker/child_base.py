@@ -5,6 +5,7 @@ from __future__ import annotations
 import abc
 import contextlib
 import json
+import marshal
 import os
 import resource
 import signal
@@ -18,7 +19,7 @@ from apus.registry import default_registry
 from apus.worker import frames
 from apus.worker.claims import Claims
 from apus.worker.failure_log import FailedAttempt
-from apus.worker.job import Job, JobEnvironment
+from apus.worker.job import Job, JobEnvironment, LeasedTasks
 from apus.worker.log_capture import install_log_capture
 from apus.worker.replacement_log import Replacement
 from apus.worker.settings import Settings
@@ -92,13 +93,19 @@ class Child(ProcessLocal, abc.ABC):
     def receive(self) -> tuple[bytes, typing.Any] | None:
         """The next frame with its parsed body, or None at the end. Logs the failures that the supervisor passes on."""
         while frame := self.channel.receive():
-            if frame[0] != frames.FAILURE:
-                return frame[0], json.loads(frame[1])
-            FailedAttempt(*json.loads(frame[1])).write()
+            kind, body = frame
+            if kind != frames.FAILURE:
+                return kind, json.loads(body) if kind == frames.STOP else marshal.loads(body)
+            FailedAttempt(*json.loads(body)).write()
         return None
 
     def exceeds_memory_limit(self) -> bool:
         return bool(self.settings.max_memory_bytes) and _resident_bytes() > self.settings.max_memory_bytes
+
+
+def split_into_jobs(kind: bytes, tasks: LeasedTasks) -> list[LeasedTasks]:
+    """For a `TASKS` or `CHUNK` frame."""
+    return [tasks] if kind == frames.CHUNK else [{lease: task} for lease, task in tasks.items()]
 
 
 def _resident_bytes() -> int:

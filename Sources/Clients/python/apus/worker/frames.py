@@ -4,11 +4,9 @@ from __future__ import annotations
 
 import asyncio
 import collections.abc
-import contextlib
 import socket
 import struct
 import threading
-import typing
 
 from apus.transport.http import SOCKET_BYTES
 from apus.worker.outcomes import Outcome
@@ -18,7 +16,7 @@ _RESULT_HEADER = struct.Struct("!H?fI")
 
 # From the supervisor:
 
-#: JSON: a list of leases with their tasks, as the node wrote them. Each is a job of its own.
+#: Tasks by lease, each a job of its own. The format is `marshal`, which is several times faster to write and read than JSON.
 TASKS = b"t"
 #: The same, as one job for a chunk function.
 CHUNK = b"c"
@@ -53,23 +51,25 @@ def _frame(kind: bytes, body: bytes) -> bytes:
     return _HEADER.pack(len(body), kind) + body
 
 
-class TimedOutcome(typing.NamedTuple):
-    outcome: Outcome
-    #: How long the function ran.
-    seconds: float
+#: An outcome, and how many seconds its function ran.
+TimedOutcome = tuple[Outcome, float]
 
-    def encode(self) -> bytes:
-        lease, member = self.outcome.lease.encode(), self.outcome.member
-        return _RESULT_HEADER.pack(len(lease), self.outcome.is_retryable, self.seconds, len(member)) + lease + member
 
-    @staticmethod
-    def decode_all(data: bytes) -> collections.abc.Iterator[TimedOutcome]:
-        position = 0
-        while position < len(data):
-            lease_size, is_retryable, seconds, size = _RESULT_HEADER.unpack_from(data, position)
-            start = position + _RESULT_HEADER.size + lease_size
-            position = start + size
-            yield TimedOutcome(Outcome(data[start - lease_size : start].decode(), data[start:position], is_retryable), seconds)
+def encode_outcomes(outcomes: list[Outcome], seconds: float) -> bytes:
+    parts: list[bytes] = []
+    for outcome in outcomes:
+        lease = outcome.lease.encode()
+        parts += _RESULT_HEADER.pack(len(lease), outcome.is_retryable, seconds, len(outcome.member)), lease, outcome.member
+    return b"".join(parts)
+
+
+def decode_outcomes(data: bytes) -> collections.abc.Iterator[TimedOutcome]:
+    position = 0
+    while position < len(data):
+        lease_size, is_retryable, seconds, size = _RESULT_HEADER.unpack_from(data, position)
+        start = position + _RESULT_HEADER.size + lease_size
+        position = start + size
+        yield Outcome(data[start - lease_size : start].decode(), data[start:position], is_retryable), seconds
 
 
 class ChildChannel:
@@ -94,8 +94,11 @@ class ChildChannel:
 
     def send(self, kind: bytes, body: bytes = b"") -> None:
         # A closed channel is an orderly stop, which the next `receive` reports.
-        with self.lock, contextlib.suppress(ConnectionError):
-            self.socket.sendall(_frame(kind, body))
+        try:
+            with self.lock:
+                self.socket.sendall(_frame(kind, body))
+        except ConnectionError:
+            pass
 
 
 def _take_frame(buffer: bytearray) -> tuple[bytes, bytes] | None:

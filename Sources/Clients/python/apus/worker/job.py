@@ -51,6 +51,10 @@ def interruption_error(reason: str) -> dict[str, typing.Any]:
     return error_document("interrupted", message, retryable=False)
 
 
+#: Tasks as in the response of `POST /api/leases`, by lease.
+LeasedTasks = dict[str, dict[str, typing.Any]]
+
+
 def chunk_task(tasks: list[dict[str, typing.Any]]) -> dict[str, typing.Any]:
     """The tasks of a chunk as one, without what belongs to a single task."""
     return tasks[0] | {
@@ -70,35 +74,36 @@ class Job:
     `run` and `run_async` must be called in a new copy of the context variables, so that none that the function sets reach another job.
     """
 
-    def __init__(self, leased: list[dict[str, typing.Any]], environment: JobEnvironment, **context_fields: typing.Any) -> None:
-        self.tasks: dict[str, dict[str, typing.Any]] = {each["lease"]: each["task"] for each in leased}
-        self.definition = environment.registry.definition(leased[0]["task"]["task_type"])
-        self.task = chunk_task(list(self.tasks.values())) if self.definition.chunk else leased[0]["task"]
-        lease = None if self.definition.chunk else LeaseHandle(leased[0]["lease"], environment.progress)
+    #: The thread in which a plain function is running.
+    thread: int | None = None
+    has_started = False
+    has_logged_timeout = False
+    captured: AttemptLog | None = None
+
+    def __init__(self, tasks: LeasedTasks, environment: JobEnvironment, stop: typing.Any = None) -> None:
+        """`stop` replaces the `threading.Event` that tells the function to stop."""
+        lease = next(iter(tasks))
+        self.tasks = tasks
+        self.definition = definition = environment.registry.definition(tasks[lease]["task_type"])
+        self.task = chunk_task(list(tasks.values())) if definition.chunk else tasks[lease]
         self.context = Context._from_lease(
             self.task,
-            _lease=lease,
+            _lease=None if definition.chunk else LeaseHandle(lease, environment.progress),
             _client=environment.client,
+            _stop=stop,
             _is_stopping=environment.is_stopping,
             _is_shutdown_half_over=environment.is_shutdown_half_over,
-            **context_fields,
         )
-        self.context._state.lease = leased[0]["lease"]
-        self.app = environment.app
+        self.context._state.lease = lease
         self.pid = os.getpid()
-        #: The thread in which a plain function is running.
-        self.thread: int | None = None
-        self.has_started = False
-        self.has_logged_timeout = False
-        self._on_timeout_log = environment.on_timeout_log
+        self._environment = environment
         self._log = FailureLog()
-        #: The leases whose interruption is not logged yet. The function's thread and the session may both report one.
-        self._unlogged_interruptions = dict.fromkeys(self.tasks, True)
-        self.captured: AttemptLog | None = None
+        #: Has the leases whose interruption is not logged yet. The function's thread and the session may both report one.
+        self._unlogged_interruptions = tasks.copy()
         if environment.captures_logs:
-            self.captured = AttemptLog.of(self.tasks.values(), self.context, self.definition.name)
+            self.captured = AttemptLog.of(self.tasks.values(), self.context, definition.name)
             if self.captured and environment.log_mirror:
-                self.captured.mirror = functools.partial(environment.log_mirror, leased[0]["lease"])
+                self.captured.mirror = functools.partial(environment.log_mirror, lease)
 
     @property
     def name(self) -> str:
@@ -151,23 +156,25 @@ class Job:
             # An error tracker names the event after the exception, and `CancelledError` would hide the cause.
             timeout = None if error is None else TimeoutError(document["message"]).with_traceback(error.__traceback__)
             (lease,) = self.tasks
-            self._on_timeout_log(lease, False)
+            self._environment.on_timeout_log(lease, False)
             self._log.write(FailedAttempt.of(self.task, document), timeout, stack)
-            self._log.call_in_order(functools.partial(self._on_timeout_log, lease, True))
+            self._log.call_in_order(functools.partial(self._environment.on_timeout_log, lease, True))
 
     def interrupted(self, lease: str, reason: str, error: BaseException | None = None) -> Outcome:
         """Fails an at-most-once task instead of releasing it, and logs that once."""
         document = interruption_error(reason)
-        if self._unlogged_interruptions.pop(lease, False):
+        if self._unlogged_interruptions.pop(lease, None):
             self._log.write(FailedAttempt.of(self.tasks[lease], document), error)
         return Outcome.failed(lease, document).with_logs(self.captured_logs())
 
     def _returned(self, result: typing.Any) -> list[Outcome]:
         self._exit_forked_copy(None)
         if not self.definition.chunk:
-            return [self._logged(Outcome.returned(next(iter(self.tasks)), result))]
+            (lease,) = self.tasks
+            outcome = Outcome.returned(lease, result)
+            return [outcome if outcome.kind == "result" else self._logged(outcome)]
         return [
-            self._logged(Outcome.raised(lease, each, self.definition.final, self.app), each)
+            self._logged(Outcome.raised(lease, each, self.definition.final, self._environment.app), each)
             if isinstance(each, BaseException)
             else self._logged(Outcome.returned(lease, each))
             for lease, each in zip(self.tasks, result)
@@ -190,7 +197,7 @@ class Job:
         if self.context.stopped:
             # Whatever a library made of the interruption, it is not an error of the function.
             return [self._logged(Outcome.released(lease), error) for lease in self.tasks]
-        shared = Outcome.raised("", error, self.definition.final, self.app)
+        shared = Outcome.raised("", error, self.definition.final, self._environment.app)
         # One traceback is enough for a chunk: it goes with a task that is not retried, if there is one.
         main = max(self.tasks, key=lambda lease: bool(self.tasks[lease].get("last_attempt")))
         return [self._logged(dataclasses.replace(shared, lease=lease), error if lease == main else None) for lease in self.tasks]

@@ -18,6 +18,8 @@ _UNSTARTED_RELEASE = b'"release":true,"started":false'
 _STARTED_RELEASE = b'"release":true,"started":true'
 #: Precedes the last member of an error. It cannot occur in a JSON string, where quotes are escaped.
 _LOGS_PREFIX = b',"logs":'
+#: By the first bytes of `Outcome.member`.
+_KINDS = {f'"{kind}'.encode()[:4]: kind for kind in ("result", "error", "wait", "release")}
 
 
 def is_at_most_once(task: dict[str, typing.Any]) -> bool:
@@ -61,12 +63,12 @@ class Outcome:
 
     @property
     def text(self) -> bytes:
-        return b'{"lease":"' + self.lease.encode() + b'",' + self.member + b"}"
+        return b'{"lease":"%b",%b}' % (self.lease.encode(), self.member)
 
     @property
     def kind(self) -> str:
         """`result`, `error`, `wait` or `release`."""
-        return self.member[1 : self.member.index(b'"', 1)].decode()
+        return _KINDS[self.member[:4]]
 
     @staticmethod
     def released(lease: str) -> Outcome:
@@ -112,6 +114,8 @@ class Outcome:
 
     @staticmethod
     def returned(lease: str, result: typing.Any) -> Outcome:
+        if result is None:
+            return Outcome(lease, b'"result":null')
         try:
             text = to_json(result, "result")
         except NotJSON as error:

@@ -51,7 +51,7 @@ class PrefetchWindow:
 
     def next_size(self) -> int:
         """For the next request. Assumes that the tasks are of the slowest type that has finished since the last one."""
-        self.slowest = max((self.durations[task_type] for task_type in self._latest_types), default=self.slowest)
+        self.slowest = max(map(self.durations.__getitem__, self._latest_types), default=self.slowest)
         self._latest_types.clear()
         self.low_water_mark = 0
         if time.monotonic() < self._paused_until or not self.has_short_tasks:

@@ -8,6 +8,7 @@ import collections.abc
 import contextlib
 import functools
 import json
+import marshal
 import math
 import signal
 import time
@@ -162,7 +163,7 @@ class ProcessSession(LeaseSession):
             for attempt in filter(None, map(self.attempts.get, leases)):
                 attempt.logs = logs.encode()
         elif kind != frames.READY:
-            self.handle_outcomes(process, kind, frames.TimedOutcome.decode_all(body))
+            self.handle_outcomes(process, kind, frames.decode_outcomes(body))
         elif process.is_retiring:
             self.retire(process)
         else:
@@ -265,7 +266,7 @@ class ProcessSession(LeaseSession):
 
     def _send_jobs(self, process: Process, attempts: list[Attempt]) -> None:
         kind = frames.TASKS if self.config.chunk_seconds is None else frames.CHUNK
-        process.channel.send(kind, f"[{','.join(attempt.text for attempt in attempts)}]".encode())
+        process.channel.send(kind, marshal.dumps({attempt.lease: attempt.task for attempt in attempts}))
         for attempt in attempts:
             attempt.executor = process
         if kind == frames.CHUNK:
@@ -300,7 +301,7 @@ class SyncSession(ProcessSession):
     @property
     def has_unstarted_attempts(self) -> bool:
         """Only the process knows how far it is in its batch."""
-        return bool(self.waiting) or len(self.attempts) > len({attempt.executor for attempt in self.attempts.values()})
+        return bool(self.waiting) or len(self.attempts) > 1 and len(self.attempts) > len({attempt.executor for attempt in self.attempts.values()})
 
     def missing_processes(self) -> int:
         return (self.config.slots if self.config.chunk_seconds is None else 1) - len(self.processes)
@@ -309,7 +310,7 @@ class SyncSession(ProcessSession):
         if not self.available:
             return 0
         process = self.available.pop()
-        if self.config.chunk_seconds is None:
+        if self.config.chunk_seconds is None and len(attempts) > 1:
             attempts = attempts[: self._batch_size(attempts)]
             process.claims.add(len(attempts) - 1)
         for index, attempt in enumerate(attempts):

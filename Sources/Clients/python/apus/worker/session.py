@@ -5,8 +5,10 @@ from __future__ import annotations
 import abc
 import asyncio
 import collections
+import collections.abc
 import contextlib
 import dataclasses
+import functools
 import math
 import os
 import socket
@@ -51,6 +53,11 @@ class SessionConfig:
     app: str
     #: How long a chunk waits for more tasks. None: each task runs alone.
     chunk_seconds: float | None
+
+    @functools.cached_property
+    def request_members(self) -> bytes:
+        """The JSON members that are the same in every lease request."""
+        return to_json({"worker": self.name, "task_types": self.task_types, "queues": self.queues, "lease_seconds": self.lease_seconds})[1:-1]
 
 
 class LeaseSession(abc.ABC):
@@ -151,6 +158,10 @@ class LeaseSession(abc.ABC):
     def is_waiting(self, lease: str) -> bool:
         return lease in self.attempts and self.attempts[lease].executor is None
 
+    def may_end_within(self, leases: typing.Iterable[str], seconds: float) -> bool:
+        """Whether any of the attempts has a type whose run time is shorter than that, or unknown."""
+        return any(self.prefetch.durations.get(self.attempts[lease].task["task_type"], 0) < seconds for lease in leases)
+
     def release(self, lease: str) -> None:
         self.finish(Outcome.released(lease))
 
@@ -209,12 +220,12 @@ class LeaseSession(abc.ABC):
         wait, timeout = self._request_times(capacity, holding, outcomes, has_unstarted=bool(self.pacer.prefetched or self.deferred.unreported))
         # A node would otherwise replace each lease that ends.
         is_closed = self.is_draining or self.lacks_executors or self.run_limit.room <= 0
-        body = self._request_body(0 if is_closed else min(len(holding) + capacity, 1000), holding, wait)
-        if outcomes:
-            body = body[:-1] + b',"outcomes":[' + b",".join(outcome.text for outcome in outcomes) + b"]}"
+        body = self._request_body(0 if is_closed else min(len(holding) + capacity, 1000), holding, wait, outcomes)
         may_prefetch = (capacity or unstarted and not is_closed) and not self.run_limit.limits
         prefetch = max(0, min(self.prefetch.next_size(), 1000 - len(holding) - capacity)) if may_prefetch else 0
-        headers = {name: f"{count}" for name, count in (("Apus-Prefetch", prefetch), ("Apus-Unstarted", unstarted)) if count}
+        headers = {"Apus-Prefetch": f"{prefetch}"} if prefetch else {}
+        if unstarted:
+            headers["Apus-Unstarted"] = f"{unstarted}"
         sent_at = time.monotonic()
         # A request with prefetched tasks does not wait, so later outcomes can go with the next one.
         self.reporter.hold(sent_at + (HOLD_SECONDS if self.pacer.prefetched else 0))
@@ -243,8 +254,7 @@ class LeaseSession(abc.ABC):
             self._carried = []
         self.deferred.unreported.difference_update(deferred)
         if capacity or prefetch:
-            leases = [leased for leased, _ in response.leases]
-            self.prefetch.record_response(leases, free=capacity, prefetch=prefetch, seconds=time.monotonic() - sent_at)
+            self.prefetch.record_response(response.leases, free=capacity, prefetch=prefetch, seconds=time.monotonic() - sent_at)
         self._handle_response(response, outcomes)
         return True
 
@@ -272,20 +282,14 @@ class LeaseSession(abc.ABC):
         started = [lease for lease, attempt in self.attempts.items() if not attempt.is_lost and lease not in self.pacer.prefetched]
         return [*self.deferred.attempts, *self.pacer.prefetched, *started, *self.reporter.leases]
 
-    def _request_body(self, most: int, holding: list[str] | None, wait: float) -> bytes:
+    def _request_body(self, most: int, holding: list[str] | None, wait: float, outcomes: collections.abc.Sequence[Outcome] = ()) -> bytes:
         """Without `holding`, the request says nothing about the worker's leases."""
-        config = self.config
-        return to_json(
-            {
-                "worker": config.name,
-                "task_types": config.task_types,
-                "queues": config.queues,
-                "lease_seconds": config.lease_seconds,
-                "max": most,
-                "wait": wait,
-            }
-            | ({} if holding is None else {"holding": holding})
-        )
+        members = b'%b,"max":%d,"wait":%r' % (self.config.request_members, most, wait)
+        if holding is not None:
+            members += b',"holding":%b' % (to_json(holding) if holding else b"[]")
+        if outcomes:
+            members += b',"outcomes":[%b]' % b",".join([outcome.text for outcome in outcomes])
+        return b"{%b}" % members
 
     def _headers(self) -> dict[str, str]:
         app = f", app={quote_header(self.config.app)}" if self.config.app else ""
@@ -315,11 +319,11 @@ class LeaseSession(abc.ABC):
             self._receive_leases(response.leases)
         self.dispatch()
 
-    def _receive_leases(self, leases: list[tuple[dict[str, typing.Any], str]]) -> None:
+    def _receive_leases(self, leases: list[dict[str, typing.Any]]) -> None:
         ordinary = []
-        for leased, text in leases:
-            deadline = self.last_response_at + leased["task"]["timeout"]
-            attempt = Attempt(leased["lease"], leased["task"], text, deadline, leased.get("prefetched", False), self._request_count)
+        for leased in leases:
+            task = leased["task"]
+            attempt = Attempt(leased["lease"], task, self.last_response_at + task["timeout"], leased.get("prefetched", False), self._request_count)
             if leased.get("max_running") and not self.is_draining:
                 self.deferred.add(attempt)
                 self.run_limit.add(attempt.lease, leased["max_running"])

@@ -9,7 +9,7 @@ import struct
 import tempfile
 import zlib
 
-from apus.worker.frames import TimedOutcome
+from apus.worker.frames import TimedOutcome, decode_outcomes
 from apus.worker.log_ring import LogRing
 
 _STOP_REASONS = ("", "cancelled", "timeout", "lost", "shutdown")
@@ -111,5 +111,5 @@ class SharedPage:
             data = self.memory[start : min(start + length, self.SIZE)]
             if number != job_number or zlib.crc32(data) != checksum:
                 return
-            yield from TimedOutcome.decode_all(data)
+            yield from decode_outcomes(data)
             position, job_number = start + length, job_number + 1

@@ -60,7 +60,7 @@ class ThreadSession(LeaseSession):
         if self.idle_slots <= 0:
             return 0
         group = attempts[:1] if self.config.chunk_seconds is None else attempts
-        job = Job([{"lease": attempt.lease, "task": attempt.task} for attempt in group], self.environment)
+        job = Job({attempt.lease: attempt.task for attempt in group}, self.environment)
         for attempt in group:
             attempt.executor = job
         with _loop_hidden():
