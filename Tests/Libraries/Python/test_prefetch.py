@@ -5,6 +5,7 @@ import json
 import math
 import os
 import signal
+import unittest.mock
 import urllib.request
 
 import pytest
@@ -171,6 +172,20 @@ def test_an_idle_process_takes_over_part_of_a_batch_unless_the_tasks_are_very_sh
             fast.claims.take(len(batch))
             session.handle_outcomes(fast, frames.OUTCOMES, [(Outcome.returned(each.lease, 1), seconds) for each in batch])
         assert list(session.attempts.values()) == (first_batch[:1] if is_shared else first_batch)
+        close_processes(session)
+
+    asyncio.run(run())
+
+
+@pytest.mark.parametrize(("seconds", "is_delayed"), [(0.01, False), (0.0001, True)])
+def test_a_worker_with_a_free_slot_delays_its_next_request_only_for_very_short_tasks(seconds, is_delayed):
+    async def run():
+        session = session_with_two_processes(seconds)
+        session._accept(Attempt("lease", {"id": "1", "task_type": "job", "priority": 5}, math.inf))
+        session.dispatch()
+        session.pacer.sleep = unittest.mock.AsyncMock()
+        await session.pacer.wait_for_next_request()
+        assert session.pacer.sleep.called == is_delayed
         close_processes(session)
 
     asyncio.run(run())

@@ -9,7 +9,7 @@ import typing
 
 from apus.worker.prefetch import HOLD_SECONDS, PrefetchWindow
 
-#: How long the next lease request waits for attempts that just started. Most end at once, and their outcomes then go with that request.
+#: The longest that a lease request waits for attempts that are expected to end within this time, so that it can carry their outcomes.
 LINGER_SECONDS = 0.002
 #: How often a worker with prefetched tasks checks whether they are held up.
 CHECK_SECONDS = 0.025
@@ -26,15 +26,17 @@ class Slots(typing.Protocol):
     def has_unstarted_attempts(self) -> bool: ...
     def is_running_low(self, mark: int) -> bool: ...
     def is_waiting(self, lease: str) -> bool: ...
+    def may_end_within(self, leases: collections.abc.Iterable[str], seconds: float) -> bool: ...
     def rebalance(self, leases: collections.abc.Iterable[str]) -> None: ...
     def rebalance_if_stalled(self) -> None: ...
     def release(self, lease: str) -> None: ...
 
 
 class RequestPacer:
-    """Delays each request, so that it can carry the outcomes of the last response and offer their slots.
+    """Times each request, so that it can carry the outcomes of the last response and offer their slots.
 
     If tasks are short, the request waits until a slot is free. With a backlog, it goes out earlier, when few prefetched tasks are left.
+    While a slot is free, it waits only for tasks that take less than `LINGER_SECONDS`.
     """
 
     def __init__(self, slots: Slots, window: PrefetchWindow, send_outcomes: collections.abc.Callable[[], None]) -> None:
@@ -83,7 +85,9 @@ class RequestPacer:
         if not slots.has_unstarted_attempts:
             self.prefetched.clear()
         if self.newest and not self.prefetched and not slots.is_draining:
-            await self.sleep(LINGER_SECONDS)
+            # Waiting for slower tasks would only keep new ones from the free slots.
+            if slots.may_end_within(self.newest, LINGER_SECONDS):
+                await self.sleep(LINGER_SECONDS)
             slots.rebalance(self.newest)
         self.newest.clear()
         self._has_urgent_outcome = False
