@@ -31,6 +31,14 @@ _STEP_SECTIONS = {"steps": STEPS_MEMBER, "failures": "apus:failures", "parents":
 _StepEntries = dict[tuple[str, str], bytes]
 
 
+class _ParsedEntries(dict[bytes, typing.Any]):
+    """Values by their JSON, parsed on first use. They are shared between checkpoints, and must not be modified."""
+
+    def __missing__(self, text: bytes) -> typing.Any:
+        value = self[text] = json.loads(text)
+        return value
+
+
 class StepAttempt(typing.Protocol):
     """The members of `Context` that its `StepStore` uses."""
 
@@ -91,6 +99,8 @@ class StepStore:
         self._read({section: checkpoint.get(member, {}) for section, member in _STEP_SECTIONS.items()})
         #: The entries that are in no file yet, in the order of completion.
         self._inline = dict(self._entries)
+        #: Every checkpoint repeats the inline entries. Guarded by `_lock`, and cleared when they move to a file.
+        self._parsed = _ParsedEntries()
         #: Counts the changes. The other two are its values at the latest change of a failure, and in the latest durable checkpoint.
         self._version = self._failures_version = self._saved_version = 0
         self._file: dict[str, typing.Any] | None = checkpoint.get(_FILE_MEMBER)
@@ -202,30 +212,41 @@ class StepStore:
             self._download()
             self._move_to_files(self._copy(self._entries), None, ttl)
         inline = self._copy(self._inline)
-        if not inline or self._fits_inline(inline):
-            return self._document(inline)
+        if not inline:
+            return self._document({})
+        if document := self._document_if_small(inline):
+            return document
         required = {key: text for key, text in inline.items() if key[0] != "timeline"}
-        if self._omits_timeline and self._fits_inline(required):
-            return self._document(required)
+        if self._omits_timeline and (document := self._document_if_small(required)):
+            return document
         try:
             self._move_to_files(inline, self._file, ttl)
         except (Refused, Unavailable) as error:
             self._omits_timeline = True
-            if self._fits_inline(required):
-                return self._document(required)
+            if document := self._document_if_small(required):
+                return document
             # A restricted token cannot store files, and a long error message is no reason to fail the task.
             abridged = {key: _abridge_failure(text) if key[0] == "failures" else text for key, text in required.items()}
-            if not isinstance(error, Refused) or error.status != 403 or not self._fits_inline(abridged):
-                raise
-            return self._document(abridged)
+            if isinstance(error, Refused) and error.status == 403 and (document := self._document_if_small(abridged)):
+                return document
+            raise
         return self._document({})
 
+    def _sections(self, entries: _StepEntries, *, has_older_file: bool) -> dict[str, typing.Any]:
+        sections: dict[str, typing.Any] = {section: {} for section in _STEP_SECTIONS}
+        for (section, name), text in entries.items():
+            if has_older_file or section != "failures" or text != b"null":
+                sections[section][name] = self._parsed[text]
+        return {section: values for section, values in sections.items() if values or section == "steps"}
+
     def _document(self, entries: _StepEntries) -> dict[str, typing.Any]:
-        sections = _step_sections(entries, has_older_file=self._file is not None)
+        sections = self._sections(entries, has_older_file=self._file is not None)
         return {_STEP_SECTIONS[section]: values for section, values in sections.items()} | ({_FILE_MEMBER: self._file} if self._file else {})
 
-    def _fits_inline(self, entries: _StepEntries) -> bool:
-        return len(to_json(self._context._encode(self._document(entries), {}))) <= _INLINE_STEP_BYTES
+    def _document_if_small(self, entries: _StepEntries) -> dict[str, typing.Any] | None:
+        """None if the entries must move to a file."""
+        document = self._document(entries)
+        return document if len(to_json(self._context._encode(document, {}))) <= _INLINE_STEP_BYTES else None
 
     @property
     def _client(self) -> AttemptClient:
@@ -234,7 +255,8 @@ class StepStore:
     def _move_to_files(self, entries: _StepEntries, previous: dict[str, typing.Any] | None, ttl: float) -> None:
         """Appends the entries to the chain that ends with `previous`, and makes the result the task's chain."""
         for batch in _file_batches(entries):
-            document = _step_sections(batch, has_older_file=previous is not None) | {"previous": previous and previous["id"]}
+            document = self._sections(batch, has_older_file=previous is not None) | {"previous": previous and previous["id"]}
+            self._parsed.clear()
             expires = int(self._context._now() + ttl)
             file = self._upload(document, ttl)
             expires = _NEVER_EXPIRES if file.get("task") else expires
@@ -265,14 +287,6 @@ class StepStore:
             self._read(document)
             id = document["previous"]
         self.is_loaded = True
-
-
-def _step_sections(entries: _StepEntries, *, has_older_file: bool) -> dict[str, typing.Any]:
-    sections: dict[str, typing.Any] = {"steps": {}}
-    for (section, name), text in entries.items():
-        if has_older_file or (section, text) != ("failures", b"null"):
-            sections.setdefault(section, {})[name] = json.loads(text)
-    return sections
 
 
 def _file_batches(entries: _StepEntries) -> list[_StepEntries]:
