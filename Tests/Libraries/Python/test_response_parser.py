@@ -65,6 +65,11 @@ def test_a_corrupt_response_is_parsed_or_raises_connection_error():
     assert 300 < rejected < 2700
 
 
+def test_key_advice_is_read_whether_the_response_arrives_whole_or_in_parts():
+    text = b"HTTP/1.1 202 Accepted\r\nApus-Key-Shards: 0f\r\nContent-Length: 2\r\n\r\n{}"
+    assert parse([text]) == parse([text[:9], text[9:]]) == (202, None, b"{}", False, "0f")
+
+
 def test_head_and_204_responses_have_no_body():
     assert parse([b"HTTP/1.1 200 OK\r\nContent-Length: 9\r\n\r\n"], "HEAD") == (200, None, b"", False, "")
     assert parse([b"HTTP/1.1 204\r\n\r\n"]) == (204, None, b"", False, "")

@@ -74,7 +74,7 @@ class ResponseParser:
     """
 
     STATUS = re.compile(rb"HTTP/1\.([01]) (\d\d\d)(?: |$)")
-    RELEVANT_HEADER = re.compile(rb"\r\n((?:content-length|connection|transfer-encoding|retry-after|apus-key-shards):[^\r]*)")
+    RELEVANT_HEADER = re.compile(rb"\r\n(content-length|connection|transfer-encoding|retry-after|apus-key-shards):([^\r]*)")
     #: The size limit of the response head, and of a chunk's size line.
     HEAD_BYTES = 1 << 16
     #: The size limit of the body. A node buffers no more than this for all of its responses together.
@@ -112,9 +112,11 @@ class ResponseParser:
         head, separator, body = data.partition(b"\r\n\r\n")
         if not separator or self.method not in ("GET", "POST") or not head.startswith((b"HTTP/1.1 200 ", b"HTTP/1.1 202 ")):
             return None
-        if len(head) + len(separator) > self.HEAD_BYTES or self.RELEVANT_HEADER.findall(head.lower()) != [b"content-length: %d" % len(body)]:
+        headers = dict(self.RELEVANT_HEADER.findall(head.lower()))
+        key_shards = headers.pop(b"apus-key-shards", b"").strip().decode("latin-1")
+        if len(head) + len(separator) > self.HEAD_BYTES or headers != {b"content-length": b" %d" % len(body)}:
             return None
-        return Response(int(head[9:12]), None, body, False)
+        return Response(int(head[9:12]), None, body, False, key_shards)
 
     def _response(self) -> collections.abc.Generator[None, None, Response]:
         status = 100
@@ -145,7 +147,7 @@ class ResponseParser:
             headers.get(b"retry-after", b"").decode("latin-1") or None,
             body,
             is_last or bool(self.buffer),
-            headers.get(b"apus-key-shards", b"").decode("latin-1"),
+            headers.get(b"apus-key-shards", b"").lower().decode("latin-1"),
         )
 
     def _chunks(self) -> collections.abc.Generator[None, None, bytes]:
