@@ -1,13 +1,14 @@
 """The library generates idempotency keys that its node is responsible for, unless the tasks must be spread over the nodes."""
 
 import functools
+import itertools
 import multiprocessing
 import operator
 import uuid
 
 import apus
 import pytest
-from apus.keys import KeyGenerator, random_key
+from apus.keys import KeyGenerator, random_keys
 from harness import until
 
 pytestmark = pytest.mark.second_tier
@@ -48,9 +49,13 @@ def test_keys_follow_the_client_to_the_next_node(nodes):
     wait_until_all_tasks_go_to({"a": "b", "b": "a"}[first], client)
 
 
+def keys_of_one_batch(shards):
+    return list(itertools.islice(random_keys(shards), 20))
+
+
 def test_keys_are_distinct_uuids_even_after_a_fork():
     with multiprocessing.get_context("fork").Pool(2) as pool:
-        keys = pool.map(random_key, [1 << 255] * 200, 100)
+        keys = list(itertools.chain(*pool.map(keys_of_one_batch, [1 << 255, 2**256 - 1] * 5, 5)))
     assert len({uuid.UUID(key) for key in keys}) == 200
     assert all(str(uuid.UUID(key, version=4)) == key for key in keys)
 
@@ -59,6 +64,6 @@ def test_keys_are_distinct_uuids_even_after_a_fork():
 def test_other_advice_means_random_keys(header):
     keys = KeyGenerator()
     keys.follow(f"{1 << 7:064x}", [("t", "q")])
-    assert {shard_of(keys.next_key(("t", "q"))) for _ in range(50)} == {7}
+    assert set(map(shard_of, itertools.islice(keys.keys_for(("t", "q")), 50))) == {7}
     keys.follow(header, [("t", "q")])
-    assert len({shard_of(keys.next_key(("t", "q"))) for _ in range(10_000)}) == 256
+    assert len(set(map(shard_of, itertools.islice(keys.keys_for(("t", "q")), 10_000)))) == 256

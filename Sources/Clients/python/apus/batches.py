@@ -11,7 +11,7 @@ from apus.definition import Call
 from apus.errors import Refused, Unavailable
 from apus.limits import MAX_BATCH_BYTES
 from apus.operations import Operations
-from apus.tasks import TaskHandle
+from apus.tasks import TaskHandle, batch_handles
 from apus.tracing import submission_headers
 from apus.transport.nodes import TimeBudget, backoff_delays
 from apus.transport.timeouts import shortest_submit_timeout
@@ -42,7 +42,7 @@ async def _submit_batch(client: Operations, calls: list[Call[R]], total: TimeBud
     """Raises `Refused` for the first rejected call, and `Unavailable` if the cluster has not accepted all calls in time."""
     budget = total or TimeBudget(shortest_submit_timeout(*(call.submit_timeout for call in calls)) or client.timeout)
     ids: dict[int, str] = {}
-    pending = {index: client._with_idempotency_key(call.body, budget.seconds) for index, call in enumerate(calls)}
+    pending = dict(enumerate(client._with_idempotency_keys([call.body for call in calls], budget.seconds)))
     is_idempotent = all(body["idempotency_key"] is not None for body in pending.values())
     pauses = backoff_delays(time.monotonic() + budget.remaining())
     while pending:
@@ -69,4 +69,4 @@ async def _submit_batch(client: Operations, calls: list[Call[R]], total: TimeBud
             if (pause := next(pauses, None)) is None:
                 raise Unavailable(problem.get("detail") if problem else "the response to a batch has too few results")
             await client._sleep(pause)
-    return [TaskHandle(ids[index], call.definition) for index, call in enumerate(calls)]
+    return batch_handles([ids[index] for index in range(len(calls))], calls)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import collections.abc
 import os
 import re
 import typing
@@ -12,6 +13,7 @@ _FNV_PRIME, _FNV_MASK = 0x100000001B3, (1 << 64) - 1
 #: The state of FNV-1a after the byte 1, which marks an idempotency key.
 _FNV_START = (0xCBF29CE484222325 ^ 1) * _FNV_PRIME & _FNV_MASK
 _MAX_KINDS = 1000
+_SHARD_SET = re.compile("[0-9a-f]{64}")
 
 #: A task type and its `queue` option. A node's advice depends on the limits of both.
 TaskKind = tuple[str, str]
@@ -26,13 +28,18 @@ def generated_key_window(timeout: float) -> float:
     return min(max(GENERATED_KEY_SECONDS, 2 * timeout), MAX_KEY_SECONDS)
 
 
-def random_key(shards: int = 0) -> str:
-    """Returns a random UUID. If `shards` is not 0, the key hashes to a shard whose bit is set, as nodes compute it in `KeyShard`."""
+def random_keys(shards: int = 0) -> collections.abc.Iterator[str]:
+    """Yields random UUIDs. If `shards` is not 0, each key hashes to a shard whose bit is set, as nodes compute it in `KeyShard`.
+
+    Consecutive keys may differ only in their last digit, which saves most of the hashing. The iterator must therefore not outlive one
+    submission: after a fork, both processes would get the same keys.
+    """
     while True:
         digits = os.urandom(16).hex()
         stem = f"{digits[:8]}-{digits[8:12]}-4{digits[13:16]}-a{digits[17:20]}-{digits[20:31]}"
         if not shards:
-            return stem + digits[31]
+            yield stem + digits[31]
+            continue
         state = _FNV_START
         for byte in stem.encode():
             state = (state ^ byte) * _FNV_PRIME & _FNV_MASK
@@ -41,7 +48,7 @@ def random_key(shards: int = 0) -> str:
             folded ^= folded >> 32
             folded ^= folded >> 16
             if shards >> ((folded ^ folded >> 8) & 0xFF) & 1:
-                return stem + chr(byte)
+                yield stem + chr(byte)
 
 
 class KeyGenerator:
@@ -53,12 +60,13 @@ class KeyGenerator:
     def __init__(self) -> None:
         self._shards: dict[TaskKind, int] = {}
 
-    def next_key(self, kind: TaskKind) -> str:
-        return random_key(self._shards.get(kind, 0))
+    def keys_for(self, kind: TaskKind) -> collections.abc.Iterator[str]:
+        """See `random_keys`."""
+        return random_keys(self._shards.get(kind, 0))
 
     def follow(self, header: str, kinds: typing.Iterable[TaskKind]) -> None:
         """Any value but a set of shards means random keys."""
-        shards = int(header, 16) if re.fullmatch("[0-9a-f]{64}", header) else 0
+        shards = int(header, 16) if _SHARD_SET.fullmatch(header) else 0
         if len(self._shards) >= _MAX_KINDS:
             self.reset()
         self._shards.update(dict.fromkeys(kinds, shards))

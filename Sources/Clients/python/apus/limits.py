@@ -22,6 +22,8 @@ MAX_JSON_DEPTH = 128
 #: Batches stay below the limits of a node, so that one large result does not delay the others.
 MAX_BATCH_OUTCOMES = 200
 MAX_BATCH_BYTES = 4 << 20
+#: For `GET /api/results`.
+MAX_RESULTS_PER_REQUEST = 100
 #: The lifetime of a generated idempotency key. It only has to cover the retries of one request, and nodes have capacity for a million keys.
 GENERATED_KEY_SECONDS = 600
 MAX_KEY_SECONDS = 31_536_000

@@ -18,7 +18,7 @@ from apus.codec import current_codec
 from apus.definition import Call
 from apus.errors import Refused, TaskFailed, Unavailable
 from apus.key_templates import with_unescaped_keys
-from apus.keys import generated_key_window, task_kind
+from apus.keys import TaskKind, generated_key_window, task_kind
 from apus.limits import FILE_TRANSFER_SECONDS, FINAL_STATUSES, MAX_FILE_BYTES
 from apus.options import TaskId, option_to_json, options_to_json, path_segment
 from apus.process_state import active_lease, process_state
@@ -34,6 +34,8 @@ _FIRST_POLL_SECONDS = 0.5
 _POLL_SECONDS = 5
 #: How long after the end of a wait its last response may arrive.
 _RESPONSE_GRACE_SECONDS = 0.5
+#: How long a client does without `GET /api/results` after a node has rejected it. The cluster may be upgraded meanwhile.
+_RESULTS_ROUTE_PAUSE_SECONDS = 600
 
 
 class _UnavailableWhileWaiting(Unavailable, TimeoutError):
@@ -46,6 +48,7 @@ class Operations:
     def __init__(self, nodes: typing.Any, timeout: Duration | None = None) -> None:
         self._nodes = nodes
         self.timeout = timeout
+        self._results_route_paused_until = -math.inf
 
     @property
     def timeout(self) -> float:
@@ -69,12 +72,16 @@ class Operations:
     async def _sleep(self, seconds: float) -> None:
         await resolved(self._nodes.sleep(seconds))
 
-    def _with_idempotency_key(self, body: dict[str, typing.Any], timeout: float) -> dict[str, typing.Any]:
-        """Makes a submission safe to retry. The codec runs only once, so that every retry has the same bytes."""
-        body = current_codec().write_tasks(body)
-        if "idempotency_key" in body:
-            return body
-        return {"idempotency_key": self._nodes.keys.next_key(task_kind(body)), "idempotency_window": generated_key_window(timeout)} | body
+    def _with_idempotency_keys(self, bodies: list[dict[str, typing.Any]], timeout: float) -> list[dict[str, typing.Any]]:
+        """Makes submissions safe to retry. The codec runs only once, so that every retry has the same bytes."""
+        bodies, window = list(map(current_codec().write_tasks, bodies)), generated_key_window(timeout)
+        keys: dict[TaskKind, collections.abc.Iterator[str]] = {}
+        for index, body in enumerate(bodies):
+            if "idempotency_key" not in body:
+                if (kind := task_kind(body)) not in keys:
+                    keys[kind] = self._nodes.keys.keys_for(kind)
+                bodies[index] = {"idempotency_key": next(keys[kind]), "idempotency_window": window, **body}
+        return bodies
 
     async def _post_tasks(self, path: str, body: typing.Any, **options: typing.Any) -> typing.Any:
         """Submits a task or a list of tasks, and follows the node's advice on their next idempotency keys."""
@@ -85,7 +92,7 @@ class Operations:
 
     async def _submit(self, body: dict[str, typing.Any], submit_timeout: Duration | None, *, is_declared: bool) -> str:
         timeout = self._timeout if submit_timeout is None else check_timeout(submit_timeout, "submit_timeout")
-        body = self._with_idempotency_key(body, timeout)
+        (body,) = self._with_idempotency_keys([body], timeout)
         with submission_headers([body["task_type"]], are_declared=is_declared) as headers:
             response = await self._post_tasks(
                 "/api/tasks", body, timeout=timeout, is_idempotent=body["idempotency_key"] is not None, headers=headers, required={"id": str}
@@ -159,6 +166,19 @@ class Operations:
             if time.monotonic() >= deadline:
                 raise Unavailable(f"task {id} is completed, but the nodes that store its result do not respond: {task['result_holders']}")
             await self._sleep(0.2)
+
+    async def _completed_results(self, ids: list[str], limit: float) -> dict[str, typing.Any]:
+        """The undecoded results that a node has at hand, by ID. It tries once, for at most `limit` seconds, and never waits for a task."""
+        if time.monotonic() < self._results_route_paused_until:
+            return {}
+        path = f"/api/results?ids={','.join(ids)}"
+        try:
+            response = await self._request_raw("GET", path, None, timeout=0, limit=limit, is_idempotent=True, required={"results": list})
+        except Refused:
+            # Nodes that run Apus 1.4 do not have the route.
+            self._results_route_paused_until = time.monotonic() + _RESULTS_ROUTE_PAUSE_SECONDS
+            return {}
+        return {entry["id"]: entry["result"] for entry in response["results"]}
 
     async def call(self, method: str, path: str, body: typing.Any = None) -> typing.Any:
         """Sends any request of the HTTP API: `client.call("PATCH", "/api/queues/mail", {"rate_limit": 5})`."""

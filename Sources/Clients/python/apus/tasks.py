@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import dataclasses
 import datetime
 import typing
@@ -11,6 +12,7 @@ from apus.definition import Call, Definition
 from apus.operations import Operations, default_operations
 from apus.options import Options, TaskReference, check_option_names
 from apus.outbox import insert_task, insert_task_async
+from apus.results import BatchResults
 from apus.transport.nodes import run_blocking
 
 if typing.TYPE_CHECKING:
@@ -42,13 +44,24 @@ class TaskHandle(TaskReference, typing.Generic[R]):
     id: str
     #: Converts the result to the function's return type. If None, the result is plain JSON.
     definition: Definition | None = dataclasses.field(default=None, compare=False, repr=False)
+    #: For a handle from `submit_many`: the results of its batch, and its position there. It is not a field, and copies do not have it.
+    _batch: typing.ClassVar[tuple[BatchResults, int] | None] = None
+
+    def __getstate__(self) -> dict[str, typing.Any]:
+        return {name: value for name, value in vars(self).items() if name != "_batch"}
 
     def result(self, timeout: float | None = 60) -> R:
         """Waits for the function's return value. See `Client.result` for `timeout` and the exceptions."""
-        return self._load_result(run_blocking(default_operations().result(self.id, timeout)))
+        return self._load_result(run_blocking(self._read_result(default_operations(), timeout, None)))
 
     async def aresult(self, timeout: float | None = 60) -> R:
-        return self._load_result(await default_operations(is_async=True).result(self.id, timeout))
+        return self._load_result(await self._read_result(default_operations(is_async=True), timeout, asyncio.get_running_loop()))
+
+    async def _read_result(self, client: Operations, timeout: float | None, loop: asyncio.AbstractEventLoop | None) -> typing.Any:
+        if not self._batch:
+            return await client.result(self.id, timeout)
+        results, position = self._batch
+        return await results.read(client, position, timeout, loop)
 
     def _load_result(self, result: typing.Any) -> R:
         return typing.cast(R, self.definition.result.load(result, f"the result of {self.definition.name}") if self.definition else result)
@@ -70,6 +83,15 @@ class TaskHandle(TaskReference, typing.Generic[R]):
     def cancel(self) -> None:
         """Cancels the task. If it is running, its worker interrupts the attempt."""
         run_blocking(default_operations().cancel(self.id))
+
+
+def batch_handles(ids: list[str], calls: list[Call[R]]) -> list[TaskHandle[R]]:
+    """Handles that read their results together."""
+    results = BatchResults(ids)
+    handles: list[TaskHandle[R]] = [TaskHandle(id, call.definition) for id, call in zip(ids, calls)]
+    for position, handle in enumerate(handles):
+        object.__setattr__(handle, "_batch", (results, position))
+    return handles
 
 
 async def send_call(client: Operations, call: Call[R]) -> TaskHandle[R]:

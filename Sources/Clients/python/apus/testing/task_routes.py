@@ -4,16 +4,20 @@ from __future__ import annotations
 
 import typing
 
+from apus.limits import MAX_RESULTS_PER_REQUEST
+
 from .explanations import explain
 from .fields import HORIZON, Reader, kind, rfc3339
 from .graphs import read_submission
 from .problems import JSON, NotInMemory, Problem
-from .records import NODE, Task
+from .records import NODE, Raw, Task
 from .route_base import Query, Response, RouteBase
+from .submissions import is_id
 from .workflow_retries import new_payload
 
 _BATCH = 10_000
 _PAGE = 1000
+_RESULTS_BYTES = 1 << 20
 
 
 class TaskRoutes(RouteBase):
@@ -77,6 +81,18 @@ class TaskRoutes(RouteBase):
         task = self.task(id)
         self.await_end(query, task)
         return 200, task.document()
+
+    def GET_results(self, query: Query, _: typing.Any) -> Response:
+        self.check(query, "ids")
+        ids = query.get("ids", "").lower().split(",")
+        if len(ids) > MAX_RESULTS_PER_REQUEST or not all(map(is_id, ids)):
+            raise Problem.at("?ids", f"must be 1 to {MAX_RESULTS_PER_REQUEST} task IDs, separated by commas")
+        results, size = [], 0
+        for task in filter(None, map(self.ledger.find, dict.fromkeys(ids))):
+            if task.status == "completed" and size + len(result := task.result or "null") <= _RESULTS_BYTES:
+                results.append({"id": task.id, "result": Raw(result)})
+                size += len(result)
+        return 200, {"results": results}
 
     def DELETE_tasks_x(self, id: str, query: Query, _: typing.Any) -> Response:
         task = self.task(id)
