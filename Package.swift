@@ -68,7 +68,9 @@ let c: [Target] = [
 
 /// State machines and codecs, without I/O.
 let core: [Target] = [
-    target("Core/Primitives"),
+    // Optimized even in debug builds, because it processes every byte of every payload.
+    .target(name: "ApusCBytes", path: "Sources/Core/CBytes", cSettings: [.unsafeFlags(["-O2"])]),
+    target("Core/Primitives", ["ApusCBytes"]),
     target("Core/Membership", ["ApusPrimitives", collections]),
     target("Core/Views", ["ApusPrimitives"]),
     target("Core/TaskLedger", ["ApusPrimitives", collections]),
@@ -83,7 +85,7 @@ let io: [Target] = [
     target("IO/Digests", ["ApusCCrypto", "ApusCZlib"]),
     target("IO/EventLoop", ["ApusCLibuv", "ApusPrimitives"]),
     target("IO/Security", ["ApusCCrypto", "ApusPrimitives", "ApusDigests", "ApusEventLoop"]),
-    target("IO/Journal", ["ApusPrimitives", "ApusEventLoop"]),
+    target("IO/Journal", ["ApusCBytes", "ApusPrimitives", "ApusEventLoop"]),
     target("IO/Peers", ["ApusPrimitives", "ApusWire", "ApusEventLoop"]),
     target("IO/Registry", ["ApusCHiredis", "ApusPrimitives", "ApusEventLoop", "ApusSecurity"]),
     target("IO/WebServer", ["ApusPrimitives", "ApusEventLoop", httpTypes]),
@@ -181,7 +183,7 @@ let libraries: [Target] = [
 
 /// Tests of single modules, in the order of the layers.
 let unitTests: [Target] = [
-    tests("Unit/PrimitivesTests", ["ApusPrimitives", "ApusMutator"]),
+    tests("Unit/PrimitivesTests", ["ApusCBytes", "ApusPrimitives", "ApusMutator"]),
     tests("Unit/MembershipTests", ["ApusPrimitives", "ApusMembership"]),
     tests("Unit/ViewsTests", ["ApusPrimitives", "ApusViews", "ApusMutator"]),
     tests("Unit/TaskLedgerTests", ["ApusPrimitives", "ApusTaskLedger", "ApusMutator", collections]),
@@ -195,7 +197,7 @@ let unitTests: [Target] = [
     tests("Unit/DigestsTests", ["ApusDigests"]),
     tests("Unit/EventLoopTests", ["ApusPrimitives", "ApusEventLoop", "ApusValueCollector"]),
     tests("Unit/SecurityTests", ["ApusPrimitives", "ApusEventLoop", "ApusSecurity"]),
-    tests("Unit/JournalTests", ["ApusPrimitives", "ApusEventLoop", "ApusJournal", "ApusMutator"]),
+    tests("Unit/JournalTests", ["ApusCBytes", "ApusPrimitives", "ApusEventLoop", "ApusJournal", "ApusMutator"]),
     tests(
         "Unit/PeersTests", ["ApusPrimitives", "ApusWire", "ApusEventLoop", "ApusSecurity", "ApusPeers", "ApusMutator"]),
     tests(
@@ -275,7 +277,8 @@ let clusterTests: [Target] = [
         [
             "ApusPrimitives", "ApusWire", "ApusDigests", "ApusEventLoop", "ApusSecurity", "ApusJournal", "ApusPeers",
             "ApusWebServer", "ApusService", "ApusAPIModel", "ApusAPIReports", "ApusTaskHandlers", "ApusClientCommands",
-            "ApusNodeCommand", "apus", "Apus", "ApusTesting", "ApusNode", "ApusMutator", httpTypes, tracing,
+            "ApusNodeCore", "ApusNodeCommand", "apus", "Apus", "ApusTesting", "ApusNode", "ApusMutator", httpTypes,
+            tracing,
             .product(name: "InMemoryTracing", package: "swift-distributed-tracing"),
         ], exclude: ["Released"])
 ]

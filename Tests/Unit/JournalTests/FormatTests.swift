@@ -1,3 +1,4 @@
+import ApusCBytes
 import ApusPrimitives
 import Testing
 
@@ -38,6 +39,17 @@ struct FormatTests {
             (ascending, 0x46DD_794E), (ascending.reversed(), 0x113F_DB5C),
         ]
         for (bytes, expected) in cases { #expect(bytes.withUnsafeBytes { CRC32C.checksum(of: $0) } == expected) }
+    }
+
+    @Test func checksumInstructionAgreesWithThePortableCode() {
+        var random = SeededGenerator(seed: 1)
+        let bytes = (0..<5000).map { _ in UInt8(truncatingIfNeeded: random.next()) }
+        for count in Array(0..<40) + [4096] {
+            let (start, state) = (Int(random.next() % 64), UInt32(truncatingIfNeeded: random.next()))
+            bytes[start...].withUnsafeBytes {
+                #expect(apus_crc32c(state, $0.baseAddress, count) == apus_crc32c_portable(state, $0.baseAddress, count))
+            }
+        }
     }
 
     /// The checksum depends neither on the chunk boundaries nor on the memory alignment of the chunks.

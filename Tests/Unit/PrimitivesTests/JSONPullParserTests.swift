@@ -1,3 +1,4 @@
+import ApusCBytes
 import ApusPrimitives
 import Foundation
 import Testing
@@ -17,6 +18,21 @@ private func parseError(of bytes: [UInt8]) -> JSONError? {
 private func accepts(_ bytes: [UInt8]) -> Bool { parseError(of: bytes) == nil }
 
 @Suite struct JSONPullParserTests {
+    /// Puts every byte value at every position of two blocks and a remainder.
+    @Test func vectorizedStringScanAgreesWithThePortableCode() {
+        for byte in UInt8.min ... .max {
+            let isPlain = (0x20..<0x80).contains(byte) && byte != UInt8(ascii: "\"") && byte != UInt8(ascii: "\\")
+            let wrong = (0..<35).first { position in
+                var text = [UInt8](repeating: UInt8(ascii: "x"), count: 35)
+                text[position] = byte
+                let expected = isPlain ? 35 : position
+                return apus_json_plain_length(text, 35) != expected
+                    || apus_json_plain_length_portable(text, 35) != expected
+            }
+            #expect(wrong == nil, "byte \(byte)")
+        }
+    }
+
     @Test(arguments: [
         "0", "-0", "12", "-1.5", "1e5", "1E+5", "1.25e-3", "1e999", "true", "false", "null", #""""#,
         #""a\"\\\/\b\f\n\r\tz""#,

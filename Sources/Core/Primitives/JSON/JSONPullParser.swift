@@ -1,3 +1,5 @@
+import ApusCBytes
+
 /// A JSON syntax error.
 public struct JSONError: Error, Hashable {
     /// The position of the error, in bytes from the start of the input.
@@ -105,7 +107,7 @@ public struct JSONPullParser: Sendable {
     public mutating func readNumber() throws(JSONError) -> Double {
         let start = position
         try scanNumber()
-        return Double(String(decoding: bytes[start..<position], as: UTF8.self)) ?? .infinity
+        return Double(text(in: start..<position)) ?? .infinity
     }
 
     /// Throws if any input other than whitespace remains.
@@ -273,7 +275,11 @@ public struct JSONPullParser: Sendable {
     private typealias ScannedString = (range: Range<Int>, hasEscapes: Bool)
 
     private func decodedText(of string: ScannedString) -> String {
-        string.hasEscapes ? unescapedString(in: string.range) : String(decoding: bytes[string.range], as: UTF8.self)
+        string.hasEscapes ? unescapedString(in: string.range) : text(in: string.range)
+    }
+
+    private func text(in range: Range<Int>) -> String {
+        bytes.withUnsafeBufferPointer { String(decoding: UnsafeBufferPointer(rebasing: $0[range]), as: UTF8.self) }
     }
 
     /// Validates and consumes a string, including its closing quote.
@@ -292,7 +298,9 @@ public struct JSONPullParser: Sendable {
             } else if byte >= 0x80 {
                 try scanMultibyteCharacter(leadByte: byte)
             } else if byte >= 0x20 {
-                position += 1
+                position += bytes.withUnsafeBufferPointer { [position, end] in
+                    apus_json_plain_length($0.baseAddress?.advanced(by: position), end - position)
+                }
             } else {
                 throw syntaxError("unescaped control character in a string")
             }

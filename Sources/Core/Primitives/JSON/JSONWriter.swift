@@ -1,3 +1,5 @@
+import ApusCBytes
+
 /// A value that can write itself as JSON. In contrast to `JSONEncoder`, object members keep the order in which they are
 /// written, and payloads and results are copied byte for byte. Using this protocol for responses reduces the cost of a
 /// task submission by a third.
@@ -68,19 +70,23 @@ public struct JSONWriter: Sendable {
     /// Appends JSON that has already been validated.
     @inlinable public mutating func writeRaw(_ json: some Collection<UInt8>) { buffer.append(contentsOf: json) }
 
-    /// Writes a quoted string. `text` must be ASCII that needs no escaping.
-    mutating func writeUnescapedString(_ text: some Collection<UInt8>) {
+    /// Writes a quoted string. `appendText` must append ASCII that needs no escaping.
+    @inlinable public mutating func writeUnescapedString(_ appendText: (inout [UInt8]) -> Void) {
         buffer.append(UInt8(ascii: "\""))
-        buffer.append(contentsOf: text)
+        appendText(&buffer)
         buffer.append(UInt8(ascii: "\""))
     }
 
-    public mutating func writeString(_ text: String) {
-        var text = text
+    /// Writes a number without a `String`, because every task document has a dozen.
+    @usableFromInline mutating func writeInteger(magnitude: UInt64, isNegative: Bool) {
+        if isNegative { buffer.append(UInt8(ascii: "-")) }
+        buffer.appendDigits(of: magnitude)
+    }
+
+    public mutating func writeString(_ text: consuming String) {
         text.withUTF8 { utf8 in
             buffer.append(UInt8(ascii: "\""))
-            // Without an early exit, the compiler vectorizes this check. Few strings need escaping.
-            if utf8.reduce(0, { $0 | (Self.needsEscaping($1) ? 1 : 0) as UInt8 }) == 0 {
+            if apus_json_plain_length(utf8.baseAddress, utf8.count) == utf8.count {
                 buffer.append(contentsOf: utf8)
             } else {
                 writeEscaped(utf8)
@@ -158,8 +164,10 @@ extension Bool: JSONWritable {
     @inlinable public func write(to json: inout JSONWriter) { json.writeRaw((self ? "true" : "false").utf8) }
 }
 
-extension JSONWritable where Self: BinaryInteger {
-    @inlinable public func write(to json: inout JSONWriter) { json.writeRaw(String(self).utf8) }
+extension JSONWritable where Self: FixedWidthInteger {
+    @inlinable public func write(to json: inout JSONWriter) {
+        json.writeInteger(magnitude: UInt64(magnitude), isNegative: self < 0)
+    }
 }
 
 extension Int: JSONWritable {}
@@ -192,15 +200,9 @@ extension Dictionary: JSONWritable where Key == String, Value: JSONWritable {
 }
 
 extension TaskID: JSONWritable {
-    public func write(to json: inout JSONWriter) {
-        // Formats the ID without a `String`, because a batch response contains thousands of IDs.
-        withUnsafeTemporaryAllocation(of: UInt8.self, capacity: Self.textLength) { text in
-            writeUUIDString(to: text)
-            json.writeUnescapedString(UnsafeBufferPointer(text))
-        }
-    }
+    public func write(to json: inout JSONWriter) { json.writeUnescapedString { $0.appendText(of: self) } }
 }
 
 extension Timestamp: JSONWritable {
-    public func write(to json: inout JSONWriter) { json.writeUnescapedString(rfc3339.utf8) }
+    public func write(to json: inout JSONWriter) { json.writeUnescapedString { $0 += rfc3339.utf8 } }
 }
