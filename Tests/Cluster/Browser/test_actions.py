@@ -44,6 +44,11 @@ def set_time_range(page, since, before):
     page.click("Apply", "dialog")
 
 
+def wait_until_bulk_actions_include(cluster, id):
+    """The dashboard's bulk actions skip tasks that failed within the last second."""
+    wait_until(lambda: time.time() > parse_timestamp(task(cluster, id)["finished_at"]) + 1.1, "the last failure is a second old")
+
+
 def next_second():
     """Waits for the next whole second, and returns it. The range dialog has a resolution of one second."""
     boundary = int(time.time()) + 1
@@ -225,8 +230,7 @@ def test_dead_letter_actions_respect_the_time_filter(cluster, page, action):
     set_time_range(page, since, before)
     page.await_text("main", "1 error")
     page.await_text("main", "1 dead letter")
-    # Bulk actions skip tasks that failed within the last second, which would hide a missing upper bound.
-    wait_until(lambda: time.time() > parse_timestamp(task(cluster, later)["finished_at"]) + 1.1, "the last failure is a second old")
+    wait_until_bulk_actions_include(cluster, later)
     page.click(f"{action} all")
     page.click(f"{action} all 1", "dialog")
     page.await_text("#toasts", "Retrying 1 task" if action == "Retry" else "Purged 1 task")
@@ -334,6 +338,7 @@ def test_retry_one_customers_failures_since_a_time(cluster, page, interface):
         set_time_range(page, since, None)
         page.await_row("outage", " 2 ")
         page.assert_fits_phone_and_desktop()
+        wait_until_bulk_actions_include(cluster, others[-1])
         page.click("Retry all")
         page.click("Retry all 2", "dialog")
     wait_until(lambda: [task(cluster, id)["run"] for id in wanted] == [2, 2], "the customer's recent failures are retried")
