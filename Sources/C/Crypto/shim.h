@@ -1,3 +1,6 @@
+// See `apus_sha256`.
+#define OPENSSL_SUPPRESS_DEPRECATED
+
 #include <openssl/crypto.h>
 #include <openssl/err.h>
 #include <openssl/evp.h>
@@ -6,6 +9,18 @@
 #include <openssl/sha.h>
 #include <openssl/ssl.h>
 #include <openssl/x509v3.h>
+
+// The function `SHA256` of OpenSSL 3 looks up the algorithm in each call, which takes longer than hashing a small task.
+static inline void apus_sha256(const void *bytes, size_t count, unsigned char *digest) {
+#ifdef OPENSSL_NO_DEPRECATED_3_0
+    SHA256(bytes, count, digest);
+#else
+    SHA256_CTX context;
+    SHA256_Init(&context);
+    SHA256_Update(&context, bytes, count);
+    SHA256_Final(digest, &context);
+#endif
+}
 
 // Wrappers for OpenSSL macros, which Swift cannot import. Each returns 1 on success.
 

@@ -65,3 +65,8 @@ static inline int apus_exchange(const char *one, const char *other) {
 static inline int apus_reserve(int fd, off_t length) {
     return fallocate(fd, FALLOC_FL_KEEP_SIZE, 0, length);
 }
+
+/* Frees the disk space of a range, which then reads as zeros. Returns 0, or -1 with errno set. */
+static inline int apus_punch_hole(int fd, off_t offset, off_t length) {
+    return fallocate(fd, FALLOC_FL_PUNCH_HOLE | FALLOC_FL_KEEP_SIZE, offset, length);
+}

@@ -84,31 +84,94 @@ public struct LedgerLoss: Hashable, Sendable {
 ///
 /// Replicas need not be members. A ledger without a living, complete replica stays listed, but is unavailable.
 public struct View: Hashable, Sendable {
-    public var number: UInt64
-    public var cluster: ClusterID
-    public var members: [Member]
-    public var voters: [StoreHolder]
-    public var ledgers: [LedgerAssignment]
-    public var nextLedger: LedgerID
+    private struct Fields: Hashable, Sendable {
+        var number: UInt64
+        var cluster: ClusterID
+        var members: [Member]
+        var voters: [StoreHolder]
+        var ledgers: [LedgerAssignment]
+        var nextLedger: LedgerID
+        var shards: [LedgerID]
+        var moves: [ShardMove]
+        var settings: ClusterSettings
+        var losses: [LedgerLoss]
+        var exits: [NodeID]
+        var tieMarker: UInt64?
+        var retired = Retired()
+        var missing = MissingMembers()
+    }
+
+    /// Always one element. All copies of a view share it until one of them changes, so that a copy costs one retain. Every
+    /// request reads the node's view several times.
+    private var storage: [Fields]
+
+    public var number: UInt64 {
+        get { storage[0].number }
+        _modify { yield &storage[0].number }
+    }
+    public var cluster: ClusterID {
+        get { storage[0].cluster }
+        _modify { yield &storage[0].cluster }
+    }
+    public var members: [Member] {
+        get { storage[0].members }
+        _modify { yield &storage[0].members }
+    }
+    public var voters: [StoreHolder] {
+        get { storage[0].voters }
+        _modify { yield &storage[0].voters }
+    }
+    public var ledgers: [LedgerAssignment] {
+        get { storage[0].ledgers }
+        _modify { yield &storage[0].ledgers }
+    }
+    public var nextLedger: LedgerID {
+        get { storage[0].nextLedger }
+        _modify { yield &storage[0].nextLedger }
+    }
     /// The ledger of each key shard, indexed by shard.
-    public var shards: [LedgerID]
+    public var shards: [LedgerID] {
+        get { storage[0].shards }
+        _modify { yield &storage[0].shards }
+    }
     /// The planned shard moves. A shard moves only if it is listed here, and only after its ledger's primary reports
     /// that the handover is complete (`ShardPlan`).
-    public var moves: [ShardMove]
-    public var settings: ClusterSettings
+    public var moves: [ShardMove] {
+        get { storage[0].moves }
+        _modify { yield &storage[0].moves }
+    }
+    public var settings: ClusterSettings {
+        get { storage[0].settings }
+        _modify { yield &storage[0].settings }
+    }
     /// The most recently lost ledgers, oldest first. At most `Limits.lostLedgers`.
-    public var losses: [LedgerLoss]
+    public var losses: [LedgerLoss] {
+        get { storage[0].losses }
+        _modify { yield &storage[0].losses }
+    }
     /// The members that this view removed and whose processes have provably exited, sorted by ID. Their tasks can
     /// restart without the usual wait for their permits to expire (rule R3). A change of this list alone never causes a
     /// new view.
-    public var exits: [NodeID]
+    public var exits: [NodeID] {
+        get { storage[0].exits }
+        _modify { yield &storage[0].exits }
+    }
     /// A random registry key that a two-voter cluster uses to detect data loss in the registry. While the key exists,
     /// the registry can be trusted to break a tie between the voters (`TieBreaker`). If nil, a voter can continue alone
     /// only if the other voter has provably exited.
-    public var tieMarker: UInt64?
+    public var tieMarker: UInt64? {
+        get { storage[0].tieMarker }
+        _modify { yield &storage[0].tieMarker }
+    }
     /// The task counts of deleted ledgers, kept so that the cluster's totals never decrease.
-    public var retired = Retired()
-    public var missing = MissingMembers()
+    public var retired: Retired {
+        get { storage[0].retired }
+        _modify { yield &storage[0].retired }
+    }
+    public var missing: MissingMembers {
+        get { storage[0].missing }
+        _modify { yield &storage[0].missing }
+    }
 
     /// The task counts of deleted ledgers, on which nodes need not agree. Any two values compare as equal, because
     /// earlier releases omit the counts, and their copy of a view must still equal this release's copy.
@@ -125,18 +188,12 @@ public struct View: Hashable, Sendable {
         losses: [LedgerLoss] = [],
         exits: [NodeID] = [], tieMarker: UInt64? = nil
     ) {
-        self.number = number
-        self.cluster = cluster
-        self.members = members
-        self.voters = voters
-        self.ledgers = ledgers
-        self.nextLedger = nextLedger
-        self.shards = shards
-        self.moves = moves
-        self.settings = settings
-        self.losses = losses
-        self.exits = exits
-        self.tieMarker = tieMarker
+        storage = [
+            Fields(
+                number: number, cluster: cluster, members: members, voters: voters, ledgers: ledgers,
+                nextLedger: nextLedger, shards: shards, moves: moves, settings: settings, losses: losses, exits: exits,
+                tieMarker: tieMarker)
+        ]
     }
 
     public func member(_ name: NodeName) -> Member? { members.first { $0.id.name == name } }

@@ -8,9 +8,11 @@ public import ApusPrimitives
 extension Limits {
     /// The level of Apus 1.4. New clusters start at it, and older ones are raised to it before this release serves them.
     public static let baseFeatureLevel: UInt64 = 9
-    /// The level of this release. It adds two things:
-    /// - The two key shards of a number may belong to different ledgers (see `KeyShard`). Only this raises the cluster's
-    ///   level, and so prevents a rollback.
-    /// - Filters by key, and all filters and dry runs for dead letters.
+    /// The level of this release. `RollbackPeriod` or `PinnedShardMonitor` raises the cluster to it, which prevents a
+    /// rollback. It allows the following:
+    /// - The two key shards of a number may belong to different ledgers (see `KeyShard`).
+    /// - Results have a compact format in Redis (`CompactOutcome`), and large ones share files (`ResultFile`).
+    ///
+    /// A node that announces this level also knows the filters by key, and all filters and dry runs for dead letters.
     public static let featureLevel: UInt64 = 10
 }

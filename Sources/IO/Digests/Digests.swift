@@ -7,7 +7,7 @@ public enum SHA256 {
 
     public static func digest(of bytes: [UInt8]) -> [UInt8] {
         [UInt8](unsafeUninitializedCapacity: length) { digest, count in
-            _ = ApusCCrypto.SHA256(bytes, bytes.count, digest.baseAddress)
+            apus_sha256(bytes, bytes.count, digest.baseAddress)
             count = length
         }
     }

@@ -17,7 +17,8 @@ import ApusSecurity
 /// detects a hung server.
 ///
 /// Redis Cluster spreads keys over shards. In that mode, the cluster name is a hash tag so that one shard holds all
-/// keys, and the handshake finds that shard. The client remembers the other servers, and after a failure tries them in
+/// keys but the results, and the handshake finds that shard. `RedisShardRouter` has a client for each other shard, which
+/// uses no sentinel. The client remembers the other servers, and after a failure tries them in
 /// turn with the configured one. `ASK` redirects are not followed: while the slot migrates, calls fail and their
 /// callers retry.
 ///
@@ -41,6 +42,11 @@ final class RedisClient {
     private let url: RedisURL
     private let settings: Settings
     private let cluster: String
+    /// The prefix of keys without a hash tag.
+    let plainPrefix: String
+    private let taggedPrefix: String
+    /// Whether this client serves only the results on one shard.
+    private let isForShard: Bool
     private var random: SeededGenerator
     private var observer: (RegistryEvent) -> Void = { _ in }
     private var state = State.idle
@@ -66,20 +72,26 @@ final class RedisClient {
     /// Creates a client without connecting.
     ///
     /// - Parameter cluster: The cluster name, which is part of every key.
-    init(on loop: EventLoop, url: RedisURL, cluster: String, settings: Settings, seed: UInt64) {
+    init(on loop: EventLoop, url: RedisURL, cluster: String, settings: Settings, seed: UInt64, shard: Address? = nil) {
+        (plainPrefix, taggedPrefix) = ("apus:\(cluster):", "apus:{\(cluster)}:")
+        isForShard = shard != nil
         self.loop = loop
         self.url = url
         self.cluster = cluster
         self.settings = settings
-        topology = RedisTopology(configuredServer: Address(host: url.host, port: url.port))
+        topology = RedisTopology(configuredServer: shard ?? Address(host: url.host, port: url.port))
         random = SeededGenerator(seed: seed)
     }
 
     var isConnected: Bool { if case .open = state { true } else { false } }
-    /// The prefix of every key.
+    var connectedServer: Address? { link?.address }
+    var isSharded: Bool { topology.isSharded }
+    /// The prefix of the keys on this client's server.
     var prefix: String { topology.isSharded ? taggedPrefix : plainPrefix }
-    private var plainPrefix: String { "apus:\(cluster):" }
-    private var taggedPrefix: String { "apus:{\(cluster)}:" }
+
+    func makeClient(forShardAt address: Address) -> RedisClient {
+        RedisClient(on: loop, url: url, cluster: cluster, settings: settings, seed: random.next(), shard: address)
+    }
 
     private var candidate: Address { topology.serverToTry(afterFailures: failures) }
 
@@ -106,7 +118,7 @@ final class RedisClient {
 
     /// Sends a command. Fails without sending if the client is disconnected or overloaded.
     func send(_ command: [RedisPart], _ completion: @escaping RegistryCompletion<RedisValue>) {
-        switch linkWithCapacity(for: [command]) {
+        switch linkWithCapacity(for: CollectionOfOne(command)) {
         case .success(let link): link.send(command, completion)
         case .failure(let error): loop.executeLater { completion(.failure(error)) }
         }
@@ -123,10 +135,10 @@ final class RedisClient {
 
     /// Runs a Lua script. Sends only the script's digest if Redis has cached the script, and the full source otherwise.
     func run(
-        _ script: RedisScript, keys: [String], arguments: [RedisPart],
+        _ script: RedisScript, keys: [RedisPart], arguments: [RedisPart],
         _ completion: @escaping RegistryCompletion<RedisValue>
     ) {
-        let tail = [.text(String(keys.count))] + keys.map { .text($0) } + arguments
+        let tail = [.text(String(keys.count))] + keys + arguments
         guard let digest = digests[script] else { return send(["EVAL", .text(script.source)] + tail, completion) }
         send(["EVALSHA", .bytes(digest)] + tail) { [self] result in
             if case .success(.error(let text)) = result, text.hasPrefix("NOSCRIPT") {
@@ -138,7 +150,7 @@ final class RedisClient {
     }
 
     /// Returns the link if it is open and has capacity for the commands, or else the error.
-    private func linkWithCapacity(for commands: [[RedisPart]]) -> Result<RedisLink, RegistryError> {
+    private func linkWithCapacity(for commands: some Collection<[RedisPart]>) -> Result<RedisLink, RegistryError> {
         switch state {
         case .open(let link):
             let bytes = commands.reduce(0) { sum, parts in parts.reduce(sum) { $0 + $1.count } }
@@ -299,7 +311,7 @@ final class RedisClient {
         }
         warning = Self.memoryWarning(from: remaining.popFirst(), server: link.address)
         let isSharded = RedisSharding.needsHashTags(probeReply: remaining.popFirst(), serverMode: mode)
-        guard topology.tryAcceptServer(isSharded: isSharded, afterFailures: failures) else {
+        guard topology.tryAcceptServer(isSharded: isSharded, afterFailures: failures), isSharded || !isForShard else {
             return link.close(reason: .refused("Redis at \(link.address) is no longer part of the Redis Cluster"))
         }
         digests = [:]
@@ -320,7 +332,7 @@ final class RedisClient {
 
     /// Refreshes the list of Redis Cluster servers. Keeps the previous list if the ACL denies the command.
     private func refreshKnownServers(on link: RedisLink) {
-        guard topology.isSharded else { return }
+        guard topology.isSharded, !isForShard else { return }
         sendPipeline([["CLUSTER", "SLOTS"]], on: link) { [weak self, attempt] result in
             guard let self, attempt == self.attempt, case .success(let values) = result else { return }
             topology.recordServers(RedisSharding.serverAddresses(inClusterSlotsReply: values.first, from: link.address))
@@ -342,6 +354,7 @@ final class RedisClient {
     /// missing or had changed, which means that Redis is new or has lost its data. `completion` is not called if the
     /// link breaks.
     private func detectDataLossUsingSentinelKey(on link: RedisLink, _ completion: @escaping (Bool) -> Void) {
+        guard !isForShard else { return completion(false) }
         let value = String(random.next() | 1 << 63, radix: 16)
         let key = RedisPart.text(prefix + "sentinel")
         sendPipeline([["SET", key, .text(value), "NX"], ["GET", key]], on: link) { [weak self] result in

@@ -86,11 +86,11 @@ final class RedisLink: ByteStreamDelegate {
         guard case .open = state else {
             return loop.executeLater { completion(.failure(.unavailable("not connected to Redis"))) }
         }
-        let bytes = RedisCommand.encode(command)
-        calls.append(Call(deadline: loop.now + timeout, bytes: bytes.count, completion: completion))
-        waitingBytes += bytes.count
-        guard outgoing.isEmpty else { return outgoing += bytes }
-        outgoing = bytes
+        let start = outgoing.count
+        RedisCommand.append(command, to: &outgoing)
+        calls.append(Call(deadline: loop.now + timeout, bytes: outgoing.count - start, completion: completion))
+        waitingBytes += outgoing.count - start
+        guard start == 0 else { return }
         loop.execute(in: .send) { [self] in stream?.write(exchange(&outgoing, with: [])) }
     }
 

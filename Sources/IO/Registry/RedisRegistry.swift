@@ -10,15 +10,10 @@ public import ApusPrimitives
 /// | `apus:{cluster}:uuid` | the cluster ID |
 /// | `apus:{cluster}:founder` | the node that may bootstrap the cluster, until the cluster ID is stored |
 /// | `apus:{cluster}:view:{number}` | the node that won the tiebreak for this view number, with a TTL |
-/// | `apus:{cluster}:result:{task}` | a task's result document, unmodified, with its TTL |
-/// | `apus:{cluster}:token:{task}` | the fencing token of that result, with the same TTL |
+/// | `apus:{cluster}:result:{task}`, `apus:{cluster}:token:{task}` | a task's outcome, with its TTL; see `RedisResults` |
 /// | `apus:{cluster}:sentinel` | a random number that changes when Redis loses its data |
 ///
 /// In Redis Cluster, the braces around the cluster name are part of the key; see `RedisClient`.
-///
-/// The token has its own key, so that `GET` returns a result as plain JSON and the script that compares tokens need not
-/// parse documents. Lua numbers have only 53 bits, so a token is stored as fixed-width decimal digits, which sort in
-/// token order.
 public final class RedisRegistry: Registry {
     public struct Settings: Hashable, Sendable {
         /// The timeout for connecting and for each reply. A timeout closes the connection.
@@ -45,6 +40,8 @@ public final class RedisRegistry: Registry {
 
     private struct State {
         let client: RedisClient
+        let shards: RedisShardRouter
+        let results: RedisResults
         /// The permanent ID of this node's cluster, or nil until it has been confirmed with Redis. Once the ID is set,
         /// member listings ignore the entries of other clusters.
         var cluster: ClusterID?
@@ -67,14 +64,24 @@ public final class RedisRegistry: Registry {
     ) {
         self.loop = loop
         let client = RedisClient(on: loop, url: url, cluster: name, settings: settings, seed: seed)
-        state = LoopBound(sending: State(client: client), to: loop)
+        let shards = RedisShardRouter(client)
+        let results = RedisResults(client, shards: shards, clock: loop)
+        state = LoopBound(sending: State(client: client, shards: shards, results: results), to: loop)
     }
 
     public var storesResults: Bool { true }
     public var isConnected: Bool { client.isConnected }
-    public var warning: String? { client.warning }
-    public func start(_ observer: @escaping (RegistryEvent) -> Void) { client.start(observer) }
-    public func stop() { client.stop() }
+    public var warning: String? { client.warning ?? state.value.shards.warning }
+
+    public func start(_ observer: @escaping (RegistryEvent) -> Void) {
+        state.value.shards.onDisconnect = { observer(.shardDisconnected) }
+        client.start(observer)
+    }
+
+    public func stop() {
+        client.stop()
+        state.value.shards.stop()
+    }
 
     // MARK: - Members
 
@@ -104,7 +111,7 @@ public final class RedisRegistry: Registry {
         }
         state.value.registered = nil
         let key = prefix + "member:\(node.name)"
-        client.run(.deleteIfEqual, keys: [key], arguments: [.bytes(registered.entry)]) { result in
+        client.run(.deleteIfEqual, keys: [.text(key)], arguments: [.bytes(registered.entry)]) { result in
             completion(result.flatMap { Self.integer(fromReply: $0).map { _ in } })
         }
     }
@@ -186,62 +193,21 @@ public final class RedisRegistry: Registry {
                 """)
             return loop.executeLater { completion(.failure(error)) }
         }
-        let id = result.id.description
-        let keys = [prefix + "result:" + id, prefix + "token:" + id]
-        let arguments = [
-            .text(Self.sortableString(for: result.token)), .bytes(result.document),
-            Self.clampedMillisecondsArgument(result.ttl),
-        ]
-        client.run(.writeResult, keys: keys, arguments: arguments) { reply in
-            completion(
-                reply.flatMap { Self.integer(fromReply: $0) }.flatMap { code in
-                    switch code {
-                    case 0: .success(.superseded)
-                    case 1: .success(.written)
-                    case 2: .success(.present)
-                    default: .failure(.malformed("unexpected Redis reply: expected 0, 1 or 2, got \(code)"))
-                    }
-                })
-        }
+        state.value.results.write(result, completion)
     }
 
     public func keepResult(_ id: TaskID, forAtLeast ttl: Duration, _ completion: @escaping RegistryCompletion<Void>) {
-        let keys = [prefix + "result:\(id)", prefix + "token:\(id)"]
-        client.run(.postponeExpiry, keys: keys, arguments: [Self.clampedMillisecondsArgument(ttl)]) { reply in
-            completion(reply.flatMap { Self.integer(fromReply: $0) }.map { _ in })
-        }
+        state.value.results.keep(id, forAtLeast: ttl, completion)
     }
 
     public func readResult(_ id: TaskID, _ completion: @escaping RegistryCompletion<[UInt8]?>) {
-        client.send(["GET", .text(prefix + "result:\(id)")]) { result in
-            completion(
-                result.flatMap { reply in
-                    reply == .null ? .success(nil) : Self.bytes(fromReply: reply).map(Optional.some)
-                })
-        }
+        state.value.results.read(id, completion)
     }
 
     // MARK: - Encoding and decoding
 
-    /// Formats a fencing token as three zero-padded numbers of 10, 20 and 10 digits, so that the strings sort in token
-    /// order.
-    static func sortableString(for token: FencingToken) -> String {
-        // The run, the term and the attempt, padded to 10, 20 and 10 digits.
-        var text = [UInt8](repeating: UInt8(ascii: "0"), count: 42)
-        (text[10], text[31]) = (UInt8(ascii: "."), UInt8(ascii: "."))
-        for (number, end) in [(UInt64(token.run), 10), (token.term.rawValue, 31), (UInt64(token.attempt), 42)] {
-            var (rest, position) = (number, end)
-            while rest > 0 {
-                position -= 1
-                text[position] += UInt8(rest % 10)
-                rest /= 10
-            }
-        }
-        return String(decoding: text, as: UTF8.self)
-    }
-
     /// Returns the TTL in milliseconds, clamped because Redis rejects 0 and values that overflow its clock.
-    private static func clampedMillisecondsArgument(_ ttl: Duration) -> RedisPart {
+    static func clampedMillisecondsArgument(_ ttl: Duration) -> RedisPart {
         .text(String(min(max(1, ttl.milliseconds), Int64(Limits.horizonSeconds) * 1000)))
     }
 
@@ -251,7 +217,7 @@ public final class RedisRegistry: Registry {
             ? .success(()) : .failure(.malformed("unexpected Redis reply: expected OK, got \(value.kind)"))
     }
 
-    private static func integer(fromReply value: RedisValue) -> Result<Int64, RegistryError> {
+    static func integer(fromReply value: RedisValue) -> Result<Int64, RegistryError> {
         switch value {
         case .integer(let number): .success(number)
         case .error(let text): .failure(.refused("Redis rejected a write: \(text)"))

@@ -1,8 +1,8 @@
 /// The Lua scripts that Redis runs atomically.
 enum RedisScript: CaseIterable, Sendable {
-    /// Writes a task's result, unless a result with the same or a greater fencing token exists. KEYS: result, token.
-    /// ARGV: token, document, TTL in milliseconds. Returns 1 if written, 2 if the same token is stored, and 0 if a
-    /// greater token is stored.
+    /// Writes a task's result, unless a result with the same or a greater fencing token exists. KEYS: result, and the
+    /// token if the previous release could have written one. ARGV: sortable token, value, TTL in milliseconds, and 1 to
+    /// also write the token key. Returns 1 if written, 2 if the same token is stored, and 0 if a greater token is stored.
     case writeResult
     /// Deletes a key if it holds the given value. KEYS: key. ARGV: value. Returns the number of deleted keys.
     case deleteIfEqual
@@ -13,13 +13,19 @@ enum RedisScript: CaseIterable, Sendable {
         switch self {
         case .writeResult:
             """
-            local held = redis.call('GET', KEYS[2])
-            if held and #held == #ARGV[1] and redis.call('EXISTS', KEYS[1]) == 1 then
-              if held > ARGV[1] then return 0 end
-              if held == ARGV[1] then return 2 end
+            local value = redis.call('GET', KEYS[1])
+            if value then
+              local function pad(digits, width) return string.rep('0', width - #digits) .. digits end
+              local run, term, attempt = string.match(value, '^(%d+)%.(%d+)%.(%d+) ')
+              local held = run and pad(run, 10) .. '.' .. pad(term, 20) .. '.' .. pad(attempt, 10)
+                or KEYS[2] and redis.call('GET', KEYS[2])
+              if held and #held == #ARGV[1] then
+                if held > ARGV[1] then return 0 end
+                if held == ARGV[1] then return 2 end
+              end
             end
             redis.call('SET', KEYS[1], ARGV[2], 'PX', ARGV[3])
-            redis.call('SET', KEYS[2], ARGV[1], 'PX', ARGV[3])
+            if ARGV[4] == '1' then redis.call('SET', KEYS[2], ARGV[1], 'PX', ARGV[3]) end
             return 1
             """
         case .postponeExpiry:

@@ -10,7 +10,7 @@ enum RedisSharding {
         ["EVAL", "return 0", "3"] + ["sentinel", "uuid", "members"].map { RedisPart.text(keyPrefix + $0) }
     }
 
-    /// Returns whether Redis is sharded, so that all keys need a hash tag.
+    /// Returns whether Redis is sharded, so that keys that are used together need a hash tag.
     ///
     /// - Parameter serverMode: The server's mode according to `INFO`. Nil if the command is denied or the field is
     ///   missing.
@@ -23,6 +23,17 @@ enum RedisSharding {
         return codes.contains { ["CROSSSLOT", "MOVED", "ASK", "CLUSTERDOWN"].contains(String($0)) }
             || serverMode == nil && codes.contains("NOPERM")
                 && text.split(separator: " ").contains { $0.hasPrefix("key") }
+    }
+
+    /// Returns the hash slot of a key without a hash tag: its CRC-16 (XMODEM) modulo 16,384.
+    static func hashSlot(ofUntaggedKey key: [UInt8]) -> UInt16 {
+        var crc: UInt16 = 0
+        for byte in key {
+            var mixed = crc >> 8 ^ UInt16(byte)
+            mixed ^= mixed >> 4
+            crc = crc << 8 ^ mixed << 12 ^ mixed << 5 ^ mixed
+        }
+        return crc % 16_384
     }
 
     /// Returns the address in a redirect error such as `MOVED 3999 10.0.0.7:6381`, or nil for any other error. Redis

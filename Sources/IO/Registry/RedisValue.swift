@@ -34,7 +34,7 @@ enum RedisValue: Hashable, Sendable {
         Array(UnsafeRawBufferPointer(start: reply.str, count: Int(reply.len)))
     }
 
-    var isOK: Bool { self == .bytes(Array("OK".utf8)) }
+    var isOK: Bool { if case .bytes(let bytes) = self { bytes.elementsEqual("OK".utf8) } else { false } }
 
     /// A description of the value's type for error messages. Only an error reply includes its contents.
     var kind: String {
@@ -65,25 +65,22 @@ enum RedisPart: ExpressibleByStringLiteral, Sendable {
 
 /// Encodes commands in the Redis protocol (RESP), as arrays of bulk strings.
 enum RedisCommand {
-    static func encode(_ parts: [RedisPart]) -> [UInt8] {
-        var bytes: [UInt8] = []
-        bytes.reserveCapacity(parts.reduce(16) { $0 + $1.count + 16 })
+    static func append(_ parts: [RedisPart], to bytes: inout [UInt8]) {
         appendRESPHeader(typePrefix: "*", count: parts.count, to: &bytes)
         for part in parts {
             appendRESPHeader(typePrefix: "$", count: part.count, to: &bytes)
             switch part {
-            case .text(let text): bytes += text.utf8
+            case .text(var text): text.withUTF8 { bytes += $0 }
             case .bytes(let content): bytes += content
             }
             bytes.append(0x0D)
             bytes.append(0x0A)
         }
-        return bytes
     }
 
     private static func appendRESPHeader(typePrefix kind: Unicode.Scalar, count: Int, to bytes: inout [UInt8]) {
         bytes.append(UInt8(ascii: kind))
-        bytes += String(count).utf8
+        bytes.appendDigits(of: UInt64(count))
         bytes.append(0x0D)
         bytes.append(0x0A)
     }

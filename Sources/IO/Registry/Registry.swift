@@ -117,11 +117,14 @@ public struct StoredResult: Hashable, Sendable {
     public var id: TaskID
     /// The fencing token of the attempt that produced the outcome.
     public var token: FencingToken
-    /// The task's JSON document.
+    /// The encoded task, which the registry does not interpret.
     public var document: [UInt8]
     public var ttl: Duration
+    /// Whether the previous release must be able to find and read the outcome, which makes storing it more expensive.
+    public var isForPreviousRelease: Bool
 
-    public init(id: TaskID, token: FencingToken, document: [UInt8], ttl: Duration) {
+    public init(id: TaskID, token: FencingToken, document: [UInt8], ttl: Duration, isForPreviousRelease: Bool = false) {
+        self.isForPreviousRelease = isForPreviousRelease
         self.id = id
         self.token = token
         self.document = document
@@ -143,6 +146,8 @@ public enum RegistryEvent: Hashable, Sendable {
     case connected(isFresh: Bool)
     /// The store lost its data while the connection stayed open.
     case emptied
+    /// The connection to another shard of a Redis Cluster was lost. That shard may come back without its results.
+    case shardDisconnected
     /// The connection was lost, or a connection attempt failed. The registry keeps reconnecting.
     case disconnected(RegistryError)
 }

@@ -1,3 +1,4 @@
+import ApusPrimitives
 public import HTTPTypes
 
 /// A complete HTTP request, including its body.
@@ -91,14 +92,20 @@ public struct Response: Sendable {
     func encodedHead(framing: Framing, disposition: ConnectionDisposition, date: String) -> [UInt8] {
         var bytes: [UInt8] = []
         bytes.reserveCapacity(512)
-        func appendLine(_ parts: String...) {
-            for part in parts { bytes.append(contentsOf: part.utf8) }
-            bytes.append(13)
-            bytes.append(10)
+        func append(_ text: consuming String) { text.withUTF8 { bytes += $0 } }
+        func appendLine(_ start: String, _ rest: String = "") {
+            append(start)
+            append(rest)
+            append("\r\n")
         }
-        appendLine("HTTP/1.1 ", String(status.code), " ", status.reasonPhrase)
+        append("HTTP/1.1 ")
+        bytes.appendDigits(of: UInt64(status.code))
+        appendLine(" ", status.reasonPhrase)
         appendLine("Date: ", date)
-        for field in headers { appendLine(field.name.rawName, ": ", field.value) }
+        for field in headers {
+            append(field.name.rawName)
+            appendLine(": ", field.value)
+        }
         switch framing {
         case .length(let length): appendLine("Content-Length: ", String(length))
         case .chunks: appendLine("Transfer-Encoding: chunked")
@@ -109,7 +116,7 @@ public struct Response: Sendable {
         case .explicitKeepAlive: appendLine("Connection: keep-alive")
         case .close: appendLine("Connection: close")
         }
-        appendLine()
+        appendLine("")
         return bytes
     }
 }

@@ -82,6 +82,7 @@ struct HeadParser {
         }
         guard parts[1].count <= limits.targetBytes else { throw .targetTooLong }
         var headers = HTTPFields()
+        headers.reserveCapacity(8)
         var count = 0
         while let line = try lines.next() {
             count += 1
@@ -153,7 +154,9 @@ struct HeadParser {
         }
     }
 
-    private static func decodeUTF8(_ bytes: ArraySlice<UInt8>) -> String { String(decoding: bytes, as: UTF8.self) }
+    private static func decodeUTF8(_ bytes: ArraySlice<UInt8>) -> String {
+        bytes.withUnsafeBufferPointer { String(decoding: $0, as: UTF8.self) }
+    }
 
     /// Iterates over lines that end with CRLF, and rejects a bare CR or LF.
     private struct Lines {

@@ -38,7 +38,7 @@ private struct LeaseDocument: JSONWritable {
 
     func write(to json: inout JSONWriter) {
         json.writeObject(keyedBy: CodingKeys.self) { object in
-            object.writeMember(.lease, task.lease.description)
+            object.writeMember(.lease, task.lease)
             object.writeMember(.task, LeasedTaskDocument(task: task))
             if task.isPrefetched { object.writeMember(.prefetched, true) }
             if let most = task.maxRunning { object.writeMember(.maxRunning, most) }
@@ -95,7 +95,7 @@ private struct StoppedLeaseDocument: JSONWritable {
 
     func write(to json: inout JSONWriter) {
         json.writeObject(keyedBy: CodingKeys.self) { object in
-            object.writeMember(.lease, stopped.lease.description)
+            object.writeMember(.lease, stopped.lease)
             object.writeMember(.reason, stopped.reason.name)
         }
     }
@@ -145,7 +145,7 @@ public struct VerdictDocument: Sendable, JSONWritable {
 
     public func write(to json: inout JSONWriter) {
         json.writeObject(keyedBy: CodingKeys.self) { object in
-            object.writeMember(.lease, lease.description)
+            object.writeMember(.lease, lease)
             object.writeMember(.isRecorded, isRecorded)
             object.writeMember(.status, status?.name)
             object.writeMember(.nextAttemptAt, nextAttemptAt)
@@ -184,7 +184,7 @@ public struct ExtendedLeaseDocument: Sendable, JSONWritable {
 
     public func write(to json: inout JSONWriter) {
         json.writeObject(keyedBy: CodingKeys.self) { object in
-            object.writeMember(.lease, lease.description)
+            object.writeMember(.lease, lease)
             object.writeMember(.leaseDuration, Double(leaseDuration.milliseconds) / 1000)
         }
     }
@@ -199,7 +199,7 @@ public struct RecordedProgressDocument: Sendable, JSONWritable {
     private enum CodingKeys: String, CodingKey { case lease }
 
     public func write(to json: inout JSONWriter) {
-        json.writeObject(keyedBy: CodingKeys.self) { $0.writeMember(.lease, lease.description) }
+        json.writeObject(keyedBy: CodingKeys.self) { $0.writeMember(.lease, lease) }
     }
 }
 

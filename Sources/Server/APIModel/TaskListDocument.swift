@@ -37,6 +37,9 @@ public struct TaskListDocument: Hashable, Sendable, Decodable, JSONWritable {
 }
 
 extension Schemas {
+    package static let results = object([
+        "results": array(object(["id": uuid, "result": described([:], "Any JSON value.")]))
+    ])
     package static let taskList = object([
         "tasks": array(reference(toSchema: "TaskSummary")), "next_cursor": nullable(uuid),
         "searched_until": described(

@@ -16,9 +16,13 @@ extension NodeActor {
     /// Calls this actor synchronously. Traps if the caller is not on the event loop.
     ///
     /// This is `assumeIsolated` with a cheaper check. In a libuv callback, the runtime's check always takes its slow path.
+    @inline(__always)
     nonisolated func onLoop<Value: Sendable>(_ body: (isolated Self) -> Value) -> Value {
         node.scheduler.assertOnLoop()
-        return withoutActuallyEscaping(body) { unsafeBitCast($0, to: ((Self) -> Value).self)(self) }
+        // Casting `body` itself would need `withoutActuallyEscaping`, which allocates a copy of what `body` captures.
+        typealias Unchecked = (Self, (isolated Self) -> Value) -> Value
+        let call: (isolated Self, (isolated Self) -> Value) -> Value = { $1($0) }
+        return unsafeBitCast(call, to: Unchecked.self)(self, body)
     }
 
     /// Runs `body` on this actor, for async code that needs several of its members at once.

@@ -88,8 +88,10 @@ public struct NodeConfiguration: Sendable {
     public var maxKeyBytes: Int?
     /// How long a ledger keeps its key shards after its node has left, in case the node returns or is replaced.
     public var shardMoveDelay = Limits.shardMoveDelay
-    /// The feature level of a cluster that this node creates. Tests lower it to get the cluster of an earlier release.
-    public var initialFeatureLevel = Limits.baseFeatureLevel
+    /// For tests: a cluster that this node creates behaves like one that an earlier release left at this feature level.
+    public var initialFeatureLevel: UInt64?
+    /// How long an upgraded cluster keeps the previous release's formats. See `RollbackPeriod`.
+    public var rollbackPeriod = Duration.seconds(86_400)
     /// The limits on the finished tasks that a ledger retains.
     public var retention = Retention()
     /// The age at which images and emails are deleted from the work directory. Nil keeps them forever.

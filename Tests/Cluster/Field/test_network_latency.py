@@ -22,7 +22,9 @@ def balanced_view_number(nodes):
 def test_cluster_forms_and_fails_over_at_any_round_trip_time(network, round_trip):
     nodes, _ = start_distant_nodes(network, round_trip / 2)
     formed = await_healthy(nodes)
-    # Nodes that did not join at the same time are rebalanced, which changes the view.
+    # The view changes when a new cluster raises its feature level, and when nodes that did not join together are rebalanced.
+    wait_until(lambda: any("uses this release's data formats" in node.log.read_text() for node in nodes), "the feature level is raised")
+    wait_until(lambda: nodes[0].cluster["view"]["agree"], "all nodes have that view")
     view = wait_until(lambda: balanced_view_number(nodes), "each node is the secondary of one ledger")
     nodes[1].await_completed(nodes[0].submit({"task_type": "sleep", "payload": {"milliseconds": 20}}, 100))
     assert nodes[0].cluster["view"]["number"] == view, "load causes no view change"

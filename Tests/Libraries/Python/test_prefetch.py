@@ -5,6 +5,7 @@ import json
 import math
 import os
 import signal
+import time
 import unittest.mock
 import urllib.request
 
@@ -14,7 +15,7 @@ from apus.worker import frames
 from apus.worker.attempt import Attempt
 from apus.worker.isolation import RunLimit
 from apus.worker.outcomes import Outcome
-from apus.worker.prefetch import PrefetchWindow
+from apus.worker.prefetch import HOLD_SECONDS, PrefetchWindow
 from apus.worker.process_sessions import SyncSession
 from apus.worker.processes import Process
 from apus.worker.session import SessionConfig
@@ -186,6 +187,19 @@ def test_a_worker_with_a_free_slot_delays_its_next_request_only_for_very_short_t
         session.pacer.sleep = unittest.mock.AsyncMock()
         await session.pacer.wait_for_next_request()
         assert session.pacer.sleep.called == is_delayed
+        close_processes(session)
+
+    asyncio.run(run())
+
+
+@pytest.mark.parametrize("is_prefetched", [True, False])
+def test_the_time_that_a_prefetched_task_may_wait_does_not_count_toward_its_timeout(is_prefetched):
+    async def run():
+        session = session_with_two_processes(0.01)
+        session.last_response_at = time.monotonic() - 10
+        task = {"id": "1", "task_type": "job", "priority": 5, "timeout": 2}
+        session._receive_leases([{"lease": "lease", "task": task, "prefetched": is_prefetched}])
+        assert session.attempts["lease"].deadline - session.last_response_at == pytest.approx(2 + HOLD_SECONDS * is_prefetched)
         close_processes(session)
 
     asyncio.run(run())

@@ -402,7 +402,7 @@ def test_the_documented_redis_acl_allows_discovery_and_result_storage(start, red
     until(lambda: len(first.request("/api/cluster")[1]["members"]) == 2, "the nodes discover each other")
     for _ in range(2):
         task = second.run_task("x" * 100_000)
-        until(lambda task=task: task["id"] in redis_cli("-n", "2", "get", f"apus:default:result:{task['id']}"), "the result is in Redis")
+        until(lambda task=task: int(redis_cli("-n", "2", "strlen", f"apus:default:result:{task['id']}")) > 100_000, "the result is in Redis")
         redis_cli("client", "kill", "user", "apus")
     second.process.terminate()
     assert second.process.wait(30) == 0

@@ -45,7 +45,11 @@ import Testing
     }
 
     @Test func addedNodesGetIdempotencyKeysDespitePinnedShardsAndLeaveNoCopies() throws {
-        let cluster = try APICluster(nodes: 3) { $0.shardMoveDelay = .seconds(5) }
+        let cluster = try APICluster(nodes: 3) {
+            ($0.shardMoveDelay, $0.initialFeatureLevel, $0.rollbackPeriod) = (
+                .seconds(5), Limits.baseFeatureLevel, .seconds(86_400)
+            )
+        }
         try submitBatch(1200, in: cluster) { #""delay": 86400, "unique": "o\#($0)""# }
         try submitBatch(400, in: cluster) { #""delay": 86400, "idempotency_key": "k\#($0)""# }
         #expect(try cluster.newestView.settings.featureLevel < Limits.featureLevel)

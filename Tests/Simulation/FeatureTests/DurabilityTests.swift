@@ -358,7 +358,7 @@ import Testing
         let task = try #require(TaskID(try cluster.submit()))
         let names = (1...100_000).map { attempt in
             let token = FencingToken(run: 1, term: .first, attempt: UInt32(attempt))
-            return ResultFile.fileName(for: ResultID(task: task, token: token), byteCount: 1)
+            return ResultFile(id: ResultID(task: task, token: token), byteCount: 1).name
         }
         nodes[0].disk.addLinks(named: names, toFileWith: Array("1".utf8))
         try cluster.restartNode(0)

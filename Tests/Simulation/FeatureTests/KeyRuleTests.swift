@@ -73,7 +73,13 @@ import Testing
         }
         let failed = try runAll(.failed(TaskFailure(type: "test", message: "", isRetryable: false)))
         let ids = failed.reversed().map { "\"\($0)\"" }.joined(separator: ",")
-        try cluster.post("/api/dead-letters/retry", selectsIDs ? #"{"ids": [\#(ids)]}"# : #"{"all": true}"#)
+        // A message can be retried only once Redis has its outcome. Until then, the response counts it as `left`.
+        try cluster.wait(for: "a retry that leaves no task") {
+            let body = selectsIDs ? #"{"ids": [\#(ids)]}"# : #"{"all": true}"#
+            let response = try cluster.request("POST", "/api/dead-letters/retry", body)
+            try #require(response.status < 300, "\(response.text)")
+            return response["left"] ?? "0" == "0"
+        }
         #expect(try runAll(.completed([0x31])) == failed)
     }
 }

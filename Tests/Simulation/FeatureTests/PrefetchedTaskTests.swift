@@ -60,7 +60,7 @@ import Testing
         #expect(try cluster.get("\(held[1].attempt.id)")["started_at"] != "null")
     }
 
-    @Test(arguments: [#""delivery": "at_most_once""#, #""timeout": 1"#])
+    @Test(arguments: [#""delivery": "at_most_once""#, #""timeout": 0.9"#])
     func prefetchingAheadEndsAtATaskThatMustNotWait(fields: String) throws {
         let ids = try ["", "", fields, ""].map { try cluster.submit($0, at: 0) }
         let response = try prefetchAhead()

@@ -13,6 +13,12 @@ import Testing
     init() throws {
         cluster = try APICluster { $0.busyNodes = [0] }
         cluster.world.nodes[0].disk.settings.syncLatency = .milliseconds(2)
+        let request = LeaseRequest(worker: try #require(NodeName("absent")), taskTypes: ["backlog"])
+        _ = try cluster.callService { await $0.workers.leaseTasks(request) }
+        _ = try cluster.callService {
+            await $0.submission.submit(Array(repeating: TaskSpec(type: "backlog"), count: 1000))
+        }
+        cluster.world.run(for: .seconds(1))
     }
 
     private func timeToSubmit(_ count: Int, keyPrefix: String? = nil, fields: String = "") throws -> Duration {
@@ -24,16 +30,16 @@ import Testing
         return cluster.world.now - start
     }
 
-    /// Starts a worker that leases about 1,500 tasks per second, and leaves a debt of 125 tasks, which takes 30 ms to pay.
+    /// Starts workers that lease about 2,000 tasks per second, and submits 125 tasks, which they lease in about 60 ms.
     private func startContention() throws {
-        _ = try PollingWorker("w", at: cluster.world.nodes[0])
+        for name in ["v", "w"] { _ = try PollingWorker(name, at: cluster.world.nodes[0]) }
         _ = try timeToSubmit(125)
     }
 
     @Test(arguments: [nil, "key"]) func aBatchWaitsForWorkersOnABusyNode(keyPrefix: String?) throws {
         try startContention()
         let time = try timeToSubmit(16, keyPrefix: keyPrefix)
-        #expect(time > .milliseconds(20) && time < .milliseconds(50))
+        #expect(time > .milliseconds(50) && time < .milliseconds(110), "\(time)")
     }
 
     @Test func aWorkerThatLeasesRarelyStillCountsAsActive() throws {
@@ -44,7 +50,7 @@ import Testing
         #expect(try timeToSubmit(16) > .milliseconds(50))
     }
 
-    /// Such a batch is submitted twice, because its keys conflict at first. Paying for it would take 500 ms.
+    /// Such a batch is submitted twice, because its keys conflict at first. Waiting for itself would take 500 ms.
     @Test func aRepeatedBatchWithOtherFormattingDoesNotWaitForItself() throws {
         _ = try timeToSubmit(500, keyPrefix: "key")
         cluster.world.run(for: .seconds(1))
@@ -59,6 +65,12 @@ import Testing
 
     @Test func aBatchDoesNotWaitOnANodeWithSpareTime() throws {
         cluster.world.nodes[0].process?.load = 0.3
+        try startContention()
+        #expect(try timeToSubmit(16) < .milliseconds(10))
+    }
+
+    @Test func aBatchDoesNotWaitWhileTheBacklogIsShort() throws {
+        try #require(try cluster.request("DELETE", "/api/tasks?task_type=backlog").status == 200)
         try startContention()
         #expect(try timeToSubmit(16) < .milliseconds(10))
     }

@@ -6,14 +6,14 @@ import Testing
 
 @testable import ApusSimulator
 
-/// Tests how a stream of quick tasks accumulates at a busy owner, for a worker at its node (0) or another node (1), and which
+/// Tests how a stream of quick tasks accumulates at a saturated owner, for a worker at its node (0) or another node (1), and which
 /// tasks must not wait for that.
 @Suite(.secondTier) struct TaskAccumulationTests {
     private let cluster: APICluster
 
     init() throws {
         cluster = try APICluster(nodes: 3)
-        cluster.world.nodes[0].process?.load = 0.4
+        cluster.world.nodes[0].process?.load = 0.67
         for node in cluster.world.nodes { node.disk.settings.syncLatency = .microseconds(200) }
         cluster.world.run(for: .seconds(2))
     }
@@ -53,12 +53,12 @@ import Testing
         #expect(receives(id, worker, withinMilliseconds: 22))
     }
 
-    @Test(arguments: [0, 1]) func theIntervalIsLongerOnASaturatedNode(node: Int) throws {
+    @Test(arguments: [0, 1]) func theIntervalGrowsWithTheLoad(node: Int) throws {
         cluster.world.nodes[0].process?.load = 1
         let worker = try startAccumulating(at: node)
         let id = try cluster.submit(at: 0)
-        #expect(!receives(id, worker, withinMilliseconds: 45))
-        #expect(receives(id, worker, withinMilliseconds: 25))
+        #expect(!receives(id, worker, withinMilliseconds: 28))
+        #expect(receives(id, worker, withinMilliseconds: 22))
     }
 
     @Test(arguments: [0, 1]) func infrequentTasksDoNotWait(node: Int) throws {
@@ -70,7 +70,7 @@ import Testing
     }
 
     @Test(arguments: [0, 1]) func aNodeWithSpareTimeDelaysNoTask(node: Int) throws {
-        cluster.world.nodes[0].process?.load = 0.3
+        cluster.world.nodes[0].process?.load = 0.49
         let worker = try startAccumulating(at: node)
         for _ in 0..<20 { #expect(receives(try cluster.submit(at: 0), worker, withinMilliseconds: 5)) }
     }

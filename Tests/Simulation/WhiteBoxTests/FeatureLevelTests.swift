@@ -24,6 +24,21 @@ import Testing
         try #require(cluster.world.nodes[0].inspect(\.view) ?? nil)
     }
 
+    /// Any of the nodes may be the founder.
+    private func submitToEachNode(of cluster: APICluster) throws {
+        for node in cluster.world.nodes.indices {
+            try #require(try cluster.request("POST", "/api/tasks", #"{"task_type": "work"}"#, at: node).status == 202)
+        }
+    }
+
+    private func announce(_ capabilities: NodeCapabilities, forAllNodesOf world: World) {
+        for process in world.nodes.compactMap({ $0.inspect { $0.identity } }) {
+            for node in world.nodes where node.name != process.name {
+                node.inspect { $0.context.capabilities.record(capabilities, of: process) }
+            }
+        }
+    }
+
     private func requestLevel(_ level: UInt64, in cluster: APICluster) {
         cluster.world.nodes[0].inspect { $0.context.views.onLoop { $0.raiseFeatureLevel(to: level) } }
         cluster.world.run(for: .seconds(1))
@@ -31,11 +46,34 @@ import Testing
 
     @Test(arguments: [false, true])
     func theFirstUniqueTaskIsAcceptedRightAfterANodeIsKilled(isOldCluster: Bool) throws {
-        let cluster = try APICluster(nodes: 3) { $0.startsAsOldCluster = isOldCluster }
+        let cluster = try APICluster(nodes: 3) { $0.initialFeatureLevel = isOldCluster ? 0 : nil }
         #expect(try view(of: cluster).settings.featureLevel == Limits.baseFeatureLevel)
         cluster.world.nodes[2].crash(.kill)
         let response = try cluster.request("POST", "/api/tasks", #"{"task_type": "work", "unique": "k"}"#, at: 0)
         #expect(response.status == 202, "\(response.text)")
+    }
+
+    @Test(arguments: [false, true]) func aNewClusterRaisesItsLevelWithItsFirstTaskOrSoonAfter(hasTask: Bool) throws {
+        let cluster = try APICluster(nodes: 3)
+        if hasTask { try submitToEachNode(of: cluster) }
+        cluster.world.run(for: hasTask ? .milliseconds(200) : Limits.newClusterPeriod)
+        #expect(try view(of: cluster).settings.featureLevel == Limits.featureLevel)
+    }
+
+    @Test(arguments: [false, true]) func aClusterThatHadThePreviousReleaseCanBeRolledBackForADay(isNew: Bool) throws {
+        let cluster = try APICluster(nodes: 2) {
+            ($0.initialFeatureLevel, $0.rollbackPeriod) = (isNew ? nil : Limits.baseFeatureLevel, .seconds(20))
+        }
+        announce(Self.apus14, forAllNodesOf: cluster.world)
+        cluster.world.run(for: .seconds(1))
+        announce(
+            NodeCapabilities(types: [], queues: [], zone: "", announcedLevel: Limits.featureLevel),
+            forAllNodesOf: cluster.world)
+        try submitToEachNode(of: cluster)
+        cluster.world.run(for: .seconds(14))
+        #expect(try view(of: cluster).settings.featureLevel == Limits.baseFeatureLevel)
+        cluster.world.run(for: .seconds(8))
+        #expect(try view(of: cluster).settings.featureLevel == Limits.featureLevel)
     }
 
     @Test func aMemberOfThePreviousReleaseKeepsTheLevelAndIsMissingFromNewFilters() throws {

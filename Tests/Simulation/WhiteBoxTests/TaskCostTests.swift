@@ -3,6 +3,7 @@ import ApusMutator
 import ApusPrimitives
 import ApusService
 import ApusTaskLedger
+import ApusViews
 import Testing
 
 @testable import ApusSimulator
@@ -67,6 +68,34 @@ import Testing
         let cluster = try APICluster(nodes: nodes) { $0.verifiesEncoding = false }
         for node in cluster.world.nodes { node.disk.settings.syncLatency = .microseconds(100) }
         return cluster
+    }
+
+    /// Follows tasks as a library submits them, from the request to Redis. The budgets are 10% above the counts with Swift
+    /// 6.3, so that new copying in any stage is noticed. An optimized build needs far fewer.
+    @Test func retainsAndAllocationsPerTaskStayWithinTheirBudgets() throws {
+        let cluster = try makeCluster(nodes: 2)
+        let worker = try PollingWorker("w", at: cluster.world.nodes[0], prefetch: 100)
+        func completeBatch(of count: Int) throws {
+            let goal = worker.completedCount + count
+            let tasks = (goal..<goal + count).map {
+                #"{"task_type": "work", "payload": [1], "idempotency_key": "key-\#($0)-\#(goal)"}"#
+            }
+            try #require(
+                try cluster.request("POST", "/api/tasks/batch", "[\(tasks.joined(separator: ","))]", at: 0).status
+                    == 202)
+            try #require(cluster.world.run(until: { cluster.world.redis?.writes.count == goal }, atMost: .seconds(5)))
+        }
+        try completeBatch(of: 20)
+        cluster.world.run(for: .milliseconds(200))
+        let before = (retains: apus_retain_count(), allocations: apus_allocation_count())
+        try completeBatch(of: 200)
+        #expect((1...31_700).contains((apus_retain_count() - before.retains) / 200))
+        #expect((apus_allocation_count() - before.allocations) / 200 <= 1_240)
+    }
+
+    @Test func copyingASpecOrAViewCostsOneRetain() {
+        #expect(
+            [MemoryLayout<TaskSpec>.size, MemoryLayout<View>.size, MemoryLayout<ClusterSettings>.size] == [8, 8, 8])
     }
 
     @Test func readyTypes() throws {

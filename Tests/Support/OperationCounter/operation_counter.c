@@ -6,10 +6,10 @@
 #include <dlfcn.h>
 #include <stddef.h>
 
-static _Thread_local uint64_t count __attribute__((tls_model("initial-exec")));
+static _Thread_local struct { uint64_t retains, allocations, blocks; } counts __attribute__((tls_model("initial-exec")));
 
 // Threads that race to look up the original all store the same address.
-#define INTERPOSE(name, Argument, cost)                                               \
+#define INTERPOSE(name, Argument, counting)                                           \
     void *name(Argument argument) {                                                   \
         static void *(*stored)(Argument);                                             \
         void *(*original)(Argument) = __atomic_load_n(&stored, __ATOMIC_RELAXED);     \
@@ -17,16 +17,18 @@ static _Thread_local uint64_t count __attribute__((tls_model("initial-exec")));
             original = (void *(*)(Argument))dlsym(RTLD_NEXT, #name);                  \
             __atomic_store_n(&stored, original, __ATOMIC_RELAXED);                    \
         }                                                                             \
-        count += (cost);                                                              \
+        counting;                                                                     \
         return original(argument);                                                    \
     }
 
-INTERPOSE(swift_retain, void *, 1)
-INTERPOSE(swift_bridgeObjectRetain, void *, 1)
+INTERPOSE(swift_retain, void *, counts.retains++)
+INTERPOSE(swift_bridgeObjectRetain, void *, counts.retains++)
 
 // The sanitizers define `malloc` themselves.
 #if !__has_feature(address_sanitizer) && !__has_feature(thread_sanitizer)
-INTERPOSE(malloc, size_t, 1 + argument / 64)
+INTERPOSE(malloc, size_t, (counts.allocations++, counts.blocks += argument / 64))
 #endif
 
-uint64_t apus_operation_count(void) { return count; }
+uint64_t apus_operation_count(void) { return counts.retains + counts.allocations + counts.blocks; }
+uint64_t apus_retain_count(void) { return counts.retains; }
+uint64_t apus_allocation_count(void) { return counts.allocations; }

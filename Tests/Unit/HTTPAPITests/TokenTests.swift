@@ -33,7 +33,8 @@ import Testing
             "POST /api/files"
         ],
         "submit work read": [
-            "GET /api/files/{id}", "GET /api/tasks/{id}/parents", "GET /api/tasks/{id}", "GET /api/tasks/{id}/events",
+            "GET /api/results", "GET /api/files/{id}", "GET /api/tasks/{id}/parents", "GET /api/tasks/{id}",
+            "GET /api/tasks/{id}/events",
             "GET /api/tasks/{id}/why", "GET /api/workflows/{id}", "GET /api/workflows/{id}/graph",
         ],
         "work": [

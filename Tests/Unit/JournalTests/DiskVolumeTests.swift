@@ -27,6 +27,24 @@ struct DiskVolumeTests {
         }
     }
 
+    @Test func removingOneNameOfASharedFileErasesAndFreesItsRangeOnly() async throws {
+        try await withTemporaryDirectory { directory in
+            let volume = DiskVolume(directory)
+            let ones = { [UInt8](repeating: 1, count: $0) }
+            try volume.performBlocking([
+                .create("a", reserving: 0), .append("a", ones(5_000_000)), .sync("a"), .link("a", as: "b"),
+                .unlink("b", freeing: 70_001..<4_930_000),
+            ])
+            #expect(try volume.listFileNames() == ["a"])
+            let expected = ones(70_001) + [UInt8](repeating: 0, count: 4_859_999) + ones(70_000)
+            let isAsExpected = try volume.read("a", upTo: 5_000_000) == expected
+            var status = stat()
+            #expect(isAsExpected && stat(directory + "/a", &status) == 0 && status.st_blocks * 512 < 4_500_000)
+            try volume.performBlocking([.unlink("a", freeing: 0..<70_001)])
+            #expect(try volume.listFileNames() == [])
+        }
+    }
+
     /// Covers ranges inside the file, across its end and past its end.
     @Test func loadReturnsRequestedRange() async throws {
         try await withTemporaryDirectory { directory in

@@ -52,7 +52,8 @@ final class JournalFixture {
             case .rewrite: "W"
             case .sync: "S"
             case .rename: "N"
-            case .remove: "R"
+            case .link: "L"
+            case .remove, .unlink: "R"
             case .syncDirectory: "F"
             }
         }.joined()

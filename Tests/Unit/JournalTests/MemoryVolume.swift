@@ -181,7 +181,8 @@ final class MemoryVolume: Volume, @unchecked Sendable {
         case .rename(let name, let new):
             files[new] = try file(name)
             files[name] = nil
-        case .remove(let name):
+        case .link(let name, let new): files[new] = try file(name)
+        case .remove(let name), .unlink(let name, _):
             _ = try file(name)
             files[name] = nil
         case .syncDirectory: syncedFiles = files

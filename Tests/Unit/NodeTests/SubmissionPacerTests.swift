@@ -14,14 +14,14 @@ import Testing
         for time in 0...3000 {
             let now = Instant.zero + .milliseconds(time)
             pacer.recordLeases(leasesPerMillisecond, at: now)
-            pacer.admitDueBatches(isBusy: true, at: now)
+            pacer.admitDueBatches(isOverloaded: true, at: now)
             times += Array(repeating: time, count: admitted.exchange(0, ordering: .relaxed))
         }
         return times
     }
 
-    @Test func leasesAndTimePayForTheLastBatch() {
-        #expect(admissionTimes(of: [418, 838, 16], leasesPerMillisecond: 10) == [0, 20, 60])
+    @Test func aBatchWaitsForAsManyLeasesAsTheLastOneHadTasksOrForItsTime() {
+        #expect(admissionTimes(of: [200, 400, 16], leasesPerMillisecond: 10) == [0, 20, 60])
         #expect(admissionTimes(of: [100, 200, 16], leasesPerMillisecond: 0) == [0, 100, 300])
     }
 

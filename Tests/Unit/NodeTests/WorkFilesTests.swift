@@ -106,9 +106,9 @@ import Testing
     @Test func estimateIsBasedOnTheLastMinute() {
         var estimate = RegistryMemoryEstimate()
         #expect(estimate.estimatedBytes(at: .zero) == 0)
-        // Ten outcomes arrive per second, each with 500 bytes plus as much overhead, and each is retained for an hour.
+        // Ten outcomes arrive per second, each with 1,000 bytes, and each is retained for an hour.
         for tenth in 0..<1200 as Range<Int64> {
-            estimate.recordWrite(byteCount: 500, ttl: .seconds(3600), at: .zero + .milliseconds(100 * tenth))
+            estimate.recordWrite(byteCount: 1000, ttl: .seconds(3600), at: .zero + .milliseconds(100 * tenth))
         }
         let bytes = estimate.estimatedBytes(at: .zero + .seconds(120))
         #expect(abs(bytes / 36_000_000 - 1) < 0.05)

@@ -60,13 +60,16 @@ import Testing
         #expect(try shards.contains { try $0.cli("get", "apus:{test}:member:a").contains("127.0.0.1:1") })
     }
 
-    @Test(arguments: [10, 900]) func keepingAResultOnlyPostponesItsExpiry(ttl: Int) async throws {
+    @Test(arguments: [10, 900], [false, true])
+    func keepingAResultOnlyPostponesItsExpiry(ttl: Int, isOldFormat: Bool) async throws {
         try await withRedis { server, fixture in
             let (id, unknown) = (TaskID(high: 1, low: 1), TaskID(high: 1, low: 2))
-            let result = StoredResult(id: id, token: token(1, 1, 1), document: Array("{}".utf8), ttl: .seconds(ttl))
+            let result = StoredResult(
+                id: id, token: token(1, 1, 1), document: Array("{}".utf8), ttl: .seconds(ttl),
+                isForPreviousRelease: isOldFormat)
             _ = try await fixture.call { $0.writeResult(result, $1) }
             for id in [id, unknown] { try await fixture.call { $0.keepResult(id, forAtLeast: .seconds(300), $1) } }
-            for key in ["result", "token"] {
+            for key in isOldFormat ? ["result", "token"] : ["result"] {
                 let remaining = try #require(Int(try server.cli("ttl", "apus:test:\(key):\(id)")))
                 #expect(remaining > max(ttl, 300) - 200)
                 #expect(try server.cli("exists", "apus:test:\(key):\(unknown)") == "0")
@@ -221,11 +224,15 @@ import Testing
         }
     }
 
-    @Test func resultWithHighestTokenWins() async throws {
+    /// The writes use the given formats in turn, because nodes change formats at different times.
+    @Test(arguments: [[false], [true], [false, true], [true, false], [true, true, false]])
+    func resultWithHighestTokenWins(areOldFormats: [Bool]) async throws {
         try await withRedis { server, fixture in
             let id = TaskID(high: 5, low: 6)
             func write(_ token: FencingToken, _ text: String) async throws -> WriteOutcome {
-                let result = StoredResult(id: id, token: token, document: Array(text.utf8), ttl: .seconds(60))
+                let result = StoredResult(
+                    id: id, token: token, document: Array(text.utf8), ttl: .seconds(60),
+                    isForPreviousRelease: areOldFormats[Int(text.utf8.first ?? 0) % areOldFormats.count])
                 return try await fixture.call { $0.writeResult(result, $1) }
             }
             let none = try await fixture.call { $0.readResult(id, $1) }
@@ -246,8 +253,10 @@ import Testing
                 let read = try await fixture.call { $0.readResult(id, $1) }
                 #expect(read == Array(present.utf8))
             }
-            #expect(try server.cli("get", "apus:test:result:\(id)") == "h")
-            for key in ["result", "token"] {
+            let isOld = areOldFormats[Int(UInt8(ascii: "h")) % areOldFormats.count]
+            #expect(try server.cli("get", "apus:test:result:\(id)") == (isOld ? "h" : "4294967295.1.1 h"))
+            if areOldFormats == [false] { #expect(try server.cli("exists", "apus:test:token:\(id)") == "0") }
+            for key in isOld ? ["result", "token"] : ["result"] {
                 let ttl = try #require(Int(try server.cli("pttl", "apus:test:\(key):\(id)")))
                 #expect((1...60_000).contains(ttl))
             }
@@ -262,8 +271,10 @@ import Testing
             try server.cli("script", "flush")
             let result = StoredResult(
                 id: TaskID(high: 1, low: 1), token: token(1, 1, 1), document: [1], ttl: .seconds(5))
-            let outcome = try await fixture.call { $0.writeResult(result, $1) }
-            #expect(outcome == .written)
+            // Only a repeated write runs a script.
+            for outcome in [WriteOutcome.written, .present] {
+                #expect(try await fixture.call { $0.writeResult(result, $1) } == outcome)
+            }
         }
     }
 

@@ -46,7 +46,10 @@ public struct ByteWriter: Sendable {
     /// Appends bytes that are already encoded.
     @inlinable public mutating func writeRaw(_ value: [UInt8]) { buffer += value }
 
-    @inlinable public mutating func writeString(_ value: String) { writeByteString(value.utf8) }
+    public mutating func writeString(_ value: String) {
+        var value = value
+        value.withUTF8 { writeByteString($0) }
+    }
 
     /// Writes human-readable text, truncated at a character boundary to at most `limit` bytes of UTF-8.
     public mutating func writeTruncatedString(_ value: String, maxBytes limit: Int) {
@@ -79,12 +82,15 @@ public struct ByteWriter: Sendable {
     @usableFromInline mutating func fillInLengthPrefix(atOffset offset: Int) {
         var rest = buffer.count - offset - 1
         guard rest >= 0x80 else { return buffer[offset] = UInt8(rest) }
-        var length: [UInt8] = []
-        while rest >= 0x80 {
-            length.append(UInt8(truncatingIfNeeded: rest) | 0x80)
-            rest >>= 7
+        withUnsafeTemporaryAllocation(of: UInt8.self, capacity: 10) { length in
+            var count = 0
+            while rest >= 0x80 {
+                length[count] = UInt8(truncatingIfNeeded: rest) | 0x80
+                (count, rest) = (count + 1, rest >> 7)
+            }
+            length[count] = UInt8(rest)
+            buffer.replaceSubrange(offset..<offset + 1, with: UnsafeBufferPointer(rebasing: length[...count]))
         }
-        buffer.replaceSubrange(offset...offset, with: length + [UInt8(rest)])
     }
 
     /// Writes a section, which readers can skip and later releases can extend. Its length prefix is two little-endian

@@ -69,8 +69,16 @@ public struct TaskID: Hashable, Comparable, Sendable, CustomStringConvertible {
 
     public static func < (a: TaskID, b: TaskID) -> Bool { (a.high, a.low) < (b.high, b.low) }
 
-    /// Hashes one word instead of two, because every task passes through a dozen tables.
     @inlinable public func hash(into hasher: inout Hasher) { hasher.combine(high ^ low) }
+
+    /// The hash that sets and dictionaries use. Every task passes through a dozen tables, so this replaces SipHash with
+    /// one multiplication. The table's secret seed enters both factors, so that a client cannot choose colliding IDs.
+    // swift-format-ignore: NoLeadingUnderscores
+    @inlinable public func _rawHashValue(seed: Int) -> Int {
+        let secret = UInt64(truncatingIfNeeded: seed) &* 0x9E37_79B9_7F4A_7C15
+        let product = (high ^ secret ^ 0xA076_1D64_78BD_642F).multipliedFullWidth(by: low ^ secret.byteSwapped)
+        return Int(truncatingIfNeeded: product.high ^ product.low)
+    }
 
     /// The ID in lowercase 8-4-4-4-12 form.
     public var description: String {
@@ -105,27 +113,22 @@ public struct TaskID: Hashable, Comparable, Sendable, CustomStringConvertible {
     }
 
     /// Not generic, because other modules would call an unspecialized version for every idempotency key and lease.
-    @usableFromInline init?(utf8: UnsafeBufferPointer<UInt8>) {
-        var value: (UInt64, UInt64) = (0, 0)
-        var position = 0
-        for byte in utf8 {
-            if position == 8 || position == 13 || position == 18 || position == 23 {
-                guard byte == UInt8(ascii: "-") else { return nil }
-            } else {
-                let digit: UInt64
-                switch byte {
-                case UInt8(ascii: "0")...UInt8(ascii: "9"): digit = UInt64(byte - UInt8(ascii: "0"))
-                case UInt8(ascii: "a")...UInt8(ascii: "f"): digit = UInt64(byte - UInt8(ascii: "a") + 10)
-                case UInt8(ascii: "A")...UInt8(ascii: "F"): digit = UInt64(byte - UInt8(ascii: "A") + 10)
-                default: return nil
-                }
-                if position < 18 { value.0 = value.0 << 4 | digit } else { value.1 = value.1 << 4 | digit }
+    public init?(utf8: UnsafeBufferPointer<UInt8>) {
+        let dash = UInt8(ascii: "-")
+        guard utf8.count == Self.textLength, utf8[8] == dash, utf8[13] == dash, utf8[18] == dash, utf8[23] == dash
+        else { return nil }
+        // Digits and letters alternate at random, so a branch for each would often be mispredicted.
+        var invalid: UInt8 = 0
+        func parse(_ range: Range<Int>, after start: UInt64 = 0) -> UInt64 {
+            range.reduce(start) { value, position in
+                let byte = utf8[position]
+                invalid |= (byte &- 0x30 < 10 ? 0 : 1) & ((byte | 0x20) &- 0x61 < 6 ? 0 : 1)
+                return value << 4 | UInt64(byte & 0xF &+ 9 &* (byte >> 6))
             }
-            position += 1
-            guard position <= 36 else { return nil }
         }
-        guard position == 36 else { return nil }
-        self.init(high: value.0, low: value.1)
+        self.init(
+            high: parse(14..<18, after: parse(9..<13, after: parse(0..<8))), low: parse(24..<36, after: parse(19..<23)))
+        guard invalid == 0 else { return nil }
     }
 }
 

@@ -1,6 +1,12 @@
 /// A value that `Boxed` can hold. `init()` creates the default value, which takes no storage.
 protocol Boxable: Hashable, Sendable {
     init()
+    /// Whether the value equals `init()`.
+    var isDefault: Bool { get }
+}
+
+extension Boxable {
+    var isDefault: Bool { self == Self() }
 }
 
 /// Out-of-line storage for rarely set fields. The box takes 8 bytes, and allocates memory only for a non-default value.
@@ -14,8 +20,10 @@ struct Boxed<Value: Boxable>: Hashable, Sendable {
     var isEmpty: Bool { storage.isEmpty }
 
     /// Returns a field of the stored value, or nil if the value is the default.
+    @inline(__always)
     func readField<Field>(_ field: (Value) -> Field) -> Field? { storage.isEmpty ? nil : field(storage[0]) }
 
+    @inline(__always)
     func readField<Field>(_ field: (Value) -> Field?) -> Field? { storage.isEmpty ? nil : field(storage[0]) }
 
     /// Mutates the value, and frees the storage if the value becomes the default.
@@ -28,6 +36,6 @@ struct Boxed<Value: Boxable>: Hashable, Sendable {
             storage.append(Value())
         }
         change(&storage[0])
-        if isSettingDefault, storage[0] == Value() { storage = [] }
+        if isSettingDefault, storage[0].isDefault { storage = [] }
     }
 }

@@ -15,6 +15,8 @@ public struct OfferBook: Sendable {
     public struct Selection: Hashable, Sendable {
         public var owner: NodeName
         public var preferredTasks: [TaskID] = []
+        /// The position of each of `preferredTasks` among the tasks that were selected from all owners.
+        public var positions: [Int] = []
         public var wanted: Int
         /// The sort key of the best advertised task that was not selected, or nil if there is none. If a selected task
         /// is unavailable, the owner must not substitute a task that sorts after this key.
@@ -34,6 +36,12 @@ public struct OfferBook: Sendable {
             self.wanted = wanted
             self.offerLimit = offerLimit
         }
+
+        fileprivate mutating func add(_ id: TaskID, at position: Int, isWanted: Bool) {
+            preferredTasks.append(id)
+            positions.append(position)
+            if isWanted { wanted += 1 } else { prefetch += 1 }
+        }
     }
 
     private struct Owner: Sendable {
@@ -41,6 +49,8 @@ public struct OfferBook: Sendable {
         /// ledger ID.
         let number: LedgerID
         var items: [TaskID: ReadyQueue.Item] = [:]  // Bound: at most `Limits.offers.upperBound` entries.
+        /// The listed tasks that the owner might refuse to prefetch.
+        var unprefetchable: Set<TaskID> = []  // Bound: at most `Limits.offers.upperBound` entries.
         var isTruncated = false
         /// The tasks that this node is currently requesting to lease from the owner. If the owner advertises these
         /// tasks again before the request ends, they are not added to the ready queue again.
@@ -60,6 +70,13 @@ public struct OfferBook: Sendable {
         var noticeCountWhenPolled = 0
 
         var needsRefill: Bool { isTruncated && items.isEmpty }
+
+        /// Marks an offered task as requested, and returns `needsRefill`.
+        mutating func request(_ id: TaskID) -> Bool {
+            items[id] = nil
+            requestedTasks.insert(id)
+            return needsRefill
+        }
 
         func isSubscribed(at now: Instant) -> Bool { subscribedUntil.map { now < $0 } ?? false }
     }
@@ -246,7 +263,8 @@ public struct OfferBook: Sendable {
     private mutating func replaceOffers(_ offers: Offers, ofOwner name: NodeName, noticeCount: Int, at now: Instant) {
         guard var owner = owners[name] else { return }
         let old = owner.items
-        owner.items = [:]
+        owner.items = Dictionary(minimumCapacity: offers.tasks.count)
+        owner.unprefetchable = Set(offers.tasks.lazy.filter { !$0.isPrefetchable }.map(\.id))
         for offer in offers.tasks where !owner.requestedTasks.contains(offer.id) {
             var item = makeReadyQueueItem(for: offer, owner: name, syntheticLedgerID: owner.number)
             if let known = old[offer.id] {
@@ -288,8 +306,8 @@ public struct OfferBook: Sendable {
     /// Selects the highest-ranked tasks for a worker, grouped by owner. No other worker gets these tasks while their
     /// lease request is in flight.
     ///
-    /// - Parameter prefetch: The number of further tasks that the worker would prefetch. They come only from the owner
-    ///   of the last wanted task (or of the first task), so they need no request of their own, and never overtake another owner's task.
+    /// - Parameter prefetch: The number of further tasks that the worker would prefetch. They follow in the same order, up to
+    ///   the first one that its owner might refuse. That owner then decides how far to go, so that no task overtakes it.
     /// - Returns: Fewer tasks than wanted if an owner must be polled first (`needsPoll`), or if there are no more
     ///   tasks.
     public mutating func selectTasks(count wanted: Int, prefetch: Int = 0, at now: Instant) -> [Selection] {
@@ -297,21 +315,25 @@ public struct OfferBook: Sendable {
         var count = 0
         var last = soleNotifyingOwner
         guard last != nil || !needsPoll else { return [] }
-        while count < wanted + prefetch, count < max(1, wanted) || ready.head.flatMap({ names[$0.ledger] }) == last,
-            let item = ready.popNextItem(), let name = names[item.ledger]
-        {
-            owners[name]?.items[item.id] = nil
-            owners[name]?.requestedTasks.insert(item.id)
-            selections[name, default: Selection(owner: name, wanted: 0)].preferredTasks.append(item.id)
-            if count < wanted { selections[name]?.wanted += 1 } else { selections[name]?.prefetch += 1 }
+        var mayChangeOwner = true
+        while count < wanted + prefetch {
+            if count >= wanted, let next = ready.head, let name = names[next.ledger] {
+                mayChangeOwner = mayChangeOwner && owners[name]?.unprefetchable.contains(next.id) == false
+                guard mayChangeOwner || name == last || count == 0 else { break }
+            }
+            guard let item = ready.popNextItem(), let name = names[item.ledger] else { break }
+            let needsRefill = owners[name, default: Owner(number: item.ledger)].request(item.id)
+            selections[name, default: Selection(owner: name, wanted: 0)].add(
+                item.id, at: count, isWanted: count < wanted)
             count += 1
             last = name
-            if owners[name]?.needsRefill == true { break }
+            if needsRefill { break }
         }
         // No other task is known, so the last owner may add the tasks that it has not advertised.
         if let last, ready.count == 0 {
             selections[last, default: Selection(owner: last, wanted: 0)].wanted += max(0, wanted - count)
-            selections[last]?.prefetch = prefetch
+            let fromOthers = selections.values.reduce(0) { $0 + ($1.owner == last ? 0 : $1.prefetch) }
+            selections[last]?.prefetch = prefetch - fromOthers
         }
         let bound = ready.headSortKey
         return selections.values.indexSorted { $0.owner < $1.owner }.map { selection in

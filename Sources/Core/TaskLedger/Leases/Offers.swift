@@ -9,6 +9,8 @@ public struct Offer: Hashable, Sendable {
     public var fairnessKey: String
     public var priority: Priority
     public var enqueuedAt: Instant
+    /// Whether the owner would lease the task to a worker that has no free slot yet. Apus 1.4 does not say.
+    public var isPrefetchable = false
 
     public init(id: TaskID, type: String, queue: String, fairnessKey: String, priority: Priority, enqueuedAt: Instant) {
         self.id = id

@@ -16,6 +16,8 @@ public struct WorkerLease: Hashable, Sendable {
 
     /// A worker rarely has two leases on one task, so the ID suffices.
     public func hash(into hasher: inout Hasher) { hasher.combine(attempt.id) }
+    // swift-format-ignore: NoLeadingUnderscores
+    public func _rawHashValue(seed: Int) -> Int { attempt.id._rawHashValue(seed: seed) }
 }
 
 /// Converts a lease to and from the string that workers receive. Workers treat the string as opaque.
@@ -25,21 +27,17 @@ extension WorkerLease: LosslessStringConvertible {
     // Both directions work on bytes, because each lease is converted three times.
     public var description: String {
         var text: [UInt8] = []
-        text.reserveCapacity(96 + Limits.nameBytes)
+        text.reserveCapacity(128 + Limits.nameBytes)
+        appendText(to: &text)
+        return String(decoding: text, as: UTF8.self)
+    }
+
+    private func appendText(to text: inout [UInt8]) {
         func appendNumber(_ number: UInt64, radix: UInt64 = 10) {
             text.append(Self.separator)
-            var (rest, start) = (number, text.count)
-            repeat {
-                let digit = UInt8(rest % radix)
-                text.append(digit < 10 ? UInt8(ascii: "0") + digit : UInt8(ascii: "a") + digit - 10)
-                rest /= radix
-            } while rest > 0
-            for end in (start..<text.count).reversed() where start < end {
-                text.swapAt(start, end)
-                start += 1
-            }
+            text.appendDigits(of: number, radix: radix)
         }
-        text += attempt.id.description.utf8
+        text.appendText(of: attempt.id)
         appendNumber(UInt64(attempt.ledger.rawValue))
         appendNumber(UInt64(attempt.token.run))
         appendNumber(attempt.token.term.rawValue)
@@ -47,26 +45,35 @@ extension WorkerLease: LosslessStringConvertible {
         appendNumber(holder.generation.rawValue, radix: 16)
         text.append(Self.separator)
         text += holder.name.rawValue.utf8
-        return String(decoding: text, as: UTF8.self)
     }
 
     public init?(_ text: String) {
-        let bytes = Array(text.utf8)
+        var text = text
+        guard let lease = text.withUTF8(Self.init(utf8:)) else { return nil }
+        self = lease
+    }
+
+    private init?(utf8 bytes: UnsafeBufferPointer<UInt8>) {
         var start = 0
-        func nextPart(isLast: Bool = false) -> String {
+        func nextPart(isLast: Bool = false) -> UnsafeBufferPointer<UInt8> {
             let first = min(start, bytes.count)
             let end = isLast ? bytes.count : bytes[first...].firstIndex(of: Self.separator) ?? bytes.count
             start = end + 1
-            return bytes[first..<end].withUnsafeBufferPointer { String(decoding: $0, as: UTF8.self) }
+            return UnsafeBufferPointer(rebasing: bytes[first..<end])
         }
-        guard let id = TaskID(nextPart()), let ledger = UInt32(nextPart()), let run = UInt32(nextPart()),
-            let term = UInt64(nextPart()), (1...1 << 62).contains(term), let number = UInt32(nextPart()),
-            let generation = UInt64(nextPart(), radix: 16), let name = NodeName(nextPart(isLast: true))
+        func nextText(isLast: Bool = false) -> String { String(decoding: nextPart(isLast: isLast), as: UTF8.self) }
+        guard let id = TaskID(utf8: nextPart()), let ledger = UInt32(nextText()), let run = UInt32(nextText()),
+            let term = UInt64(nextText()), (1...1 << 62).contains(term), let number = UInt32(nextText()),
+            let generation = UInt64(nextText(), radix: 16), let name = NodeName(nextText(isLast: true))
         else { return nil }
         attempt = AttemptID(
             ledger: LedgerID(ledger), id: id, token: FencingToken(run: run, term: Term(term), attempt: number))
         holder = NodeID(name: name, generation: Generation(generation))
     }
+}
+
+extension WorkerLease: JSONWritable {
+    public func write(to json: inout JSONWriter) { json.writeUnescapedString(appendText) }
 }
 
 /// A worker's request to a task owner, which renews the leases that the worker holds and may lease more tasks.
@@ -209,9 +216,11 @@ struct WorkerLeaseTracker: Sendable {
         var isFixed = false
         /// Whether the worker has reported that the task waits for room. Its timeout then does not apply yet.
         var isWaiting = false
+        /// Whether the timeout counts only from the reported start, because the task may have been prefetched.
+        var awaitsStart = false
 
         var mayBeUnstarted: Bool { isPrefetched || isWaiting }
-        var nextDeadline: Instant { isWaiting ? expiresAt : min(expiresAt, attemptDeadline) }
+        var nextDeadline: Instant { isWaiting || awaitsStart ? expiresAt : min(expiresAt, attemptDeadline) }
     }
 
     private var trackedLeases: [TaskID: TrackedLease] = [:]  // Bound: one entry per unfinished task.
@@ -239,61 +248,65 @@ struct WorkerLeaseTracker: Sendable {
         if !tracked.isFixed { tasks[tracked.lease.holder.name, default: []].insert(id) }
     }
 
+    /// Changes a lease, if it is tracked. Unlike `trackedLeases[id]?.field = value`, this allocates no memory.
+    private mutating func update(_ id: TaskID, _ change: (inout TrackedLease) -> Void) {
+        guard var tracked = trackedLeases[id] else { return }
+        change(&tracked)
+        trackedLeases[id] = tracked
+    }
+
     /// Extends the lease to `duration` from now, and updates the contact node if one is given. A timed-out attempt gets
     /// its full grace period, because its worker is evidently still stopping it.
     mutating func renewLease(of id: TaskID, for duration: Duration, at now: Instant, contactNode: NodeName?) {
-        trackedLeases[id]?.duration = duration
-        trackedLeases[id]?.expiresAt = now + duration
-        if let contactNode { trackedLeases[id]?.contactNode = contactNode }
-        if let time = trackedLeases[id]?.timedOutAt {
-            trackedLeases[id]?.attemptDeadline = time + Limits.timeoutGracePeriod
+        update(id) { tracked in
+            (tracked.duration, tracked.expiresAt) = (duration, now + duration)
+            if let contactNode { tracked.contactNode = contactNode }
+            if let time = tracked.timedOutAt { tracked.attemptDeadline = time + Limits.timeoutGracePeriod }
         }
     }
 
-    mutating func markPrefetched(_ id: TaskID) { trackedLeases[id]?.isPrefetched = true }
-
-    mutating func markWaiting(_ id: TaskID) {
-        trackedLeases[id]?.isWaiting = true
-        trackedLeases[id]?.timedOutAt = nil
+    /// Starts the timeout of an attempt that has been waiting in its worker. Returns whether the worker had reported that.
+    mutating func recordStart(of attempt: AttemptID, timeout: Duration, at now: Instant) -> Bool {
+        guard let tracked = trackedLeases[attempt.id], tracked.isWaiting || tracked.awaitsStart else { return false }
+        restartDeadlines(of: attempt, timeout: timeout, at: now)
+        update(attempt.id) { $0.awaitsStart = false }
+        return tracked.isWaiting
     }
+
+    mutating func markWaiting(_ id: TaskID) { update(id) { ($0.isWaiting, $0.timedOutAt) = (true, nil) } }
 
     func hasTimedOut(_ id: TaskID) -> Bool { trackedLeases[id]?.timedOutAt != nil }
 
     mutating func requestStopAfterTimeout(of id: TaskID, at now: Instant) {
-        trackedLeases[id]?.timedOutAt = now
-        trackedLeases[id]?.attemptDeadline = now + Limits.timeoutNoticePeriod
+        update(id) { ($0.timedOutAt, $0.attemptDeadline) = (now, now + Limits.timeoutNoticePeriod) }
         queueWorkerNotification(about: id)
     }
 
     mutating func recordDurationChange(of id: TaskID, atEntrySequence sequence: UInt64) {
-        trackedLeases[id]?.durationChangeSequence = sequence
+        update(id) { $0.durationChangeSequence = sequence }
     }
 
     /// Shortens the lease after the worker has disconnected from `contactNode`. Has no effect if the worker has
     /// contacted another node since.
     mutating func shortenLease(of id: TaskID, to duration: Duration, at now: Instant, contactNode: NodeName) {
-        guard let tracked = trackedLeases[id], tracked.contactNode == nil || tracked.contactNode == contactNode else {
-            return
+        update(id) { tracked in
+            guard tracked.contactNode == nil || tracked.contactNode == contactNode else { return }
+            tracked.expiresAt = min(tracked.expiresAt, now + duration)
         }
-        trackedLeases[id]?.expiresAt = min(tracked.expiresAt, now + duration)
     }
 
     /// Extends the lease's expiry time and the attempt's deadline so that neither is before `time`.
     mutating func postponeDeadlines(of id: TaskID, to time: Instant) {
-        guard let tracked = trackedLeases[id] else { return }
-        trackedLeases[id]?.expiresAt = max(tracked.expiresAt, time)
-        trackedLeases[id]?.attemptDeadline = max(tracked.attemptDeadline, time)
+        update(id) { ($0.expiresAt, $0.attemptDeadline) = (max($0.expiresAt, time), max($0.attemptDeadline, time)) }
     }
 
     /// Counts the lease's duration and the attempt's timeout from `now`.
     mutating func restartDeadlines(of attempt: AttemptID, timeout: Duration, at now: Instant) {
-        guard let tracked = trackedLeases[attempt.id], tracked.lease.attempt == attempt, !tracked.isFixed else {
-            return
+        update(attempt.id) { tracked in
+            guard tracked.lease.attempt == attempt, !tracked.isFixed else { return }
+            (tracked.expiresAt, tracked.attemptDeadline) = (now + tracked.duration, now + timeout)
+            (tracked.timedOutAt, tracked.isWaiting) = (nil, false)
         }
-        trackedLeases[attempt.id]?.expiresAt = now + tracked.duration
-        trackedLeases[attempt.id]?.attemptDeadline = now + timeout
-        trackedLeases[attempt.id]?.timedOutAt = nil
-        trackedLeases[attempt.id]?.isWaiting = false
     }
 
     /// Sets the lease's timer to the lease's next deadline, unless the timer is already set to that time or earlier.
@@ -303,14 +316,14 @@ struct WorkerLeaseTracker: Sendable {
         guard let tracked = trackedLeases[id], tracked.timer.map({ tracked.nextDeadline < $0 }) ?? true else {
             return nil
         }
-        trackedLeases[id]?.timer = tracked.nextDeadline
+        update(id) { $0.timer = tracked.nextDeadline }
         return (tracked.timer, tracked.nextDeadline)
     }
 
     /// Clears the lease's timer and returns the lease. Returns nil if the lease is unknown or its timer is not due yet.
     mutating func takeLeaseIfTimerIsDue(of id: TaskID, at now: Instant) -> TrackedLease? {
         guard let tracked = trackedLeases[id], tracked.timer.map({ $0 <= now }) ?? true else { return nil }
-        trackedLeases[id]?.timer = nil
+        update(id) { $0.timer = nil }
         return tracked
     }
 
@@ -340,8 +353,10 @@ struct WorkerLeaseTracker: Sendable {
     mutating func removeLeaseReturningTimer(of id: TaskID) -> Instant? {
         guard let tracked = trackedLeases.removeValue(forKey: id) else { return nil }
         let worker = tracked.lease.holder.name
-        tasks[worker]?.remove(id)
-        if tasks[worker]?.isEmpty == true { tasks[worker] = nil }
+        if var held = tasks.removeValue(forKey: worker) {
+            held.remove(id)
+            if !held.isEmpty { tasks[worker] = held }
+        }
         return tracked.timer
     }
 

@@ -123,12 +123,11 @@ public struct LedgerCopy: Sendable {
     /// Drops the oldest committed entries from memory. Keeps a limited number, so that other replicas can catch up
     /// without a full copy.
     private mutating func trimRecentEntries() {
-        while let first = recentEntries.first, first.position.sequence <= committed,
-            recentEntries.count > Limits.recentEntries || recentCost > recentByteLimit,
-            first.position.sequence <= retainedAfter || backlogBytes > 2 * Limits.uncommittedBytes
+        while !recentEntries.isEmpty, recentEntries.count > Limits.recentEntries || recentCost > recentByteLimit,
+            case let first = recentEntries[0].position.sequence, first <= committed,
+            first <= retainedAfter || backlogBytes > 2 * Limits.uncommittedBytes
         {
-            recentCost -= first.event.cost
-            recentEntries.removeFirst()
+            recentCost -= recentEntries.removeFirst().event.cost
         }
         invariant(committed <= last.sequence, "ledger \(id) is committed up to \(committed), but ends at \(last)")
         invariant(last.term <= highestTerm, "ledger \(id) ends at \(last), but its highest term is \(highestTerm)")

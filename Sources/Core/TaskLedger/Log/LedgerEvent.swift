@@ -35,9 +35,7 @@ public struct LedgerEntry: Hashable, Sendable {
 /// A change to a task, decided by the task's owner. Events are journaled and replicated, so their codec tags are
 /// stable.
 public enum LedgerEvent: Hashable, Sendable {
-    // A task was accepted. The case is indirect, because its payload is much larger than that of other cases and events
-    // are copied often.
-    indirect case accepted(Acceptance)
+    case accepted(Acceptance)
     /// A task or workflow was restored from a backup with this record. See `TaskOwner+Restore.swift`.
     indirect case restored(TaskRecord)
     /// The task was leased to an executor. A lease to one of the owner's own slots also starts the attempt.

@@ -74,10 +74,13 @@ public struct LedgerState: Sendable {
     public var sortedIDs: [TaskID] { tasks.map(\.id) }
 
     mutating func apply(_ entry: LedgerEntry) {
-        defer { checkInvariants() }
         lastUnblockedTask = nil
         lanes.advanceOrdinals(toEntrySequence: entry.position.sequence)
-        let event = entry.event
+        apply(entry.event)
+        checkInvariants()
+    }
+
+    private mutating func apply(_ event: LedgerEvent) {
         switch event {
         case .accepted(let acceptance):
             guard !contains(acceptance.id) else { return }
@@ -309,8 +312,8 @@ public struct LedgerState: Sendable {
     }
 
     /// Checks that the incrementally maintained totals and indexes agree with the task table.
-    @inline(__always)
-    private func checkInvariants() {
+    /// The function is mutating, because the compiler would otherwise copy the whole state to call it.
+    private mutating func checkInvariants() {
         invariant(usage.taskCount == tasks.count, "\(usage.taskCount) of \(tasks.count) tasks are counted")
         invariant(
             processing.count + queues.retrying.count <= usage.unfinishedCount,

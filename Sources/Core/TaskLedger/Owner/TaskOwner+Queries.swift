@@ -61,6 +61,10 @@ extension TaskOwner {
         ledgerIndex(of: ledger).map { ledgers[$0].primary.copy }
     }
 
+    public func committedSequence(of ledger: LedgerID) -> UInt64? {
+        ledgerIndex(of: ledger).map { ledgers[$0].primary.copy.committed }
+    }
+
     /// Returns a ledger's state for invariant checks, or nil if this node is not the ledger's primary.
     public func primaryState(of ledger: LedgerID) -> ServedLedger? {
         ledgerIndex(of: ledger).map { index in

@@ -271,6 +271,8 @@ public struct TaskOwner: ~Copyable, Sendable {
                     .stop(AttemptID(ledger: attempt.ledger, id: attempt.id, token: lease.token), at: lease.holder))
             }
             let end = ledgers[index].orderedEndTime(of: record, timestamp: timestamp)
+            // A worker gets a verdict in the response to its report instead.
+            let needsSettling = record.lease.map { $0.holder != executor || $0.workerLeaseMilliseconds == nil } ?? true
             // Release the local copy of the record first. Otherwise, `appendEvent` would trigger copy-on-write when it
             // changes the stored record.
             _ = consume record
@@ -278,7 +280,7 @@ public struct TaskOwner: ~Copyable, Sendable {
                 .completed(attempt.id, attempt.token, result: result, by: executor.name, at: end), inLedgerAt: index,
                 afterCommit: .ended(attempt.id))
             scheduler.recordAttemptResult(ofTaskType: type, hasFailed: false, at: now)
-            ledgers[index].primary.whenCommitted(settle)
+            if needsSettling { ledgers[index].primary.whenCommitted(settle) }
             return
         }
         guard let lease = record.lease, lease.token == attempt.token else {

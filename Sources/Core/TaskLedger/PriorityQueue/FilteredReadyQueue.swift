@@ -170,6 +170,11 @@ struct FilteredReadyQueue: Sendable {
         return all.nextItem(matching: filter)
     }
 
+    mutating func hasNextItem(matching worker: WorkerFilter) -> Bool {
+        let filter = all.makeFilter(ofTypes: worker.types, inQueues: worker.queues)
+        return all.nextLevel(matching: filter) != nil
+    }
+
     /// Returns up to `limit` items that a worker would get next, without removing them.
     mutating func peekItems(limit: Int, matching worker: WorkerFilter) -> [Item] {
         let filter = all.makeFilter(ofTypes: worker.types, inQueues: worker.queues)

@@ -110,8 +110,9 @@ public struct LedgerPrimary<Action: Sendable>: Sendable {
             isValidLeaseOrOtherEvent(event),
             "the primary of ledger \(id) in term \(term) grants an invalid lease: \(event)")
         let position = copy.append(event, in: term)
-        uncommittedCost += event.cost
-        uncommittedSizes.append(event.cost)
+        let cost = event.cost
+        uncommittedCost += cost
+        uncommittedSizes.append(cost)
         if let action { actions.append((position.sequence, action)) }
     }
 

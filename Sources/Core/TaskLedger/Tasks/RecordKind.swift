@@ -59,13 +59,21 @@ public enum RecordKind: Sendable, CaseIterable {
     }
 }
 
-extension TaskSpec {
-    public var kind: RecordKind {
-        if case .root? = workflow?.role { return .workflow }
-        if hasExtendedFields, reservation != nil { return .reservation }
-        guard type == Self.waitType else { return .task }
-        if unique != nil { return .signal }
-        guard let step = workflow else { return queue == Self.fileQueue ? .file : .approval }
-        return step.ref.hasPrefix(Self.gateRef) ? .gate : .approval
+extension RecordKind {
+    /// Derives the value that `TaskSpec.kind` stores.
+    init(of spec: TaskSpec) {
+        if spec.hasOptionalFields, case .root? = spec.workflow?.role {
+            self = .workflow
+        } else if spec.hasExtendedFields, spec.reservation != nil {
+            self = .reservation
+        } else if spec.type != TaskSpec.waitType {
+            self = .task
+        } else if spec.unique != nil {
+            self = .signal
+        } else if let step = spec.workflow {
+            self = step.ref.hasPrefix(TaskSpec.gateRef) ? .gate : .approval
+        } else {
+            self = spec.queue == TaskSpec.fileQueue ? .file : .approval
+        }
     }
 }

@@ -24,6 +24,9 @@ struct ExecutionState: Boxable {
     var history = TaskHistory()
     var rareFields = Boxed<RareFields>()
     var returnedLeases: UInt32 = 0
+
+    /// Checks the attempts first, which nearly always spares the comparison of all fields.
+    var isDefault: Bool { attempts == 0 && self == ExecutionState() }
 }
 
 /// The execution fields that few tasks use. They have their own heap box, so that other tasks do not pay for them.
@@ -40,6 +43,15 @@ struct RareFields: Boxable {
 }
 
 extension TaskRecord {
+    /// The part of `cost` that changes as the task runs.
+    var executionCost: Int {
+        guard !executionState.isEmpty else { return TaskHistory().cost }
+        var cost = history.cost + checkpoint.count + (result?.cost ?? 0)
+        if executionState.readField({ !$0.failure.isEmpty }) == true { cost += failure?.cost ?? 0 }
+        if hasRareFields { for task in awaited { cost += task.cost } }
+        return cost
+    }
+
     var rareFields: RareFields? { executionState.readField { $0.rareFields.value } }
 
     mutating func updateRareFields(_ change: (inout RareFields) -> Void) {
@@ -52,7 +64,7 @@ extension TaskRecord {
     }
 
     /// Whether any field of `RareFields` is set.
-    package var hasRareFields: Bool { rareFields != nil }
+    package var hasRareFields: Bool { executionState.readField { !$0.rareFields.isEmpty } ?? false }
     /// The tasks and signals that the attempts of this run have waited for. See `TaskOwner+Suspension.swift`.
     public package(set) var awaited: [Awaited] {
         get { rareFields?.awaited ?? [] }

@@ -7,7 +7,7 @@ public import ApusPrimitives
 /// `expired` finish a task without a result. Only a manual retry leaves a final state, and starts a new run.
 public struct TaskRecord: Hashable, Sendable {
     public let id: TaskID
-    public internal(set) var spec: TaskSpec
+    public package(set) var spec: TaskSpec
     public internal(set) var status: TaskStatus
     /// The time that orders the task in the ready queue. It is unchanged by automatic retries, interruptions and
     /// failovers. A manual retry resets it, because old dead letters would otherwise overtake all new tasks.
@@ -183,8 +183,7 @@ public struct TaskRecord: Hashable, Sendable {
 
     /// The approximate size in bytes.
     public var cost: Int {
-        400 + spec.cost + (result?.cost ?? 0) + (failure?.cost ?? 0) + history.cost + checkpoint.count
-            + parents.reduce(0) { $0 + ($1?.cost ?? 0) } + (rareFields?.awaited.reduce(0) { $0 + $1.cost } ?? 0)
+        400 + spec.cost + executionCost + parents.reduce(0) { $0 + ($1?.cost ?? 0) }
     }
 
     /// The fencing token under which the registry stores the task's outcome. A later run has a greater token.
@@ -271,16 +270,18 @@ public struct TaskRecord: Hashable, Sendable {
         case .leased(_, let lease):
             status = .processing
             due = nil
-            self.lease = lease
-            attempts &+= 1
-            worker = lease.holder.name
-            leasedAt = lease.at
-            startedAt = lease.isStarted ? lease.at : nil
+            executionState.updateValue(isSettingDefault: false) { state in
+                (state.lease, state.worker) = (lease, lease.holder.name)
+                (state.leasedAt, state.startedAt) = (lease.at, lease.isStarted ? lease.at : nil)
+                state.attempts &+= 1
+            }
         case .started(_, let token, let at, let leaseMilliseconds):
             guard lease?.token == token else { return }
-            if let leaseMilliseconds { lease?.workerLeaseMilliseconds = leaseMilliseconds }
-            lease?.isStarted = true
-            startedAt = at
+            executionState.updateValue(isSettingDefault: false) { state in
+                if let leaseMilliseconds { state.lease?.workerLeaseMilliseconds = leaseMilliseconds }
+                state.lease?.isStarted = true
+                state.startedAt = at
+            }
         case .leaseDeadlineChanged(_, let token, let deadline):
             guard lease?.token == token, lease?.deadline != nil else { return }
             lease?.deadline = deadline
@@ -291,11 +292,10 @@ public struct TaskRecord: Hashable, Sendable {
             self.checkpoint = checkpoint
         case .completed(_, let token, let result, let executor, let at):
             interruptCurrentAttempt(ifSupersededBy: token, at: at)
-            checkpoint = []
-            if rareFields != nil { awaited = [] }
-            self.result = result
-            worker = executor
-            failure = nil
+            if hasRareFields { awaited = [] }
+            executionState.updateValue(isSettingDefault: false) { state in
+                (state.result, state.worker, state.checkpoint, state.failure) = (result, executor, [], [])
+            }
             finish(as: .completed, token: token, at: at)
         case .failed(_, let token, let failure, let executor, let at):
             interruptCurrentAttempt(ifSupersededBy: token, at: at)
@@ -353,9 +353,9 @@ public struct TaskRecord: Hashable, Sendable {
 
     mutating func finish(as status: TaskStatus, token: FencingToken?, at: Timestamp) {
         self.status = status
-        finalToken = token
-        finishedAt = at
-        lease = nil
+        executionState.updateValue(isSettingDefault: false) {
+            ($0.finalToken, $0.finishedAt, $0.lease) = (token, at, nil)
+        }
         due = nil
         isBlockedByOrderingKey = false
     }

@@ -56,16 +56,15 @@ extension TaskSpec {
         set { updateExtendedFields { $0.round = newValue } }
     }
 
-    /// Whether any field of `ExtendedFields` is set.
-    public var hasExtendedFields: Bool { extendedFields != nil }
-
     /// Whether the task is accepted as `blocked` even without dependencies.
     public var startsBlocked: Bool {
         !kind.isRunnable || hasExtendedFields && (join?.group != nil || keyClaim != nil)
     }
 
     /// The workflow's plan, or nil if the task is not a workflow.
-    public var plan: WorkflowPlan? { if case .root(let plan)? = workflow?.role { plan } else { nil } }
+    public var plan: WorkflowPlan? {
+        if kind == .workflow, case .root(let plan)? = workflow?.role { plan } else { nil }
+    }
 
     /// Whether the executor must fetch the outcomes of the task's parents in pages, because there may be too many to
     /// send along with the task.

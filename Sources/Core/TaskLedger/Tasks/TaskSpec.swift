@@ -56,32 +56,107 @@ public struct TaskSpec: Hashable, Sendable {
         }
     }
 
+    /// The stored fields. The properties of `TaskSpec` document them.
+    private struct Fields: Hashable, Sendable {
+        var type: String
+        var storedPayload: TaskPayload
+        var priority: Priority
+        var queue: String
+        var retry: RetryPolicy
+        var timeout: UInt32
+        var delay: UInt64
+        var expiry: UInt64?
+        var delivery: Delivery
+        var resultTTL: UInt64
+        var metadata: [Label]
+        var dependencies: TaskDependencies
+        var idempotency: Idempotency?
+        var optionalFields = Boxed<OptionalFields>()
+        // Derived from the other fields.
+        var cost = 0
+        var kind = RecordKind.task
+    }
+
+    /// Always one element. All copies of a spec share it until one of them changes, so that a copy costs one retain. A
+    /// task's spec is copied dozens of times, into its entries, record, assignments and responses.
+    private var storage: [Fields]
+
     /// The task type, which selects the handler: 1...`Limits.nameBytes` bytes.
-    public var type: String
-    public var storedPayload: TaskPayload
-    public var priority: Priority
-    public var queue: String
-    public var retry: RetryPolicy
+    public var type: String {
+        get { storage[0].type }
+        set { updateFields { $0.type = newValue } }
+    }
+    public var storedPayload: TaskPayload {
+        get { storage[0].storedPayload }
+        set { updateFields { $0.storedPayload = newValue } }
+    }
+    public var priority: Priority {
+        get { storage[0].priority }
+        set { storage[0].priority = newValue }
+    }
+    public var queue: String {
+        get { storage[0].queue }
+        set { updateFields { $0.queue = newValue } }
+    }
+    public var retry: RetryPolicy {
+        get { storage[0].retry }
+        set { storage[0].retry = newValue }
+    }
     /// Milliseconds that one attempt may take.
-    public var timeout: UInt32
+    public var timeout: UInt32 {
+        get { storage[0].timeout }
+        set { storage[0].timeout = newValue }
+    }
     /// Milliseconds from submission until the task may start.
-    public var delay: UInt64
+    public var delay: UInt64 {
+        get { storage[0].delay }
+        set { storage[0].delay = newValue }
+    }
     /// Milliseconds from submission after which the task no longer starts. Nil means that it never expires.
-    public var expiry: UInt64?
-    public var delivery: Delivery
+    public var expiry: UInt64? {
+        get { storage[0].expiry }
+        set { storage[0].expiry = newValue }
+    }
+    public var delivery: Delivery {
+        get { storage[0].delivery }
+        set { storage[0].delivery = newValue }
+    }
     /// Milliseconds for which the outcome is kept.
-    public var resultTTL: UInt64
+    public var resultTTL: UInt64 {
+        get { storage[0].resultTTL }
+        set { storage[0].resultTTL = newValue }
+    }
     /// The task's labels, sorted by key.
-    public var metadata: [Label]
-    public var dependencies: TaskDependencies
+    public var metadata: [Label] {
+        get { storage[0].metadata }
+        set { updateFields { $0.metadata = newValue } }
+    }
+    public var dependencies: TaskDependencies {
+        get { storage[0].dependencies }
+        set { updateFields { $0.dependencies = newValue } }
+    }
+    /// The idempotency key, which ensures that the task is accepted only once however often it is submitted. Nil if the
+    /// task has no key.
+    public var idempotency: Idempotency? {
+        get { storage[0].idempotency }
+        set { updateFields { $0.idempotency = newValue } }
+    }
+
+    /// The approximate size in bytes, wherever the payload is stored.
+    public var cost: Int { storage[0].cost }
+    public var kind: RecordKind { storage[0].kind }
+
+    /// Changes a field on which `cost` or `kind` depends.
+    private mutating func updateFields(_ change: (inout Fields) -> Void) {
+        change(&storage[0])
+        (storage[0].cost, storage[0].kind) = (computeCost(), RecordKind(of: self))
+    }
 
     // MARK: Optional fields
 
-    /// Fields that few tasks use. They are boxed, because each inline field costs memory in every record and time in
-    /// every copy.
+    /// Fields that few tasks use. They are boxed, because each inline field costs memory in every task.
     private struct OptionalFields: Boxable {
         var workflow: WorkflowPart?
-        var idempotency: Idempotency?
         var orderingKey: String?
         var fairnessKey: String?
         var callbackURL: String?
@@ -92,9 +167,8 @@ public struct TaskSpec: Hashable, Sendable {
         var relations = Boxed<Relations>()
     }
 
-    /// The fields for deduplication, signals, step groups and key claims. They have their own heap box, because most tasks allocate
-    /// the `OptionalFields` box and would otherwise pay for them. (That box holds the idempotency key, which client
-    /// libraries always set.)
+    /// The fields for deduplication, signals, step groups and key claims. They have their own heap box, so that tasks
+    /// with only a key or a workflow do not pay for them.
     struct ExtendedFields: Boxable {
         var unique: Uniqueness?
         var signals: [Signal] = []
@@ -109,61 +183,60 @@ public struct TaskSpec: Hashable, Sendable {
         }
     }
 
-    private var optionalFields = Boxed<OptionalFields>()
+    private var optionalFields: Boxed<OptionalFields> { storage[0].optionalFields }
+
+    private mutating func updateOptionalFields(isSettingDefault: Bool, _ change: (inout OptionalFields) -> Void) {
+        guard !isSettingDefault || !optionalFields.isEmpty else { return }
+        updateFields { $0.optionalFields.updateValue(isSettingDefault: isSettingDefault, change) }
+    }
 
     /// The task's role in its workflow, or nil if it belongs to none.
     public var workflow: WorkflowPart? {
         get { optionalFields.readField { $0.workflow } }
-        set { optionalFields.updateValue(isSettingDefault: newValue == nil) { $0.workflow = newValue } }
-    }
-    /// The idempotency key, which ensures that the task is accepted only once however often it is submitted. Nil if the
-    /// task has no key.
-    public var idempotency: Idempotency? {
-        get { optionalFields.readField { $0.idempotency } }
-        set { optionalFields.updateValue(isSettingDefault: newValue == nil) { $0.idempotency = newValue } }
+        set { updateOptionalFields(isSettingDefault: newValue == nil) { $0.workflow = newValue } }
     }
     /// The ordering key, at most `Limits.keyBytes` long, or nil if the task has none. Tasks with the same key run one
     /// at a time, in acceptance order.
     public var orderingKey: String? {
         get { optionalFields.readField { $0.orderingKey } }
-        set { optionalFields.updateValue(isSettingDefault: newValue == nil) { $0.orderingKey = newValue } }
+        set { updateOptionalFields(isSettingDefault: newValue == nil) { $0.orderingKey = newValue } }
     }
     /// The fairness key, 1...`Limits.fairnessKeyBytes` bytes long, or nil if the task has none. Within a queue and
     /// priority, keys are served in round-robin order, and all tasks without a key count as one key.
     public var fairnessKey: String? {
         get { optionalFields.readField { $0.fairnessKey } }
-        set { optionalFields.updateValue(isSettingDefault: newValue == nil) { $0.fairnessKey = newValue } }
+        set { updateOptionalFields(isSettingDefault: newValue == nil) { $0.fairnessKey = newValue } }
     }
     /// Whether the task is stored at the home of its queue and fairness key, where its limits per key need no messages.
     /// See `TaskOwner+KeyLimits.swift`.
     public var isRoutedByFairnessKey: Bool {
         get { optionalFields.readField { $0.isRoutedByFairnessKey } ?? false }
-        set { optionalFields.updateValue(isSettingDefault: !newValue) { $0.isRoutedByFairnessKey = newValue } }
+        set { updateOptionalFields(isSettingDefault: !newValue) { $0.isRoutedByFairnessKey = newValue } }
     }
 
     /// The URL that receives a webhook when the task finishes, or nil for no webhook. See `TaskOwner+Webhooks.swift`.
     public var callbackURL: String? {
         get { optionalFields.readField { $0.callbackURL } }
-        set { optionalFields.updateValue(isSettingDefault: newValue == nil) { $0.callbackURL = newValue } }
+        set { updateOptionalFields(isSettingDefault: newValue == nil) { $0.callbackURL = newValue } }
     }
     /// The submitter's name as the client reported it, 1...`Limits.submitterBytes` bytes long. Nil if the client
     /// reported none.
     public var submittedBy: String? {
         get { optionalFields.readField { $0.submittedBy } }
-        set { optionalFields.updateValue(isSettingDefault: newValue == nil) { $0.submittedBy = newValue } }
+        set { updateOptionalFields(isSettingDefault: newValue == nil) { $0.submittedBy = newValue } }
     }
     /// Encoded fields from a later release that this release cannot decode. They are preserved whenever the task is
     /// copied or encoded again.
     public var unknownFields: [UInt8] {
         get { optionalFields.readField { $0.unknownFields } ?? [] }
-        set { optionalFields.updateValue(isSettingDefault: newValue.isEmpty) { $0.unknownFields = newValue } }
+        set { updateOptionalFields(isSettingDefault: newValue.isEmpty) { $0.unknownFields = newValue } }
     }
 
     var relations: Relations {
         get { optionalFields.readField { $0.relations.value } ?? Relations() }
         set {
             let isDefault = newValue == Relations()
-            optionalFields.updateValue(isSettingDefault: isDefault) {
+            updateOptionalFields(isSettingDefault: isDefault) {
                 $0.relations.updateValue(isSettingDefault: isDefault) { $0 = newValue }
             }
         }
@@ -172,11 +245,16 @@ public struct TaskSpec: Hashable, Sendable {
     /// The extended fields, or nil if none is set.
     var extendedFields: ExtendedFields? { optionalFields.readField { $0.extendedFields.value } }
 
+    /// Whether any field of `ExtendedFields` is set.
+    public var hasExtendedFields: Bool { optionalFields.readField { !$0.extendedFields.isEmpty } ?? false }
+    /// Whether any field of `OptionalFields` is set. It spares most tasks a check of each field.
+    public var hasOptionalFields: Bool { !optionalFields.isEmpty }
+
     mutating func updateExtendedFields(_ change: (inout ExtendedFields) -> Void) {
         var value = extendedFields ?? ExtendedFields()
         change(&value)
         let isDefault = value == ExtendedFields()
-        optionalFields.updateValue(isSettingDefault: isDefault) {
+        updateOptionalFields(isSettingDefault: isDefault) {
             $0.extendedFields.updateValue(isSettingDefault: isDefault) { $0 = value }
         }
     }
@@ -188,19 +266,13 @@ public struct TaskSpec: Hashable, Sendable {
         dependencies: TaskDependencies = .none, idempotency: Idempotency? = nil, orderingKey: String? = nil,
         fairnessKey: String? = nil
     ) {
-        self.type = type
-        storedPayload = .inMemory(payload)
-        self.priority = priority
-        self.queue = queue
-        self.retry = retry
-        self.timeout = timeout
-        self.delay = delay
-        self.expiry = expiry
-        self.delivery = delivery
-        self.resultTTL = resultTTL
-        self.metadata = metadata
-        self.dependencies = dependencies
-        self.idempotency = idempotency
+        storage = [
+            Fields(
+                type: type, storedPayload: .inMemory(payload), priority: priority, queue: queue, retry: retry,
+                timeout: timeout, delay: delay, expiry: expiry, delivery: delivery, resultTTL: resultTTL,
+                metadata: metadata, dependencies: dependencies, idempotency: idempotency)
+        ]
+        updateFields { _ in }
         self.orderingKey = orderingKey
         self.fairnessKey = fairnessKey
     }
@@ -226,14 +298,17 @@ public struct TaskSpec: Hashable, Sendable {
     }
 
     /// The approximate memory that `cost` leaves out: the allocations for labels, optional fields and attempts.
-    var memoryOverhead: Int { Limits.executionStateBytes + 80 * metadata.count + (optionalFields.isEmpty ? 0 : 320) }
+    var memoryOverhead: Int {
+        Limits.executionStateBytes + 80 * metadata.count + (optionalFields.isEmpty && idempotency == nil ? 0 : 320)
+    }
 
-    /// The approximate size in bytes, wherever the payload is stored.
-    public var cost: Int {
-        payloadByteCount + type.utf8.count + queue.utf8.count + (orderingKey?.utf8.count ?? 0)
-            + (idempotency.map { $0.key.utf8.count + 32 } ?? 0) + (fairnessKey?.utf8.count ?? 0)
+    private func computeCost() -> Int {
+        let common =
+            payloadByteCount + type.utf8.count + queue.utf8.count + (idempotency.map { $0.key.utf8.count + 32 } ?? 0)
             + metadata.reduce(0) { $0 + $1.key.utf8.count + $1.value.utf8.count + 16 } + 24 * dependencies.parents.count
-            + (workflow?.cost ?? 0) + (callbackURL?.utf8.count ?? 0) + (submittedBy?.utf8.count ?? 0)
+        guard !optionalFields.isEmpty else { return common }
+        return common + (orderingKey?.utf8.count ?? 0) + (fairnessKey?.utf8.count ?? 0) + (workflow?.cost ?? 0)
+            + (callbackURL?.utf8.count ?? 0) + (submittedBy?.utf8.count ?? 0)
             + (optionalFields.readField { $0.relations.value?.cost } ?? 0) + unknownFields.count
             + (extendedFields?.cost ?? 0)
     }

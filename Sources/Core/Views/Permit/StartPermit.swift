@@ -87,7 +87,11 @@ public struct StartPermit: Sendable {
     public var expiresAt: Instant? {
         guard isMember, grants.count >= majority else { return nil }
         // Take the newest grants that form a majority. The permit expires with the oldest of those grants.
-        return grants.map(\.sentAt).indexSorted(by: >)[majority - 1] + Limits.permitLifetime
+        // There are few voters, and this runs in every turn, so it counts instead of sorting.
+        let renewals = grants.lazy.map(\.sentAt)
+        return renewals.filter { time in renewals.count { $0 >= time } >= majority }.max().map {
+            $0 + Limits.permitLifetime
+        }
     }
 
     public func isValid(at now: Instant) -> Bool { expiresAt.map { now < $0 } ?? false }

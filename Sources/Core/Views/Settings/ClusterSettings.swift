@@ -2,43 +2,96 @@ public import ApusPrimitives
 
 /// The cluster-wide settings, which change only through a new view. See `SettingsChange`.
 public struct ClusterSettings: Hashable, Sendable {
+    private struct Fields: Hashable, Sendable {
+        var copies: UInt8
+        var queues: [QueueSettings]
+        var subscriptions: [Subscription]
+        var schedules: [ScheduleSettings]
+        var types: [TypeSettings] = []
+        var apps: [AppSettings]
+        var tokens: [APITokenSettings] = []
+        var requiresTokens = false
+        var applied: [AppliedChange]
+        var requiresClusterKey = false
+        var featureLevel: UInt64 = 0
+        var idempotencyScopeChanges: [String: Timestamp] = [:]  // Bound: `Limits.configuredQueues`.
+    }
+
+    /// Always one element, which copies share. See `View.storage`.
+    private var storage: [Fields]
+
     /// The number of nodes that store each task, including the primary: 1...5.
-    public var copies: UInt8
+    public var copies: UInt8 {
+        get { storage[0].copies }
+        _modify { yield &storage[0].copies }
+    }
     /// The queues that have non-default settings, sorted by name. At most `Limits.configuredQueues`.
-    public var queues: [QueueSettings]
+    public var queues: [QueueSettings] {
+        get { storage[0].queues }
+        _modify { yield &storage[0].queues }
+    }
     /// The topic subscriptions, sorted by name. At most `Limits.subscriptions`.
-    public var subscriptions: [Subscription]
+    public var subscriptions: [Subscription] {
+        get { storage[0].subscriptions }
+        _modify { yield &storage[0].subscriptions }
+    }
     /// The schedules, sorted by name. At most `Limits.schedules`, with a total size of at most `Limits.schedulesBytes`.
-    public var schedules: [ScheduleSettings]
+    public var schedules: [ScheduleSettings] {
+        get { storage[0].schedules }
+        _modify { yield &storage[0].schedules }
+    }
     /// The task types that have non-default settings, sorted by name. At most `Limits.configuredTypes`.
-    public var types: [TypeSettings] = []
+    public var types: [TypeSettings] {
+        get { storage[0].types }
+        _modify { yield &storage[0].types }
+    }
     /// The app declarations, sorted by name. At most `Limits.apps`, with a total size of at most `Limits.appsBytes`.
-    public var apps: [AppSettings]
+    public var apps: [AppSettings] {
+        get { storage[0].apps }
+        _modify { yield &storage[0].apps }
+    }
     /// The API tokens, sorted by name. At most `Limits.tokens`, with a total size of at most `Limits.tokensBytes`.
-    public var tokens: [APITokenSettings] = []
+    public var tokens: [APITokenSettings] {
+        get { storage[0].tokens }
+        _modify { yield &storage[0].tokens }
+    }
     /// Whether HTTP requests need an API token. Applies only to nodes that are reachable from other machines.
-    public var requiresTokens = false
+    public var requiresTokens: Bool {
+        get { storage[0].requiresTokens }
+        _modify { yield &storage[0].requiresTokens }
+    }
     /// The most recent settings changes, newest last, at most `Limits.appliedChanges`. A node that requested a change
     /// finds the result here.
-    public var applied: [AppliedChange]
+    public var applied: [AppliedChange] {
+        get { storage[0].applied }
+        _modify { yield &storage[0].applied }
+    }
     /// Whether nodes accept only peers that have the cluster key.
-    public var requiresClusterKey = false
+    public var requiresClusterKey: Bool {
+        get { storage[0].requiresClusterKey }
+        _modify { yield &storage[0].requiresClusterKey }
+    }
     /// The cluster's feature level, which determines the kinds of entries and messages that nodes may write. The level
     /// never decreases.
-    public var featureLevel: UInt64 = 0
+    public var featureLevel: UInt64 {
+        get { storage[0].featureLevel }
+        _modify { yield &storage[0].featureLevel }
+    }
     /// When each queue's limits per key were last added or removed. See `IdempotencyScopes.swift`.
-    public var idempotencyScopeChanges: [String: Timestamp] = [:]  // Bound: `Limits.configuredQueues`.
+    public var idempotencyScopeChanges: [String: Timestamp] {
+        get { storage[0].idempotencyScopeChanges }
+        _modify { yield &storage[0].idempotencyScopeChanges }
+    }
 
     public init(
         copies: UInt8 = 2, queues: [QueueSettings] = [], subscriptions: [Subscription] = [],
         schedules: [ScheduleSettings] = [], apps: [AppSettings] = [], applied: [AppliedChange] = []
     ) {
-        self.copies = copies
-        self.queues = queues
-        self.subscriptions = subscriptions
-        self.schedules = schedules
-        self.apps = apps
-        self.applied = applied
+        storage = [
+            Fields(
+                copies: copies, queues: queues, subscriptions: subscriptions, schedules: schedules, apps: apps,
+                applied: applied)
+        ]
     }
 
     /// Returns a queue's settings, or the defaults if the queue has none.

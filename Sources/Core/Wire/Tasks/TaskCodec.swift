@@ -29,13 +29,15 @@ extension ByteWriter {
         writeField(9, value.metadata, unlessEqualTo: []) { $0.writeLabels($1) }
         writeField(10, value.fairnessKey) { $0.writeString($1) }
         writeField(11, value.dependencies, unlessEqualTo: .none) { $0.writeDependencies($1) }
-        writeField(12, value.workflow) { $0.writeWorkflowPart($1) }
+        if value.hasOptionalFields { writeField(12, value.workflow) { $0.writeWorkflowPart($1) } }
         writeField(13, value.idempotency) { $0.writeIdempotency($1) }
-        writeField(14, value.orderingKey) { $0.writeString($1) }
-        writeField(15, value.callbackURL) { $0.writeString($1) }
-        writeField(16, value.submittedBy) { $0.writeString($1) }
-        writeExtendedFields(of: value)
-        writeRaw(value.unknownFields)
+        if value.hasOptionalFields {
+            writeField(14, value.orderingKey) { $0.writeString($1) }
+            writeField(15, value.callbackURL) { $0.writeString($1) }
+            writeField(16, value.submittedBy) { $0.writeString($1) }
+            writeExtendedFields(of: value)
+            writeRaw(value.unknownFields)
+        }
         writeEndOfFields()
     }
 
@@ -152,6 +154,7 @@ extension ByteReader {
 
     public mutating func readTaskSpec() throws(WireError) -> TaskSpec {
         var spec = try readTaskSpecKeepingDuplicateParents()
+        guard spec.dependencies.parents.count > 1 else { return spec }
         var none: [ParentOutcome?] = []
         spec.dependencies.removeDuplicateParents(andTheirOutcomes: &none)
         return spec

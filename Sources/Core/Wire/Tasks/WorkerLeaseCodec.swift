@@ -56,6 +56,7 @@ extension ByteWriter {
         writeString(offer.type)
         writeString(offer.queue)
         writeString(offer.fairnessKey)
+        writeField(1, offer.isPrefetchable, unlessEqualTo: false) { $0.writeBool($1) }
         writeEndOfFields()
     }
 }
@@ -155,12 +156,15 @@ extension ByteReader {
 
     private mutating func readOffer() throws(WireError) -> Offer {
         let (id, priority, enqueuedAt) = (try readTaskID(), try readPriority(), try readInstant())
-        let offer = Offer(
+        var offer = Offer(
             id: id, type: try readString(upTo: Limits.nameBytes, "task type"),
             queue: try readString(upTo: Limits.nameBytes, "queue"),
             fairnessKey: try readString(upTo: Limits.fairnessKeyBytes, "fairness key"), priority: priority,
             enqueuedAt: enqueuedAt)
-        try skipFields()
+        try readFields { reader, number throws(WireError) in
+            if number == 1 { offer.isPrefetchable = try reader.readBool() }
+            return number == 1
+        }
         return offer
     }
 }

@@ -129,6 +129,11 @@ public enum DurableFile {
     /// and sets errno to ENOSPC, EDQUOT, or EOPNOTSUPP if the file system does not support reservations.
     package static func reserveSpace(bytes: Int, for descriptor: Int32) -> Int32 { apus_reserve(descriptor, bytes) }
 
+    /// Frees the disk space of a range, which then reads as zeros. Returns 0, or -1 with `errno` set.
+    package static func punchHole(at range: Range<Int>, in descriptor: Int32) -> Int32 {
+        apus_punch_hole(descriptor, range.lowerBound, range.count)
+    }
+
     package static func runSystemCallOrThrow(_ operationDescription: @autoclosure () -> String, _ body: () -> Int32)
         throws(SystemError)
     {

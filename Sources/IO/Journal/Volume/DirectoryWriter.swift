@@ -36,11 +36,27 @@ final class DirectoryWriter {
             try callRetryingIfInterrupted(describedAs: "rename \(path(of: fileName)) to \(path(of: new))") {
                 Glibc.rename(path(of: fileName), path(of: new))
             }
+        case .link(let fileName, let new):
+            try callRetryingIfInterrupted(describedAs: "link \(path(of: fileName)) to \(path(of: new))") {
+                Glibc.link(path(of: fileName), path(of: new))
+            }
         case .remove(let fileName):
             closeCachedDescriptor(of: fileName)
             try callRetryingIfInterrupted(describedAs: "remove \(path(of: fileName))") { unlink(path(of: fileName)) }
+        case .unlink(let fileName, let range): try remove(fileName, freeing: range)
         case .syncDirectory: try DurableFile.sync(directory: files.directory)
         }
+    }
+
+    /// Removes the name first, so that a crash does not leave a name for the erased range.
+    private func remove(_ fileName: String, freeing range: Range<Int>) throws(SystemError) {
+        let descriptor = open(path(of: fileName), O_WRONLY | O_CLOEXEC)
+        defer { if descriptor >= 0 { close(descriptor) } }
+        try perform(.remove(fileName))
+        var status = stat()
+        guard descriptor >= 0, fstat(descriptor, &status) == 0, status.st_nlink > 0 else { return }
+        // Dropped: the failure on a file system without holes, which frees the range with the file's last name.
+        _ = DurableFile.punchHole(at: range, in: descriptor)
     }
 
     private func createFile(named fileName: String, reserving byteCount: Int) throws(SystemError) {

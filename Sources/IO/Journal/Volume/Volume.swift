@@ -63,8 +63,12 @@ public enum FileOperation: Hashable, Sendable {
     /// Makes the file's content durable (fdatasync).
     case sync(String)
     case rename(String, to: String)
+    /// Gives the file a further name (a hard link). Fails with EEXIST if that name exists.
+    case link(String, as: String)
     case remove(String)
-    /// Makes file creations, renames and removals durable.
+    /// Removes a name like `remove`. If the file has other names, also erases the range and frees its disk space.
+    case unlink(String, freeing: Range<Int>)
+    /// Makes file creations, links, renames and removals durable.
     case syncDirectory
 }
 

@@ -49,7 +49,7 @@ extension Route {
         let segments = path.split(separator: "/").drop { $0 == "api" }
         if segments.starts(with: ["cluster", "key"]) { return .security }
         switch segments.first ?? "" {
-        case "tasks": return .tasks
+        case "results", "tasks": return .tasks
         case "dead-letters": return .deadLetters
         case "queues": return .queues
         case "schedules": return .schedules

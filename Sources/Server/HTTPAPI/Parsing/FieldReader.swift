@@ -42,6 +42,7 @@ struct FieldReader {
         init(of names: [String], at pointer: String = "") {
             self.names = names
             self.pointer = pointer
+            seen.reserveCapacity(names.count)
         }
     }
 

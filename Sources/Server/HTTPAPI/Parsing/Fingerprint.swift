@@ -1,3 +1,4 @@
+import ApusPrimitives
 import ApusService
 import ApusTaskLedger
 
@@ -7,13 +8,19 @@ import ApusTaskLedger
 /// A task's digest covers the field values byte for byte as the client sent them. The digest excludes the idempotency
 /// key, and does not depend on the order of the fields or on which alias of a field name was used.
 enum Fingerprint {
-    static func digest(ofFields values: [(field: TaskField, range: Range<Int>)], in bytes: [UInt8]) -> BodyDigest {
+    private static let fields = TaskField.allCases.filter { $0 != .idempotencyKey }
+    private static let labels = fields.map { Array("\($0.names[0]):".utf8) }
+
+    /// - Parameter rangeOfValue: Returns where a field's value is in `bytes`, or nil if it is absent or null.
+    static func digest(ofFieldsIn bytes: [UInt8], rangeOfValue: (TaskField) -> Range<Int>?) -> BodyDigest {
         var text: [UInt8] = []
-        for field in TaskField.allCases where field != .idempotencyKey {
-            guard let range = values.first(where: { $0.field == field })?.range else { continue }
+        text.reserveCapacity(256 + (rangeOfValue(.payload)?.count ?? 0))
+        for (index, field) in fields.enumerated() {
+            guard let range = rangeOfValue(field) else { continue }
             let value = bytes[trimmingWhitespaceAndColons(from: range, in: bytes)]
-            if value.elementsEqual("null".utf8) { continue }
-            text += "\(field.names[0]):\(value.count):".utf8
+            text += labels[index]
+            text.appendDigits(of: UInt64(value.count))
+            text.append(UInt8(ascii: ":"))
             text += value
         }
         return digest(ofBytes: text)

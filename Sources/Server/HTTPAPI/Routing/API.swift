@@ -24,6 +24,8 @@ struct API: Sendable {
     var events: LoopBound<EventHub>?
     /// The executor of the node's event loop. Nil if the API is used in process, without a server.
     var loopExecutor: (any TaskExecutor)?
+    /// The executor for work that would stall the event loop. Nil if the API is used in process, without a server.
+    var poolExecutor: (any TaskExecutor)?
     /// The token authenticator. Nil for in-process callers, which have full access.
     var authenticator: TokenAuthenticator?
     /// The authenticated caller of the current request. Nil if the request has no token and needs none.

@@ -5,7 +5,7 @@ extension Route {
     private static let groups: [[Route]] = [
         [
             TaskSubmissionRoutes.submit, TaskQueryRoutes.list, TaskQueryRoutes.cancelMatching,
-            TaskSubmissionRoutes.submitBatch, TaskQueryRoutes.get, TaskQueryRoutes.cancel,
+            TaskSubmissionRoutes.submitBatch, TaskQueryRoutes.get, TaskQueryRoutes.cancel, ResultRoutes.list,
         ],
         TaskChangeAndDiagnosisRoutes.all,
         ExternalCompletionAndSignalRoutes.all,

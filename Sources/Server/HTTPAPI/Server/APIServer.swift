@@ -7,9 +7,6 @@ public import Logging
 
 /// A node's HTTP API server, which runs on the node's event loop.
 public struct APIServer: Sendable {
-    /// The largest request body that is parsed directly on the event loop. A larger body would stall the loop.
-    private static let inlineBodyBytes = 16 << 10
-
     private let address: Address
     private let server: HTTPServer
     private let logger: Logger
@@ -36,6 +33,7 @@ public struct APIServer: Sendable {
         api.keepAliveInterval = settings.keepAliveInterval
         api.isSecure = isSecure
         api.loopExecutor = scheduler.taskExecutor
+        api.poolExecutor = globalConcurrentExecutor
         if let sibling { api.requestMetrics = sibling.requestMetrics }
         requestMetrics = api.requestMetrics
         let events = EventHub(
@@ -47,11 +45,21 @@ public struct APIServer: Sendable {
         self.logger = logger
         server = HTTPServer(
             on: network, scheduler: scheduler, settings: settings,
-            // Small POST requests run on the event loop, because handling them costs less than switching to another
-            // thread and back. Other requests run on the thread pool, because their responses can be large.
-            runsInline: { $0.method == .post && $0.body.count <= Self.inlineBodyBytes },
+            runsInline: Self.runsInline,
             faultResponse: { Problem($0, settings: settings).response.withCacheAndCORSHeaders(for: .untrusted) },
             handler: { await responder.respond(to: $0) })
+    }
+
+    /// Returns whether a request runs on the event loop, because handling it costs less than switching to another thread
+    /// and back. That holds for small POST requests and for reading results. The responses to other requests can be large.
+    private static func runsInline(_ request: Request) -> Bool {
+        guard request.method == .get else {
+            return request.method == .post && request.body.count <= APILimits.inlineBodyBytes
+        }
+        let path = request.head.target.utf8.prefix { $0 != UInt8(ascii: "?") }
+        let tasks = "/api/tasks/".utf8
+        return path.elementsEqual("/api/results".utf8)
+            || path.starts(with: tasks) && TaskID(Substring(path.dropFirst(tasks.count))) != nil
     }
 
     /// Starts listening, and returns the bound address.
@@ -67,6 +75,11 @@ public struct APIServer: Sendable {
     /// Stops accepting connections, finishes the requests in progress, and closes the connections. Long polls return
     /// immediately with the current state.
     public func shutdown() async { await server.shutdown() }
+}
+
+extension APILimits {
+    /// The largest body that is parsed or encoded directly on the event loop. A larger body would stall the loop.
+    static let inlineBodyBytes = 16 << 10
 }
 
 /// Returns the system's current time, in milliseconds since the Unix epoch.

@@ -67,13 +67,7 @@ extension API {
         query.searchesPayloads =
             try parseParameter(named: "in", expectedFormat: "payload") { $0 == "payload" ? query.text != nil : nil }
             ?? false
-        query.ids =
-            try parseParameter(named: "ids", expectedFormat: "at most \(Limits.listedIDs) comma-separated task IDs") {
-                text -> [TaskID]? in
-                let parts = text.split(separator: ",", omittingEmptySubsequences: false)
-                let ids = parts.compactMap { TaskID($0) }
-                return ids.count == parts.count && ids.count <= Limits.listedIDs ? ids : nil
-            } ?? []
+        query.ids = try parseTaskIDs(parameters["ids"])
         let reasons = WaitReason.allCases.map(\.name).joined(separator: ", ")
         query.waiting = try parseParameter(named: "waiting", expectedFormat: "one of \(reasons)") {
             WaitReason(name: $0)

@@ -128,24 +128,28 @@ extension API {
     func handleGetTask(_ request: APIRequest) async throws -> Response {
         let id = try taskID(from: request)
         let query = try request.parseQuery(allowing: ["wait", "at"])
-        if restrictedToken != nil, let parent = try await redactedDocument(ofParentTask: id) {
-            return jsonResponse(parent)
+        if restrictedToken != nil, let parent = try await onPool({ try await redactedDocument(ofParentTask: id) }) {
+            return await onPool { jsonResponse(parent) }
         }
         if let time = query["at"] {
-            return try await handleGetTaskAtTime(id, at: time, isWaitParameterAbsent: query["wait"] == nil)
+            return try await onPool {
+                try await handleGetTaskAtTime(id, at: time, isWaitParameterAbsent: query["wait"] == nil)
+            }
         }
         let wait = try RequestedWait.parse(
             waitParameter: query["wait"], preferHeaders: request.headers[values: .prefer])
+        var headers: HTTPFields = [:]
+        wait?.addPreferenceAppliedHeader(to: &headers)
         switch await fetchTaskAllowingEarlyResponse(id, wait: wait, for: request) {
         case .found(let task):
-            var headers: HTTPFields = [:]
-            wait?.addPreferenceAppliedHeader(to: &headers)
-            let document = TaskDocument(task, callbackStatus: await callbackStatus(of: task)?.name)
-            return jsonResponse(document, headers: headers, reservingBytes: estimatedDocumentSize(of: task))
+            let (status, size) = (await callbackStatus(of: task), estimatedDocumentSize(of: task))
+            return await onPool(ifLarge: size) {
+                jsonResponse(TaskDocument(task, callbackStatus: status?.name), headers: headers, reservingBytes: size)
+            }
         case .archived(let document):
-            var headers: HTTPFields = [:]
-            wait?.addPreferenceAppliedHeader(to: &headers)
-            return try archivedDocumentResponse(document, taskID: id, headers: headers)
+            return try await onPool(ifLarge: document.count) {
+                try archivedDocumentResponse(document, taskID: id, headers: headers)
+            }
         case .unknown: throw taskNotFoundProblem(for: id)
         case .expired:
             throw Problem(
@@ -154,6 +158,14 @@ extension API {
                 id: id)
         case .unavailable(let reason): throw Problem.unavailable(reason)
         }
+    }
+
+    /// Leaves the event loop for an operation on that many bytes, if they could stall it.
+    func onPool<Value: Sendable>(ifLarge byteCount: Int = .max, _ operation: () async throws -> Value) async rethrows
+        -> Value
+    {
+        guard byteCount > APILimits.inlineBodyBytes, let poolExecutor else { return try await operation() }
+        return try await withTaskExecutorPreference(poolExecutor) { try await operation() }
     }
 
     /// Returns the status of the task that delivers this task's webhook. Nil if there is no such task or it cannot be
@@ -196,7 +208,7 @@ extension API {
         let hasCapacity = { @Sendable [client = request.client] bytes in await client.tryReserveResponseBytes(2 * bytes)
         }
         guard let wait else { return await service.tasks.task(id, wait: nil, hasCapacityForBytes: hasCapacity) }
-        let lookup = await runUntilClientDisconnects(request.client) { [service] in
+        let lookup = await runUntilClientDisconnects(request.client, on: loopExecutor) { [service] in
             await service.tasks.task(id, wait: wait.duration, hasCapacityForBytes: hasCapacity)
         }
         return authorizationProblem(for: .task).map { .unavailable($0.document.detail) } ?? lookup

@@ -12,7 +12,7 @@ extension Schemas {
         "Accepted": accepted, "Submitted": ["anyOf": [reference(toSchema: "Accepted"), reference(toSchema: "Task")]],
         "BatchResult": batchResult, "Task": task, "TaskSummary": taskSummary, "TaskList": taskList, "Change": change,
         "Events": TaskEventsDocument.objectSchema, "Why": TaskExplanationDocument.objectSchema,
-        "Cancelled": CancelledDocument.objectSchema,
+        "Cancelled": CancelledDocument.objectSchema, "Results": results,
     ]
 
     /// Returns the schema of a submission, limited to the fields that `context` allows. A nil context means a

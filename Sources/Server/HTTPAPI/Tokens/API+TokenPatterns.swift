@@ -129,9 +129,13 @@ extension API {
     /// Returns whether the caller's token may access the task. Nil if no node has the task, so that there is nothing to
     /// protect.
     private func isTaskAllowedByToken(_ id: TaskID) async throws(Problem) -> Bool? {
+        restrictedToken == nil ? true : try isAllowedByToken(await service.tasks.task(id, wait: nil))
+    }
+
+    func isAllowedByToken(_ lookup: TaskLookup) throws(Problem) -> Bool? {
         guard let token = restrictedToken else { return true }
         let target: (queue: String, type: String)
-        switch await service.tasks.task(id, wait: nil) {
+        switch lookup {
         case .found(let task): target = (task.spec.queue, task.spec.type)
         case .archived(let document):
             // Dropped: the decoding error. The record is a workflow or is corrupt, so denying access is correct.

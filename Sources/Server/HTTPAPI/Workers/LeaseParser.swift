@@ -281,11 +281,11 @@ struct LeaseParser {
             }
             outcome = isStarted ? .interrupted : .unstarted
         }
-        let outcomeFields = members.seen.filter { $0 != "lease" && $0 != "started" }
-        if outcomeFields.count != 1 {
+        let outcomeCount = members.seen.count { $0 != "lease" && $0 != "started" }
+        if outcomeCount != 1 {
             reader.reportError(
                 at: jsonPointer,
-                "must have exactly one of \"result\", \"error\", \"wait\" or \"release\", got \(outcomeFields.count)")
+                "must have exactly one of \"result\", \"error\", \"wait\" or \"release\", got \(outcomeCount)")
         }
         guard let lease, let outcome else { return nil }
         return (lease, outcome)

@@ -33,6 +33,7 @@ final class RegistryTieBreaker {
             guard isFresh || !isRegistryConnected else { return }
             isRegistryConnected = true
             handle(.connected(isFresh: isFresh))
+        case .shardDisconnected: break
         case .emptied:
             isRegistryConnected = true
             handle(.connected(isFresh: true))

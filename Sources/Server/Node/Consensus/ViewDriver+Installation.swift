@@ -1,6 +1,7 @@
 import ApusEventLoop
 import ApusPrimitives
 import ApusViews
+import ApusWire
 
 /// Installs views in the node's components, and rejoins the cluster when a view removes this node.
 extension ViewDriver {
@@ -18,6 +19,9 @@ extension ViewDriver {
         if view.member(node.identity) != nil { hasBeenMember = true }
         if let known = previous ?? node.replicas.onLoop({ $0.view }) {
             logDiscardedSettings(of: known, replacedBy: view)
+            if known.settings.featureLevel < Limits.featureLevel, view.settings.featureLevel >= Limits.featureLevel {
+                node.logger.info("the cluster now uses this release's data formats, and cannot be rolled back")
+            }
         }
         planning = PlanningState(salt: random.next())
         node.logger.info(

@@ -274,12 +274,15 @@ actor ViewDriver: NodeActor {
 
     func bootstrapCluster(_ cluster: ClusterID) {
         var settings = ClusterSettings(copies: node.configuration.copies)
-        settings.featureLevel = node.configuration.initialFeatureLevel
+        settings.featureLevel = node.configuration.initialFeatureLevel ?? Limits.baseFeatureLevel
         settings.requiresClusterKey = node.configuration.keys != nil
         settings.requiresTokens = settings.requiresClusterKey
         // The journal holds ledgers only if an operator has reset the file `view`.
         let stored = node.replicas.onLoop { $0.copies }.indexSorted {
             ($1.state.keys.cost, $0.id) < ($0.state.keys.cost, $1.id)
+        }
+        if stored.isEmpty, node.configuration.initialFeatureLevel == nil {
+            node.queue.onLoop { $0.rollbackPeriod.recordNewCluster() }
         }
         handle(.found(cluster, settings, storedLedgers: stored.map { ($0.id, $0.highestTerm) }))
     }

@@ -40,7 +40,7 @@ extension OwnedQueue {
             let decisions = try owner.submit(
                 request.specs, ids: request.ids, isResend: request.isResend, homeLedger: request.home,
                 requestID: number, statuses: statuses, at: node.now)
-            workers.notifier.quickWorkers.recordSubmission(of: request.specs, on: self)
+            recordSubmission(of: request.specs)
             placement.whenReplicated(requestNumber: number, in: request.home, on: self) { isCommitted in
                 reply(isCommitted ? .decided(decisions, holders: self.owner.replicaNodes(of: request.home)) : nil)
             }

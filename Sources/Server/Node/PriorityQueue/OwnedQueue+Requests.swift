@@ -38,13 +38,14 @@ extension OwnedQueue {
                 let made = try owner.reserveCapacityAndIDs(
                     for: specs, microsecondsSinceEpoch: node.scheduler.microsecondsSince1970)
                 batches.enqueueBatch(specs, ids: ids ?? made, ledger: owner.home, completion: completion)
+                recordSubmission(of: specs)
                 return scheduleTurn()
             }
             let request = commits.nextRequestNumber()
             let ids = try owner.submit(
                 specs, ids: ids, requestID: request, at: node.now,
                 microsecondsSinceEpoch: node.scheduler.microsecondsSince1970)
-            workers.notifier.quickWorkers.recordSubmission(of: specs, on: self)
+            recordSubmission(of: specs)
             placement.whenReplicated(requestNumber: request, in: owner.home, on: self) { isCommitted in
                 completion(isCommitted ? .success(self.makeReceipts(for: ids)) : .failure(.unconfirmed(ids)))
             }
@@ -52,6 +53,11 @@ extension OwnedQueue {
         } catch {
             completion(.failure(error))
         }
+    }
+
+    func recordSubmission(of specs: [TaskSpec]) {
+        workers.notifier.quickWorkers.recordSubmission(of: specs, on: self)
+        rollbackPeriod.recordSubmission()
     }
 
     /// Logs that tasks are being rejected because the disk is too slow. Clients see only a retryable capacity error, so
@@ -121,7 +127,7 @@ extension OwnedQueue {
     // MARK: Workers
 
     func hasReadyTask(for interest: OfferInterest) -> Bool {
-        owner.readyCount > 0 && owner.nextReadyType(among: interest.types, inQueues: interest.queues) != nil
+        owner.readyCount > 0 && owner.hasReadyTask(among: interest.types, inQueues: interest.queues)
     }
 
     /// See `QuickWorkers.awaitAccumulatedTasks`.

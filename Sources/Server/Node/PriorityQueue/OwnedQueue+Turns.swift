@@ -120,7 +120,7 @@ extension OwnedQueue {
         }
         owner.applyCommittedActions(into: &effects)
         for ledger in node.history.onLoop({ $0.ledgersWithUncommittedEntries }) {
-            guard let committed = owner.ledgerCopy(of: ledger)?.committed else { continue }
+            guard let committed = owner.committedSequence(of: ledger) else { continue }
             node.history.onLoop { $0.applyCommittedEntries(of: ledger, upTo: committed) }
         }
     }

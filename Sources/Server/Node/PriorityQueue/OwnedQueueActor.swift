@@ -52,6 +52,7 @@ actor OwnedQueue: NodeActor {
     let rebalancer: Rebalancer
     let mover: LedgerMover
     let pinnedShards: PinnedShardMonitor
+    let rollbackPeriod: RollbackPeriod
     let fullReplicas: FullReplicaReplacer
     let disk: DiskMonitor
     let linkProber: LinkProber
@@ -85,6 +86,7 @@ actor OwnedQueue: NodeActor {
         rebalancer = Rebalancer(node)
         mover = LedgerMover(node)
         pinnedShards = PinnedShardMonitor(node)
+        rollbackPeriod = RollbackPeriod(node)
         fullReplicas = FullReplicaReplacer(node)
         disk = DiskMonitor(node)
         linkProber = LinkProber(node)

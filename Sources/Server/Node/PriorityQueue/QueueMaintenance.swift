@@ -31,6 +31,7 @@ final class QueueMaintenance {
         queue.mover.startSuccessionIfDue(on: queue)
         queue.mover.advance(on: queue)
         queue.pinnedShards.check(on: queue)
+        queue.rollbackPeriod.raiseLevelIfOver()
         queue.fullReplicas.check(on: queue)
         queue.rebalancer.startRoundIfDue(on: queue)
         if let view = queue.view {

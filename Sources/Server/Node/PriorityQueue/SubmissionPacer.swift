@@ -5,12 +5,12 @@ import DequeModule
 /// Delays batches while they would starve the workers of a busy node.
 ///
 /// A producer sends a thousand tasks in one request, and a worker needs several turns of the event loop for a few dozen.
-/// Served in turn, producers would therefore get nearly all of the node's time. Instead, each admitted task adds to a
-/// *debt*, and the next batch waits until that is paid:
+/// Served in turn, producers would therefore get nearly all of the node's time. Instead, a batch waits until one of these
+/// holds for the previous batch:
 ///
-/// - A leased task pays for `Limits.submissionsPerLease` submitted ones, which cost the node about half as much.
-/// - Time pays at `Limits.minimumSubmissionRate`.
-/// - The debt is cancelled as soon as the node is not busy, or no worker is leasing tasks.
+/// - Workers have leased as many tasks as it had, so that the backlog has not grown.
+/// - It has had its time at `Limits.minimumSubmissionRate`.
+/// - The node is not overloaded, or no worker is leasing tasks.
 ///
 /// Later responses then slow the producers down, without an error that they would have to handle. No batch waits
 /// longer than `Limits.maximumPacingDelay`, which is far below the clients' timeouts.
@@ -22,8 +22,9 @@ struct SubmissionPacer {
     }
 
     private var waiting: Deque<Batch> = []  // Bound: one entry per HTTP connection.
-    private var debt = 0.0
-    private var paidAt = Instant.zero
+    /// The leases that the next batch waits for, and until when at most.
+    private var awaitedLeases = 0
+    private var nextBatchAt = Instant.zero
     private var lastLeaseAt: Instant?
 
     var hasWaitingBatches: Bool { !waiting.isEmpty }
@@ -33,18 +34,17 @@ struct SubmissionPacer {
     }
 
     mutating func recordLeases(_ count: Int, at now: Instant) {
-        debt = max(0, debt - Double(count * Limits.submissionsPerLease))
+        awaitedLeases = max(0, awaitedLeases - count)
         lastLeaseAt = now
     }
 
-    mutating func admitDueBatches(isBusy: Bool, at now: Instant) {
-        debt = max(0, debt - (now - paidAt) / .seconds(1) * Limits.minimumSubmissionRate)
-        paidAt = now
-        let isContended = isBusy && lastLeaseAt.map { now - $0 < Limits.workerActivityWindow } == true
-        if !isContended { debt = 0 }
-        while let batch = waiting.first, debt == 0 || batch.deadline <= now {
+    mutating func admitDueBatches(isOverloaded: Bool, at now: Instant) {
+        let isContended = isOverloaded && lastLeaseAt.map { now - $0 < Limits.workerActivityWindow } == true
+        if !isContended { awaitedLeases = 0 }
+        while let batch = waiting.first, awaitedLeases == 0 || min(nextBatchAt, batch.deadline) <= now {
             waiting.removeFirst()
-            debt = Double(batch.count)
+            awaitedLeases = batch.count
+            nextBatchAt = now + .seconds(1) * batch.count / Limits.minimumSubmissionRate
             batch.admit()
         }
     }
@@ -68,7 +68,7 @@ extension OwnedQueue {
     }
 
     private func admitDueBatches() {
-        pacer.admitDueBatches(isBusy: node.isBusy, at: node.now)
+        pacer.admitDueBatches(isOverloaded: node.isBusy && owner.readyCount >= Limits.pacedBacklog, at: node.now)
         guard pacer.hasWaitingBatches else { return }
         pacingAlarm.set(for: node.now + Limits.pacingInterval, after: Limits.pacingInterval) { [self] in
             admitDueBatches()
@@ -86,9 +86,10 @@ extension Limits {
     static let busyLoad = 0.4
     /// Smaller submissions are never delayed, because each of their requests costs about as much as a worker's.
     static let pacedBatchTasks = 16
-    static let submissionsPerLease = 2
+    /// With fewer ready tasks, batches are not delayed, because workers could run out of tasks before the next one commits.
+    static let pacedBacklog = 1000
     /// The number of tasks per second that a node admits in batches, however slow its workers are.
-    static let minimumSubmissionRate = 1000.0
+    static let minimumSubmissionRate = 1000
     static let maximumPacingDelay = Duration.seconds(2)
     /// How long after a lease workers count as active. It must exceed the time between the leases of a starved worker.
     static let workerActivityWindow = Duration.seconds(1)

@@ -15,7 +15,6 @@ final class OutcomeWriter {
     var cluster: ClusterID?
     private var isStopped = false
     private var isBatching = false
-    private var lastPrefix: (cluster: ClusterID, bytes: [UInt8])?
     private var waiting: OutcomeQueue
     /// The number of writes in flight, and the total size of their payloads.
     private var inFlight = (count: 0, payloadBytes: 0)
@@ -67,11 +66,11 @@ final class OutcomeWriter {
         while writesInFlight < Limits.registryWrites, inFlight.payloadBytes < Limits.registryPayloadBytes,
             let id = waiting.popFirst()
         {
-            guard areWorkflowStepsIndexed(for: id) else {
+            guard let record = committedRecord(of: id) else { continue }
+            guard record.spec.kind != .workflow || areWorkflowStepsIndexed(for: id) else {
                 incompleteWorkflows.append(id)
                 continue
             }
-            guard let record = committedRecord(of: id) else { continue }
             countWrite(payloadBytes: record.spec.payloadByteCount, sign: 1)
             writeOutcome(of: record, clusterID: cluster)
         }
@@ -92,18 +91,15 @@ final class OutcomeWriter {
             }
             node.queue.onLoop { $0.loadPayload(of: record, write) }
         } else if record.detachedResult == nil {
-            writeOutcome(of: record, result: record.result, clusterID: cluster)
+            writeOutcome(of: record, largeResult: nil, clusterID: cluster)
         } else {
             fetchLargeResultAndWriteOutcome(of: record)
         }
     }
 
     /// Returns whether this node has indexed the steps of workflow `id`. Indexing takes a while after a failover.
-    /// Returns true if the task is not a workflow.
     private func areWorkflowStepsIndexed(for id: TaskID) -> Bool {
-        node.queue.onLoop { queue in
-            queue.owner.task(id)?.spec.kind != .workflow || queue.owner.workflowRecords(forRoot: id) != nil
-        }
+        node.queue.onLoop { $0.owner.workflowRecords(forRoot: id) != nil }
     }
 
     /// Returns the task's record if the task has finished and its outcome is committed. Returns nil otherwise. The
@@ -130,11 +126,11 @@ final class OutcomeWriter {
     private func writeOutcome(of record: TaskRecord, withFetchedResult loaded: LoadedResult) {
         guard let cluster, !isStopped else { return countWrite(payloadBytes: record.spec.payloadByteCount, sign: -1) }
         switch loaded {
-        case .available(let result): writeOutcome(of: record, result: .inline(result), clusterID: cluster)
+        case .available(let result): writeOutcome(of: record, largeResult: result, clusterID: cluster)
         case .lost:
             node.logger.error(
                 "a result is lost, because every disk that stored it is gone", metadata: ["task": "\(record.id)"])
-            writeOutcome(of: record, result: nil, clusterID: cluster)
+            writeOutcome(of: record, largeResult: nil, clusterID: cluster)
         case .unreachable:
             countWrite(payloadBytes: record.spec.payloadByteCount, sign: -1)
             // Retry later, because the node that stores the result may come back.
@@ -142,18 +138,20 @@ final class OutcomeWriter {
         }
     }
 
-    private func writeOutcome(of record: TaskRecord, result: TaskResult?, clusterID cluster: ClusterID) {
+    private func writeOutcome(of record: TaskRecord, largeResult: [UInt8]?, clusterID cluster: ClusterID) {
         let (id, token, payloadBytes) = (record.id, record.resultToken, record.spec.payloadByteCount)
         // The result's TTL counts from the time when the task finished, so subtract the time that has passed since
         // then. A late write, or a write that is repeated after a failover, then does not extend the TTL.
         let now = node.queue.onLoop { $0.maintenance.wallClock }
         let age = max(0, record.finishedAt.map { (now - $0).milliseconds } ?? 0)
-        let stored = StoredResult(
-            id: id, token: token, document: encodeTaskDocument(for: record, result: result, clusterID: cluster),
-            ttl: .milliseconds(max(1, Int64(clamping: record.spec.resultTTL) - age)))
+        let ttl = Duration.milliseconds(max(1, Int64(clamping: record.spec.resultTTL) - age))
+        let isCompact = node.usesCurrentFormats
+        let document = encodeDocument(of: record, largeResult: largeResult, in: cluster, isCompact: isCompact)
+        let stored = StoredResult(id: id, token: token, document: document, ttl: ttl, isForPreviousRelease: !isCompact)
+        let storedBytes = document.count + (isCompact ? Limits.registryOverhead : Limits.previousRegistryOverhead)
         node.registry.writeResult(stored) { [self] outcome in
             if case .success(.written) = outcome {
-                memoryEstimate.recordWrite(byteCount: stored.document.count, ttl: stored.ttl, at: node.now)
+                memoryEstimate.recordWrite(byteCount: storedBytes, ttl: ttl, at: node.now)
             }
             countWrite(payloadBytes: payloadBytes, sign: -1)
             finishOrRequeueWrite(of: id, token: token, result: outcome)
@@ -185,46 +183,19 @@ final class OutcomeWriter {
         node.queue.onLoop { $0.markOutcomesStoredInRegistry(outcomes) }
     }
 
-    /// Returns the document that `GET /api/tasks/{id}` would return, with the cluster ID as its first field.
-    private func encodeTaskDocument(for record: TaskRecord, result: TaskResult?, clusterID cluster: ClusterID)
+    private func encodeDocument(of record: TaskRecord, largeResult: [UInt8]?, in cluster: ClusterID, isCompact: Bool)
         -> [UInt8]
     {
-        let view = node.view
-        var snapshot = TaskSnapshot(record, owner: node.name, in: view, at: node.now, timestamp: node.timestamp)
-        // The document outlives a purge or an eviction, which must delete the logs.
-        snapshot.failure?.logs = []
-        // A document in the registry never refers to a result file. It either contains the result or marks it as lost.
-        if let bytes = result?.inline {
-            snapshot.result = bytes
-            snapshot.detached = nil
-        } else {
-            snapshot.markResultLost()
-        }
-        guard record.spec.kind == .workflow,
-            let workflow = node.queue.onLoop({ $0.snapshot(ofWorkflow: record.id) })
+        guard record.spec.kind == .workflow, let workflow = node.queue.onLoop({ $0.snapshot(ofWorkflow: record.id) })
         else {
-            let size = 1024 + record.cost + (result?.byteCount ?? 0)
-            var complete = JSONWriter.encodedBytes(of: TaskDocument(snapshot), reserving: size)
-            complete.replaceSubrange(..<1, with: jsonPrefix(withClusterID: cluster))
-            guard complete.count > Limits.registryDocumentBytes else { return complete }
-            // The document exceeds the registry's size limit, so omit the payload and keep the result. This can happen
-            // because earlier releases accepted payloads so large that no result fits beside them.
-            snapshot.spec.payload = Array("null".utf8)
-            return jsonPrefix(withClusterID: cluster) + JSONWriter.encodedBytes(of: TaskDocument(snapshot)).dropFirst()
+            let outcome = CompactOutcome(
+                record, largeResult: largeResult, cluster: cluster, owner: node.name, view: node.view)
+            return isCompact ? outcome.encoded : outcome.jsonDocument
         }
         let document = WorkflowDocument(workflow)
-        let complete =
-            jsonPrefix(withClusterID: cluster) + JSONWriter.encodedBytes(of: document, reserving: 4096).dropFirst()
+        let complete = CompactOutcome.json(of: document, in: cluster, reserving: 4096)
         return complete.count > Limits.registryDocumentBytes
-            ? jsonPrefix(withClusterID: cluster) + JSONWriter.encodedBytes(of: document.withoutEdges).dropFirst()
-            : complete
-    }
-
-    private func jsonPrefix(withClusterID cluster: ClusterID) -> [UInt8] {
-        if let lastPrefix, lastPrefix.cluster == cluster { return lastPrefix.bytes }
-        let bytes = Array("{\"cluster\":\"\(cluster)\",".utf8)
-        lastPrefix = (cluster, bytes)
-        return bytes
+            ? CompactOutcome.json(of: document.withoutEdges, in: cluster, reserving: 4096) : complete
     }
 }
 

@@ -94,6 +94,9 @@ actor RegistryActor: NodeActor {
             if let cluster { storeOrVerifyClusterID(cluster) }
             registerNode()
             node.queue.onLoop { $0.rewriteOutcomesToRegistry() }
+        case .shardDisconnected:
+            node.logger.warning("disconnected from a Redis shard; rewriting the results that this node still holds")
+            node.queue.onLoop { $0.rewriteOutcomesToRegistry() }
         case .disconnected(let error):
             outage = "\(error)"
             node.logger.warning("disconnected from Redis", metadata: ["reason": "\(error)"])
@@ -214,9 +217,10 @@ actor RegistryActor: NodeActor {
     func readTaskDocument(_ id: TaskID) async -> Result<[UInt8]?, RegistryError> {
         guard node.registry.storesResults else { return .success(nil) }
         guard node.registry.isConnected else { return .failure(.unavailable("not connected to Redis")) }
-        return await withCheckedContinuation { continuation in
+        let stored = await withCheckedContinuation { continuation in
             node.registry.readResult(id) { continuation.resume(returning: $0) }
         }
+        return stored.map { $0.map(CompactOutcome.jsonDocument) }
     }
 }
 

@@ -9,7 +9,7 @@ struct RegistryMemoryEstimate: Sendable {
 
     mutating func recordWrite(byteCount: Int, ttl: Duration, at now: Instant) {
         if recent == nil { recent = SlidingWindow(start: now, empty: 0) }
-        recent?.updateCurrentBucket(at: now) { $0 += Double(byteCount + Limits.registryOverhead) * ttl.secondsValue }
+        recent?.updateCurrentBucket(at: now) { $0 += Double(byteCount) * ttl.secondsValue }
     }
 
     func estimatedBytes(at now: Instant) -> Double {
@@ -19,7 +19,9 @@ struct RegistryMemoryEstimate: Sendable {
 }
 
 extension Limits {
-    /// The memory, in bytes, that Redis needs per task outcome in addition to the outcome's JSON document. It covers
-    /// two Redis keys, a fencing token and the keys' expiry times.
-    static let registryOverhead = 500
+    /// The memory, in bytes, that Redis needs per task outcome in addition to the outcome's document. It covers
+    /// the key, the fencing token and the expiry time.
+    static let registryOverhead = 200
+    /// The same in the previous release's format, which has two keys.
+    static let previousRegistryOverhead = 500
 }

@@ -178,18 +178,22 @@ actor Replicas: NodeActor {
         // copy the whole ledger.
         var records: [JournalRecord] = []
         defer { writeToJournal(records) }
-        if replicas[id] == nil {
+        if !replicas.keys.contains(id) {
             replicas[id] = Replica(id: id)
             if let ledger = view?.ledger(id) { replicas[id]?.sealTerms(below: ledger.term, into: &records) }
         }
         requestCounts[id, default: 0] += 1
-        let response = applyRequest(&replicas[id, default: Replica(id: id)], &records)
-        for record in records { node.history.bufferUntilCommitted(record) { replicas[id]?.copy.state[$0] } }
-        let committed = replicas[id]?.copy.committed ?? 0
-        node.history.onLoop { $0.applyCommittedEntries(of: id, upTo: committed) }
-        if replicas[id]?.hasSuperseded == true {
-            node.platform.discard(DeferredRelease(replicas[id]?.takeSupersededCopy()))
+        var committed: UInt64 = 0
+        func apply(to replica: inout Replica) -> ReplicaReply {
+            let response = applyRequest(&replica, &records)
+            let tasks = replica.copy.state.tasks
+            for record in records { node.history.bufferUntilCommitted(record) { tasks[$0] } }
+            if replica.hasSuperseded { node.platform.discard(DeferredRelease(replica.takeSupersededCopy())) }
+            committed = replica.copy.committed
+            return response
         }
+        let response = apply(to: &replicas[id, default: Replica(id: id)])
+        node.history.onLoop { $0.applyCommittedEntries(of: id, upTo: committed) }
         return response
     }
 

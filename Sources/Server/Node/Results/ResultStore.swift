@@ -8,15 +8,14 @@ import DequeModule
 
 /// Stores task results that are too large for a ledger. Each result is a file in this node's data directory.
 ///
-/// A file gets its final name once it is durable, and unfinished files are deleted at the next start. Nodes never send
-/// requests to delete a result. Instead, the store periodically queries the owners of the tasks, and deletes each
-/// result that its owner no longer needs or that no owner knows. A lost message therefore only wastes disk space for a
-/// while. The same is true if a node dies after storing a result but before reporting it to the owner.
+/// Nodes never send requests to delete a result. Instead, the store periodically queries the owners of the tasks, and
+/// deletes each result that its owner no longer needs or that no owner knows. A lost message therefore only wastes disk
+/// space for a while. The same is true if a node dies after storing a result but before reporting it to the owner.
 actor ResultStore: NodeActor {
     nonisolated let node: NodeContext
 
     private struct StoredEntry {
-        var byteCount: Int
+        var file: ResultFile
         /// When this node next checks with the task's owner whether the result is still needed.
         var nextCheck: Instant
         /// The start of the result's retention period: the time when this node last received the result, or the process
@@ -34,10 +33,12 @@ actor ResultStore: NodeActor {
 
     /// Bound: at most `Limits.storedResults` entries.
     private var stored: [ResultID: StoredEntry] = [:] { didSet { capacity.count = stored.count } }
-    private var incoming: [ResultID: Incoming] = [:]  // Bound: at most `Limits.incomingResults` entries.
+    private var incoming: [ResultID: Incoming] = [:]  // Bound: `Limits.incomingResultBytes` in total.
     /// The disk usage of results, including writes in progress.
     private(set) var capacity = ResultCapacity()
-    private var lastPart: UInt64 = 0
+    private let writer: ResultFileWriter
+    /// Further names of stored results, which a crash has left behind.
+    private var duplicates: [ResultFile] = []  // Bound: one entry per file.
     private var loads = 0
     private var waiting: Deque<UnsafeContinuation<Void, Never>> = []
     private var timer: (any ScheduledAction)?
@@ -52,10 +53,14 @@ actor ResultStore: NodeActor {
     init(_ node: NodeContext, files: [String]) {
         self.node = node
         let now = node.now
-        for name in files {
-            guard let (id, count) = ResultFile.parse(fileName: name) else { continue }
-            stored[id] = StoredEntry(byteCount: count, nextCheck: now + Limits.resultCheckInterval, since: now)
-            capacity.bytes += count
+        writer = ResultFileWriter(node)
+        for file in files.compactMap(ResultFile.init(name:)) {
+            let entry = StoredEntry(file: file, nextCheck: now + Limits.resultCheckInterval, since: now)
+            if let other = stored.updateValue(entry, forKey: file.id) {
+                duplicates.append(other.file)
+            } else {
+                capacity.bytes += file.byteCount
+            }
         }
         // Property observers do not run in an initializer.
         capacity.count = stored.count
@@ -66,7 +71,10 @@ actor ResultStore: NodeActor {
         TableStats("large_results", entries: stored.count, limit: Limits.storedResults)
     }
 
-    func start() { runMaintenance() }
+    func start() {
+        for file in exchange(&duplicates, with: []) { writer.delete(file) }
+        runMaintenance()
+    }
 
     func stop() {
         isStopped = true
@@ -85,7 +93,8 @@ actor ResultStore: NodeActor {
         let count = Int(request.byteCount)
         var partial = incoming.removeValue(forKey: request.id)
         if request.offset == 0 {
-            guard incoming.count < Limits.incomingResults, capacity.hasSpace(forBytes: count) else {
+            let incomingBytes = incoming.values.reduce(count) { $0 + $1.byteCount }
+            guard incomingBytes <= Limits.incomingResultBytes, capacity.hasSpace(forBytes: count) else {
                 return reply(false)
             }
             partial = Incoming(byteCount: count, at: node.now)
@@ -108,37 +117,21 @@ actor ResultStore: NodeActor {
         guard !isStopped, scrubsInProgress[id] == nil, capacity.hasSpace(forBytes: bytes.count) else {
             return completion(false)
         }
-        lastPart += 1
-        let part = ResultFile.partialFileName(sequenceNumber: lastPart)
         capacity.bytes += bytes.count
-        var operations: [FileOperation] = [.create(part, reserving: bytes.count), .append(part, bytes)]
-        if node.configuration.sync != .never { operations.append(.sync(part)) }
-        operations += [.rename(part, to: ResultFile.fileName(for: id, byteCount: bytes.count)), .syncDirectory]
-        node.platform.results.perform(operations) { [self] result in
-            finishStoringResult(
-                id, byteCount: bytes.count, partialFileName: part, writeResult: result, completion: completion)
-        }
-    }
-
-    private func finishStoringResult(
-        _ id: ResultID, byteCount count: Int, partialFileName part: String,
-        writeResult result: Result<Void, FileFailure>,
-        completion: (Bool) -> Void
-    ) {
-        switch result {
-        case .success where stored[id] == nil:
-            stored[id] = StoredEntry(
-                byteCount: count, nextCheck: node.now + Limits.resultCheckInterval, since: node.now)
-            completion(true)
-        case .success:
-            capacity.bytes -= count
-            renewRetention(of: id)
-            completion(true)
-        case .failure(let failure):
-            capacity.bytes -= count
-            node.logger.warning("cannot store a result on this node", metadata: ["reason": "\(failure.error)"])
-            deleteFile(named: part)
-            completion(false)
+        writer.write(bytes, as: id) { [self, count = bytes.count] result in
+            switch result {
+            case .success(let file):
+                let entry = StoredEntry(file: file, nextCheck: node.now + Limits.resultCheckInterval, since: node.now)
+                if let earlier = stored.updateValue(entry, forKey: id)?.file {
+                    capacity.bytes -= earlier.byteCount
+                    if earlier != file { writer.delete(earlier) }
+                }
+                completion(true)
+            case .failure(let error):
+                capacity.bytes -= count
+                node.logger.warning("cannot store a result on this node", metadata: ["reason": "\(error)"])
+                completion(false)
+            }
         }
     }
 
@@ -153,18 +146,11 @@ actor ResultStore: NodeActor {
     private func deleteResults(_ ids: [ResultID]) {
         for id in ids {
             guard let gone = stored.removeValue(forKey: id) else { continue }
-            capacity.bytes -= gone.byteCount
+            capacity.bytes -= gone.file.byteCount
             node.logger.debug(
                 "deleting a result that this node no longer needs",
                 metadata: ["task": "\(id.task)", "token": "\(id.token)"])
-            deleteFile(named: ResultFile.fileName(for: id, byteCount: gone.byteCount))
-        }
-    }
-
-    private func deleteFile(named file: String) {
-        node.platform.results.perform([.remove(file)]) { [node] result in
-            _ = node.valueOrLogError(
-                result, at: .resultFile, effect: "the file \(file) stays on disk until this node restarts")
+            writer.delete(gone.file)
         }
     }
 
@@ -175,9 +161,9 @@ actor ResultStore: NodeActor {
     func readPart(
         of id: ResultID, fromOffset offset: Int, completion: @escaping (Result<[UInt8]?, SystemError>) -> Void
     ) {
-        guard let file = stored[id], offset < file.byteCount else { return completion(.success(nil)) }
+        guard let file = stored[id]?.file, offset < file.byteCount else { return completion(.success(nil)) }
         node.platform.results.readRange(
-            of: ResultFile.fileName(for: id, byteCount: file.byteCount), from: offset, count: Limits.resultPartBytes
+            of: file.name, from: file.offset + offset, count: min(file.byteCount - offset, Limits.resultPartBytes)
         ) { [node] result in
             if case .failure(let error) = result {
                 node.logger.error(
@@ -285,7 +271,7 @@ actor ResultStore: NodeActor {
 
     /// Verifies the size and checksum of the local replica of a result, and deletes the replica if it is corrupt.
     func verifyLocalReplica(_ request: ScrubResultRequest, completion: @escaping (CopyState) -> Void) {
-        guard let file = stored[request.id] else { return completion(.lost) }
+        guard let file = stored[request.id]?.file else { return completion(.lost) }
         guard file.byteCount == Int(request.byteCount) else {
             deleteCorruptReplica(of: request.id)
             return completion(.lost)
@@ -327,9 +313,8 @@ actor ResultStore: NodeActor {
 }
 
 extension Limits {
-    /// The maximum number of results that a node receives concurrently. Each result can be as large as
-    /// `Limits.resultBytes`.
-    static let incomingResults = 8
+    /// The maximum total size of the results that a node is receiving in parts.
+    static let incomingResultBytes = 8 * resultBytes
     /// How long a node waits for the next part of an incoming result before it discards the parts received so far.
     static let incomingResultTimeout = Duration.seconds(30)
     /// The maximum number of results that are loaded into memory concurrently.

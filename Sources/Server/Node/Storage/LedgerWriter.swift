@@ -116,7 +116,8 @@ actor LedgerWriter: NodeActor {
         switch record {
         case .entries(let id, let target, let entries, let committed):
             for part in entries.splitIntoBatches(within: .journal, byteSize: \.event.cost) {
-                encodeAndAppend(.entries(id, target, Array(part), committed: committed))
+                encodeAndAppend(
+                    .entries(id, target, part.count == entries.count ? entries : Array(part), committed: committed))
             }
         case .copyRecords(let id, let purpose, let records):
             for part in records.splitIntoBatches(within: .journal, byteSize: \.cost) {
@@ -142,7 +143,7 @@ actor LedgerWriter: NodeActor {
     /// from a journal with a gap.
     private func encodeAndAppend(_ record: JournalRecord) {
         guard !hasDroppedRecord else { return }
-        var writer = ByteWriter(now: journal.epoch)
+        var writer = ByteWriter(now: journal.epoch, reserving: 960)
         writer.writeJournalRecord(record)
         if node.configuration.verifiesEncoding { stopNodeUnlessDecodable(recordBytes: writer.bytes) }
         space.recordWrite(bytes: writer.bytes.count, isSnapshotPart: record.isSnapshotPart)

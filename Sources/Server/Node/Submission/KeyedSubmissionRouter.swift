@@ -18,7 +18,7 @@ struct KeyedSubmissionRouter: Sendable {
     let node: NodeContext
 
     /// One task or workflow that has a key. This is a class because submissions are copied while they are sorted into
-    /// batches, and copying a `TaskSpec` struct would retain each of its fields.
+    /// batches.
     private final class KeyedSubmission: Sendable {
         let position: Int
         /// The spec of the task, or of the workflow's root task.
@@ -52,7 +52,6 @@ struct KeyedSubmissionRouter: Sendable {
         /// The number of task IDs that the submission needs: one for a task, plus one per step for a workflow.
         var count: Int { (workflow?.steps.count ?? 0) + 1 }
         var cost: Int { (workflow?.cost ?? spec.cost) + 128 }
-        var specs: [TaskSpec] { sent.flatMap { workflow?.rootAndStepSpecs(ids: $0.ids) } ?? [spec] }
     }
 
     private enum BatchResponse: Sendable {
@@ -256,9 +255,17 @@ struct KeyedSubmissionRouter: Sendable {
 
     private func sendBatch(to home: LedgerAssignment, submissions items: [Item], in view: View) async -> BatchResponse {
         let name = home.primary.name
-        let request = KeyedRequest(
-            home: home.id, ids: items.flatMap { $0.sent?.ids ?? [] },
-            isResend: items.flatMap { Array(repeating: $0.isResend, count: $0.count) }, specs: items.flatMap(\.specs))
+        var request = KeyedRequest(home: home.id, ids: [], isResend: [], specs: [])
+        for item in items {
+            let ids = item.sent?.ids ?? []
+            request.ids += ids
+            request.isResend += repeatElement(item.isResend, count: item.count)
+            if let workflow = item.workflow {
+                request.specs += workflow.rootAndStepSpecs(ids: ids)
+            } else {
+                request.specs.append(item.spec)
+            }
+        }
         guard name == node.name || home.isAvailable(in: view) && node.links.peers[name] != nil else {
             return .tryAgain("\(name), which owns the task's idempotency, ordering or deduplication key, is down")
         }

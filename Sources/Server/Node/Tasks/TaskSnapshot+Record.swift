@@ -16,11 +16,10 @@ extension TaskSnapshot {
             Timestamp(milliseconds: timestamp.milliseconds + (instant - now).milliseconds)
         }
         let worker = record.displayedWorker
-        let founder = view?.ledgers.first { TaskID.tag(of: $0.id) == record.id.ledgerTag }?.founder.name
         self.init(
             id: record.id, spec: record.spec, status: record.status, owner: owner, attempt: record.startedAttempts,
             run: record.run, interruptions: record.interruptions, worker: worker,
-            stolenBy: worker == owner || worker == founder ? nil : worker,
+            stolenBy: record.thief(forOwner: owner, in: view),
             createdAt: record.id.createdAt, startedAt: record.startedAt, finishedAt: record.finishedAt,
             dueAt: record.due.map(wallClockTime),
             result: record.result?.inline, finalToken: record.finalToken, detached: record.result?.detached,
@@ -35,5 +34,14 @@ extension TaskSnapshot {
         retriesUsed = record.retriesUsed
         isStolen = stolenBy.map { name in view?.members.contains { $0.id.name == name } == true } ?? false
         visibleAt = record.lease?.deadline.map(wallClockTime)
+    }
+}
+
+extension TaskRecord {
+    /// Returns the node or worker that ran the last attempt, unless that is the owner or the node that accepted the task.
+    func thief(forOwner owner: NodeName, in view: View?) -> NodeName? {
+        let worker = displayedWorker
+        let founder = view?.ledgers.first { TaskID.tag(of: $0.id) == id.ledgerTag }?.founder.name
+        return worker == owner || worker == founder ? nil : worker
     }
 }

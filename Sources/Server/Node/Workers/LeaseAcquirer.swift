@@ -18,7 +18,8 @@ struct LeaseAcquirer: Sendable {
         let isFullReport: Bool
         let view: View
         var tasks: [LeasedTask] = []
-        var prefetched: [LeasedTask] = []
+        /// Each has its position in the order of all owners' tasks, in which the worker must start them.
+        var prefetched: [(position: Int, task: LeasedTask)] = []
         var stopped: [StoppedLease] = []
         /// Whether some selected tasks were no longer available, or did not fit in their owner's response.
         var isShort = false
@@ -73,8 +74,8 @@ struct LeaseAcquirer: Sendable {
             held.filter { view.ledger($0.attempt.ledger)?.primary.name == owner }
         }
 
-        /// Adds an owner's response to a request for `wanted` tasks.
-        mutating func add(_ grant: WorkerGrant, wanted: Int) {
+        /// Adds an owner's response to the request for `selection`.
+        mutating func add(_ grant: WorkerGrant, for selection: OfferBook.Selection) {
             stopped += grant.stopped
             for (index, assignment) in grant.assignments.enumerated() {
                 var task = LeasedTask(
@@ -82,10 +83,12 @@ struct LeaseAcquirer: Sendable {
                     parents: assignment.parents, checkpoint: assignment.checkpoint, awaited: assignment.awaited,
                     isLastAttempt: assignment.isLastAttempt)
                 task.attemptNumber = assignment.attemptNumber
-                task.isPrefetched = index >= wanted
+                task.isPrefetched = index >= selection.wanted
                 task.firstLeasedAt = assignment.firstLeasedAt
                 task.maxRunning = assignment.maxRunning
-                if task.isPrefetched { prefetched.append(task) } else { tasks.append(task) }
+                let position =
+                    index < selection.positions.count ? selection.positions[index] : Limits.leasesPerWorker + index
+                if task.isPrefetched { prefetched.append((position, task)) } else { tasks.append(task) }
             }
         }
     }
@@ -131,7 +134,8 @@ struct LeaseAcquirer: Sendable {
                 && round.mayLeaseMore(upTo: wantedCount, at: node.now) && requests < Limits.leaseRounds
                 && !Task.isCancelled
         }
-        return (round.tasks + round.prefetched, round.stopped, round.isRenewalIncomplete)
+        let prefetched = round.prefetched.indexSorted { $0.position < $1.position }.map(\.task)
+        return (round.tasks + prefetched, round.stopped, round.isRenewalIncomplete)
     }
 
     /// Leases tasks after fetching each owner's best ready task, instead of using this node's cache. A poll therefore
@@ -213,7 +217,7 @@ struct LeaseAcquirer: Sendable {
         round.isShort = false
         for ((selection, ownerRequest), grant) in zip(requests, grants) {
             if !ownerRequest.listed.isEmpty, grant?.hasUnknownLeases != false { round.isRenewalIncomplete = true }
-            if let grant { round.add(grant, wanted: selection.wanted) }
+            if let grant { round.add(grant, for: selection) }
             round.isShort = round.isShort || grant?.assignments.count ?? 0 < selection.preferredTasks.count
         }
         if !round.tasks.isEmpty { round.undeliveredSince = round.undeliveredSince ?? startedAt }

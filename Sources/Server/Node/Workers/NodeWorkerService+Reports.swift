@@ -26,11 +26,12 @@ extension NodeWorkerService {
         var reports: [(position: Int, report: WorkerReport)] = []
         var verdicts = [LeaseVerdict](
             repeating: .ownerUnreachable, count: outcomes.count)
+        let largeResults = await storeLargeResults(among: outcomes)
         for (position, entry) in outcomes.enumerated() {
             let outcome: AttemptOutcome
             switch entry.outcome {
-            case .completed(let result) where result.count > node.inlineResultBytes:
-                guard let detached = await node.largeResults.storeLargeResult(result, of: entry.lease.attempt) else {
+            case .completed(let result) where largeResults.keys.contains(position):
+                guard let detached = largeResults[position] ?? nil else {
                     verdicts[position] = .unavailable(
                         "no node has enough disk space for a result of \(result.count) bytes; see `apus status`")
                     continue
@@ -66,6 +67,31 @@ extension NodeWorkerService {
                 if case .settled = verdict { entry.lease } else { nil }
             })
         return verdicts
+    }
+
+    /// Stores the results that are too large for a ledger, concurrently so that they share disk syncs.
+    ///
+    /// - Returns: The location of each such result by its position, or nil if no node could store it.
+    private func storeLargeResults(among outcomes: [(lease: WorkerLease, outcome: LeaseOutcome)]) async
+        -> [Int: DetachedResult?]
+    {
+        let limit = node.inlineResultBytes
+        var large: [(position: Int, attempt: AttemptID, bytes: [UInt8])] = []
+        for (position, entry) in outcomes.enumerated() {
+            guard case .completed(let result) = entry.outcome, result.count > limit else { continue }
+            large.append((position, entry.lease.attempt, result))
+        }
+        guard !large.isEmpty else { return [:] }
+        // A node of the previous release accepts only eight results at a time.
+        let bound = Bound.resultFile.limited(toCount: node.usesCurrentFormats ? .max : 1)
+        var locations: [Int: DetachedResult?] = [:]
+        for batch in large.splitIntoBatches(within: bound, byteSize: \.bytes.count) {
+            let stored = await concurrentMap(Array(batch)) { [node] in
+                await node.largeResults.storeLargeResult($0.bytes, of: $0.attempt)
+            }
+            for (result, location) in zip(batch, stored) { locations[result.position] = .some(location) }
+        }
+        return locations
     }
 
     /// Sends each report to the task's owner and stores the verdicts.

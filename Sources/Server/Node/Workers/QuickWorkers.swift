@@ -2,8 +2,8 @@ import ApusEventLoop
 import ApusPrimitives
 import ApusTaskLedger
 
-/// Lets a steady stream of tasks accumulate for one prefetching worker, while the node is busy. A node with spare time
-/// delays no task.
+/// Lets a steady stream of tasks accumulate for one prefetching worker, while the node is saturated. A node with
+/// spare time delays no task.
 ///
 /// For a task that takes microseconds, waking a worker and committing its lease cost more than running it. A worker
 /// that prefetches returns within milliseconds and takes many tasks at once, so:
@@ -54,13 +54,14 @@ final class QuickWorkers {
 
     private var leaseInterval: Duration {
         let (shortest, longest) = (Limits.leaseIntervals.lowerBound, Limits.leaseIntervals.upperBound)
-        let excess = (node.scheduler.load - Limits.busyLoad) / (Limits.saturatedLoad - Limits.busyLoad)
+        let loads = Limits.saturatedLoads
+        let excess = (node.scheduler.load - loads.lowerBound) / (loads.upperBound - loads.lowerBound)
         return shortest + (longest - shortest) * min(1, max(0, excess))
     }
 
     /// Records that a worker was granted tasks through `workerNode`.
     func recordGrant(for request: WorkerLeaseRequest, via workerNode: NodeName, on queue: isolated OwnedQueue) {
-        guard request.prefetch > 0, node.isBusy else { return }
+        guard request.prefetch > 0, node.scheduler.load >= Limits.saturatedLoads.lowerBound else { return }
         let interest = request.interest
         // Tasks remain if there is a backlog, or if they must not be prefetched. Both need all available workers.
         guard !queue.hasReadyTask(for: interest) else { return _ = expected.remove(interest) }
@@ -127,9 +128,11 @@ final class QuickWorkers {
 extension Limits {
     /// How long ready tasks are kept for a prefetching worker after its lease interval.
     fileprivate static let quickWorkerReturn = Duration.milliseconds(20)
-    /// The time between two leases of a worker for which tasks accumulate, at `busyLoad` and from `saturatedLoad`.
-    fileprivate static let leaseIntervals = Duration.milliseconds(20)...Duration.milliseconds(60)
-    fileprivate static let saturatedLoad = 0.7
+    /// The time between two leases of a worker for which tasks accumulate, at the two ends of `saturatedLoads`.
+    fileprivate static let leaseIntervals = Duration.milliseconds(6)...Duration.milliseconds(40)
+    /// The `Scheduler.load` at which a node is saturated. A client that waits for each response cannot cause much more than
+    /// the lower bound, because the loop is idle while the replicas sync.
+    fileprivate static let saturatedLoads = 0.5...0.9
     /// How long a lease that is due waits for a submission, with which it can share a commit.
     fileprivate static let leaseIntervalSlack = Duration.milliseconds(8)
     /// Submissions count as frequent above 50 per second. At lower rates, too few tasks would share a lease request.

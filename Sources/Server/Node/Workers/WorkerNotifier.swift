@@ -6,7 +6,7 @@ import ApusTaskLedger
 /// A worker that polls this node is cheapest: it needs no messages, and its lease can share a commit with the task's
 /// acceptance. A task is therefore offered in this order:
 ///
-/// 1. On a busy node, a prefetching worker that is about to return may keep it (`QuickWorkers`).
+/// 1. On a saturated node, a prefetching worker that is about to return may keep it (`QuickWorkers`).
 /// 2. An idle worker of this node is woken before the new entries are written.
 /// 3. The subscribed nodes (`WaitingWorkerNodes`) are notified, one per ready task. While tasks remain, each further
 ///    round notifies twice as many nodes, because a subscriber's workers may all be busy.

@@ -328,10 +328,15 @@ actor WorkerRequests: NodeActor {
 
     /// Removes from the cache the leases whose outcomes have been recorded, and wakes the polls of their workers.
     func removeFinishedLeases(_ leases: [WorkerLease]) {
-        for lease in leases { leaseCache.modifyValue(of: lease.holder.name) { $0.held.remove(lease) } }
-        for lease in leases where polls[lease.holder.name] != nil {
-            polls[lease.holder.name]?.finished.insert(lease)
-            wakeWorker(lease.holder.name)
+        // The leases of a request nearly always belong to one worker.
+        var remaining = leases[...]
+        while let worker = remaining.first?.holder.name {
+            let finished = remaining.prefix { $0.holder.name == worker }
+            remaining.removeFirst(finished.count)
+            leaseCache.modifyValue(of: worker) { $0.held.subtract(finished) }
+            guard polls.keys.contains(worker) else { continue }
+            polls[worker]?.finished.formUnion(finished)
+            wakeWorker(worker)
         }
     }
 

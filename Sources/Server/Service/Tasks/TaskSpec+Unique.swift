@@ -15,10 +15,7 @@ extension TaskSpec {
 extension BodyDigest {
     /// Creates a digest from the first half of the SHA-256 hash of `bytes`.
     public init(hashing bytes: [UInt8]) {
-        var words: [UInt64] = [0, 0]
-        for (index, byte) in SHA256.digest(of: bytes).prefix(16).enumerated() {
-            words[index / 8] = words[index / 8] << 8 | UInt64(byte)
-        }
-        self.init(high: words[0], low: words[1])
+        let words = SHA256.digest(of: bytes).withUnsafeBytes { $0.loadUnaligned(as: (UInt64, UInt64).self) }
+        self.init(high: UInt64(bigEndian: words.0), low: UInt64(bigEndian: words.1))
     }
 }

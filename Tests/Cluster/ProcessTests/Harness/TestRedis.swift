@@ -4,6 +4,7 @@ import Foundation
 import Synchronization
 
 @testable import ApusClientCommands
+@testable import ApusNodeCore
 
 /// A Redis server for one test. Persistence is off, so the server restarts empty after `kill()`.
 final class TestRedis: Sendable {
@@ -55,6 +56,8 @@ final class TestRedis: Sendable {
 
     enum Reply: Equatable {
         case text(String)
+        /// A string that is not valid UTF-8.
+        case bytes([UInt8])
         case null
         case array([Reply])
     }
@@ -92,8 +95,18 @@ final class TestRedis: Sendable {
                 throw HarnessError("unexpected reply from Redis to MGET")
             }
             return try values.compactMap { value -> TaskDocument? in
-                guard case .text(let text) = value else { return nil }
-                return try JSONDecoder().decode(TaskDocument.self, from: Data(text.utf8))
+                let stored: [UInt8]
+                switch value {
+                case .text(let text): stored = Array(text.utf8)
+                case .bytes(let bytes): stored = bytes
+                case .null, .array: return nil
+                }
+                // The compact format starts with the fencing token and a space.
+                let document =
+                    stored.first == UInt8(ascii: "{")
+                    ? stored : Array(stored.drop { $0 != UInt8(ascii: " ") }.dropFirst())
+                return try JSONDecoder().decode(
+                    TaskDocument.self, from: Data(CompactOutcome.jsonDocument(fromStored: document)))
             }
         }
     }
@@ -122,7 +135,7 @@ private struct ReplyReader {
             guard let count = Int(rest), count >= 0 else { return .null }
             let bytes = try readBytes(count)
             _ = try readBytes(2)
-            return .text(String(decoding: bytes, as: UTF8.self))
+            return String(validating: bytes, as: UTF8.self).map { .text($0) } ?? .bytes(Array(bytes))
         case "*":
             var replies: [TestRedis.Reply] = []
             for _ in 0..<max(0, Int(rest) ?? 0) { replies.append(try readReply()) }

@@ -106,6 +106,9 @@ extension ProcessTests {
                 var value = try cluster.redis.execute("MGET", key)
                 if value == .array([.null]) { value = try cluster.redis.execute("SMEMBERS", key) }
                 contentsBySource["Redis", default: []].append(Data("\(key) \(value)".utf8))
+                if case .array(let values) = value, case .bytes(let bytes)? = values.first {
+                    contentsBySource["Redis", default: []].append(Data(bytes))
+                }
             }
             // Search the journals, the logs, the work directory and the captured event stream.
             let root = URL(filePath: cluster.workDirectory).deletingLastPathComponent()

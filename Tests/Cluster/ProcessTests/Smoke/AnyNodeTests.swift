@@ -38,10 +38,9 @@ extension ProcessTests {
                 try await cluster.waitUntil("all results are in Redis") {
                     try cluster.redis.results(of: names, cluster: cluster.name) == count
                 }
-                guard case .text(let document) = try cluster.redis.execute("GET", "apus:test:result:\(names[7])"),
-                    case .text(let seconds) = try cluster.redis.execute("TTL", "apus:test:result:\(names[7])")
+                guard case .text(let seconds) = try cluster.redis.execute("TTL", "apus:test:result:\(names[7])")
                 else { throw HarnessError("the result of \(names[7]) is not a string with a TTL") }
-                #expect(document.contains(names[7]))
+                #expect(try cluster.redis.results(of: [ids[7]], cluster: cluster.name).map(\.id) == [ids[7]])
                 #expect(Int(seconds).map { (1...86_400).contains($0) } == true)
             }
         }

@@ -26,7 +26,7 @@ private final class RegistryFixture: @unchecked Sendable {
                 registry.start { event in
                     switch event {
                     case .connected(let isFresh): events.add("\(index) connected\(isFresh ? ", fresh" : "")")
-                    case .emptied: events.add("\(index) emptied")
+                    case .emptied, .shardDisconnected: events.add("\(index) emptied")
                     case .disconnected(let error): events.add("\(index) \(Self.caseName(error))")
                     }
                 }

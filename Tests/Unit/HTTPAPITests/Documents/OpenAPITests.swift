@@ -116,7 +116,9 @@ private func isType(_ value: JSONValue, _ type: JSONValue) -> Bool {
             }
             let body = Self.sampleBody(operation["requestBody"]?["content"]?["application/json"]?["schema"])
             // Bulk cancel requires a filter or `all=true`.
-            let query = method == .delete && path.hasSuffix("/tasks") ? "?all=true" : ""
+            let query =
+                method == .delete && path.hasSuffix("/tasks")
+                ? "?all=true" : path == "/api/results" ? "?ids=\(Samples.id)" : ""
             let actual = try await api(method, target + query, body: body)
             let response = try #require(
                 operation["responses"]?[String(actual.status)], "\(name) \(path): \(actual.status)")

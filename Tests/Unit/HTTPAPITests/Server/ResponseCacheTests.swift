@@ -152,7 +152,8 @@ import Testing
             }
             #expect(parameters.contains { $0["name"] == "max_age" })
             guard !route.path.contains("{") else { continue }
-            let response = try await RouteHarness()(.get, route.path + "?max_age=0.5")
+            let required = route.path == "/api/results" ? "&ids=\(Samples.id)" : ""
+            let response = try await RouteHarness()(.get, route.path + "?max_age=0.5" + required)
             #expect(response.status != 422, "\(route.path)")
         }
     }

@@ -164,7 +164,26 @@ import Testing
         #expect(book.selectTasks(count: 1, at: now).map(\.owner) == [a])
     }
 
-    @Test func prefetchEndsBeforeTheNextTaskOfAnotherOwner() {
+    /// The tasks alternate between two owners. None may overtake the one that its owner would not prefetch.
+    @Test(arguments: [(nil, 8), (5, 4), (1, 8)] as [(UInt64?, Int)])
+    func prefetchFollowsTheOrderOfAllOwners(unprefetchable: UInt64?, expectedCount: Int) {
+        let offers = (1...9 as ClosedRange<UInt64>).map { number in
+            var offer = Self.makeOffer(number, at: Int64(number) * 1000)
+            offer.isPrefetchable = number != unprefetchable
+            return offer
+        }
+        var book = Self.makeBook([
+            Self.me: Offers(tasks: stride(from: 0, to: 9, by: 2).map { offers[$0] }),
+            Self.others[0]: Offers(tasks: stride(from: 1, to: 9, by: 2).map { offers[$0] }),
+        ])
+        let selections = book.selectTasks(count: 1, prefetch: 7, at: Sample.instant(10_001))
+        let ordered = selections.flatMap { zip($0.positions, $0.preferredTasks) }.sorted { $0.0 < $1.0 }.map(\.1)
+        #expect(ordered == offers.prefix(expectedCount).map(\.id))
+        #expect(selections.reduce(0) { $0 + $1.prefetch } == expectedCount - 1)
+    }
+
+    /// An owner of the previous release does not say which tasks it would prefetch.
+    @Test func prefetchWithoutThatKnowledgeEndsBeforeTheNextTaskOfAnotherOwner() {
         let a = Self.others[0]
         var book = Self.makeBook([
             Self.me: Offers(tasks: (1...4).map { Self.makeOffer($0, at: 1000) } + [Self.makeOffer(5, at: 9000)]),

@@ -47,7 +47,7 @@ import Testing
         special.type = "u"
         switch reason {
         case "at most once": special.delivery = .atMostOnce
-        case "short timeout": special.timeout = 29_999
+        case "short timeout": special.timeout = 999
         case "expiring": special.expiry = 999
         case "type limit": harness.owner.setTypeRules(["u": TypeRules(concurrency: 5)])
         default: harness.owner.setTypeRules(["u": TypeRules(breaker: .init(failures: 3, cooldown: .seconds(1)))])
@@ -78,6 +78,39 @@ import Testing
         #expect(lease().map(\.isSuspect) == [false])
     }
 
+    @Test(arguments: [false, true]) func shortTimeoutUsesNoRetryOnADeadWorker(afterFailover: Bool) throws {
+        var spec = Self.plain
+        spec.timeout = 1000
+        let ids = try harness.submit(spec, spec)
+        #expect(lease(wanted: 0, prefetch: 2).count == 2)
+        if afterFailover {
+            harness.install(view: 2, term: 2, copy: harness.stepDown())
+            harness.finishRecoveryScan()
+        }
+        for _ in 0..<40 { advance(by: .seconds(1)) }
+        #expect(ids.map(harness.status) == [.pending, .pending])
+    }
+
+    @Test func timeoutOfAPrefetchedTaskCountsFromItsReportedStart() throws {
+        var spec = Self.plain
+        spec.timeout = 1000
+        _ = try harness.submit(spec)
+        let held = lease(wanted: 0, prefetch: 1).map { WorkerLease(attempt: $0.attempt, holder: holder) }
+        func stopReasons() -> [StoppedLease.Reason] {
+            let request = WorkerLeaseRequest(worker: holder.name, leaseMilliseconds: 30_000, held: held)
+            return harness.owner.renewLeases(
+                for: request, via: Sample.me.name, at: harness.now, timestamp: Sample.timestamp
+            )
+            .map(\.reason)
+        }
+        advance(by: .milliseconds(200))
+        #expect(stopReasons() == [])
+        advance(by: .milliseconds(999))
+        #expect(stopReasons() == [])
+        advance(by: .milliseconds(1))
+        #expect(stopReasons() == [.timeout])
+    }
+
     /// After a pause, the owner extends its leases, so that the timeout can come first.
     @Test func timeoutOfAPrefetchedTaskThatNeverStartedUsesNoRetry() throws {
         var spec = Self.plain
@@ -92,7 +125,7 @@ import Testing
         advance(by: .seconds(10))
         harness.owner.renewAllWorkerLeases(at: harness.now)
         advance(by: .seconds(20))
-        advance(by: Limits.timeoutNoticePeriod)
+        advance(by: .seconds(10))
         #expect(ids.map(harness.status) == [.failed, .pending])
     }
 

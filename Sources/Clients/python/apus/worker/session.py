@@ -323,7 +323,10 @@ class LeaseSession(abc.ABC):
         ordinary = []
         for leased in leases:
             task = leased["task"]
-            attempt = Attempt(leased["lease"], task, self.last_response_at + task["timeout"], leased.get("prefetched", False), self._request_count)
+            is_prefetched = leased.get("prefetched", False)
+            # The time that a prefetched task may wait for a slot does not count toward its timeout.
+            deadline = self.last_response_at + task["timeout"] + (HOLD_SECONDS if is_prefetched else 0)
+            attempt = Attempt(leased["lease"], task, deadline, is_prefetched, self._request_count)
             if leased.get("max_running") and not self.is_draining:
                 self.deferred.add(attempt)
                 self.run_limit.add(attempt.lease, leased["max_running"])

@@ -13,9 +13,11 @@ extension TaskOwner {
                 types: leaseRequest.taskTypes, queues: leaseRequest.queues))
         let tasks = items.compactMap { item -> Offer? in
             guard let (_, record) = readyTask(for: item), !record.isExpiryDue(at: now) else { return nil }
-            return Offer(
+            var offer = Offer(
                 id: item.id, type: item.type, queue: item.queue, fairnessKey: item.fairnessKey, priority: item.priority,
                 enqueuedAt: item.enqueuedAt)
+            offer.isPrefetchable = mayPrefetch(record, at: now)
+            return offer
         }
         return Offers(tasks: tasks, isTruncated: items.count == limit)
     }
@@ -34,9 +36,9 @@ extension TaskOwner {
         !isPaused && scheduler.ready.hasStartableTask(matching: .init(types: types))
     }
 
-    /// Returns the type of the task that a worker would get next, or nil if there is none. No queues means all queues.
-    public mutating func nextReadyType(among types: NameSet, inQueues queues: NameSet) -> String? {
-        isPaused ? nil : scheduler.ready.nextItem(matching: .init(types: types, queues: queues))?.type
+    /// Returns whether a worker would get a task now. No queues means all queues.
+    public mutating func hasReadyTask(among types: NameSet, inQueues queues: NameSet) -> Bool {
+        !isPaused && scheduler.ready.hasNextItem(matching: .init(types: types, queues: queues))
     }
 
     /// Returns where tasks may have become startable since the last call.

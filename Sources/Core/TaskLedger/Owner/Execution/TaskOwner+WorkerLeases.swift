@@ -38,7 +38,7 @@ extension TaskOwner {
         var limit = Int(leaseRequest.wanted) + Int(leaseRequest.prefetch)
         func fitsResponse(_ record: TaskRecord) -> Bool {
             // Prefetching ends at the first task that does not qualify, so that no later task overtakes it.
-            if assignments.count >= leaseRequest.wanted, !mayPrefetch(record, for: leaseRequest, at: now) {
+            if assignments.count >= leaseRequest.wanted, !mayPrefetch(record, at: now) {
                 limit = assignments.count
             }
             return assignments.count < limit && (assignments.isEmpty || size + record.cost <= maxBytes)
@@ -59,8 +59,8 @@ extension TaskOwner {
             appendLease(lease, of: record, inLedgerAt: index, at: now)
             trackWorkerLease(
                 lease, of: assignment.attempt, spec: record.spec, at: now, contactNode: contactNode,
-                grantSequence: ledgers[index].primary.copy.last.sequence)
-            if assignments.count >= leaseRequest.wanted { leases.workers.markPrefetched(record.id) }
+                grantSequence: ledgers[index].primary.copy.last.sequence,
+                isPrefetched: assignments.count >= leaseRequest.wanted)
             assignments.append(assignment)
         }
         func exceedsSortKeyLimit(_ item: ReadyQueue.Item) -> Bool {
@@ -127,11 +127,11 @@ extension TaskOwner {
     /// - An at-most-once task would fail with the worker, although it never ran.
     /// - A task with an earlier lease would be suspected of crashing the worker (`enforceWorkerLeaseDeadlines`).
     /// - A task of a limited queue or type would use up the limit while it waits.
-    /// - A task whose timeout is shorter than the lease would time out on a dead worker, and use a retry.
+    /// - A task with a very short timeout could time out while it waits, because some workers count from its receipt.
     /// - A task that is about to expire could start too late.
-    private func mayPrefetch(_ record: TaskRecord, for leaseRequest: WorkerLeaseRequest, at now: Instant) -> Bool {
+    func mayPrefetch(_ record: TaskRecord, at now: Instant) -> Bool {
         record.attempts == 0 && record.spec.delivery == .atLeastOnce && !scheduler.isLimited(record.spec)
-            && record.spec.timeout >= leaseRequest.leaseMilliseconds
+            && record.spec.timeout >= Limits.prefetchTimeoutMilliseconds
             && record.expires.map { $0 - now >= Limits.prefetchExpiryMargin } ?? true
     }
 
@@ -144,15 +144,18 @@ extension TaskOwner {
 
     // MARK: Tracking leases
 
+    /// - Parameter isPrefetched: Nil if that is unknown, because an earlier owner granted the lease.
     mutating func trackWorkerLease(
         _ lease: Lease, of attempt: AttemptID, spec: TaskSpec, at now: Instant, contactNode: NodeName? = nil,
-        grantSequence: UInt64 = 0
+        grantSequence: UInt64 = 0, isPrefetched: Bool? = nil
     ) {
         guard let duration = lease.workerLeaseMilliseconds else { return }
         var tracked = WorkerLeaseTracker.TrackedLease(
             lease: WorkerLease(attempt: attempt, holder: lease.holder), duration: .milliseconds(Int64(duration)),
             expiresAt: now + .milliseconds(Int64(duration)), attemptDeadline: now + .milliseconds(Int64(spec.timeout)),
             contactNode: contactNode, grantSequence: grantSequence)
+        tracked.isPrefetched = isPrefetched == true
+        tracked.awaitsStart = !lease.isStarted && (isPrefetched ?? (spec.delivery == .atLeastOnce))
         if let deadline = lease.deadline {
             (tracked.isFixed, tracked.expiresAt, tracked.attemptDeadline, tracked.contactNode) = (
                 true, deadline, deadline, nil
@@ -222,6 +225,7 @@ extension TaskOwner {
                 // one may have crashed the worker, unless a wrong guess would break a promise.
                 if record.spec.delivery == .atLeastOnce, leases.workers[attempt.id]?.mayBeUnstarted != true {
                     recordWorkerStart(of: attempt, at: now, timestamp: timestamp)
+                    updateLeaseTimer(for: attempt)
                 }
                 continue
             }
@@ -291,11 +295,9 @@ extension TaskOwner {
     /// it, but the owner may learn of that seconds later. Only a task that was reported as waiting starts now.
     private mutating func recordWorkerStart(of attempt: AttemptID, at now: Instant, timestamp: Timestamp) {
         guard let lease = lease(of: attempt), !lease.isStarted else { return }
-        guard leases.workers[attempt.id]?.isWaiting == true, let timeout = task(attempt.id)?.spec.timeout else {
-            return recordAttemptsStarted([attempt], at: now, timestamp: lease.at)
-        }
-        leases.workers.restartDeadlines(of: attempt, timeout: .milliseconds(Int64(timeout)), at: now)
-        recordAttemptsStarted([attempt], at: now, timestamp: timestamp)
+        let timeout = Duration.milliseconds(Int64(task(attempt.id)?.spec.timeout ?? 0))
+        let wasWaiting = leases.workers.recordStart(of: attempt, timeout: timeout, at: now)
+        recordAttemptsStarted([attempt], at: now, timestamp: wasWaiting ? timestamp : lease.at)
     }
 
     func stopReason(for attempt: AttemptID, task record: TaskRecord) -> StoppedLease.Reason {
@@ -387,7 +389,7 @@ extension TaskOwner {
     }
 
     /// Returns whether a lease whose attempt has timed out would have expired first, had a pause of its owner not
-    /// extended it. The worker never reported a start, so the task may have been prefetched and must use no retry.
+    /// extended it. The worker never reported a start, so it may have died before that, and no retry is used.
     private static func wouldHaveExpired(_ lease: Lease, of record: TaskRecord) -> Bool {
         !lease.isStarted && lease.workerLeaseMilliseconds.map { $0 <= record.spec.timeout } == true
     }
@@ -420,7 +422,12 @@ extension TaskOwner {
                 // Record the attempt's start first, because a short attempt can finish before the worker has reported
                 // that start.
                 if report.outcome != .released {
-                    recordWorkerStart(of: attempt, at: now, timestamp: timestamp)
+                    // The local copy of the record would make the ledger copy the task's state in order to change it.
+                    _ = consume record
+                    if !lease.isStarted {
+                        let start = leases.workers[attempt.id]?.isWaiting == true ? timestamp : lease.at
+                        appendEvent(.started(attempt.id, attempt.token, at: start), inLedgerAt: index)
+                    }
                 } else if !lease.isStarted, leases.workers[attempt.id]?.mayBeUnstarted == true {
                     report.isUnstarted = true
                 } else if lease.isStarted, !report.isUnstarted {
@@ -472,6 +479,8 @@ extension Limits {
     static let negligibleDeliveryDelay = Duration.milliseconds(50)
     /// A task is not prefetched if it expires within this time.
     static let prefetchExpiryMargin = Duration.seconds(1)
+    /// A task is not prefetched if its timeout is shorter.
+    static let prefetchTimeoutMilliseconds: UInt32 = 1000
     /// The time by which a paused owner postpones the deadlines of a worker's lease at each check. An owner is paused
     /// while it is draining or has lost its permit to start tasks.
     static let pausedLeaseCheckInterval = Duration.seconds(1)

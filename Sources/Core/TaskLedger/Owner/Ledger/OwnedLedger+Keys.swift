@@ -33,9 +33,8 @@ extension OwnedLedger {
 
     /// Returns `repeated` or `conflict` if the submission's idempotency key or task ID is already known. Returns nil if
     /// the task is new.
-    @inline(__always)
-    func duplicateSubmissionDecision(for spec: TaskSpec, id: TaskID, at now: Instant) -> KeyedDecision? {
-        // Access `primary.state` directly, because copying it to a local variable would retain each of its buffers.
+    mutating func duplicateSubmissionDecision(for spec: TaskSpec, id: TaskID, at now: Instant) -> KeyedDecision? {
+        // The function is mutating, because the compiler would otherwise copy the whole ledger to call it.
         if let name = spec.keyName, let bound = primary.state.keys[name], bound.expiresAt > now {
             return bound.body == spec.idempotency?.body ? .repeated(bound.task) : .conflict(bound.task)
         }

@@ -14,24 +14,29 @@ struct SubmissionParser {
         case invalid([ProblemDocument.Item])
     }
 
+    private struct SeenField {
+        let field: TaskField
+        /// The name or alias that the client used.
+        let name: String
+        /// The value's byte range in the request body. Nil if the value is null or was not read.
+        var value: Range<Int>?
+    }
+
+    private static let emptySpec = TaskSpec(type: "")
+
     var reader: FieldReader
     let now: Timestamp
     private let settings: ClusterSettings?
-    var spec = TaskSpec(type: "")
+    var spec = Self.emptySpec
     var runAt: Timestamp?
     var expiresAt: Timestamp?
     var idempotencyFields: IdempotencyFields
     var unique: UniqueFields?
     private(set) var keyContext = KeyContext()
     private var isScheduled: Bool { keyContext.source == .schedule }
-    /// The fields seen so far, each with the name or alias that the client used.
-    private var seenFields: [(field: TaskField, name: String)] = []
+    private var seenFields: [SeenField] = []
     /// The fields whose values came from the task type's declared defaults.
     var defaultedFields: Set<TaskField> = []  // Bound: at most one entry per task field.
-    /// The fields that the client has set to a value other than null.
-    private var setFields: [TaskField] = []
-    /// The byte range of each field's value in the request body.
-    private var values: [(field: TaskField, range: Range<Int>)] = []
 
     init(
         _ parser: JSONPullParser, now: Timestamp, idempotencyKey: String?, settings: ClusterSettings?, errorLimit: Int
@@ -40,6 +45,7 @@ struct SubmissionParser {
         self.now = now
         self.settings = settings
         idempotencyFields = IdempotencyFields(header: idempotencyKey)
+        seenFields.reserveCapacity(8)
     }
 
     /// Parses the next value of `parser` as a task. Throws only if the input is not valid JSON.
@@ -83,7 +89,9 @@ struct SubmissionParser {
     }
 
     /// Returns whether the submission sets the field to a value other than null.
-    func hasNonNullValue(_ field: TaskField) -> Bool { setFields.contains(field) }
+    func hasNonNullValue(_ field: TaskField) -> Bool { value(of: field) != nil }
+
+    private func value(of field: TaskField) -> Range<Int>? { seenFields.last { $0.field == field }?.value }
 
     private mutating func parseTaskObject() throws(JSONError) -> Outcome {
         let kind = try reader.parser.peekValueKind()
@@ -103,11 +111,17 @@ struct SubmissionParser {
         return reader.errors.isEmpty ? .spec(spec) : .invalid(reader.errors)
     }
 
+    /// The field and the JSON pointer for each name and alias.
+    private static let fieldsAndPointers = Dictionary(
+        uniqueKeysWithValues: TaskField.allCases.flatMap { field in
+            field.names.map { ($0, (field, jsonPointerSegment(for: $0))) }
+        })
+
     private mutating func readField(named key: String) throws(JSONError) {
-        let jsonPointer = jsonPointerSegment(for: key)
-        guard let field = TaskField(key) else {
+        guard let (field, jsonPointer) = Self.fieldsAndPointers[key] else {
             try reader.parser.skipValue()
-            return reader.reportUnknownField(key, at: jsonPointer, knownNames: TaskField.allCases.flatMap(\.names))
+            return reader.reportUnknownField(
+                key, at: jsonPointerSegment(for: key), knownNames: TaskField.allCases.flatMap(\.names))
         }
         if let earlier = seenFields.last(where: { $0.field == field }) {
             let (isRepeat, isNull) = (
@@ -122,9 +136,8 @@ struct SubmissionParser {
                         ? "must not appear more than once" : "is an alias of \"\(earlier.name)\"; set only one of them")
             }
             // The field's other name was null, which counts as omitted.
-            values.removeAll { $0.field == field }
         }
-        seenFields.append((field, key))
+        seenFields.append(SeenField(field: field, name: key))
         if isScheduled, !field.isAllowed(in: .schedule) {
             let kind = try reader.parser.peekValueKind()
             try reader.parser.skipValue()
@@ -136,8 +149,8 @@ struct SubmissionParser {
         }
         let start = reader.parser.position
         try readValue(of: field, at: jsonPointer)
-        values.append((field, start..<reader.parser.position))
-        if reader.parser.bytes[reader.parser.position - 1] != UInt8(ascii: "l") { setFields.append(field) }
+        guard reader.parser.bytes[reader.parser.position - 1] != UInt8(ascii: "l") else { return }
+        seenFields[seenFields.count - 1].value = start..<reader.parser.position
     }
 
     /// Validates and applies `ordering_key`, `fairness_key` and `unique`.
@@ -160,7 +173,7 @@ struct SubmissionParser {
     private mutating func applyIdempotencyFields() {
         if let problem = idempotencyFields.problem { return reader.reportError(at: problem.pointer, problem.detail) }
         spec.idempotency = idempotencyFields.idempotencySettings(
-            bodyDigest: Fingerprint.digest(ofFields: values, in: reader.parser.bytes))
+            bodyDigest: Fingerprint.digest(ofFieldsIn: reader.parser.bytes, rangeOfValue: value))
     }
 
     mutating func readTaskType(at jsonPointer: String) throws(JSONError) {
@@ -282,8 +295,9 @@ struct SubmissionParser {
     }
 
     private mutating func validateFieldCombinations() {
-        let typePointers = TaskField.taskType.names.map { "/" + $0 }
-        if spec.type.isEmpty, !reader.errors.contains(where: { typePointers.contains($0.pointer) }) {
+        if spec.type.isEmpty, case let typePointers = TaskField.taskType.names.map({ "/" + $0 }),
+            !reader.errors.contains(where: { typePointers.contains($0.pointer) })
+        {
             reader.reportError(at: "/task_type", "is required")
         }
         validateDependencies(hasFailurePolicy: hasNonNullValue(.onDependencyFailure))

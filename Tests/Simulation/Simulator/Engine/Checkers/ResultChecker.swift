@@ -54,15 +54,19 @@ struct ResultChecker {
 extension SimulatedNode {
     /// Returns whether the node's disk has the result file with the correct checksum.
     func hasIntactResult(_ id: ResultID, _ result: DetachedResult) -> Bool {
-        disk.contents(ofFileNamed: ResultFile.fileName(for: id, byteCount: Int(result.byteCount))).map(
-            ResultFile.checksum)
-            == result.checksum
+        resultFiles.contains { $0.id == id && contents(of: $0).map(ResultFile.checksum) == result.checksum }
+    }
+
+    var resultFiles: [ResultFile] { disk.files.compactMap { ResultFile(name: $0.name) } }
+
+    func contents(of file: ResultFile) -> [UInt8]? {
+        disk.contents(ofFileNamed: file.name).map { Array($0.dropFirst(file.offset).prefix(file.byteCount)) }
     }
 }
 
 extension World {
     /// The number of result files on all disks.
     var largeResultCount: Int {
-        nodes.reduce(0) { $0 + $1.disk.files.count { ResultFile.parse(fileName: $0.name) != nil } }
+        nodes.reduce(0) { $0 + $1.resultFiles.count }
     }
 }

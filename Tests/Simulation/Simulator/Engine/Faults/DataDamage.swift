@@ -73,17 +73,21 @@ struct DataDamage: FaultSource {
     func corruptResultFile(onNode victim: Int) {
         let disk = world.nodes[victim].disk
         let others = world.nodes.filter { $0.index != victim }
-        let results = disk.files.map(\.name).filter { name in
-            ResultFile.parse(fileName: name) != nil
-                && others.contains { $0.disk.contents(ofFileNamed: name) == disk.contents(ofFileNamed: name) }
+        let results = world.nodes[victim].resultFiles.filter { file in
+            others.contains { other in
+                other.resultFiles.contains {
+                    $0.id == file.id && other.contents(of: $0) == world.nodes[victim].contents(of: file)
+                }
+            }
         }
         guard !results.isEmpty else {
             recordWeakened(.bitRot)
             return
         }
-        let name = results[Int.random(in: 0..<results.count, using: &random)]
-        guard let flip = disk.flipBit(in: .durable, ofFileNamed: name) else { return }
-        eventLog.record(world.now, "bit \(flip.bit) of byte \(flip.offset) of \(name) at node \(victim) flips")
+        let file = results[Int.random(in: 0..<results.count, using: &random)]
+        let range = file.offset..<file.offset + file.byteCount
+        guard let flip = disk.flipBit(in: .durable, ofFileNamed: file.name, within: range) else { return }
+        eventLog.record(world.now, "bit \(flip.bit) of byte \(flip.offset) of \(file.name) at node \(victim) flips")
     }
 
     /// Cuts the node's power and runs `damage`, unless that could destroy a last replica. In half of the faults, the

@@ -128,7 +128,9 @@ package struct PlanOption: Sendable {
             "tasks-per-step",
             "tasks that a node processes per step; 2000: the production value, with bursts of thousands",
             [(5, 98), (Limits.tasksPerSlice, 2)], in: 1...Limits.tasksPerSlice),
-        PlanOption("old-cluster", "1: the first view has feature level 0", [(0, 80), (1, 20)], in: 0...1),
+        PlanOption(
+            "old-cluster", "0: a new cluster, 1: upgraded at feature level 0, 2: at the previous release's level",
+            [(0, 65), (2, 15), (1, 20)], in: 0...2),
         PlanOption("redis", "1: Redis registry, 0: static seeds", [(0, 35), (1, 65)], in: 0...1),
         PlanOption(
             "cluster-key", "1: nodes have a cluster key, which is rotated, and receive forged datagrams",

@@ -21,7 +21,7 @@ extension WorldSettings {
         shardMoveDelay = .seconds(options["shard-delay"])
         tasksPerSlice = options["tasks-per-step"]
         copies = UInt8(options["copies"])
-        startsAsOldCluster = options["old-cluster"] == 1
+        initialFeatureLevel = [nil, 0, Limits.baseFeatureLevel][options["old-cluster"]]
         hasRedis = options["redis"] == 1
         // A memory limit evicts outcomes early, and the checkers can then find them only in Redis.
         if hasRedis, options["memory"] > 0 || options.drill == .fullMemory {

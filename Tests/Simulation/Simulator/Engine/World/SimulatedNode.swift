@@ -226,7 +226,8 @@ package final class SimulatedNode: @unchecked Sendable {
         configuration.maxKeyBytes = settings.maxKeyBytes
         configuration.retention = settings.retention
         configuration.shardMoveDelay = settings.shardMoveDelay
-        if settings.startsAsOldCluster { configuration.initialFeatureLevel = 0 }
+        configuration.initialFeatureLevel = settings.initialFeatureLevel
+        configuration.rollbackPeriod = settings.rollbackPeriod
         configuration.minCopies = settings.minCopies
         configuration.maxMemoryBytes = settings.memoryLimit(ofNode: index)
         if let payloads = settings.diskPayloads {

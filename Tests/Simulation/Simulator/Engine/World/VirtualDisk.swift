@@ -102,13 +102,15 @@ package final class VirtualDisk: @unchecked Sendable {
     /// Flips one random bit in the named file, or in any file if `name` is nil.
     /// - Returns: The location of the bit, or nil if the chosen part has no bytes.
     @discardableResult
-    package func flipBit(in part: Part, ofFileNamed name: String? = nil) -> Flip? {
+    package func flipBit(in part: Part, ofFileNamed name: String? = nil, within bounds: Range<Int> = 0..<Int.max)
+        -> Flip?
+    {
         var ranges: [(name: String, range: Range<Int>)] = []
         var total = 0
         for key in names.keys.sorted() where name == nil || name == key {
             guard let file = names[key].flatMap({ contents[$0] }) else { continue }
             let durable = file.durableBytes
-            let range = part == .durable ? 0..<durable : durable..<file.bytes.count
+            let range = (part == .durable ? 0..<durable : durable..<file.bytes.count).clamped(to: bounds)
             guard !range.isEmpty else { continue }
             ranges.append((key, range))
             total += range.count
@@ -286,7 +288,8 @@ package final class VirtualDisk: @unchecked Sendable {
         let base: Duration =
             switch operation {
             case .sync, .syncDirectory: settings.syncLatency
-            case .create, .append, .truncate, .pad, .rewrite, .rename, .remove: settings.syncLatency / 10
+            case .create, .append, .truncate, .pad, .rewrite, .rename, .link, .remove, .unlink:
+                settings.syncLatency / 10
             }
         return base + random.drawExponential(mean: settings.jitter)
     }
@@ -352,7 +355,13 @@ package final class VirtualDisk: @unchecked Sendable {
             names[new] = number
             nameChanges.append(.rename(old, new))
             renameObserver(new, contents[number]?.bytes ?? [])
-        case .remove(let name):
+        case .link(let old, let new):
+            let number = try fileNumber(ofFileNamed: old, forOperation: "link")
+            guard settings.supportsLinks else { throw SystemError(operation: "link \(old)", code: EPERM) }
+            guard names[new] == nil else { throw SystemError(operation: "link \(new)", code: EEXIST) }
+            names[new] = number
+            nameChanges.append(.create(new, number))
+        case .remove(let name), .unlink(let name, _):
             _ = try fileNumber(ofFileNamed: name, forOperation: "remove")
             names[name] = nil
             nameChanges.append(.remove(name))
@@ -392,7 +401,7 @@ package final class VirtualDisk: @unchecked Sendable {
             }
         case .sync(let name):
             if settings.failedSyncsPoison, let number = names[name] { contents[number]?.isPoisoned = true }
-        case .create, .truncate, .pad, .rewrite, .rename, .remove, .syncDirectory: break
+        case .create, .truncate, .pad, .rewrite, .rename, .link, .remove, .unlink, .syncDirectory: break
         }
         throw SystemError(operation: operation.shortDescription, code: code)
     }
@@ -406,7 +415,7 @@ package final class VirtualDisk: @unchecked Sendable {
             let reservedSpace = max((contents[number]?.reserved ?? 0) - (contents[number]?.bytes.count ?? 0), 0)
             let allowed = min(reservedSpace + max(settings.capacity - usedBytes, 0), bytes.count)
             append(bytes.prefix(Int(random.next() % UInt64(allowed + 1))), toFileNumber: number)
-        case .create, .truncate, .pad, .rewrite, .sync, .rename, .remove, .syncDirectory:
+        case .create, .truncate, .pad, .rewrite, .sync, .rename, .link, .remove, .unlink, .syncDirectory:
             // Dropped: no process is left to receive the I/O error.
             if random.next() & 1 == 0 { try? apply(operation) }
         }
@@ -458,7 +467,8 @@ extension FileOperation {
         case .rewrite(let name, _): "write \(name) again"
         case .sync(let name): "sync \(name)"
         case .rename(let name, _): "rename \(name)"
-        case .remove(let name): "remove \(name)"
+        case .link(let name, _): "link \(name)"
+        case .remove(let name), .unlink(let name, _): "remove \(name)"
         case .syncDirectory: "sync the folder"
         }
     }
@@ -476,6 +486,8 @@ package struct DiskSettings: Hashable, Sendable {
     /// Whether the kernel treats a file's unsynced pages as written after a failed sync. Later syncs then succeed
     /// without writing those pages.
     package var failedSyncsPoison = true
+    /// Whether the file system has hard links.
+    package var supportsLinks = true
     package init() {}
 }
 

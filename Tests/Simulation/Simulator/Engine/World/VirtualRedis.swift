@@ -1,3 +1,4 @@
+import ApusNodeCore
 package import ApusPrimitives
 import ApusRegistry
 
@@ -98,9 +99,11 @@ package final class VirtualRedis: @unchecked Sendable {
 
     // MARK: Inspection
 
-    /// The token and document of each unexpired outcome, for the checkers.
+    /// The token and JSON document of each unexpired outcome, for the checkers.
     package var results: [TaskID: (token: FencingToken, document: [UInt8])] {
-        stored.filter { $0.value.until > timeline.now }.mapValues { ($0.token, $0.document) }
+        stored.filter { $0.value.until > timeline.now }.mapValues {
+            ($0.token, CompactOutcome.jsonDocument(fromStored: $0.document))
+        }
     }
 
     /// Every result write, including results that were later removed or overwritten, for the checkers.

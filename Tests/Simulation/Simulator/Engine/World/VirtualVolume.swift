@@ -214,7 +214,7 @@ final class VirtualVolume: Volume, @unchecked Sendable {
             switch operation {
             case .append(_, let bytes): digest &* 31 &+ UInt64(bytes.count)
             case .truncate(_, let length): digest &* 37 &+ UInt64(length)
-            case .create, .pad, .rewrite, .sync, .rename, .remove, .syncDirectory: digest &* 41
+            case .create, .pad, .rewrite, .sync, .rename, .link, .remove, .unlink, .syncDirectory: digest &* 41
             }
         } & 0xFFFF_FFFF
     }

@@ -27,8 +27,10 @@ package struct WorldSettings: Sendable {
     package var retention = Retention()
     /// How long a ledger keeps its key shards after its node has left.
     package var shardMoveDelay = Limits.shardMoveDelay
-    /// Whether the first view has feature level 0, like that of a cluster that an earlier release created.
-    package var startsAsOldCluster = false
+    /// The feature level at which an earlier release left the cluster, or nil for a new cluster.
+    package var initialFeatureLevel: UInt64?
+    /// How long such a cluster keeps that release's formats. It is short, so that many runs change formats under load.
+    package var rollbackPeriod = Duration.seconds(40)
     /// The number of tasks that a node processes in one slice. The default is very small, so that a failover
     /// takes many slices, as it would with a million tasks.
     package var tasksPerSlice = 5

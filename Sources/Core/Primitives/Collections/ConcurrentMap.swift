@@ -1,5 +1,5 @@
 /// Runs `transform` concurrently for all elements, and returns the results in the order of the elements.
-func concurrentMap<Element: Sendable, Value: Sendable>(
+@inlinable package func concurrentMap<Element: Sendable, Value: Sendable>(
     _ elements: [Element], _ transform: @escaping @Sendable (Element) async -> Value
 ) async -> [Value] {
     guard elements.count > 1 else {
