@@ -110,7 +110,10 @@ struct Leaf {
             return [Leaf(path: path, text: "\(value)")]
         }
         let mirror = Mirror(reflecting: value)
-        let children = mirror.children.map { all(in: $0.value, at: path + "." + ($0.label ?? "")) }
+        // A task's spec also stores two values that it derives from its fields.
+        let derived: [String?] = mirror.descendant("storedPayload") == nil ? [] : ["cost", "kind"]
+        let children = mirror.children.filter { !derived.contains($0.label) }
+            .map { all(in: $0.value, at: path + "." + ($0.label ?? "")) }
         switch mirror.displayStyle {
         case .enum:
             let name = mirror.children.first?.label ?? "\(value)".filter { $0.isLetter || $0.isNumber }
