@@ -227,6 +227,10 @@ class Page:
     def focused_label(self):
         return self.script("const e = document.activeElement; return e.ariaLabel ?? e.innerText")
 
+    def move_focus(self, key, label):
+        """Presses the key until the element with this label has the focus."""
+        wait_until(lambda: self.focused_label() == label or self.press(key), f"the focus reaches {label}")
+
     def errors(self):
         """Returns script errors and content security policy violations. Connection errors are left out, since dead nodes cause them."""
         severe = [e for e in self.driver.get_log("browser") if e["level"] == "SEVERE" and e.get("source") != "network"]

@@ -30,13 +30,11 @@ def test_a_queue_is_paused_by_keyboard_and_resumed_by_undo(cluster, page):
     paused = lambda: cluster.request("node-1", "/api/queues/a-mail")["settings"]["paused"]
     page.open(cluster.address["node-1"])
     page.press("g", "q")
-    wait_until(lambda: any("a-mail" in row for row in page.rows()), "the queues")
+    # The overview, which is open until the browser has handled the keys, lists the queue too.
+    wait_until(lambda: any("a-mail" in row for row in page.rows(".page-queues tbody tr")), "the queues")
     page.press("j")
-    while page.focused_label() != "a-mail":
-        page.press(Keys.ARROW_DOWN)
-    page.press(Keys.ARROW_RIGHT)
-    while page.focused_label() != "Pause a-mail":
-        page.press(Keys.ARROW_RIGHT)
+    page.move_focus(Keys.ARROW_DOWN, "a-mail")
+    page.move_focus(Keys.ARROW_RIGHT, "Pause a-mail")
     page.press(Keys.ENTER)
     wait_until(paused, "the queue is paused")
     wait_until(lambda: page.focused_label() == "Resume a-mail", "the focus stays at the button")

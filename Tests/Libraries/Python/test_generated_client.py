@@ -141,7 +141,7 @@ def test_every_json_resource_is_parsed(api, models) -> None:
     for path, methods in api.document["paths"].items():
         if "get" in methods and "application/json" in methods["get"]["responses"]["200"]["content"]:
             values = {"id": workflow.id if "workflows" in path else failed.id, "retry": retry}
-            query = {"ids": workflow.id} if path == "/api/results" else {}
+            query = {"ids": [workflow.id]} if path == "/api/results" else {}
             parsed[path] = api(methods["get"]["operationId"], *(values.get(name, "shop") for name in re.findall(r"\{(\w+)\}", path)), **query)
     assert "shop" in [queue.name for queue in parsed["/api/queues"].queues]
     assert len(parsed["/api/cluster"].members) == 1 and len(parsed["/api/workflows/{id}"].tasks) == 2
