@@ -8,25 +8,32 @@ import asyncio
 import itertools
 
 import pytest
-from conformance.kinds import CELLS
+from conformance.kinds import CELLS, Program
 from conformance.scenarios import IMPOSSIBLE, SCENARIOS, Event, Point
 from conformance.schedule import run_cells
 from earlier_libraries import SKIP_REASON, lacks_history
+from npm_projects import NO_TOOLS_REASON, lacks_tools
 
 pytestmark = pytest.mark.second_tier
+
+
+def skip_reason(program):
+    if program is Program.TYPESCRIPT and lacks_tools():
+        return NO_TOOLS_REASON
+    return SKIP_REASON if program.is_released and lacks_history() else None
 
 
 @pytest.fixture(scope="module")
 def trials(request, tmp_path_factory):
     cells = [item.callspec.params["cell"] for item in request.session.items if item.module is request.module and "cell" in item.fixturenames]
-    runnable = [cell for cell in cells if not (cell.program.is_released and lacks_history())]
+    runnable = [cell for cell in cells if not skip_reason(cell.program)]
     return asyncio.run(run_cells(runnable, tmp_path_factory.mktemp("conformance")))
 
 
 @pytest.mark.parametrize("cell", CELLS, ids=lambda cell: cell.name)
 def test_the_task_ends_as_specified(trials, cell):
     if cell not in trials:
-        pytest.skip(SKIP_REASON)
+        pytest.skip(skip_reason(cell.program))
     trial = trials[cell]
     if trial.error:
         raise AssertionError(f"{trial.error!r}; see {trial.directory}") from trial.error

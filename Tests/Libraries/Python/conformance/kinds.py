@@ -12,8 +12,7 @@ class Program(enum.Enum):
     RELEASED_COMMAND = "released_command"
     RELEASED_IN_PROCESS = "released_in_process"
     SWIFT = "swift"
-    #: The example in `Workers.md`.
-    JAVASCRIPT = "javascript"
+    TYPESCRIPT = "typescript"
     ENDPOINT = "endpoint"
     NODE_SLOT = "node_slot"
 
@@ -37,7 +36,7 @@ KINDS = {
     Program.RELEASED_COMMAND: ("plain", "async"),
     Program.RELEASED_IN_PROCESS: ("plain", "async"),
     Program.SWIFT: ("plain", "chunk"),
-    Program.JAVASCRIPT: ("plain",),
+    Program.TYPESCRIPT: ("plain",),
     Program.ENDPOINT: ("plain",),
     Program.NODE_SLOT: ("plain",),
 }
@@ -65,8 +64,8 @@ def exists(program, kind, scenario):
     event, point = scenario.event, scenario.point
     if scenario.is_for_endpoints or point is Point.ACCEPTED:
         return program is Program.ENDPOINT
-    if event is Event.BUSY_HANDLER and (program.is_in_node or program is Program.JAVASCRIPT):
-        # Endpoints and `exec` tasks compute in other processes. JavaScript has one thread, so the manual rules such handlers out.
+    if event is Event.BUSY_HANDLER and program.is_in_node:
+        # Endpoints and `exec` tasks compute in other processes.
         return False
     if event is Event.NEIGHBOR_KILLS_PROCESS:
         return program is Program.COMMAND

@@ -4,27 +4,16 @@ import asyncio
 import compileall
 import functools
 import os
-import re
 import sys
 
 from earlier_libraries import extract_library
 from harness import LIBRARY, PROJECT, SWIFT_PROGRAMS, program_environment
+from npm_projects import NODE, make_project
 
 from .cluster import PROGRAMS
 from .kinds import Program
 
 PREVIOUS_RELEASE = (PROJECT / "Tests/Support/previous-release").read_text().split()[1]
-JAVASCRIPT_COMMAND = ("node", "--expose-gc")
-
-
-def javascript_worker(replacements: dict[str, str]) -> str:
-    """The source in the manual, with the handler `plain`. Frequent garbage collection reveals a timeout that nothing references."""
-    page = (PROJECT / "Sources/Apus/Documentation.docc/Workers.md").read_text()
-    source, handlers = re.search(r"```js\n(// worker\.mjs.*?)```", page, re.DOTALL)[1], "const handlers = {\n"
-    for old, new in [(handlers, handlers + (PROGRAMS / "handler.mjs.txt").read_text()), *replacements.items()]:
-        assert source.count(old) == 1, old
-        source = source.replace(old, new)
-    return "setInterval(gc, 3000).unref();\n" + source
 
 
 class Launcher:
@@ -38,8 +27,8 @@ class Launcher:
         environment = program_environment(self._released_library if program.is_released else LIBRARY) | {"APUS_URL": url}
         if program is Program.SWIFT:
             return [SWIFT_PROGRAMS / "ConformanceWorker", f"{stop_seconds}"], environment
-        if program is Program.JAVASCRIPT:
-            return [*JAVASCRIPT_COMMAND, self._write_javascript_worker(stop_seconds), url], environment
+        if program is Program.TYPESCRIPT:
+            return [NODE, self._typescript_project / "conformance-worker.mjs", f"{stop_seconds}"], environment
         if not program.has_child_processes:
             return [sys.executable, "-B", PROGRAMS / "tasks.py", f"{stop_seconds}"], environment
         environment["PYTHONPATH"] += f"{os.pathsep}{PROGRAMS}"
@@ -53,8 +42,6 @@ class Launcher:
         assert compileall.compile_dir(directory / "apus", quiet=1)
         return directory
 
-    def _write_javascript_worker(self, stop_seconds):
-        path = self.directory / f"worker-{stop_seconds}.mjs"
-        if not path.exists():
-            path.write_text(javascript_worker({"const stopSeconds = 25;": f"const stopSeconds = {stop_seconds};"}))
-        return path
+    @functools.cached_property
+    def _typescript_project(self):
+        return make_project(self.directory / "typescript")

@@ -8,7 +8,7 @@ import signal
 from harness import start_session
 
 from .cluster import DEADLINE_SECONDS, DEFAULT_LEASE_SECONDS, eventually, send_signals
-from .kinds import KINDS, Program
+from .kinds import KINDS
 from .proxy import SHORT_WAIT_SECONDS, Proxy
 from .scenarios import SIGNALS, Event, Point
 from .trial import DISCONNECT_SECONDS, TASK_TIMEOUT_SECONDS, Trial, record_start
@@ -33,9 +33,7 @@ class PollingTrial(Trial):
             return DEFAULT_LEASE_SECONDS
         if self.event is Event.BUSY_HANDLER or self.scenario.needs_expiry or self.program.is_released and self.scenario.before_protocol:
             return SHORT_LEASE_SECONDS
-        is_killed = self.event in {*SIGNALS, Event.NEIGHBOR_KILLS_WORKER} - {Event.SIGTERM}
-        # Between two requests, a node watches only the connection of a library's worker.
-        return SHORT_LEASE_SECONDS if self.program is Program.JAVASCRIPT and is_killed else NEVER_SECONDS
+        return NEVER_SECONDS
 
     async def start_worker(self, stack):
         self._stack = stack
