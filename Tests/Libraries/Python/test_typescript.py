@@ -50,10 +50,21 @@ def starts(directory):
     return [tuple(map(int, line.split())) for line in path.read_text().split("\n")[:-1]] if path.exists() else []
 
 
+def run_javascript_tests(node, name, project, nodes):
+    output = run_tool(node, "--test-reporter=spec", f"{name}.test.mjs", directory=project, APUS_URL=",".join(nodes.urls))
+    assert re.search(r" pass [1-9]", output) and "Warning" not in output, output
+
+
 @pytest.mark.parametrize("name", ["values", "client", "worker"])
 def test_the_javascript_tests_pass(project, nodes, name):
-    output = run_tool(NODE, "--test-reporter=spec", f"{name}.test.mjs", directory=project, APUS_URL=",".join(nodes.urls))
-    assert re.search(r" pass [1-9]", output) and "Warning" not in output, output
+    run_javascript_tests(NODE, name, project, nodes)
+
+
+@pytest.mark.parametrize("name", ["values", *(pytest.param(name, marks=pytest.mark.thorough) for name in ("client", "worker"))])
+def test_the_javascript_tests_pass_with_the_newest_node(project, nodes, name):
+    prefix = PROJECT / ".build/node-newest"
+    run_tool(PROJECT / "scripts/testing/conda-environment", prefix, "nodejs=26", directory=project)
+    run_javascript_tests(prefix / "bin/node", name, project, nodes)
 
 
 def test_the_guide_compiles_and_runs(project, nodes, start):
@@ -154,4 +165,6 @@ def test_no_task_is_lost_through_a_node_kill_and_a_sigterm(nodes, start, tmp_pat
     counts = collections.Counter(number for number, _ in starts(tmp_path))
     assert submitter.returncode == 0 and set(counts) | interrupted == set(range(count))
     assert [number for number in range(1, count, 2) if counts[number] > 1] == []
+    # An at-most-once task is interrupted only if the killed node had granted it in a response that never arrived.
+    assert len(interrupted) < 100
     print(f"{len(interrupted)} at-most-once tasks were interrupted, and {counts.total() - len(counts)} others started twice")

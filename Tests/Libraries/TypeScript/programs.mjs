@@ -23,11 +23,14 @@ await {
 
   /** Logs the start of each task. The number in the second argument blocks the event loop until the file `gate` exists. */
   numbered: (blockingNumber) =>
-    new Worker({ concurrency: blockingNumber ? 1 : 10 }).handle(numbered, async (number) => {
-      appendFileSync("started", `${number} ${process.pid}\n`);
-      while (`${number}` === blockingNumber && !existsSync("gate")) Atomics.wait(pause, 0, 0, 20);
-      return await sleep(2, number);
-    }).runUntilSignal(),
+    new Worker({ concurrency: blockingNumber ? 1 : 10, leaseSeconds: blockingNumber ? 30 : 10 }).handle(
+      numbered,
+      async (number) => {
+        appendFileSync("started", `${number} ${process.pid}\n`);
+        while (`${number}` === blockingNumber && !existsSync("gate")) Atomics.wait(pause, 0, 0, 20);
+        return await sleep(2, number);
+      },
+    ).runUntilSignal(),
 
   /** Odd numbers are at-most-once tasks. Checks that every task ends, and that only an at-most-once task is interrupted. */
   async submitNumbered(count) {

@@ -47,17 +47,14 @@ test("a value that would change is rejected with its path", () => {
   ) assert.throws(() => encode(value, "payload"), { name: "InvalidValue", message });
 });
 
-test("damaged text is decoded exactly when JSON.parse accepts it", () => {
-  const isAccepted = (parse, text) => {
-    try {
-      return parse(text), true;
-    } catch {
-      return false;
-    }
-  };
-  for (const [index, value] of randomValues(2, 3000).entries()) {
-    const text = encode({ large: 10n ** 20n, value }, "value"), position = index % text.length;
-    const damaged = text.slice(0, position) + ["", '"', "\\", "-", "0", "{"][index % 6] + text.slice(position + 1);
-    assert.equal(isAccepted(decode, damaged), isAccepted(JSON.parse, damaged), damaged);
+test("a key with an escape is not mistaken for an earlier key", () => {
+  for (const key of ["\\", "\n", '"', "a\\", "a\n"]) {
+    assert.deepEqual(roundTrip({ x: 1, [key]: 2 }), { x: 1, [key]: 2 });
   }
+  assert.deepEqual(decode('{"\\u00e9" : 1, "__proto__": ":"}'), { é: 1, ["__proto__"]: ":" });
+});
+
+test("long strings and many escapes are decoded", () => {
+  const value = { "\n": ['\\"'.repeat(1 << 18), "1".repeat(4 << 20), " ".repeat(4 << 20)] };
+  assert.deepEqual(roundTrip(value), value);
 });

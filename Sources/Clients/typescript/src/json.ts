@@ -5,9 +5,9 @@ import { InvalidValue, Undecodable } from "./errors.js";
 /** Nodes reject deeper values. The limit also ends the recursion into a value that contains itself. */
 const MAX_DEPTH = 128;
 const UNPAIRED_SURROGATE = /\p{Surrogate}/u;
-const LONG_INTEGER = /(?<![\d.])\d{16}/;
-/** An escape, a quote or a number. Matching whole strings instead would overflow the stack on a long one. */
-const TOKEN = /\\.|"|-?\d[\d.eE+-]*/g;
+const LONG_INTEGER = /(?<![\d.])\d{16}/, ESCAPED_KEY = /\\.[^"\\]*"\s*:/;
+/** An escape, a quote that may end a key, or a number. Matching whole strings would overflow the stack on a long one. */
+const TOKEN = /\\.|"(?=\s*(:)?)|-?\d[\d.eE+-]*/g;
 
 /** Throws `InvalidValue` with the path of any part that would arrive as a different value. `name` starts that path. */
 export function encode(value: unknown, name: string): string {
@@ -61,20 +61,39 @@ export function isPlainObject(value: unknown): value is Record<string, unknown> 
   return typeof value === "object" && value !== null && !Object.getPrototypeOf(Object.getPrototypeOf(value) ?? value);
 }
 
-/** Like `JSON.parse`, but an integer that a number cannot hold becomes a BigInt. */
+/**
+ * Like `JSON.parse`, but an integer that a number cannot hold becomes a BigInt.
+ *
+ * Two kinds of token pass through `JSON.parse` as placeholders. One is such an integer, because Node.js 20 does not give
+ * its digits to a reviver. The other is a key with an escape, which Node.js 24 and later can mistake for another key
+ * (https://github.com/nodejs/node/issues/63785).
+ */
 export function decode(text: string): unknown {
-  if (!LONG_INTEGER.test(text)) return JSON.parse(text);
-  // Node.js 20 does not pass a number's digits to the reviver, so they travel in a string that no value can equal.
-  const marker = crypto.randomUUID();
-  let isInString = false;
-  const marked = text.replace(TOKEN, (token) => {
-    if (token === '"') isInString = !isInString;
-    const isLarge = !isInString && /^-?[1-9]\d*$/.test(token) && !Number.isSafeInteger(Number(token));
-    return isLarge ? `"${marker}${token}"` : token;
-  });
-  if (marked.length === text.length) return JSON.parse(text);
-  return JSON.parse(marked, (_, value: unknown) => {
-    return typeof value === "string" && value.startsWith(marker) ? BigInt(value.slice(marker.length)) : value;
+  const parsed: unknown = JSON.parse(text);
+  if (!LONG_INTEGER.test(text) && !ESCAPED_KEY.test(text)) return parsed;
+  const marker = crypto.randomUUID(), originals = new Map<unknown, unknown>();
+  let marked = "", copiedEnd = 0, stringStart: number | undefined;
+  const replace = (start: number, token: string, original: unknown) => {
+    const placeholder = marker + originals.size;
+    originals.set(placeholder, original);
+    marked += `${text.slice(copiedEnd, start)}"${placeholder}"`;
+    copiedEnd = start + token.length;
+  };
+  for (const { 0: token, 1: colon, index } of text.matchAll(TOKEN)) {
+    if (stringStart === undefined) {
+      if (token === '"') stringStart = index;
+      else if (/^-?\d+$/.test(token) && !Number.isSafeInteger(Number(token))) replace(index, token, BigInt(token));
+    } else if (token === '"') {
+      const string = text.slice(stringStart, index + 1);
+      if (colon && string.includes("\\")) replace(stringStart, string, JSON.parse(string));
+      stringStart = undefined;
+    }
+  }
+  if (!originals.size) return parsed;
+  const restore = (value: unknown) => originals.get(value) ?? value;
+  return JSON.parse(marked + text.slice(copiedEnd), (_, value: unknown) => {
+    if (!isPlainObject(value)) return restore(value);
+    return Object.fromEntries(Object.entries(value).map(([key, member]) => [restore(key), member]));
   });
 }
 
