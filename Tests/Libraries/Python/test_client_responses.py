@@ -58,6 +58,7 @@ def test_every_response_yields_a_result_refused_or_unavailable(run):
         (404, b"404 page not found", unavailable),
         (404, b"", unavailable),
         (422, b"{}", unavailable),
+        (429, b'{"message": "Too Many Requests"}', unavailable),
         (413, b"<html>", refused),
         (400, b'{"errors": ["x"], "detail": "no"}', refused),
         (400, b'{"errors": null}', refused),

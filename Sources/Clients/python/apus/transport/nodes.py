@@ -105,7 +105,8 @@ class NodeList(ProcessLocal):
         if status < 300 and is_json and all(isinstance(members.get(member), kind) for member, kind in (required or {}).items()):
             return document
         summary = f"{self.addresses[node].name}: status {status}, " + (f"{text[:200].decode(errors='replace')!r}" if text else "empty body")
-        if 400 <= status < 500 and not (status in (408, 409, 421, 429) and retry_after) and (members or status == 413):
+        is_temporary = status in (408, 421, 429) or (status == 409 and retry_after)
+        if 400 <= status < 500 and not is_temporary and (members or status == 413):
             raise Refused(status, members or {"status": status, "detail": summary})
         self.fail(node)
         raise Unavailable(members.get("detail", summary) if status >= 300 else summary)
