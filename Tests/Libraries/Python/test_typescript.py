@@ -134,6 +134,12 @@ def test_a_python_worker_returns_what_typescript_submits(project, node, run):
     assert run_tool(NODE, "programs.mjs", "submitToPython", directory=project, APUS_URL=node.url) == ""
 
 
+def test_neither_a_duplicate_signal_nor_another_worker_cuts_a_shutdown_short(project, node):
+    run_tool(NODE, "programs.mjs", "twoWorkers", directory=project, APUS_URL=node.url)
+    id = node.submit("patient", delivery="at_most_once", idempotency_key="patient")
+    assert node.task(id)["status"] == "completed"
+
+
 def test_a_blocked_event_loop_keeps_its_task_and_returns_the_prefetched_ones(nodes, start, tmp_path):
     with recording_proxy(nodes.urls[0]) as proxy:
         blocked = start([proxy.url], "programs.mjs", "numbered", "100")

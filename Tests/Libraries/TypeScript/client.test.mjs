@@ -1,5 +1,6 @@
 import assert from "node:assert/strict";
 import { describe, it } from "node:test";
+import { setTimeout as sleep } from "node:timers/promises";
 import { Client, Refused, task } from "apus";
 import { client, dateSchema, echo, never, newType, range, startProxy, uniqueName, until, urls } from "./support.mjs";
 
@@ -63,6 +64,10 @@ describe("submissions", { concurrency: true }, () => {
     });
     await assert.rejects(client.submit(echo(1, { maxRetry: 1 })), { name: "Refused", message: /max_retry/ });
     await assert.rejects(client.submit({ type: uniqueName() }), { name: "Refused", message: /unknown task type/ });
+    await assert.rejects(client.submit(echo(1, { idempotencyKey: 42 })), {
+      name: "Refused",
+      message: /idempotency_key/,
+    });
     await assert.rejects(client.submit(echo("x".repeat(1 << 20))), Refused);
   });
 
@@ -82,6 +87,12 @@ describe("submissions", { concurrency: true }, () => {
       invalid(/^workflow\.chain\[1\]\.payload/),
     );
     await assert.rejects(client.submit(type), { name: "TypeError", message: /expected a call/ });
+    await assert.rejects(client.submit(echo(1), LATER), {
+      name: "TypeError",
+      message: /^delaySeconds is not a request/,
+    });
+    await assert.rejects(client.cancel(""), { name: "TypeError", message: /expected a task ID/ });
+    await assert.rejects(client.request("GET", "/livez", undefined, { headers: { Note: "a\nb" } }), TypeError);
     assert.deepEqual(proxy.requests, []);
   });
 
@@ -180,6 +191,21 @@ describe("a handle", { concurrency: true }, () => {
     assert.deepEqual(new Set((await waits).map(({ reason }) => reason)), new Set(["enough"]));
   });
 
+  it("may wait for its turn for longer than the client's timeout", async (test) => {
+    // Each request takes a second, and the last one starts after four others.
+    const proxy = await startProxy(test, (_, forward) => sleep(1000).then(forward)),
+      { id } = await client.submit(echo(1));
+    const slow = new Client({ urls: proxy.url, timeoutSeconds: 3.5 });
+    const results = await Promise.all(range(257).map(() => slow.handle(id).result({ timeoutSeconds: Infinity })));
+    assert.deepEqual(new Set(results), new Set([1]));
+  });
+
+  it("reports the last known state if the node freezes during the wait", async (test) => {
+    const proxy = await startProxy(test, (_, forward) => proxy.requests.length > 1 ? never() : forward());
+    const handle = new Client({ urls: proxy.url }).handle((await client.submit(echo(1, LATER))).id);
+    await assert.rejects(handle.wait({ timeoutSeconds: 2 }), { name: "WaitTimedOut", message: /still scheduled/ });
+  });
+
   it("does not return an encrypted result", async () => {
     const handle = await client.submit(echo({ "apus:encoded": "AAAA" }));
     await assert.rejects(handle.result(), { name: "Undecodable", message: /result is encrypted/ });
@@ -192,6 +218,7 @@ describe("failover", { concurrency: true }, () => {
     "is frozen": never,
     "is a proxy's error page": () => ({ status: 404, body: "<h1>Not Found</h1>" }),
     "is a proxy's login page": () => ({ status: 200, body: "{}" }),
+    "is behind a gateway's rate limit": () => ({ status: 429, body: '{"message": "Too Many Requests"}' }),
     "is unavailable": () => ({ status: 503, body: '{"detail": "later"}' }),
   };
   for (const [name, fault] of Object.entries(faults)) {

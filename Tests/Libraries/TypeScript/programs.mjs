@@ -15,6 +15,25 @@ await {
 
   mirror: () => new Worker().handle(task("typescript_mirror"), (payload) => payload).runUntilSignal(),
 
+  /** The first worker gives up on its handler. The handler of the second ends only after that. */
+  async twoWorkers() {
+    const client = new Client(), hanging = task("hanging"), patient = task("patient");
+    await client.submitMany([
+      hanging.call(),
+      patient.call(null, { delivery: "at_most_once", idempotencyKey: "patient" }),
+    ]);
+    let startCount = 0;
+    const start = () => {
+      if (++startCount < 2) return;
+      // As npm does after Ctrl-C.
+      process.emit("SIGINT", "SIGINT");
+      process.emit("SIGINT", "SIGINT");
+    };
+    const first = new Worker({ stopSeconds: 0 }).handle(hanging, () => (start(), sleep(1e6))).runUntilSignal();
+    await new Worker().handle(patient, () => (start(), first.then(() => sleep(500)))).runUntilSignal();
+    assert.fail("the process must exit, because a handler is still running");
+  },
+
   async submitToPython() {
     const values = randomValues(3, 500), mirror = task("python_mirror");
     const handles = await new Client().submitMany(values.map((value) => mirror.call({ value })));

@@ -3,7 +3,18 @@ import { once } from "node:events";
 import { describe, it } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
 import { Client, Failure, PermanentError, RetryAfter, task, Worker } from "apus";
-import { client, dateSchema, echo, newType, range, startProxy, startWorker, uniqueName, until } from "./support.mjs";
+import {
+  client,
+  dateSchema,
+  echo,
+  newType,
+  range,
+  schema,
+  startProxy,
+  startWorker,
+  uniqueName,
+  until,
+} from "./support.mjs";
 
 const QUICK_RETRY = { maxRetries: 1, retry: { backoff: "none" } };
 const run = async (call) => await (await client.submit(call)).wait();
@@ -25,12 +36,19 @@ describe("a worker", { concurrency: true }, () => {
 
   it("reports whatever a handler throws or returns", async (test) => {
     const cause = Object.assign(new TypeError("no paper"), { config: { authorization: "secret" } });
+    const renamed = new Error("torn");
+    assert.ok(renamed.stack);
+    renamed.message = "page 2: torn";
     // The handler, and the task's number of attempts, error type and message.
     const cases = [
       [throwing(new Error("jammed", { cause })), 2, "Error", /^Error: jammed\n +at .*Caused by: TypeError: no paper/s],
       [throwing(new PermanentError("gone")), 1, "PermanentError", /^gone$/],
       [throwing(new Failure("busy", { type: "printer_busy" })), 2, "printer_busy", /^busy$/],
       [throwing(new Failure("🐦".repeat(5000) + "\ud800", { type: "é\n".repeat(50) })), 2, /^é/, /^(🐦)+$/u],
+      [throwing(new AggregateError([cause])), 2, "AggregateError", /Caused by: TypeError: no paper/],
+      [throwing(renamed), 2, "Error", /^page 2: torn\n/],
+      [throwing({ status: 500, token: "secret" }), 2, "Error", /^an object with the keys status, token$/],
+      [throwing(Object.assign(new PermanentError(""), { message: 404 })), 1, "PermanentError", /^404$/],
       [throwing(null), 2, "Error", /^null$/],
       [throwing(""), 2, "Error", /^/],
       [() => ({ at: new Date() }), 1, "invalid_result", /^result\.at is a Date/],
@@ -56,6 +74,13 @@ describe("a worker", { concurrency: true }, () => {
     }
     assert.equal(errors[0], "2 invalid_payload: payload: expected text");
     assert.match(errors[1], /^2 undecodable: the payload is encrypted/);
+  });
+
+  it("accepts schemas that expect undefined", async (test) => {
+    const nothing = schema((value) => assert.equal(value, undefined)),
+      type = newType({ payload: nothing, result: nothing });
+    startWorker(test, type, (payload) => assert.equal(payload, undefined));
+    assert.equal(await (await client.submit(type.call())).result(), undefined);
   });
 
   it("delays a retry as the handler asks", async (test) => {
@@ -99,8 +124,8 @@ describe("a worker", { concurrency: true }, () => {
       if (checkpoint) return checkpoint;
       await save({ page: 1 });
       await save({ page: 2n ** 60n });
-      for (const page of range(100)) progress(page / 100, `page ${page}`);
-      await until(async () => (await client.get(id)).progress?.note === "page 99");
+      for (const page of range(100)) progress(page / 100, page);
+      await until(async () => (await client.get(id)).progress?.note === "99");
       throw new Error("again");
     });
     const { result } = await run(type.call());
@@ -113,7 +138,7 @@ describe("a worker", { concurrency: true }, () => {
       started.add(name);
       if (!signal.aborted) await once(signal, "abort");
       reasons[name] = signal.reason.reason;
-      signal.throwIfAborted();
+      throw new Failure("wrapped", { cause: signal.reason });
     });
     const handles = await client.submitMany([
       type.call("cancelled"),
@@ -209,7 +234,14 @@ describe("a worker", { concurrency: true }, () => {
     const type = newType();
     assert.throws(() => new Worker({ concurrency: 1001 }), /concurrency must be a number from 1 to 1000/);
     assert.throws(() => new Worker().handle(type, () => {}).handle(type, () => {}), /has a handler already/);
+    assert.throws(() => new Worker().handle("resize", () => {}), /expected a type from `task`/);
     await assert.rejects(new Worker().run(), /no handlers/);
+  });
+
+  it("does not start after it was stopped", { timeout: 60_000 }, async () => {
+    const worker = new Worker().handle(newType(), () => {});
+    await worker.stop();
+    assert.equal(await worker.run(), undefined);
   });
 });
 

@@ -1,9 +1,9 @@
 import type { Call, Schedule, TaskInfo, TaskOptions, Workflow } from "./documents.js";
 import { ApusError, type Problem, Refused, Unavailable } from "./errors.js";
-import { TaskHandle, Waiter, type WorkflowHandle } from "./handle.js";
+import { TaskHandle, taskPath, Waiter, type WorkflowHandle } from "./handle.js";
 import { encode } from "./json.js";
 import { backoff, Nodes } from "./nodes.js";
-import { type ClientOptions, resolveSettings } from "./settings.js";
+import { checkTimeout, type ClientOptions, resolveSettings } from "./settings.js";
 import { Submission, withCamelCase } from "./submission.js";
 import { type RetriedRequest, sleep, Transport } from "./transport.js";
 
@@ -127,14 +127,14 @@ export class Client {
 
   /** The current state of a task. */
   async get(id: string, options?: RequestOptions): Promise<TaskInfo> {
-    const path = `/api/tasks/${encodeURIComponent(id)}`;
+    const path = taskPath(id);
     return withCamelCase((await this.#transport.request<object>({ ...options, path, expects: "status" })).document);
   }
 
   /** Cancels a task or a workflow. Throws `Refused` with status 409 if it has ended in another way. */
   async cancel(id: string, options?: RequestOptions): Promise<void> {
     try {
-      await this.#transport.request({ ...options, method: "DELETE", path: `/api/tasks/${encodeURIComponent(id)}` });
+      await this.#transport.request({ ...options, method: "DELETE", path: taskPath(id) });
     } catch (error) {
       // An earlier try may have cancelled the task, and lost its response.
       const hasEnded = error instanceof Refused && error.status === 409;
@@ -142,7 +142,7 @@ export class Client {
     }
   }
 
-  /** Sends any request of the HTTP API, with the API's own field names. It is retried, so it may take effect twice. */
+  /** Sends any JSON request of the HTTP API, with the API's own field names. It is retried, so it may take effect twice. */
   async request<Document = unknown>(
     method: string,
     path: string,
@@ -157,10 +157,14 @@ export class Client {
     return (await this.#transport.request<Document>(request)).document;
   }
 
-  #withKey<Document extends Keyed>(document: Document, options?: RequestOptions, kind = ""): Document {
-    if (typeof document.idempotencyKey === "string") return document;
+  #withKey<Document extends Keyed>(document: Document, options: RequestOptions = {}, kind = ""): Document {
     const { keys, settings } = this.#transport.nodes;
-    const window = Math.max(GENERATED_KEY_SECONDS, 2 * (options?.timeoutSeconds ?? settings.timeoutSeconds));
+    const misplaced = Object.keys(options).find((name) => name !== "timeoutSeconds" && name !== "signal");
+    if (misplaced) {
+      throw new TypeError(`${misplaced} is not a request option; pass task options to call(payload, options)`);
+    }
+    if (document.idempotencyKey != null) return document;
+    const window = Math.max(GENERATED_KEY_SECONDS, 2 * checkTimeout(options.timeoutSeconds ?? settings.timeoutSeconds));
     return { idempotencyWindowSeconds: window, ...document, idempotencyKey: keys.next(kind) };
   }
 

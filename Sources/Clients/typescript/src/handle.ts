@@ -19,6 +19,12 @@ export interface WaitOptions {
   signal?: AbortSignal;
 }
 
+/** @internal An empty ID would address the list of tasks, and so would dots behind a proxy. */
+export function taskPath(id: string): string {
+  if (typeof id === "string" && /[^.]/.test(id)) return `/api/tasks/${encodeURIComponent(id)}`;
+  throw new TypeError(`expected a task ID, got ${JSON.stringify(id)}`);
+}
+
 /** @internal Waits for tasks to end. It has its own transport, so that waits do not delay submissions. */
 export class Waiter {
   #longPollCount = 0;
@@ -34,17 +40,24 @@ export class Waiter {
   ): Promise<TaskInfo> {
     const deadline = performance.now() + 1000 * checkRange("timeoutSeconds", seconds, 0, Infinity);
     const remaining = () => Math.max(0, deadline - performance.now()) / 1000;
+    const request = { expects: "status", deadline: deadline + 1000 * RESPONSE_GRACE_SECONDS, signal };
+    let task: TaskInfo | undefined;
     for (let round = 0;; round++) {
       const isLong = this.#longPollCount < MAX_LONG_POLLS;
       const waitSeconds = isLong ? Math.min(round ? POLL_SECONDS : FIRST_POLL_SECONDS, remaining()) : 0;
-      const limit = remaining() - waitSeconds + RESPONSE_GRACE_SECONDS;
-      const timeoutSeconds = Math.min(limit, this.transport.nodes.settings.timeoutSeconds);
-      const path = `/api/tasks/${encodeURIComponent(id)}?wait=${waitSeconds.toFixed(3)}`;
+      const path = `${taskPath(id)}?wait=${waitSeconds.toFixed(3)}`;
       this.#longPollCount += Number(isLong);
-      const { document } = await this.transport
-        .request<object>({ path, expects: "status", waitSeconds, timeoutSeconds, signal })
-        .finally(() => this.#longPollCount -= Number(isLong));
-      const task = withCamelCase<TaskInfo>(document), hasEnded = FINAL_STATUSES.includes(task.status);
+      try {
+        task = withCamelCase<TaskInfo>(
+          (await this.transport.request<object>({ ...request, path, waitSeconds })).document,
+        );
+      } catch (error) {
+        // When the time is over, the last known state will do.
+        if (!(error instanceof Unavailable) || remaining() || !task) throw error;
+      } finally {
+        this.#longPollCount -= Number(isLong);
+      }
+      const hasEnded = FINAL_STATUSES.includes(task.status);
       if (hasEnded && (isReady?.(task) ?? true)) return task;
       if (!remaining()) {
         if (hasEnded) return task;

@@ -66,7 +66,8 @@ export class Nodes {
       return readResponse(await this.#exchange(request, timeout, node), request);
     } catch (error) {
       request.signal?.throwIfAborted();
-      if (error instanceof Refused) throw error;
+      // A `TypeError` is about an invalid header.
+      if (error instanceof Refused || error instanceof TypeError) throw error;
       // A concurrent request may have moved on already.
       if (this.current === node) this.current = (node + 1) % this.#addresses.length;
       this.keys.reset();
@@ -156,7 +157,7 @@ function readResponse<Document>({ status, headers, text }: RawResponse, { expect
     return { document: document as Document, keyShards: headers["apus-key-shards"]?.toString() };
   }
   const problem: Problem = { detail: summary, ...fields, status };
-  const isTemporary = status >= 500 || [408, 409, 421, 429].includes(status) && headers["retry-after"];
+  const isTemporary = status >= 500 || [408, 421, 429].includes(status) || status === 409 && headers["retry-after"];
   if (status >= 400 && !isTemporary && (fields === document || status === 413)) throw new Refused(problem);
   throw new Error(problem.detail);
 }

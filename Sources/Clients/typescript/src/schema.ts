@@ -24,6 +24,9 @@ export async function validate<Output>(
   if (!schema) return value as Output;
   const verdict = await schema["~standard"].validate(value);
   if (!verdict.issues) return verdict.value;
+  // A whole value of `undefined` travels as null.
+  const asUndefined = value === null && await schema["~standard"].validate(undefined);
+  if (asUndefined && !asUndefined.issues) return asUndefined.value;
   const issues = verdict.issues.map(({ path = [], message }) => {
     return `${[name, ...path.map((part) => String(typeof part === "object" ? part.key : part))].join(".")}: ${message}`;
   });

@@ -13,6 +13,8 @@ const SLOW_FAILOVER_SECONDS = 10;
 const LIVE_NODE_FACTOR = 5;
 /** Further requests wait in the client. `Promise.all` over a long list would otherwise exhaust a node's connections. */
 const MAX_CONCURRENT_REQUESTS = 64;
+/** Node.js fires a longer timer at once. */
+const MAX_TIMER_MILLISECONDS = 2 ** 31 - 1;
 
 /** The lease of the running task. A full queue accepts the submissions of such a task, or it could never drain. */
 export const callerLease: AsyncLocalStorage<string> = new AsyncLocalStorage();
@@ -22,6 +24,8 @@ export interface RetriedRequest extends Request {
   /** How long the node may hold the request on purpose. It is added to the timeout. */
   waitSeconds?: number;
   isUnsafeToRepeat?: boolean;
+  /** The latest end, on `performance.now()`. With it, the timeout does not include the wait for a turn. */
+  deadline?: number;
 }
 
 /** Retries a client's requests on one node after another. */
@@ -36,7 +40,8 @@ export class Transport {
   /** Throws `Refused`, `Unavailable` once the timeout is over, or the reason of the request's signal. */
   async request<Document>(request: RetriedRequest): Promise<Response<Document>> {
     const timeoutSeconds = checkTimeout(request.timeoutSeconds ?? this.nodes.settings.timeoutSeconds);
-    const deadline = performance.now() + 1000 * (timeoutSeconds + (request.waitSeconds ?? 0));
+    const timeoutFromNow = () => performance.now() + 1000 * (timeoutSeconds + (request.waitSeconds ?? 0));
+    const deadline = request.deadline ?? timeoutFromNow();
     const lease = request.method === "POST" && callerLease.getStore();
     if (lease) request = { ...request, headers: { ...request.headers, "Apus-Caller-Lease": lease } };
     request.signal?.throwIfAborted();
@@ -45,7 +50,7 @@ export class Transport {
     if (this.#activeCount < MAX_CONCURRENT_REQUESTS) this.#activeCount++;
     else await this.#waitForTurn(deadline, request.signal);
     try {
-      return await this.#retry(request, deadline);
+      return await this.#retry(request, Math.min(deadline, timeoutFromNow()));
     } finally {
       const [startNext] = this.#waiting;
       if (startNext) startNext();
@@ -89,7 +94,11 @@ export class Transport {
       };
       const start = () => leave(resolve), abort = () => leave(() => reject(signal?.reason));
       const expire = () => reject(new Unavailable(`timed out behind ${MAX_CONCURRENT_REQUESTS} unanswered requests`));
-      const timer = globalThis.setTimeout(leave, deadline - performance.now(), expire);
+      const timer = globalThis.setTimeout(
+        leave,
+        Math.min(deadline - performance.now(), MAX_TIMER_MILLISECONDS),
+        expire,
+      );
       signal?.addEventListener("abort", abort);
       this.#waiting.add(start);
     });

@@ -1,6 +1,5 @@
 /** Converts how a handler ended to the JSON members of an outcome. */
 
-import { inspect } from "node:util";
 import { Failure, PermanentError, RetryAfter } from "../errors.js";
 
 const MAX_TYPE_BYTES = 63, MAX_MESSAGE_BYTES = 4095, MAX_RETRY_AFTER_SECONDS = 86_400, MAX_CAUSES = 3;
@@ -21,17 +20,23 @@ export function failureOutcome(error: unknown): string {
 
 /** An error's stack trace and causes. Its other properties are left out, because they may hold a request's credentials. */
 export function describe(error: unknown, depth = 0): string {
-  const stack = (error as Error | null)?.stack;
-  if (typeof stack === "string") return withCauses(stack, error as Error, depth);
-  return typeof error === "string" ? error : inspect(error, { depth: 0 });
+  if (typeof error !== "object" || !error) return String(error);
+  const { stack, message } = error as Partial<Error>;
+  const summary = typeof message === "string" ? message : `an object with the keys ${Object.keys(error).join(", ")}`;
+  if (typeof stack !== "string") return withCauses(summary, error, depth);
+  // The stack trace has the message from when the error was created.
+  return withCauses(stack.includes(summary) ? stack : `${summary}\n${stack}`, error, depth);
 }
 
-function withCauses(text: string, { cause }: Error, depth = 0): string {
-  return cause === undefined || depth === MAX_CAUSES ? text : `${text}\nCaused by: ${describe(cause, depth + 1)}`;
+/** An `AggregateError` has its causes in `errors`. */
+function withCauses(text: string, { cause, errors }: Partial<AggregateError>, depth = 0): string {
+  const causes = cause !== undefined ? [cause] : Array.isArray(errors) ? errors.slice(0, MAX_CAUSES) : [];
+  return [text, ...depth < MAX_CAUSES ? causes.map((each) => describe(each, depth + 1)) : []].join("\nCaused by: ");
 }
 
 /** Keeps whole characters, and replaces unpaired surrogates. */
 export function truncate(text: string, maxBytes: number): string {
+  // A JavaScript caller may pass another type, which must not crash the worker.
   const bytes = new Uint8Array(maxBytes);
-  return new TextDecoder().decode(bytes.subarray(0, new TextEncoder().encodeInto(text, bytes).written));
+  return new TextDecoder().decode(bytes.subarray(0, new TextEncoder().encodeInto(String(text), bytes).written));
 }

@@ -33,13 +33,13 @@ interface Attempt {
 
 /** Runs handlers on the main thread. Every attempt that it claims gets one outcome. */
 export class Runner {
+  isClosed = false;
   /** In the order of their tickets. The lease thread holds at most 1,000 leases. */
   #offered: Attempt[] = [];
   readonly #running = new Map<string, Attempt>();
   /** Including the handlers that `abandon` has left running. */
   #busySlots = 0;
   #isStartScheduled = false;
-  #isClosed = false;
 
   constructor(readonly options: RunnerOptions) {}
 
@@ -65,7 +65,7 @@ export class Runner {
 
   /** Claims no more offers. */
   close(): void {
-    this.#isClosed = true;
+    this.isClosed = true;
   }
 
   stopAll(): void {
@@ -82,7 +82,7 @@ export class Runner {
     if (this.#isStartScheduled || !this.#offered.length || this.#busySlots >= this.options.concurrency) return;
     this.#isStartScheduled = true;
     setImmediate(() => {
-      if (this.#isClosed) return;
+      if (this.isClosed) return;
       this.#isStartScheduled = false;
       const attempt = this.#offered.shift();
       if (attempt && this.options.claims.claim(attempt.ticket)) {
@@ -101,8 +101,8 @@ export class Runner {
     try {
       this.#finish(attempt, await callHandler(handlers.get(context.type)!, leased.task.payload, context));
     } catch (error) {
-      // An aborted call may throw any error.
-      const stopped = error instanceof Failure ? undefined : context.stopped;
+      // An aborted call may throw any error, and the handler may wrap that.
+      const { stopped } = context;
       this.#finish(attempt, stopped ? stoppedOutcome(attempt) : failureOutcome(error));
       if (!stopped || stopped.reason === "timeout") onError(stopped ?? error, context);
     } finally {

@@ -1,5 +1,3 @@
-import { constants } from "node:os";
-import process from "node:process";
 import { Worker as Thread } from "node:worker_threads";
 import { Client } from "../client.js";
 import { ApusError, checkRange, InvalidValue, Refused } from "../errors.js";
@@ -10,10 +8,10 @@ import type { Context } from "./context.js";
 import { Claims, type ThreadOptions, type ToLeaseThread, type ToMainThread } from "./messages.js";
 import { describe } from "./outcomes.js";
 import { type Handler, Runner } from "./runner.js";
+import { runUntilSignal } from "./signals.js";
 
 /** After the deadline of a shutdown, the time for handlers to end, and then the time to report their outcomes. */
 const GRACE_SECONDS = 1, IMMEDIATE_GRACE_SECONDS = 0.2;
-const SIGNALS = ["SIGTERM", "SIGINT"] as const;
 
 export interface WorkerOptions extends ClientOptions {
   /** How many handlers run at once. The default is 10. */
@@ -82,6 +80,7 @@ export class Worker {
   async run(): Promise<void> {
     if (this.#running) throw new ApusError("a worker can run only once; create another");
     if (!this.#handlers.size) throw new ApusError("the worker has no handlers; call `handle` first");
+    if (this.#runner.isClosed) return;
     const workerData: ThreadOptions = { ...this.#options, taskTypes: [...this.#handlers.keys()] };
     // The program's options, such as `--import` or `--input-type`, are not meant for this thread.
     const thread = this.#thread = new Thread(new URL("./thread.js", import.meta.url), { workerData, execArgv: [] });
@@ -103,27 +102,16 @@ export class Worker {
    *
    * Exits the process after a second signal, or if a handler has ignored its signal: its task may now run elsewhere.
    */
-  async runUntilSignal(): Promise<void> {
-    let signalCount = 0, exitCode = 0;
-    const listener = (signal: typeof SIGNALS[number]) => {
-      if (++signalCount > 1) exitCode = 128 + constants.signals[signal];
-      void this.stop(exitCode ? 0 : undefined);
-    };
-    for (const signal of SIGNALS) process.on(signal, listener);
-    try {
-      await this.run();
-    } finally {
-      for (const signal of SIGNALS) process.off(signal, listener);
-    }
-    if (exitCode || !this.#runner.isIdle) process.exit(exitCode);
+  runUntilSignal(): Promise<void> {
+    return runUntilSignal(this, () => !this.#runner.isIdle);
   }
 
   /** Takes no more tasks, and aborts the handlers that still run after `seconds`. Resolves when the worker has stopped. */
   async stop(seconds: number = this.#stopSeconds): Promise<void> {
     const thread = this.#thread;
     const grace = checkRange("seconds", seconds, 0, 86_400) ? GRACE_SECONDS : IMMEDIATE_GRACE_SECONDS;
-    if (!thread) return;
     this.#runner.close();
+    if (!thread) return;
     this.#post({ kind: "drain" });
     // Each step starts the timer of the next, so that a blocked event loop cannot use up the time for reporting.
     const after = (seconds: number, step: () => void) => this.#timers.push(setTimeout(step, 1000 * seconds));
@@ -138,6 +126,7 @@ export class Worker {
   }
 
   #add(type: string, handler: Handler): this {
+    if (!type || typeof handler.run !== "function") throw new TypeError("expected a type from `task`, and a function");
     if (this.#running) throw new ApusError(`cannot add the handler of ${type}, because the worker has started`);
     if (this.#handlers.has(type)) throw new ApusError(`the task type ${type} has a handler already`);
     this.#handlers.set(type, handler);
