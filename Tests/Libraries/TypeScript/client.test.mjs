@@ -268,6 +268,18 @@ it("a restricted token allows only its queue", async () => {
   await assert.rejects(restricted.submit(echo(1)), { name: "Refused", status: 403 });
 });
 
+it("the login and the path of a URL are sent to a reverse proxy", async (test) => {
+  const proxy = await startProxy(test, () => ({ status: 200, body: "1" })), { host } = new URL(proxy.url);
+  await new Client({ urls: `http://ann:a%40b@${host}/apus/`, token: "apus_x" }).request("POST", "/api/x", "é");
+  const [{ url, headers, body }] = proxy.requests;
+  assert.deepEqual([url, headers.host, headers.authorization, body], [
+    "/apus/api/x",
+    host,
+    `Basic ${btoa("ann:a@b")}`,
+    '"é"',
+  ]);
+});
+
 it("an invalid setting is named", () => {
   assert.throws(() => new Client({ urls: [] }), /APUS_URL/);
   assert.throws(() => new Client({ urls: "redis://user:secret@host" }), ({ message }) => !message.includes("secret"));

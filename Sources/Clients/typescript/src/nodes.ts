@@ -49,14 +49,11 @@ export class TimedOut extends Unavailable {}
 export class Nodes {
   current: number;
   readonly keys: KeyGenerator = new KeyGenerator();
-  readonly #addresses: { url: URL; options: http.RequestOptions }[];
+  readonly #addresses: Address[];
   readonly #agents = new Map<string, http.Agent>();
 
   constructor(readonly settings: Settings) {
-    this.#addresses = settings.urls.map((text) => new URL(text)).map((url) => ({
-      url,
-      options: urlToHttpOptions(url),
-    }));
+    this.#addresses = settings.urls.map((url) => parseAddress(url, settings.token));
     this.current = Math.floor(Math.random() * settings.urls.length);
   }
 
@@ -83,20 +80,20 @@ export class Nodes {
   }
 
   #exchange(request: Request, timeout: Timeout, node: number): Promise<RawResponse> {
-    const { url, options } = this.#addresses[node]!, { method = "GET", body, pool, signal } = request;
+    const { url, host, port, prefix, headers: fixedHeaders } = this.#addresses[node]!;
+    const { method = "GET", body, pool, signal } = request, path = prefix + request.path;
     const { Agent, request: start } = url.protocol === "https:" ? https : http;
     let agent = this.#agents.get(url.protocol + pool);
     if (!agent) this.#agents.set(url.protocol + pool, agent = new Agent({ ...AGENT_OPTIONS, ...this.settings.tls }));
-    const headers = { ...request.headers };
-    if (body !== undefined) headers["Content-Type"] = "application/json";
-    // A login in the URL is for a reverse proxy, which must then add the token.
-    if (this.settings.token && !options.auth) headers.Authorization = `Bearer ${this.settings.token}`;
-    const path = url.pathname.replace(/\/$/, "") + request.path;
+    // Node.js sends a list of headers faster than an object, but adds none of its own to it.
+    const headers = [...fixedHeaders, "Content-Length", `${Buffer.byteLength(body ?? "")}`];
+    if (body !== undefined) headers.push("Content-Type", "application/json");
+    for (const header of Object.entries(request.headers ?? {})) headers.push(...header);
 
     return new Promise((resolve, reject) => {
       const chunks: Buffer[] = [];
       let size = 0, creditedSize = 0, isOver = false, extend = timeout.extend, timer: ReturnType<typeof setTimeout>;
-      const outgoing = start({ ...options, method, path, headers, agent, signal }, (incoming) => {
+      const outgoing = start({ host, port, method, path, headers, agent, signal }, (incoming) => {
         incoming.on("error", fail).on("data", (chunk: Buffer) => {
           chunks.push(chunk);
           if ((size += chunk.length) > MAX_RESPONSE_BYTES) fail(new Error("the response is too large"));
@@ -137,6 +134,24 @@ export class Nodes {
       }
     });
   }
+}
+
+interface Address {
+  url: URL;
+  host: http.RequestOptions["host"];
+  port: http.RequestOptions["port"];
+  /** The path under which a reverse proxy serves the API. */
+  prefix: string;
+  /** Names and values in turn. */
+  headers: string[];
+}
+
+function parseAddress(text: string, token: string): Address {
+  const url = new URL(text), { hostname: host, port, auth } = urlToHttpOptions(url), headers = ["Host", url.host];
+  // A login in the URL is for a reverse proxy, which must then add the token.
+  if (auth) headers.push("Authorization", `Basic ${Buffer.from(auth).toString("base64")}`);
+  else if (token) headers.push("Authorization", `Bearer ${token}`);
+  return { url, host, port, prefix: url.pathname.replace(/\/$/, ""), headers };
 }
 
 interface RawResponse {
