@@ -12,6 +12,8 @@ import { runUntilSignal } from "./signals.js";
 
 /** After the deadline of a shutdown, the time for handlers to end, and then the time to report their outcomes. */
 const GRACE_SECONDS = 1, IMMEDIATE_GRACE_SECONDS = 0.2;
+/** Under load, V8 would otherwise grow this part of the thread's heap by 30 MiB. */
+const THREAD_LIMITS = { maxYoungGenerationSizeMb: 6 };
 
 export interface WorkerOptions extends ClientOptions {
   /** How many handlers run at once. The default is 10. */
@@ -83,7 +85,8 @@ export class Worker {
     if (this.#runner.isClosed) return;
     const workerData: ThreadOptions = { ...this.#options, taskTypes: [...this.#handlers.keys()] };
     // The program's options, such as `--import` or `--input-type`, are not meant for this thread.
-    const thread = this.#thread = new Thread(new URL("./thread.js", import.meta.url), { workerData, execArgv: [] });
+    const options = { workerData, execArgv: [], resourceLimits: THREAD_LIMITS };
+    const thread = this.#thread = new Thread(new URL("./thread.js", import.meta.url), options);
     let failure: unknown;
     thread.on("error", (error) => failure = error).on("message", (message: ToMainThread) => {
       if (message.kind === "refused") failure = new Refused(message.problem);
