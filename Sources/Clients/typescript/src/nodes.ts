@@ -43,7 +43,12 @@ interface Timeout {
   extend?: (() => Promise<number>) | undefined;
 }
 
-export class TimedOut extends Unavailable {}
+export class TimedOut extends Unavailable {
+  // The class is internal, so callers see the documented name.
+  override get name(): string {
+    return "Unavailable";
+  }
+}
 
 /** The nodes of a cluster. All requests go to the current node until it fails. */
 export class Nodes {
