@@ -1,6 +1,5 @@
 import assert from "node:assert/strict";
 import { describe, it } from "node:test";
-import { setTimeout as sleep } from "node:timers/promises";
 import { Client, Refused, task } from "apus";
 import { client, dateSchema, echo, never, newType, range, startProxy, uniqueName, until, urls } from "./support.mjs";
 
@@ -46,14 +45,17 @@ describe("submissions", { concurrency: true }, () => {
     for (
       const options of [
         { delivery: "at_most_once", expiresAt: runAt, orderingKey: uniqueName() },
-        { unique: { key: uniqueName(), onRepeat: "keep", until: 60 } },
-        { unique: { key: uniqueName(), onRepeat: "replace", atMostSeconds: 60 }, delaySeconds: 5 },
-        { unique: { key: uniqueName(), onRepeat: "append", size: 5, alignSeconds: 60 } },
+        { unique: { key: uniqueName(), onRepeat: "keep", until: 3600 } },
+        { unique: { key: uniqueName(), onRepeat: "replace", atMostSeconds: 7200 }, ...LATER },
+        { unique: { key: uniqueName(), onRepeat: "append", size: 5 }, ...LATER },
       ]
     ) {
       const [first, second] = [await client.submit(type.call(1, options)), await client.submit(type.call(2, options))];
       assert.equal(first.id === second.id, "unique" in options);
     }
+    const unique = { key: uniqueName(), onRepeat: "append", alignSeconds: 3600 };
+    const aligned = await client.get((await client.submit(type.call(1, { unique }))).id);
+    assert.equal(new Date(aligned.runAt).getUTCMinutes(), 0);
   });
 
   it("report the field that the cluster rejects", async () => {
@@ -125,7 +127,7 @@ describe("submissions", { concurrency: true }, () => {
     assert.equal((await done.wait()).status, "completed");
     assert.equal(await client.handle(done.steps.firstStep).result(), 1);
     const undone = await client.submitWorkflow({
-      chain: [{ ...echo(1), compensate: echo("undo", { queue }) }, newType().call(null, { expiresInSeconds: 1 })],
+      chain: [{ ...echo(1), compensate: echo("undo", { queue }) }, { type: "fail", maxRetries: 0 }],
       onTaskFailure: "stop",
     });
     await assert.rejects(undone.result(), { name: "TaskFailed" });
@@ -168,7 +170,7 @@ describe("submissions", { concurrency: true }, () => {
 describe("a handle", { concurrency: true }, () => {
   it("waits for a signal", async () => {
     const signal = uniqueName(), handle = await client.submit(echo(1, { dependsOn: [{ signal }] }));
-    await assert.rejects(handle.result({ timeoutSeconds: 0.1 }), { name: "WaitTimedOut", message: /still blocked/ });
+    assert.equal((await client.get(handle.id)).status, "blocked");
     await client.signal(signal, { paid: 12 }, { ttlSeconds: 60 });
     assert.equal(await handle.result({ timeoutSeconds: Infinity }), 1);
   });
@@ -191,25 +193,35 @@ describe("a handle", { concurrency: true }, () => {
     assert.deepEqual(new Set((await waits).map(({ reason }) => reason)), new Set(["enough"]));
   });
 
-  it("may wait for its turn for longer than the client's timeout", async (test) => {
-    // Each request takes a second, and the last one starts after four others.
-    const proxy = await startProxy(test, (_, forward) => sleep(1000).then(forward)),
-      { id } = await client.submit(echo(1));
-    const slow = new Client({ urls: proxy.url, timeoutSeconds: 3.5 });
-    const results = await Promise.all(range(257).map(() => slow.handle(id).result({ timeoutSeconds: Infinity })));
-    assert.deepEqual(new Set(results), new Set([1]));
-  });
-
-  it("reports the last known state if the node freezes during the wait", async (test) => {
-    const proxy = await startProxy(test, (_, forward) => proxy.requests.length > 1 ? never() : forward());
-    const handle = new Client({ urls: proxy.url }).handle((await client.submit(echo(1, LATER))).id);
-    await assert.rejects(handle.wait({ timeoutSeconds: 2 }), { name: "WaitTimedOut", message: /still scheduled/ });
-  });
-
   it("does not return an encrypted result", async () => {
     const handle = await client.submit(echo({ "apus:encoded": "AAAA" }));
     await assert.rejects(handle.result(), { name: "Undecodable", message: /result is encrypted/ });
   });
+});
+
+// These tests have short timeouts, so they run one at a time and do not depend on how quickly a node responds.
+describe("a wait", () => {
+  const scheduledTask = async () => {
+    const { id } = await client.submit(echo(1, LATER));
+    return { status: 200, body: JSON.stringify(await client.request("GET", `/api/tasks/${id}`)) };
+  };
+
+  it("may be queued for longer than the client's timeout", async (test) => {
+    const proxy = await startProxy(test, never), slow = new Client({ urls: proxy.url, timeoutSeconds: 0.1 });
+    // The first 64 requests take all turns until they time out.
+    const waits = await Promise.allSettled(range(129).map(() => slow.handle("1").wait({ timeoutSeconds: Infinity })));
+    assert.deepEqual(new Set(waits.map(({ reason }) => reason.name)), new Set(["Unavailable"]));
+    assert.deepEqual(waits.filter(({ reason }) => /behind 64/.test(reason.message)), []);
+  });
+
+  for (const [name, responseCount] of [["responds", Infinity], ["freezes", 1]]) {
+    it(`times out with the last known state if the node ${name}`, async (test) => {
+      const response = await scheduledTask();
+      const proxy = await startProxy(test, () => proxy.requests.length > responseCount ? never() : response);
+      const wait = new Client({ urls: proxy.url }).handle("1").wait({ timeoutSeconds: 1 });
+      await assert.rejects(wait, { name: "WaitTimedOut", message: /still scheduled/ });
+    });
+  }
 });
 
 describe("failover", { concurrency: true }, () => {
@@ -230,9 +242,9 @@ describe("failover", { concurrency: true }, () => {
         for (proxy.requests.length = 0; !proxy.requests.length;) {
           const client = new Client({ urls: [proxy.url, urls[1]] });
           ids.push((await submit(client)).id);
-          const count = proxy.requests.length;
-          await client.get(ids.at(-1));
-          assert.equal(proxy.requests.length, count);
+          // The client stays with the other node. Unlike `get`, `request` does not leave a node that is only slow.
+          await client.request("GET", `/api/tasks/${ids.at(-1)}`);
+          assert.ok(!proxy.requests.some(({ url }) => url.includes(ids.at(-1))));
         }
       }
       assert.deepEqual((await tasksOfQueue(queue)).map(({ id }) => id).sort(), ids.sort());

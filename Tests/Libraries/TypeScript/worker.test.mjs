@@ -101,23 +101,6 @@ describe("a worker", { concurrency: true }, () => {
     assert.deepEqual((await run(type.call(0, { dependsOn: handles.map(({ id }) => id) }))).result, [3, 3 << 20]);
   });
 
-  it("reads every page of a large group of parents", async (test) => {
-    const type = newType(), proxy = await startProxy(test);
-    startWorker(test, type, async (_, { parents }) => (await parents()).map(({ result }) => Number(result)), {
-      urls: proxy.url,
-    });
-    const tasks = range(999).map((index) => ({
-      ref: `part${index}`,
-      group: "parts",
-      ...echo(`${index}`.padEnd(2000)),
-    }));
-    const workflow = await client.submitWorkflow({
-      tasks: [...tasks, { ref: "all", afterGroup: "parts", ...type.call() }],
-    });
-    assert.deepEqual(await client.handle(workflow.steps.all).result(), range(999));
-    assert.ok(proxy.requests.some(({ url }) => url.includes("/parents?cursor=")));
-  });
-
   it("continues from a checkpoint, and reports the latest progress", async (test) => {
     const type = newType(QUICK_RETRY);
     startWorker(test, type, async (_, { id, checkpoint, save, progress }) => {
@@ -243,6 +226,24 @@ describe("a worker", { concurrency: true }, () => {
     await worker.stop();
     assert.equal(await worker.run(), undefined);
   });
+});
+
+// These two tests load the cluster, so they run alone.
+it("a handler reads every page of a large group of parents", async (test) => {
+  const type = newType(), proxy = await startProxy(test);
+  startWorker(test, type, async (_, { parents }) => (await parents()).map(({ result }) => Number(result)), {
+    urls: proxy.url,
+  });
+  const tasks = range(999).map((index) => ({
+    ref: `part${index}`,
+    group: "parts",
+    ...echo(`${index}`.padEnd(2000)),
+  }));
+  const workflow = await client.submitWorkflow({
+    tasks: [...tasks, { ref: "all", afterGroup: "parts", ...type.call() }],
+  });
+  assert.deepEqual(await client.handle(workflow.steps.all).result(), range(999));
+  assert.ok(proxy.requests.some(({ url }) => url.includes("/parents?cursor=")));
 });
 
 it("a worker with the most slots runs a larger backlog", async (test) => {
