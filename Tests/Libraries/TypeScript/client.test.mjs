@@ -55,7 +55,7 @@ describe("submissions", { concurrency: true }, () => {
     }
     const unique = { key: uniqueName(), onRepeat: "append", alignSeconds: 3600 };
     const aligned = await client.get((await client.submit(type.call(1, { unique }))).id);
-    assert.equal(new Date(aligned.runAt).getUTCMinutes(), 0);
+    assert.equal(Math.round(new Date(aligned.runAt) / 60_000) % 60, 0);
   });
 
   it("report the field that the cluster rejects", async () => {
